@@ -199,16 +199,26 @@ impl Proposals {
         self.pending.values().filter_map(Pending::request)
     }
 
-    /// The launches on their way, oldest first.
+    /// The launches that are on their way or of unknown fate, oldest first.
     pub fn launches_mut(&mut self) -> impl Iterator<Item = (ProposalId, &mut PendingLaunch)> {
-        self.pending.iter_mut().flat_map(|(proposal, pending)| {
-            let launches: Vec<&mut PendingLaunch> = match pending {
-                Pending::Launch(launch) => vec![launch],
-                Pending::Steps(steps) => steps.launches_mut().collect(),
-                _ => Vec::new(),
-            };
-            launches.into_iter().map(|launch| (*proposal, launch))
-        })
+        let mut all: Vec<(ProposalId, &mut PendingLaunch)> = Vec::new();
+        for (&id, pending) in &mut self.pending {
+            match pending {
+                Pending::Launch(launch) => all.push((id, launch)),
+                Pending::Steps(steps) => all.extend(steps.launches_mut().map(|one| (id, one))),
+                _ => {}
+            }
+        }
+        for (&id, doubt) in &mut self.doubtful {
+            match doubt {
+                Doubt::Launch(launch) => all.push((id, launch)),
+                Doubt::Steps { launches, .. } => {
+                    all.extend(launches.iter_mut().map(|one| (id, one)));
+                }
+            }
+        }
+        all.sort_by_key(|(id, _)| *id);
+        all.into_iter()
     }
 
     pub fn doubt(&mut self, proposal: ProposalId, doubt: Doubt) {
@@ -225,9 +235,10 @@ impl Proposals {
         !self.doubtful.is_empty()
     }
 
-    fn decided_before(&mut self, proposal: ProposalId) -> BTreeMap<ProposalId, Doubt> {
-        let later = self.doubtful.split_off(&proposal);
-        std::mem::replace(&mut self.doubtful, later)
+    /// One at a time: a launch that failed hands its executors over to one of the others.
+    fn pop_doubt_before(&mut self, proposal: ProposalId) -> Option<(ProposalId, Doubt)> {
+        let oldest = self.doubtful.first_entry()?;
+        (*oldest.key() < proposal).then(|| oldest.remove_entry())
     }
 
     /// Puts a command into the log on behalf of the leader itself.
@@ -403,12 +414,11 @@ impl LeaderState {
     /// The log is ordered: once a later proposal is applied, the fate of the earlier
     /// ones can be read from the registry.
     fn resolve_doubts(&mut self, cx: &mut StepContext<'_>, applied: ProposalId) {
-        if !self.proposals.in_doubt() {
-            return;
-        }
-        for (proposal, doubt) in self.proposals.decided_before(applied) {
+        while let Some((proposal, doubt)) = self.proposals.pop_doubt_before(applied) {
             match doubt {
-                Doubt::Launch(launch) => self.offer_handler().resolve_launch(cx, proposal, &launch),
+                Doubt::Launch(launch) => {
+                    self.offer_handler().resolve_launch(cx, proposal, &launch);
+                }
                 Doubt::Steps {
                     agent, launches, ..
                 } => self

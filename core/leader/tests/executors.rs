@@ -147,3 +147,27 @@ fn an_executor_that_ended_between_two_reports_is_forgotten() {
     harness.let_go();
     assert_eq!(executors(&harness), 0);
 }
+
+#[test]
+fn a_launch_of_unknown_fate_starts_the_executor_of_one_that_failed() {
+    for failure in [ProposalFailure::NotCommitted, ProposalFailure::Unknown] {
+        let (mut harness, agent, scheduler) = pair(&[]);
+        let offer = harness.offers(scheduler.session)[0].clone();
+        harness.take();
+        harness.held = Some(VecDeque::new());
+        let groups = ["a", "b"].map(|id| group(id, &offer, &scheduler));
+        accept(&mut harness, &scheduler, &offer, groups.to_vec());
+        let (proposal, _) = harness.held.as_mut().and_then(VecDeque::pop_front).unwrap();
+        harness.answers_are_lost = true;
+        harness.let_go();
+        let result = Err(failure);
+        harness.step(Input::Applied { proposal, result });
+        (harness.held, harness.answers_are_lost) = (None, false);
+        harness.pass(1_100);
+        let orders = harness.orders(agent);
+        let [Order::LaunchGroup(launch)] = &orders[..] else {
+            panic!("{orders:?}")
+        };
+        assert!(launch.new_executor, "nobody else starts it");
+    }
+}

@@ -338,7 +338,6 @@ impl OfferHandler<'_> {
         let request = launch.request;
         match verdict {
             Verdict::Applied(outcome) => {
-                self.release(cx, proposal, &launch);
                 let (rejected, new_executors) = match outcome {
                     // The log knows better than this leader did which executors have to be
                     // started: another launch may have come to nothing, or an executor has ended.
@@ -349,6 +348,11 @@ impl OfferHandler<'_> {
                     // Launched before under this key; the rest was told then.
                     _ => (Vec::new(), launch.new_executors.clone()),
                 };
+                if rejected.len() == launch.tasks.len() {
+                    self.give_up(cx, proposal, &launch);
+                } else {
+                    self.release(cx, proposal, &launch);
+                }
                 let refused: BTreeSet<&TaskId> = rejected.iter().map(|(task, _)| task).collect();
                 self.launched(cx, &launch, &refused, &new_executors);
                 let mut statuses = Vec::new();
@@ -393,21 +397,23 @@ impl OfferHandler<'_> {
         }
     }
 
-    /// What became of a launch whose answer was lost: its tasks are in the registry or not.
+    /// Ends a launch whose answer was lost; says whether its tasks are in the registry.
     pub(crate) fn resolve_launch(
         &mut self,
         cx: &mut StepContext<'_>,
         proposal: ProposalId,
         launch: &PendingLaunch,
-    ) {
+    ) -> bool {
         let registry = cx.registry;
         let applied = |task: &TaskId| registry.task(&launch.framework, task).is_some();
-        if launch.tasks.iter().any(applied) {
+        let is_applied = launch.tasks.iter().any(applied);
+        if is_applied {
             self.release(cx, proposal, launch);
             self.launched(cx, launch, &BTreeSet::new(), &launch.new_executors);
         } else {
             self.give_up(cx, proposal, launch);
         }
+        is_applied
     }
 
     /// A launch failed that was to start executors: the next one that uses them does it.

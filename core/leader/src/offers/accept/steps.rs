@@ -254,8 +254,14 @@ impl OfferHandler<'_> {
     ) {
         self.release_hold(cx, proposal, agent);
         apply_pending_operations(cx, self.agents, agent);
-        for launch in launches {
-            self.resolve_launch(cx, proposal, &launch);
+        let mut lost = BTreeSet::new();
+        for mut launch in launches {
+            launch.inherit(&lost);
+            if self.resolve_launch(cx, proposal, &launch) {
+                lost.retain(|executor| !launch.new_executors().contains(executor));
+            } else {
+                lost.extend(launch.new_executors().iter().cloned());
+            }
         }
     }
 
