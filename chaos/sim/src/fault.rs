@@ -305,7 +305,10 @@ impl World {
                 let agent = agent % count;
                 self.ruin(agent);
                 self.crash_agent(agent, back);
-                self.agents[agent].disk.damage(&mut self.rngs.faults);
+                let damaged = self.agents[agent].disk.damage(&mut self.rngs.faults);
+                if damaged == Some(caprock_agent_core::Key::Fence) {
+                    self.oracles.terms.forget(agent);
+                }
             }
             fault => self.begin_cut(fault),
         }

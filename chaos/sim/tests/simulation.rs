@@ -66,6 +66,11 @@ fn an_agent_that_crashes_while_it_gives_up_its_id_has_it_again() {
     run(88_120_023_015);
 }
 
+#[test]
+fn an_agent_cannot_know_a_term_whose_record_is_destroyed() {
+    run(731_250_030_015);
+}
+
 fn story(seed: u64) -> Vec<String> {
     let (_, trace) = run_traced(Case::of(seed), Trace::keep());
     trace.lines().to_vec()

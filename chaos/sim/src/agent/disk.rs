@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use caprock_agent_core::Write;
+use caprock_agent_core::{Key, Write};
 
 use crate::rng::Rng;
 
@@ -94,18 +94,16 @@ impl Disk {
         }
     }
 
-    /// A bit of a synced record turns over, where no checksum notices.
-    pub fn damage(&mut self, rng: &mut Rng) -> bool {
+    /// A bit of a synced record turns over, where no checksum notices. Returns its key.
+    pub fn damage(&mut self, rng: &mut Rng) -> Option<Key> {
         let at = rng.index(self.records.len());
-        let Some((_, value)) = self.records.iter_mut().nth(at) else {
-            return false;
-        };
+        let (key, value) = self.records.iter_mut().nth(at)?;
         let mut bytes = value.to_vec();
         bytes.truncate(rng.index(bytes.len()));
         // A tag that no field has, with the length of a body that is not there.
         bytes.extend_from_slice(&[0x0a, 0x7f]);
         *value = bytes.into();
-        true
+        Key::decode(key)
     }
 
     pub fn wipe(&mut self) {
@@ -142,8 +140,6 @@ fn checksum(bytes: &[u8]) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use caprock_agent_core::Key;
-
     use super::*;
 
     fn fence(value: &'static [u8]) -> Write {
@@ -201,7 +197,7 @@ mod tests {
         let mut disk = Disk::default();
         disk.append(&[fence(b"one")]);
         disk.sync();
-        assert!(disk.damage(&mut Rng::new(1, 1)));
+        assert_eq!(disk.damage(&mut Rng::new(1, 1)), Some(Key::Fence));
         let (_, value) = &disk.records()[0];
         assert!(caprock_agent_core::checkpoint::decode(value).is_err());
     }

@@ -25,7 +25,7 @@ impl Terms {
         self.unsynced.remove(&agent);
     }
 
-    /// Its disk is empty.
+    /// Its disk is empty, or the record of its term is destroyed.
     pub fn forget(&mut self, agent: usize) {
         self.stored.remove(&agent);
         self.unsynced.remove(&agent);
