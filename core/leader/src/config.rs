@@ -20,6 +20,8 @@ pub struct Config {
     pub return_delay: DurationMs,
     /// How long what a task has freed waits for more, if its framework is not waiting for it.
     pub gather_delay: DurationMs,
+    /// A larger cluster is allocated in slices of so many agents.
+    pub agents_per_run: usize,
     /// `--min-allocatable-resources`: an offer contains at least one of these.
     pub min_allocatable_resources: Vec<Quantities>,
     /// `--filter-gpu-resources`: agents with GPUs only for frameworks that say GPU_RESOURCES.
@@ -93,6 +95,7 @@ impl Default for Config {
             batch_delay: DurationMs(2),
             return_delay: DurationMs(50),
             gather_delay: DurationMs(5),
+            agents_per_run: 1_000,
             min_allocatable_resources: vec![
                 [("cpus".into(), Scalar(10))].into_iter().collect(),
                 [("mem".into(), Scalar::from_units(32))]

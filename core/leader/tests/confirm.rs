@@ -241,3 +241,33 @@ fn an_agent_that_obeyed_a_later_leader_is_not_counted_on() {
             .any(|message| matches!(message, from_master::Message::Ping(ping) if !ping.attached))
     );
 }
+
+#[test]
+fn an_agent_with_work_to_do_does_not_wait_for_its_turn() {
+    let mut harness = Harness::with(Config {
+        reattach_rate: 1,
+        ..Config::default()
+    });
+    harness.agent_as("a", "", AGENT);
+    let scheduler = harness.subscribe(framework_info(&[]));
+    harness.elect();
+    connect(&mut harness);
+    let session = AgentSessionId(harness.fresh());
+    let hello = Hello {
+        agent_id: harness.only_agent().to_string(),
+        ..Hello::default()
+    };
+    harness.step(Input::AgentConnected { session, hello });
+    let scheduler = harness.resubscribe(&scheduler, framework_info(&[]));
+    harness.pass(100);
+    let is_asked = |harness: &Harness| {
+        let mut messages = harness.messages(session).into_iter();
+        messages
+            .any(|message| matches!(message, from_master::Message::Ping(ping) if !ping.attached))
+    };
+    assert!(!is_asked(&harness));
+    let offer = harness.offers(scheduler.session).pop().unwrap();
+    let operations = vec![launch(vec![task("t", &offer, "cpus:1")])];
+    harness.accept(&scheduler, &[&offer], operations);
+    assert!(is_asked(&harness));
+}

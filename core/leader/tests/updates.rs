@@ -6,7 +6,9 @@ mod harness;
 
 use std::collections::VecDeque;
 
+use caprock_proto::caprock::registry::{MarkAgentUnreachable, entry::Command};
 use caprock_proto::caprock::session::{StatusUpdate, from_agent};
+use caprock_proto::mesos::v1::scheduler::{Call, call};
 use caprock_proto::mesos::v1::{TaskId, TaskState, TaskStatus};
 use harness::{launch, pair, task};
 use prost::Message;
@@ -59,4 +61,39 @@ fn what_has_gathered_is_logged_in_portions_and_without_data() {
         })
         .collect();
     assert_eq!(told, ids.map(|id| (id, DATA)));
+}
+
+/// Else the agent forgets the task, and the log brings it back to life when the agent returns.
+#[test]
+fn no_task_ends_while_the_log_has_its_agent_as_unreachable() {
+    const UUID: &str = "0123456789abcdef";
+    let (mut harness, agent, scheduler) = pair(&[]);
+    let offer = harness.offers(scheduler.session)[0].clone();
+    let tasks = vec![task("t", &offer, "cpus:1;mem:32")];
+    harness.accept(&scheduler, &[&offer], vec![launch(tasks)]);
+    harness.take();
+    // An entry whose answer was lost.
+    let mark = Command::MarkAgentUnreachable(MarkAgentUnreachable {
+        agent_id: offer.agent_id.value.clone(),
+        ..MarkAgentUnreachable::default()
+    });
+    let entry = caprock_registry::entry(harness.now, mark);
+    harness
+        .registry
+        .apply(harness.registry.applied() + 1, &entry)
+        .unwrap();
+
+    harness.update(agent, (&scheduler.id, "t"), TaskState::TaskKilled, UUID);
+    assert_eq!(harness.statuses(scheduler.session), []);
+    let acknowledge = Some(call::Acknowledge {
+        agent_id: offer.agent_id,
+        task_id: "t".into(),
+        uuid: UUID.into(),
+    });
+    let call = Call {
+        acknowledge,
+        ..Call::default()
+    };
+    harness.call(&scheduler, call::Type::Acknowledge, call);
+    assert_eq!(harness.orders(agent), []);
 }

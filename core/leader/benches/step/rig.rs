@@ -32,7 +32,11 @@ pub struct Rig {
 impl Rig {
     /// A leader of an empty cluster.
     pub fn new() -> Self {
-        let mut cluster = LeaderRig::with(Config::default());
+        // Whole cycles, as Mesos' benchmarks have them.
+        let mut cluster = LeaderRig::with(Config {
+            agents_per_run: usize::MAX,
+            ..Config::default()
+        });
         cluster.is_checked = false;
         cluster.stopwatch = clock::spent;
         Self {

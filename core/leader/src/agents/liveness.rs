@@ -11,6 +11,7 @@ use crate::agents::Presence;
 use crate::agents::removal_reason::RemovalReason;
 use crate::context::StepContext;
 use crate::input::TimerKey;
+use crate::orders;
 use crate::state::LeaderState;
 use crate::tasks::status::MasterStatus;
 
@@ -96,11 +97,7 @@ impl LeaderState {
             .map(|(session, _)| session)
             .collect();
         for session in idle {
-            let ping = Ping {
-                sequence: 0,
-                attached: false,
-            };
-            cx.to_agent(session, from_master::Message::Ping(ping));
+            orders::attach_now(cx, session);
         }
     }
 

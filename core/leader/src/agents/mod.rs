@@ -14,6 +14,7 @@ pub(crate) mod removal_reason;
 pub(crate) mod resync;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
 use caprock_model::{AgentId, Millis, Resources};
@@ -54,6 +55,8 @@ pub(crate) struct Peer {
     pub removing: bool,
     /// Its attachment is on its way through the log, for this stream.
     pub attaching: Option<AgentSessionId>,
+    /// The stream on which it has been told to wait for its turn to attach.
+    waiting: Option<AgentSessionId>,
     /// It was registered in this leadership, and has not attached yet.
     pub is_new: bool,
     /// How many attachments are on their way, those of streams that ended included.
@@ -72,6 +75,7 @@ impl Peer {
             holds: BTreeMap::new(),
             removing: false,
             attaching: None,
+            waiting: None,
             is_new: false,
             attachments: 0,
             deferred: None,
@@ -168,6 +172,18 @@ impl Agents {
         self.peers.iter()
     }
 
+    pub fn count(&self) -> usize {
+        self.peers.len()
+    }
+
+    /// All agents, beginning after this one.
+    pub fn around(&self, last: &AgentId) -> impl Iterator<Item = &AgentId> {
+        let after = self.peers.range::<AgentId, _>((Excluded(last), Unbounded));
+        after
+            .chain(self.peers.range::<AgentId, _>(..=last))
+            .map(|(id, _)| id)
+    }
+
     /// The pings of all agents that are not being removed.
     pub fn all_pings_mut(&mut self) -> impl Iterator<Item = (&AgentId, Presence, &mut Pings)> {
         let staying = self.peers.iter_mut().filter(|(_, peer)| !peer.removing);
@@ -188,6 +204,12 @@ impl Agents {
 
     pub fn open(&mut self, session: AgentSessionId, attach_at: Millis) {
         self.links.entry(session).or_default().attach_at = attach_at;
+    }
+
+    /// The stream of an agent that still waits for its turn after an election.
+    pub fn waiting_session(&self, agent: &AgentId) -> Option<AgentSessionId> {
+        let session = self.peers.get(agent)?.waiting?;
+        self.links.get(&session)?.agent.is_none().then_some(session)
     }
 
     /// Forgets a stream; the agent that was on it.
@@ -347,6 +369,9 @@ impl LeaderState {
         }
         let wait = self.pace.delay(cx.now, cx.config.reattach_rate);
         self.agents.open(session, cx.now + wait);
+        if let Some(peer) = self.agents.peers.get_mut(hello.agent_id.as_str()) {
+            peer.waiting = (wait.0 > 0).then_some(session);
+        }
         let address = self.master.address.as_ref();
         let host = address.and_then(|address| address.ip.as_ref().or(address.hostname.as_ref()));
         let leader_address = host.map(|host| format!("{host}:{}", self.master.port));
@@ -383,6 +408,12 @@ impl LeaderState {
             return cx.metrics.count(metrics::DROPPED_MESSAGES);
         };
         match message {
+            // The log would not take it. The agent sends it again when it has returned.
+            Message::Update(_) | Message::OperationUpdate(_)
+                if !removal::is_present(cx, &agent) =>
+            {
+                cx.metrics.count(metrics::DROPPED_MESSAGES);
+            }
             Message::Update(update) => self.task_handler().status_update(cx, &agent, update),
             Message::ExecutorMessage(message) => {
                 self.task_handler().executor_message(cx, &agent, message);

@@ -55,7 +55,9 @@ impl PendingAgentRemoval {
     }
 }
 
-fn is_present(cx: &StepContext<'_>, agent: &AgentId) -> bool {
+/// Whether the log has the agent as reachable. One that is attached may not be: the leader hears of
+/// its own entries late, or only by a sweep.
+pub(crate) fn is_present(cx: &StepContext<'_>, agent: &AgentId) -> bool {
     cx.registry
         .agent(agent)
         .is_some_and(|agent| agent.is_reachable())

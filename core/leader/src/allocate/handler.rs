@@ -1,6 +1,7 @@
 //! One run of the allocator, with the parts of the leader's state that it needs and no others.
 
-use caprock_allocator::Grant;
+use caprock_allocator::{Grant, Placement};
+use caprock_model::DurationMs;
 use caprock_proto::mesos::v1::MasterInfo;
 
 use super::mirror::Mirror;
@@ -60,9 +61,18 @@ impl AllocationHandler<'_> {
     fn run(&mut self, cx: &mut StepContext<'_>) -> Vec<Grant> {
         self.refresh(cx);
         let allocation = &mut *self.allocation;
-        let dirty = std::mem::take(&mut allocation.dirty);
-        let everything = std::mem::take(&mut allocation.everything);
+        let mut dirty = std::mem::take(&mut allocation.dirty);
+        let mut everything = std::mem::take(&mut allocation.everything);
         let asked_at = allocation.asked_at.take();
+        let most = cx.config.agents_per_run;
+        // Every other placement compares all agents.
+        let may_slice = matches!(cx.config.placement, Placement::Random);
+        if may_slice && self.agents.count() > most && (everything || dirty.len() > most) {
+            allocation.round.begin(self.agents);
+            everything = false;
+            dirty = dirty.into_iter().take(most).collect();
+        }
+        allocation.round.add_slice(self.agents, most, &mut dirty);
         if !allocation.mirror.is_wanted() || (dirty.is_empty() && !everything) {
             return Vec::new();
         }
@@ -95,6 +105,9 @@ impl AllocationHandler<'_> {
         };
         let limits = (cx.config.batch_delay, cx.config.allocation_interval);
         allocation.pace.ran(cx.now, work, everything, limits);
+        if !allocation.round.is_over() {
+            allocation.ask_for_run(cx, DurationMs::ZERO);
+        }
         cx.metrics.count(metrics::ALLOCATION_RUNS);
         grants
     }

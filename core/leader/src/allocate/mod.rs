@@ -16,6 +16,7 @@ mod handler;
 mod mirror;
 mod pace;
 mod restrictions;
+mod round;
 
 use std::collections::BTreeSet;
 
@@ -34,6 +35,7 @@ use grants::GrantCounts;
 use handler::AllocationHandler;
 use mirror::Mirror;
 use pace::Pace;
+use round::Round;
 
 /// The allocator, and what its next run has to look at.
 #[derive(Debug)]
@@ -42,6 +44,7 @@ pub(crate) struct Allocation {
     dirty: BTreeSet<AgentId>,
     /// Demand has changed: all agents.
     everything: bool,
+    round: Round,
     wake_at: Option<Millis>,
     /// When the first run was asked for that has not begun.
     asked_at: Option<Millis>,
@@ -76,6 +79,7 @@ impl Allocation {
         Self {
             dirty: BTreeSet::new(),
             everything: false,
+            round: Round::default(),
             wake_at: None,
             asked_at: None,
             waited: None,

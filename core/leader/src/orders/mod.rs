@@ -17,12 +17,29 @@ use prost::bytes::Bytes;
 
 use crate::agents::Agents;
 use crate::context::StepContext;
+use crate::input::AgentSessionId;
 use tasks::TaskOrders;
 
 fn send(cx: &mut StepContext<'_>, agents: &Agents, agent: &AgentId, order: Order) {
     if let Some(session) = agents.attached_session(agent) {
         let order = session::Order { order: Some(order) };
         cx.to_agent(session, from_master::Message::Order(order));
+    }
+}
+
+/// Tells the agent on this stream that it is not attached.
+pub(crate) fn attach_now(cx: &mut StepContext<'_>, session: AgentSessionId) {
+    let ping = session::Ping {
+        sequence: 0,
+        attached: false,
+    };
+    cx.to_agent(session, from_master::Message::Ping(ping));
+}
+
+/// An agent that has work to do need not wait for its turn, which takes seconds in a large cluster.
+fn hurry(cx: &mut StepContext<'_>, agents: &Agents, agent: &AgentId) {
+    if let Some(session) = agents.waiting_session(agent) {
+        attach_now(cx, session);
     }
 }
 
@@ -36,7 +53,7 @@ pub(crate) fn launch(
     new_executors: &BTreeSet<ExecutorId>,
 ) {
     if agents.attached_session(agent).is_none() {
-        return;
+        return hurry(cx, agents, agent);
     }
     let mut orders = TaskOrders::default();
     let mut running = BTreeSet::new();
@@ -54,6 +71,7 @@ pub(crate) fn launch(
 
 /// Kills a task, with the policy that is in the log.
 pub(crate) fn kill(cx: &mut StepContext<'_>, agents: &Agents, task: &Task) {
+    hurry(cx, agents, &task.agent_id);
     send(cx, agents, &task.agent_id, kill_order(task));
 }
 

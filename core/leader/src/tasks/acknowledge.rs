@@ -4,8 +4,10 @@ use caprock_model::task::is_terminal;
 use caprock_model::{AgentId, FrameworkId, TaskId};
 use caprock_proto::caprock::registry::{AcknowledgeTask, entry::Command};
 use caprock_proto::mesos::v1::scheduler::call::Acknowledge;
+use caprock_registry::Rejection;
 use prost::bytes::Bytes;
 
+use crate::agents::removal::is_present;
 use crate::call::Admitted;
 use crate::context::StepContext;
 use crate::input::RequestId;
@@ -29,7 +31,7 @@ impl TaskHandler<'_> {
         let agent = AgentId::from(&acknowledge.agent_id);
         let task = TaskId::from(&acknowledge.task_id);
         let uuid = acknowledge.uuid;
-        if self.agents.attached_session(&agent).is_none() {
+        if self.agents.attached_session(&agent).is_none() || !is_present(cx, &agent) {
             // The agent sends the update again when it is back.
             cx.metrics.count(metrics::INVALID_ACKNOWLEDGEMENTS);
             return cx.accepted(request);
@@ -71,6 +73,8 @@ impl TaskHandler<'_> {
     ) {
         let (agent, framework, task) = whose;
         match verdict {
+            // The log keeps the task, so the agent has to keep its end.
+            Verdict::Rejected(Rejection::AgentUnreachable(_)) => cx.accepted(request),
             // Rejected: acknowledged before, or ended in another way; the agent may forget it.
             Verdict::Applied(..) | Verdict::Rejected(_) => {
                 cx.accepted(request);
