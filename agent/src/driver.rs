@@ -93,6 +93,7 @@ impl Driver {
 impl Loop {
     async fn run(mut self: Box<Self>, restored: Recovered) -> Ended {
         self.step(Input::Start(restored));
+        self.agent.flush(&mut self.effects);
         loop {
             if let Some(ended) = self.commit() {
                 self.send();
@@ -121,6 +122,7 @@ impl Loop {
             }
         }
         self.fire_timers();
+        self.agent.flush(&mut self.effects);
         if !readers.is_empty() {
             let view = Arc::new(self.agent.view());
             for reader in readers {
@@ -186,7 +188,7 @@ impl Loop {
             now: self.now,
             entropy: rand::random(),
         };
-        self.agent.step(moment, input, &mut self.effects);
+        self.agent.take(moment, input);
     }
 
     /// Writes the checkpoints, then does the rest but for sending messages.

@@ -36,6 +36,8 @@ pub struct Agent {
     pub(crate) ids: Ids,
     effects: Effects,
     dirty: BTreeSet<Key>,
+    /// Custom executors whose tasks have changed since the last flush.
+    pub(crate) resized: BTreeSet<(FrameworkId, ExecutorId)>,
     pub(crate) phase: Phase,
     pub(crate) started_at: Millis,
     pub(crate) recovered_at: Option<Millis>,
@@ -79,6 +81,7 @@ impl Agent {
             ids: Ids::default(),
             effects: Effects::new(),
             dirty: BTreeSet::new(),
+            resized: BTreeSet::new(),
             phase: Phase::Starting,
             started_at: Millis::default(),
             recovered_at: None,
@@ -104,11 +107,17 @@ impl Agent {
 
     /// Takes one input and adds what has to be done to `out`.
     pub fn step(&mut self, moment: Moment, input: Input, out: &mut Effects) {
+        self.take(moment, input);
+        self.flush(out);
+    }
+
+    /// The first half of a step. Inputs that are taken before one [`flush`](Self::flush) share its
+    /// checkpoint, in which a record is written once however often it has changed.
+    pub fn take(&mut self, moment: Moment, input: Input) {
         self.now = moment.now;
         self.ids.seed(moment.entropy);
         if self.phase == Phase::Ended {
-            self.answer_at_the_end(&input);
-            return self.flush(out);
+            return self.answer_at_the_end(&input);
         }
         match input {
             Input::Start(recovered) => self.start(recovered),
@@ -147,7 +156,6 @@ impl Agent {
             Input::Timer(key) => self.timer(key),
             Input::Retire => self.retire(),
         }
-        self.flush(out);
     }
 
     /// Each call is answered, even when the process is about to exit.
@@ -178,8 +186,11 @@ impl Agent {
         }
     }
 
-    /// Hands out what the step collected: changed records first.
-    fn flush(&mut self, out: &mut Effects) {
+    /// Hands out what has been collected: changed records first.
+    pub fn flush(&mut self, out: &mut Effects) {
+        for (framework, executor) in std::mem::take(&mut self.resized) {
+            self.resize_container(&framework, &executor);
+        }
         let dirty = std::mem::take(&mut self.dirty);
         if !dirty.is_empty() {
             let writes = dirty.into_iter().map(|key| {

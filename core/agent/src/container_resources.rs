@@ -105,7 +105,7 @@ impl Executor {
         };
         let live = self.tasks.values().filter(|task| !task.is_terminal());
         for task in live {
-            // This runs for all tasks whenever one comes or goes: most need nothing allocated.
+            // Most tasks need nothing allocated.
             if sum.limits.is_empty() && task.info.limits.is_empty() {
                 add_scalars(&mut sum.requests, &task.info.resources);
                 sum.ports.extend(ports(&task.info.resources));
@@ -120,6 +120,18 @@ impl Executor {
 impl Agent {
     /// The tasks of an executor have changed, and with them what its container may use.
     pub(crate) fn update_container(&mut self, framework: &FrameworkId, executor: &ExecutorId) {
+        // A custom executor may have thousands of tasks, which are added up once for a whole turn.
+        if self
+            .executor(framework, executor)
+            .is_some_and(Executor::is_custom)
+        {
+            self.resized.insert((framework.clone(), executor.clone()));
+        } else {
+            self.resize_container(framework, executor);
+        }
+    }
+
+    pub(crate) fn resize_container(&mut self, framework: &FrameworkId, executor: &ExecutorId) {
         let Some(found) = self.executor(framework, executor) else {
             return;
         };

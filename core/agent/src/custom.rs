@@ -131,9 +131,10 @@ impl Agent {
         if groups.is_empty() {
             return;
         }
-        found.ever_delivered = true;
         let container = found.container.clone();
-        self.mark(Key::Run(framework.clone(), executor.clone()));
+        if !std::mem::replace(&mut found.ever_delivered, true) {
+            self.mark(Key::Run(framework.clone(), executor.clone()));
+        }
         self.update_container(framework, executor);
         for (index, tasks) in groups {
             let resources = tasks.iter().map(|task| mounts_of(&task.resources));

@@ -1,13 +1,16 @@
 //! What the agent says of containers: their addresses, and the limits that they go beyond.
 
 use caprock_model::{ContainerId, Resources};
+use caprock_proto::mesos::v1::executor::{Call, call};
 use caprock_proto::mesos::v1::network_info::IpAddress;
 use caprock_proto::mesos::v1::task_status::Reason;
 use caprock_proto::mesos::v1::{
     ContainerInfo, NetworkInfo, Resource, TaskState, TaskStatus, executor_info,
 };
 
-use caprock_agent_core::{ContainerProbe, ContainerResources, Effect, Effects, Input, Limitation};
+use caprock_agent_core::{
+    ContainerProbe, ContainerResources, Effect, Effects, Input, Key, Limitation, Moment, RequestId,
+};
 use caprock_core_testing::agent::*;
 
 fn network(address: &str) -> NetworkInfo {
@@ -153,4 +156,42 @@ fn the_container_of_an_executor_grows_and_shrinks_with_its_tasks() {
     let finished = status("t2", TaskState::TaskFinished, 2);
     let effects = rig.update("e", finished);
     assert_eq!(updated(&effects), [with_one]);
+}
+
+#[test]
+fn the_inputs_of_one_turn_share_their_records_and_one_change_of_the_container() {
+    let mut rig = AgentRig::attached();
+    rig.run_custom("e", "a");
+    rig.launch_of(framework(), custom_task("e", "b"), false);
+    let news = [
+        status("b", TaskState::TaskRunning, 21),
+        status("b", TaskState::TaskFinished, 22),
+        status("a", TaskState::TaskFinished, 23),
+    ];
+    for (request, status) in (100..).map(RequestId).zip(news) {
+        let call = Call {
+            framework_id: framework().id.unwrap(),
+            executor_id: "e".into(),
+            r#type: Some(call::Type::Update as i32),
+            update: Some(call::Update { status }),
+            ..Call::default()
+        };
+        let moment = Moment {
+            now: rig.now,
+            entropy: 1,
+        };
+        rig.agent.take(moment, Input::Call { request, call });
+    }
+    let mut effects = Effects::new();
+    rig.agent.flush(&mut effects);
+    let Effect::Checkpoint(writes) = &effects[0] else {
+        panic!("{effects:?}")
+    };
+    let tasks = writes
+        .iter()
+        .filter(|write| matches!(write.key, Key::Task(..)));
+    let synced: Vec<bool> = tasks.map(|write| write.outlasts_power).collect();
+    assert_eq!(synced, [true, true]);
+    assert_eq!(replies(&effects).len(), 3);
+    assert_eq!(updated(&effects).len(), 1);
 }
