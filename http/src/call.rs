@@ -62,14 +62,11 @@ pub fn decode<M: MesosMessage>(
             caprock_proto::decode(media, body.to_vec())
         }
         MediaType::Json => {
-            let value = json::parse(body);
-            memory.grow(
-                value
-                    .as_ref()
-                    .map_or(0, |value| footprint::of_value(M::TABLE, value)),
-            )?;
-            value
-                .and_then(|value| M::from_json_value(&value))
+            let wire = json::to_wire(M::TABLE, body);
+            if let Ok(wire) = &wire {
+                memory.grow(footprint::of_protobuf(M::TABLE, wire))?;
+            }
+            wire.and_then(|wire| Ok(M::decode_checked(wire)?))
                 .map_err(BadBody::of_json::<M>)
         }
     };

@@ -4,8 +4,8 @@ use std::fmt::Write;
 
 use crate::schema::{Field, Kind, Message, Presence, Schema, Unsupported, rust_path};
 
-/// `required.rs` keeps the required fields that it has seen as bits of a `u64`.
-const MAX_REQUIRED_INDEX: usize = 63;
+/// Readers keep the fields that they have seen as bits of a `u64`.
+const MAX_INDEX: usize = 63;
 
 pub fn generate(schema: &Schema) -> Result<String, Unsupported> {
     let mut out =
@@ -32,7 +32,7 @@ fn write_message(out: &mut String, message: &Message) -> Result<(), Unsupported>
         message.name
     );
     for (index, field) in message.fields.iter().enumerate() {
-        if matches!(field.presence, Presence::Required) && index > MAX_REQUIRED_INDEX {
+        if index > MAX_INDEX {
             return Err(Unsupported(format!(
                 "{index} fields before {}.{}",
                 message.name, field.name

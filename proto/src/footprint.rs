@@ -4,8 +4,10 @@
 use prost::encoding::{DecodeContext, WireType, decode_key, skip_field};
 use serde_json::Value;
 
+use crate::mesos::v1::Offer;
+use crate::mesos::v1::scheduler::Call;
 use crate::required::{Malformed, take_delimited};
-use crate::table::{Kind, Message};
+use crate::table::{Described, Field, Kind, Label, Message};
 use crate::text::DEPTH_MAX;
 
 /// The smallest node of the map that holds a JSON object, and the smallest buffer of an array.
@@ -50,25 +52,6 @@ pub fn of_json(text: &[u8]) -> JsonTree {
     tree
 }
 
-/// Bytes of the lists in a message that is read from this JSON.
-#[must_use]
-pub fn of_value(table: &Message, value: &Value) -> usize {
-    match value {
-        Value::Array(items) => items
-            .iter()
-            .map(|item| table.size + of_value(table, item))
-            .sum(),
-        Value::Object(fields) => {
-            let of_field = |(name, value): (&String, &Value)| match table.field_named(name)?.kind {
-                Kind::Message(inner) => Some(of_value(inner, value)),
-                _ => None,
-            };
-            fields.iter().filter_map(of_field).sum()
-        }
-        _ => 0,
-    }
-}
-
 /// Bytes of the lists in a protobuf message, as far as a decoder would get with it.
 #[must_use]
 pub fn of_protobuf(table: &Message, bytes: &[u8]) -> usize {
@@ -76,6 +59,31 @@ pub fn of_protobuf(table: &Message, bytes: &[u8]) -> usize {
     // The decoder says what is malformed.
     let _malformed = add_lists(table, bytes, DEPTH_MAX + 1, &mut total);
     total
+}
+
+/// The same for a `VouchedAccept`, which is no message of Mesos and so has no table.
+#[must_use]
+pub fn of_vouched_accept(bytes: &[u8]) -> usize {
+    static FIELDS: [Field; 2] = [
+        Field {
+            number: 1,
+            name: "call",
+            kind: Kind::Message(Call::TABLE),
+            label: Label::Optional,
+        },
+        Field {
+            number: 2,
+            name: "offers",
+            kind: Kind::Message(Offer::TABLE),
+            label: Label::Repeated,
+        },
+    ];
+    let table = Message {
+        name: "VouchedAccept",
+        fields: &FIELDS,
+        size: 0,
+    };
+    of_protobuf(&table, bytes)
 }
 
 fn add_lists(
@@ -111,18 +119,27 @@ mod tests {
 
     use super::*;
     use crate::MesosMessage;
+    use crate::caprock::gateway::VouchedAccept;
     use crate::mesos::v1::offer::Operation;
-    use crate::mesos::v1::scheduler::Call;
-    use crate::table::Described;
 
     #[test]
     fn empty_messages_count_with_their_structs() {
         let json = serde_json::json!({"accept": {"operations": [{}, {}, {}]}});
         let protobuf = Call::from_json_value(&json).unwrap().encode_to_vec();
-        assert_eq!(of_value(Call::TABLE, &json), 3 * size_of::<Operation>());
         assert_eq!(
             of_protobuf(Call::TABLE, &protobuf),
             3 * size_of::<Operation>()
+        );
+    }
+
+    #[test]
+    fn vouched_offers_count_beside_their_call() {
+        let call = Call::from_json(br#"{"accept": {"operations": [{}]}}"#).ok();
+        let offers = vec![Offer::default(); 2];
+        let bytes = VouchedAccept { call, offers }.encode_to_vec();
+        assert_eq!(
+            of_vouched_accept(&bytes),
+            size_of::<Operation>() + 2 * size_of::<Offer>()
         );
     }
 

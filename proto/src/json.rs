@@ -8,6 +8,8 @@ pub(crate) mod write;
 
 use serde_json::{Deserializer, Value};
 
+pub use read::to_wire;
+
 /// How much of a body an error quotes.
 const MAX_QUOTED_CHARS: usize = 80;
 

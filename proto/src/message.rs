@@ -38,13 +38,13 @@ pub trait MesosMessage:
 
     /// Reads the JSON form of a message, by the rules of Mesos (see [`json`]).
     fn from_json(bytes: &[u8]) -> Result<Self, JsonError> {
-        Self::from_json_value(&json::parse(bytes)?)
+        Ok(Self::decode_checked(json::to_wire(Self::TABLE, bytes)?)?)
     }
 
     /// Reads a message from JSON that has been parsed already.
     fn from_json_value(value: &Value) -> Result<Self, JsonError> {
-        let bytes = Bytes::from(json::read::to_wire(Self::TABLE, value)?);
-        Self::decode_checked(bytes).map_err(|error| JsonError::Conversion(error.to_string()))
+        let wire = json::read::value_to_wire(Self::TABLE, value)?;
+        Ok(Self::decode_checked(wire)?)
     }
 
     /// Reads a list of messages, such as the resources in a form field of `/reserve`.
@@ -82,6 +82,12 @@ pub enum DecodeError {
     /// Required fields are absent.
     #[error("Missing required fields: {}", .0.join(", "))]
     MissingFields(Vec<String>),
+}
+
+impl From<DecodeError> for JsonError {
+    fn from(error: DecodeError) -> Self {
+        Self::Conversion(error.to_string())
+    }
 }
 
 impl From<prost::DecodeError> for DecodeError {

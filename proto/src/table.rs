@@ -82,8 +82,12 @@ impl Message {
         self.name.rsplit('.').next().unwrap_or(self.name)
     }
 
-    pub(crate) fn field_named(&self, name: &str) -> Option<&'static Field> {
-        self.fields.iter().find(|field| field.name == name)
+    /// The field and its place in the table.
+    pub(crate) fn field_named(&self, name: &str) -> Option<(usize, &'static Field)> {
+        self.fields
+            .iter()
+            .enumerate()
+            .find(|(_, field)| field.name == name)
     }
 
     /// The field and its place in the table.

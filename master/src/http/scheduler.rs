@@ -10,11 +10,11 @@ use caprock_http::tally::Place;
 use caprock_http::{Reply, accept, body, call as request_call, reply};
 use caprock_leader::Caller;
 use caprock_model::{FrameworkId, TaskId, roles_of};
-use caprock_proto::MediaType;
 use caprock_proto::caprock::gateway::VouchedAccept;
 use caprock_proto::mesos::v1::offer::operation;
 use caprock_proto::mesos::v1::scheduler::{Call, call};
 use caprock_proto::mesos::v1::{Offer, TaskInfo};
+use caprock_proto::{MediaType, footprint};
 use http::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use http::request::Parts;
 use http::{HeaderMap, StatusCode};
@@ -76,6 +76,8 @@ where
     }
     let bytes = body::read(headers, body, limits).await?;
     let bad = |text: String| Box::new(reply::bad_request(text));
+    let mut memory = limits.memory();
+    memory.grow(footprint::of_vouched_accept(&bytes).saturating_add(bytes.len()))?;
     let accept = VouchedAccept::decode(&bytes[..]).map_err(|error| bad(error.to_string()))?;
     let call = accept.call.ok_or_else(|| bad("no call".to_owned()))?;
     Ok((call, accept.offers))

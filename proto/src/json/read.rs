@@ -1,7 +1,11 @@
 //! Reads JSON by rewriting it in protobuf's wire format, from which prost decodes it. So one
 //! table-driven walk serves all messages, and one check of required fields both encodings.
 
+use std::fmt;
+
 use prost::encoding::{WireType, encode_key, encode_varint};
+use serde::de::value::MapAccessDeserializer;
+use serde::de::{Deserialize, DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Number, Value};
 
 use super::{JsonError, base64};
@@ -10,59 +14,152 @@ use crate::table::{Field, Kind, Label, Message};
 /// How many messages may be inside each other; what prost decodes at most.
 const MAX_DEPTH: usize = 100;
 
-/// Encodes the message that a JSON object describes. Required fields may still be missing.
-pub fn to_wire(table: &Message, value: &Value) -> Result<Vec<u8>, JsonError> {
-    let mut out = Vec::new();
-    match value {
-        Value::Object(object) => put_fields(table, object, &mut out, 0),
-        _ => Err("Expecting a JSON object".to_owned()),
+/// Encodes the message that a JSON text describes. Required fields may still be missing.
+pub fn to_wire(table: &Message, text: &[u8]) -> Result<Vec<u8>, JsonError> {
+    let mut out = Vec::with_capacity(text.len() / 2);
+    let mut reader = serde_json::Deserializer::from_slice(text);
+    let fields = Fields {
+        table,
+        out: &mut out,
+        depth: 0,
+    };
+    match reader.deserialize_map(fields).and_then(|()| reader.end()) {
+        Ok(()) => Ok(out),
+        // Mesos reads a tree first: errors of syntax come before all others, and of a name that is
+        // given twice the last counts.
+        Err(_) => value_to_wire(table, &super::parse(text)?),
     }
-    .map_err(JsonError::Conversion)?;
+}
+
+/// The same for JSON that has been parsed.
+pub fn value_to_wire(table: &Message, value: &Value) -> Result<Vec<u8>, JsonError> {
+    if !value.is_object() {
+        return Err(JsonError::Conversion("Expecting a JSON object".to_owned()));
+    }
+    let mut out = Vec::new();
+    let read = value.deserialize_map(Fields {
+        table,
+        out: &mut out,
+        depth: 0,
+    });
+    read.map_err(|error| JsonError::Conversion(error.to_string()))?;
     Ok(out)
 }
 
-fn put_fields(
-    table: &Message,
-    object: &Map<String, Value>,
-    out: &mut Vec<u8>,
+/// Writes the fields of a message as they are read.
+struct Fields<'a> {
+    table: &'a Message,
+    out: &'a mut Vec<u8>,
     depth: usize,
-) -> Result<(), String> {
-    if depth > MAX_DEPTH {
-        return Err(format!("Messages are nested more than {MAX_DEPTH} deep"));
-    }
-    for (name, value) in object {
-        // Unknown names are ignored: clients send fields of other versions.
-        if let Some(field) = table.field_named(name) {
-            put(field, value, out, depth)?;
-        }
-    }
-    Ok(())
 }
 
-fn put(field: &Field, value: &Value, out: &mut Vec<u8>, depth: usize) -> Result<(), String> {
-    match (value, field.kind) {
-        (Value::Null, _) => Ok(()),
-        (Value::Array(items), _) if field.is_repeated() => items
-            .iter()
-            .try_for_each(|item| put(field, item, out, depth)),
-        (Value::Object(object), Kind::Message(entry)) if field.label == Label::Map => {
-            put_map(field, entry, object, out, depth)
+impl<'de> Visitor<'de> for Fields<'_> {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a JSON object")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut object: A) -> Result<(), A::Error> {
+        let Self { table, out, depth } = self;
+        if depth > MAX_DEPTH {
+            let text = format!("Messages are nested more than {MAX_DEPTH} deep");
+            return Err(Error::custom(text));
         }
-        (Value::Object(object), Kind::Message(submessage)) => {
-            let mut body = Vec::new();
-            put_fields(submessage, object, &mut body, depth + 1)?;
-            put_delimited(field, &body, out);
-            Ok(())
+        let mut seen = 0_u64;
+        while let Some(name) = object.next_key::<&str>()? {
+            let Some((place, field)) = table.field_named(name) else {
+                // Unknown names are ignored: clients send fields of other versions.
+                object.next_value::<Value>()?;
+                continue;
+            };
+            if seen & (1 << place) != 0 {
+                return Err(Error::duplicate_field(field.name));
+            }
+            seen |= 1 << place;
+            object.next_value_seed(FieldValue { field, out, depth })?;
         }
-        (Value::String(text), _) => put_string(field, text, out),
-        (Value::Number(number), _) => put_number(field, number, out),
-        (Value::Bool(value), Kind::Bool) => {
-            put_varint(field, u64::from(*value), out);
-            Ok(())
+        Ok(())
+    }
+}
+
+/// Writes the value of one field.
+struct FieldValue<'a> {
+    field: &'a Field,
+    out: &'a mut Vec<u8>,
+    depth: usize,
+}
+
+impl<'de> DeserializeSeed<'de> for FieldValue<'_> {
+    type Value = ();
+
+    fn deserialize<D: Deserializer<'de>>(self, value: D) -> Result<(), D::Error> {
+        value.deserialize_any(self)
+    }
+}
+
+impl<'de> Visitor<'de> for FieldValue<'_> {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a JSON value")
+    }
+
+    fn visit_unit<E: Error>(self) -> Result<(), E> {
+        Ok(())
+    }
+
+    fn visit_bool<E: Error>(self, value: bool) -> Result<(), E> {
+        let Kind::Bool = self.field.kind else {
+            return Err(E::custom(unexpected("boolean", self.field)));
+        };
+        put_varint(self.field, u64::from(value), self.out);
+        Ok(())
+    }
+
+    fn visit_i64<E: Error>(self, value: i64) -> Result<(), E> {
+        put_number(self.field, &value.into(), self.out).map_err(E::custom)
+    }
+
+    fn visit_u64<E: Error>(self, value: u64) -> Result<(), E> {
+        put_number(self.field, &value.into(), self.out).map_err(E::custom)
+    }
+
+    fn visit_f64<E: Error>(self, value: f64) -> Result<(), E> {
+        let number = Number::from_f64(value).ok_or_else(|| E::custom("number out of range"))?;
+        put_number(self.field, &number, self.out).map_err(E::custom)
+    }
+
+    fn visit_str<E: Error>(self, text: &str) -> Result<(), E> {
+        put_string(self.field, text, self.out).map_err(E::custom)
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<(), A::Error> {
+        let Self { field, out, depth } = self;
+        if !field.is_repeated() {
+            return Err(Error::custom(unexpected("array", field)));
         }
-        (Value::Array(_), _) => Err(unexpected("array", field)),
-        (Value::Object(_), _) => Err(unexpected("object", field)),
-        (Value::Bool(_), _) => Err(unexpected("boolean", field)),
+        while let Some(()) = items.next_element_seed(FieldValue { field, out, depth })? {}
+        Ok(())
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, object: A) -> Result<(), A::Error> {
+        let Self { field, out, depth } = self;
+        let Kind::Message(table) = field.kind else {
+            return Err(Error::custom(unexpected("object", field)));
+        };
+        if field.label == Label::Map {
+            let pairs = Map::deserialize(MapAccessDeserializer::new(object))?;
+            return put_map(field, table, &pairs, out, depth).map_err(Error::custom);
+        }
+        encode_key(field.number, WireType::LengthDelimited, out);
+        let (begin, depth) = (out.len(), depth + 1);
+        Fields { table, out, depth }.visit_map(object)?;
+        // The length is known last, and stands first.
+        let length = out.len() - begin;
+        encode_varint(length as u64, out);
+        out[begin..].rotate_left(length);
+        Ok(())
     }
 }
 
@@ -83,7 +180,11 @@ fn put_map(
             // As in Mesos, the pair is there; its value will miss its required fields.
             (Value::Null, Kind::Message(_)) => put_delimited(value_field, &[], &mut body),
             // The pair is one more level of nesting than the JSON shows.
-            _ => put(value_field, value, &mut body, depth + 1)?,
+            _ => {
+                let (field, out, depth) = (value_field, &mut body, depth + 1);
+                let read = FieldValue { field, out, depth }.deserialize(value);
+                read.map_err(|error| error.to_string())?;
+            }
         }
         put_delimited(field, &body, out);
     }

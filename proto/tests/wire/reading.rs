@@ -2,6 +2,7 @@
 //! each error.
 
 use caprock_proto::mesos::v1::scheduler::{Call, OfferConstraints};
+use caprock_proto::mesos::v1::value::Set;
 use caprock_proto::mesos::v1::{
     Address, CommandInfo, ContainerId, FrameworkInfo, Offer, OfferFilters, Resource, TaskStatus,
     Value, value,
@@ -302,4 +303,18 @@ fn lists_of_messages() {
         ))
     );
     assert_eq!(Value::list_from_json(b"[]"), Ok(vec![]));
+}
+
+#[test]
+fn the_last_of_a_name_counts_however_it_is_spelled() {
+    for name in ["item", r"\u0069tem"] {
+        let set: Set = read(&format!(r#"{{"item":["a"],"{name}":["b"]}}"#));
+        assert_eq!(set.item, ["b"]);
+    }
+    assert_eq!(read::<Set>(r#"{"item":7,"item":"b"}"#).item, ["b"]);
+}
+
+#[test]
+fn an_error_of_syntax_comes_before_one_of_type() {
+    assert!(syntax_error(br#"{"type":true,"#).contains("EOF"));
 }
