@@ -11,7 +11,7 @@ use http::{HeaderMap, Request, Response, StatusCode};
 use http_body_util::Full;
 use hyper::body::Incoming;
 use hyper_util::client::legacy::{Client, Error};
-use hyper_util::rt::TokioExecutor;
+use hyper_util::rt::{TokioExecutor, TokioTimer};
 use tokio::time::Instant;
 
 use super::headers::{CLIENT, FORWARDED_BY, NOT_LEADER, PRINCIPAL};
@@ -20,8 +20,10 @@ use crate::access;
 
 /// A member on the same network answers a connection attempt within this.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_000);
+/// A shared connection that is silent for so long is asked, and given up after as long again.
+const PING_TIMEOUT: Duration = Duration::from_secs(2);
 /// Connections to one member that are kept for later requests.
-pub const IDLE_CONNECTIONS: usize = 32;
+const IDLE_CONNECTIONS: usize = 32;
 /// Wait before asking again while an election goes on.
 pub const RETRY: Duration = Duration::from_millis(25);
 
@@ -74,10 +76,16 @@ pub struct Answered {
     pub response: Response<Incoming>,
 }
 
+/// Among the extensions of a request that is small, comes in numbers, and may be repeated.
+#[derive(Debug, Clone, Copy)]
+pub struct Multiplexed;
+
 /// Sends requests to other members.
 #[derive(Debug, Clone)]
 pub struct Forwarder {
     client: Client<Connector, Full<Bytes>>,
+    /// HTTP/2: requests that are under way together share a connection, and its writes.
+    multiplexed: Client<Connector, Full<Bytes>>,
     name: HeaderValue,
 }
 
@@ -87,9 +95,19 @@ impl Forwarder {
         let connector = link.with_timeout(CONNECT_TIMEOUT);
         let client = Client::builder(TokioExecutor::new())
             .pool_max_idle_per_host(IDLE_CONNECTIONS)
+            .build(connector.clone());
+        let multiplexed = Client::builder(TokioExecutor::new())
+            .http2_only(true)
+            .timer(TokioTimer::new())
+            .http2_keep_alive_interval(PING_TIMEOUT)
+            .http2_keep_alive_timeout(PING_TIMEOUT)
             .build(connector);
         let name = HeaderValue::from_str(name).unwrap_or(HeaderValue::from_static("caprock"));
-        Self { client, name }
+        Self {
+            client,
+            multiplexed,
+            name,
+        }
     }
 
     /// Sends a request once.
@@ -136,7 +154,10 @@ impl Forwarder {
         if let Some(principal) = access::certified_principal(parts) {
             headers.extend(HeaderValue::from_str(&principal).map(|value| (PRINCIPAL, value)));
         }
-        self.client.request(request).await
+        match parts.extensions.get::<Multiplexed>() {
+            Some(_) => self.multiplexed.request(request).await,
+            None => self.client.request(request).await,
+        }
     }
 }
 

@@ -21,7 +21,7 @@ use hyper::body::Incoming;
 use prost::Message;
 use tokio::time::Instant;
 
-use super::forward::{Attempt, NoAnswer, RETRY};
+use super::forward::{Attempt, Multiplexed, NoAnswer, RETRY};
 use super::headers::{self, IDEMPOTENCY_KEY, TERM, VOUCHED_ACCEPT};
 use super::passed_on::pass_on;
 use super::sessions::{NoUpstream, SharedSession, Upstream};
@@ -67,6 +67,9 @@ pub async fn carry(
     if kind == call::Type::Teardown {
         session.tear_down();
     }
+    if kind == call::Type::Acknowledge {
+        parts.extensions.insert(Multiplexed);
+    }
     let held = Held {
         gateway,
         session,
@@ -80,8 +83,7 @@ pub async fn carry(
     held.run().await
 }
 
-/// As `carry`, for a call whose order among others does not matter. Its answer comes out of what is
-/// returned.
+/// As `carry`, without waiting: the answer comes out of what is returned.
 pub async fn begin(
     gateway: &Gateway,
     session: &Arc<SharedSession>,
@@ -89,11 +91,13 @@ pub async fn begin(
     body: Bytes,
     call: Call,
 ) -> impl Future<Output = Reply> + use<> {
-    let place = Arc::clone(&session.calls_at_once).acquire_owned().await;
+    let mut ticket = session.in_flight.enter(&call).await;
     let (gateway, session) = (gateway.clone(), Arc::clone(session));
     let carried = tokio::spawn(async move {
-        let _place = place;
-        carry(&gateway, &session, parts, body, &call).await
+        ticket.turn().await;
+        let answer = carry(&gateway, &session, parts, body, &call).await;
+        drop(ticket);
+        answer
     });
     async {
         carried

@@ -8,11 +8,12 @@
 //! ```
 //!
 //! Reading order: `leader`, `forward`, `passed_on`, `session`, `sessions`, `subscription`, `hold`,
-//! `standalone`; `libmesos` for schedulers that speak the older protocol.
+//! `in_flight`, `standalone`; `libmesos` for schedulers that speak the older protocol.
 
 mod forward;
 pub mod headers;
 mod hold;
+mod in_flight;
 mod leader;
 pub(crate) mod libmesos;
 mod passed_on;
@@ -45,6 +46,7 @@ use crate::driver::NO_LEADER;
 use crate::http::STREAM_ID;
 use forward::{Forwarder, NoAnswer, Patience};
 use headers::{DRIVER_PROOF, IDEMPOTENCY_KEY, RESUMES, TERM, VOUCHED_ACCEPT};
+use in_flight::InFlight;
 use passed_on::pass_on;
 use sessions::GatewaySessions;
 
@@ -135,7 +137,8 @@ impl Gateway {
         };
         let session = headers::text(&parts.headers, &STREAM_ID)
             .and_then(|stream_id| self.sessions.find(stream_id));
-        if let (call::Type::Acknowledge, Some(session)) = (call.r#type(), &session)
+        if let Some(session) = &session
+            && InFlight::takes(&call)
             && let Some(pipeline) = parts.extensions.remove::<Pipeline>()
         {
             let answer = hold::begin(self, session, parts, body, call).await;

@@ -9,10 +9,10 @@ use caprock_http::backlog::Backlog;
 use caprock_http::stream;
 use caprock_proto::MediaType;
 use caprock_proto::mesos::v1::scheduler::Event;
-use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-use super::forward::IDLE_CONNECTIONS;
+use super::in_flight::InFlight;
 use super::subscription::{Claim, Subscription};
 
 /// The leader that has a session's stream.
@@ -61,8 +61,7 @@ pub struct SharedSession {
     media: MediaType,
     /// A TEARDOWN was sent: the end of the stream is no accident.
     tearing_down: AtomicBool,
-    /// Bounds the calls that are forwarded without waiting: each needs a connection.
-    pub calls_at_once: Arc<Semaphore>,
+    pub in_flight: InFlight,
 }
 
 impl SharedSession {
@@ -80,7 +79,7 @@ impl SharedSession {
             media,
             backlog: Backlog::default(),
             tearing_down: AtomicBool::new(false),
-            calls_at_once: Arc::new(Semaphore::new(IDLE_CONNECTIONS)),
+            in_flight: InFlight::default(),
         };
         shared.open(upstream);
         shared

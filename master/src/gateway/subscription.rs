@@ -51,6 +51,7 @@ pub struct Subscription {
     offers: BTreeMap<String, Known>,
     /// Offers of lost leaders, and when they were rescinded.
     rescinded: BTreeMap<String, (Known, Instant)>,
+    swept_at: Option<Instant>,
 }
 
 /// The effect of an event on its stream.
@@ -78,6 +79,7 @@ impl Subscription {
             term: 0,
             offers: BTreeMap::new(),
             rescinded: BTreeMap::new(),
+            swept_at: None,
         }
     }
 
@@ -164,8 +166,12 @@ impl Subscription {
 
     /// Takes the offers that a call names out of the list.
     pub fn claim(&mut self, call: &Call, now: Instant) -> Claim {
-        self.rescinded
-            .retain(|_, (_, since)| now.duration_since(*since) < CROSSING);
+        let may_cross = |since: &Instant| now.duration_since(*since) < CROSSING;
+        // Not for each call: a large cluster leaves thousands of them.
+        if !self.swept_at.as_ref().is_some_and(may_cross) {
+            self.rescinded.retain(|_, (_, since)| may_cross(since));
+            self.swept_at = Some(now);
+        }
         let ids: &[OfferId] = match (&call.accept, &call.decline) {
             (Some(accept), _) => &accept.offer_ids,
             (None, Some(decline)) => &decline.offer_ids,
@@ -173,7 +179,10 @@ impl Subscription {
         };
         let mut take = |id: &OfferId| {
             let out = self.offers.remove(&id.value);
-            out.or_else(|| self.rescinded.remove(&id.value).map(|(known, _)| known))
+            out.or_else(|| {
+                let (known, since) = self.rescinded.remove(&id.value)?;
+                may_cross(&since).then_some(known)
+            })
         };
         Claim {
             offers: ids.iter().filter_map(&mut take).collect(),

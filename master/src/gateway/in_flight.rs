@@ -1,0 +1,152 @@
+//! The calls that a scheduler sends without waiting for answers, on their way to the leader.
+//! Acknowledgements go side by side; ACCEPT and REVIVE keep their order, and hold nothing else up.
+
+use std::sync::{Arc, Mutex, PoisonError};
+
+use caprock_proto::mesos::v1::scheduler::{Call, call};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+
+const CALLS_MAX: usize = 64;
+
+/// Those of one scheduler.
+#[derive(Debug)]
+pub struct InFlight {
+    places: Arc<Semaphore>,
+    calls: Mutex<Vec<Earlier>>,
+}
+
+#[derive(Debug)]
+struct Earlier {
+    /// The task, if the call is an acknowledgement.
+    acknowledges: Option<String>,
+    /// Closed when the call is answered.
+    open: watch::Receiver<()>,
+}
+
+/// The place of a call among the others, until it is dropped.
+#[derive(Debug)]
+pub struct Ticket {
+    after: Vec<watch::Receiver<()>>,
+    _open: watch::Sender<()>,
+    _place: OwnedSemaphorePermit,
+}
+
+impl Default for InFlight {
+    fn default() -> Self {
+        Self {
+            places: Arc::new(Semaphore::new(CALLS_MAX)),
+            calls: Mutex::default(),
+        }
+    }
+}
+
+impl InFlight {
+    /// Whether the next call may be read before this one is answered.
+    pub fn takes(call: &Call) -> bool {
+        use call::Type::{Accept, Acknowledge, Revive};
+        matches!(call.r#type(), Acknowledge | Accept | Revive)
+    }
+
+    /// Waits while there are too many.
+    pub async fn enter(&self, call: &Call) -> Ticket {
+        let place = Arc::clone(&self.places).acquire_owned().await;
+        let acknowledge = call.acknowledge.as_ref();
+        let acknowledges = acknowledge
+            .filter(|_| call.r#type() == call::Type::Acknowledge)
+            .map(|acknowledge| acknowledge.task_id.value.clone());
+        let mut calls = self.calls.lock().unwrap_or_else(PoisonError::into_inner);
+        calls.retain(|earlier| earlier.open.has_changed().is_ok());
+        let comes_first = |earlier: &&Earlier| match &earlier.acknowledges {
+            // The id of a task is free only when the log has the acknowledgement of its end.
+            Some(task) => launches(call, task),
+            None => acknowledges.is_none(),
+        };
+        let after = calls
+            .iter()
+            .filter(comes_first)
+            .map(|earlier| earlier.open.clone())
+            .collect();
+        let (sender, open) = watch::channel(());
+        calls.push(Earlier { acknowledges, open });
+        Ticket {
+            after,
+            _open: sender,
+            _place: place.expect("nobody closes it"),
+        }
+    }
+}
+
+impl Ticket {
+    /// Returns when the calls are answered that this one must not overtake.
+    pub async fn turn(&mut self) {
+        for open in &mut self.after {
+            while open.changed().await.is_ok() {}
+        }
+    }
+}
+
+fn launches(call: &Call, task: &str) -> bool {
+    let mut operations = call.accept.iter().flat_map(|accept| &accept.operations);
+    operations.any(|operation| {
+        let alone = operation
+            .launch
+            .iter()
+            .flat_map(|launch| &launch.task_infos);
+        let grouped = operation
+            .launch_group
+            .iter()
+            .flat_map(|launch| &launch.task_group.tasks);
+        alone.chain(grouped).any(|info| info.task_id.value == task)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use caprock_proto::MesosMessage;
+    use futures::FutureExt;
+    use serde_json::json;
+
+    use super::*;
+
+    fn enter(calls: &InFlight, kind: &str, task: &str) -> Ticket {
+        let id = json!({"value": task});
+        let about = json!({"name": "", "uuid": "", "task_id": id, "agent_id": id});
+        let call = match kind {
+            "ACCEPT" => {
+                let operation = json!({"launch": {"task_infos": [about]}});
+                json!({"type": kind, "accept": {"operations": [operation]}})
+            }
+            _ => json!({"type": kind, "acknowledge": about}),
+        };
+        calls
+            .enter(&Call::from_json_value(&call).unwrap())
+            .now_or_never()
+            .unwrap()
+    }
+
+    fn may_go(ticket: &mut Ticket) -> bool {
+        ticket.turn().now_or_never().is_some()
+    }
+
+    #[test]
+    fn a_launch_waits_for_the_acknowledgement_of_its_own_task_only() {
+        let calls = InFlight::default();
+        let acknowledgement = enter(&calls, "ACKNOWLEDGE", "a");
+        assert!(may_go(&mut enter(&calls, "ACCEPT", "b")));
+        let mut again = enter(&calls, "ACCEPT", "a");
+        assert!(!may_go(&mut again));
+        drop(acknowledgement);
+        assert!(may_go(&mut again));
+    }
+
+    #[test]
+    fn nothing_but_an_acknowledgement_overtakes_a_launch() {
+        let calls = InFlight::default();
+        let launch = enter(&calls, "ACCEPT", "a");
+        let mut revive = enter(&calls, "REVIVE", "");
+        assert!(may_go(&mut enter(&calls, "ACKNOWLEDGE", "b")));
+        assert!(!may_go(&mut revive));
+        drop(launch);
+        assert!(may_go(&mut revive));
+    }
+}
