@@ -2,18 +2,26 @@
 
 use std::io::IsTerminal;
 
-use tracing_subscriber::EnvFilter;
-use tracing_subscriber::fmt::writer::MakeWriterExt;
+use tracing_subscriber::prelude::*;
+use tracing_subscriber::{EnvFilter, fmt};
 
 /// Logs to stderr. `CAPROCK_LOG` takes filters such as `debug` or `caprock_master=trace`.
 pub fn start(filter: &str) -> anyhow::Result<()> {
     let filter = EnvFilter::try_new(filter)
         .map_err(|e| anyhow::anyhow!("--log '{filter}' is not a filter: {e}"))?;
-    tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_writer(std::io::stderr.and(|| caprock_http::own_log::Writer))
+    let stderr = fmt::layer()
+        .with_writer(std::io::stderr)
         .with_ansi(std::io::stderr().is_terminal())
-        .with_target(false)
+        .with_target(false);
+    // Whoever calls READ_LOG is not at that terminal.
+    let kept = fmt::layer()
+        .with_writer(|| caprock_http::own_log::Writer)
+        .with_ansi(false)
+        .with_target(false);
+    tracing_subscriber::registry()
+        .with(filter)
+        .with(kept)
+        .with(stderr)
         .init();
     Ok(())
 }
