@@ -8,8 +8,8 @@ use openraft::entry::RaftEntry;
 use crate::types::{Command, Entry, LogId, Vote};
 
 /// So much stays in memory although it is written: each entry is read again at once, to be applied
-/// and for each follower.
-const KEPT_BYTES: usize = 256 * 1024;
+/// and for each follower. The short logs of this crate's tests have to be read from RocksDB, too.
+const KEPT_BYTES: usize = if cfg!(test) { 512 } else { 256 * 1024 };
 
 #[derive(Debug, Default)]
 pub(super) struct Tail {
