@@ -19,6 +19,7 @@ use caprock_proto::mesos::v1::AgentInfo;
 use rand::Rng;
 use tokio::sync::mpsc;
 
+use crate::port::Port;
 use crate::task;
 use crate::world::World;
 
@@ -57,27 +58,30 @@ struct Simulated {
 
 /// Starts agents whose sessions share one connection with each master; they live until the runtime
 /// ends.
-pub fn spawn(numbers: &[usize], masters: &[String], world: &Arc<World>) -> anyhow::Result<()> {
+pub fn spawn(numbers: &[usize], masters: &[Arc<Port>], world: &Arc<World>) -> anyhow::Result<()> {
     let start = |number: &usize| start(*number, Arc::clone(world));
     let inboxes: Vec<Inbox> = numbers.iter().map(start).collect();
-    for (link, address) in (0..).map(LinkId).zip(masters) {
+    for (link, port) in (0..).map(LinkId).zip(masters) {
         let connector = world.link.clone();
         if let [alone] = &inboxes[..] {
             tokio::spawn(master_link::run(
                 link,
-                address.clone(),
+                port.address.clone(),
                 connector,
                 alone.clone(),
             ));
             continue;
         }
-        let channel = master_link::endpoint(address)?.connect_with_connector_lazy(connector);
+        let channel = master_link::endpoint(&port.address)?.connect_with_connector_lazy(connector);
         for inbox in &inboxes {
-            let (address, channel, inbox) = (address.clone(), channel.clone(), inbox.clone());
-            let connect = move || std::future::ready(Ok(channel.clone()));
-            tokio::spawn(
-                async move { master_link::run_over(link, &address, connect, inbox).await },
-            );
+            let (port, channel, inbox) = (Arc::clone(port), channel.clone(), inbox.clone());
+            tokio::spawn(async move {
+                let connect = || async {
+                    port.open().await;
+                    Ok(channel.clone())
+                };
+                master_link::run_over(link, &port.address, connect, inbox).await;
+            });
         }
     }
     Ok(())

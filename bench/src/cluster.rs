@@ -10,6 +10,7 @@ use caprock_local_cluster::{Net, Process, Signal, Spec, free_ports};
 use caprock_proto::mesos::v1::master::{Call, call};
 use caprock_proto::mesos::v1::quota::QuotaConfig;
 use caprock_proto::mesos::v1::value::Scalar;
+use tokio::runtime::{Builder, Runtime};
 
 use crate::{Fault, Options};
 
@@ -27,6 +28,8 @@ pub struct Cluster {
     pub gateway_addresses: Vec<String>,
     /// Between the masters, if one is to be isolated.
     net: Option<Net>,
+    /// The threads of the net: heartbeats must not queue behind thousands of simulated agents.
+    proxies: Option<Runtime>,
     admin: Admin,
     patience: Duration,
 }
@@ -46,13 +49,17 @@ impl Cluster {
             addresses: addresses.clone(),
             gateway_addresses: gateway_ports.iter().map(|p| address(*p)).collect(),
             net: isolates.then(Net::default),
+            proxies: None,
             admin: Admin::new(targets),
             patience: options.patience,
         };
-        if let Some(net) = &cluster.net {
+        if let Some(net) = cluster.net.clone() {
+            let runtime = Builder::new_multi_thread().enable_all().build()?;
+            let proxies = cluster.proxies.insert(runtime);
             for (place, (front, real)) in fronts.iter().zip(master_ports).enumerate() {
-                net.serve(&name(place), loopback(*front), loopback(*real))
-                    .await?;
+                let (net, front, real) = (net.clone(), loopback(*front), loopback(*real));
+                let serve = async move { net.serve(&name(place), front, real).await };
+                proxies.spawn(serve).await??;
             }
         }
         let known = if isolates { fronts } else { master_ports };
@@ -226,6 +233,15 @@ impl Cluster {
     fn check_runs(&mut self) -> Result<()> {
         let mut children = self.masters.iter_mut().chain(&mut self.gateways);
         children.try_for_each(Process::check_runs)
+    }
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        // A task may not wait for the threads of a runtime.
+        if let Some(proxies) = self.proxies.take() {
+            proxies.shutdown_background();
+        }
     }
 }
 

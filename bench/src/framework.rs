@@ -25,6 +25,9 @@ use calls::{Caller, Outcome};
 
 /// Offers that are held for launches to come; more are declined.
 const OFFERS_HELD: usize = 100;
+/// How long an agent is not offered again whose offer was not wanted.
+pub const REFUSAL: Duration = Duration::from_secs(10);
+const REFUSAL_AT_REST: Duration = Duration::from_secs(3_600);
 /// Steady tasks per ACCEPT, so that they spread over the agents.
 const BATCH_MAX: usize = 10;
 const TICK: Duration = Duration::from_millis(100);
@@ -62,6 +65,7 @@ pub struct Plan {
     pub steady: usize,
     pub launches_per_second: f64,
     pub load_task: Duration,
+    pub rests: bool,
     pub patience: Duration,
 }
 
@@ -264,7 +268,9 @@ impl Framework {
         }
         self.launch();
         if !unwanted.is_empty() {
-            self.caller.decline(unwanted);
+            let rests = self.plan.rests && self.steady >= self.plan.steady;
+            self.caller
+                .decline(unwanted, if rests { REFUSAL_AT_REST } else { REFUSAL });
         }
     }
 

@@ -24,6 +24,7 @@ mod framework;
 mod ledger;
 pub mod options;
 pub mod plot;
+mod port;
 pub mod report;
 mod run;
 pub mod scale;

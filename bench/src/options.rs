@@ -29,6 +29,8 @@ pub struct Options {
     pub faults: Vec<Fault>,
     /// Short tasks that are launched per second, over all frameworks.
     pub launches_per_second: f64,
+    /// Frameworks that have their tasks refuse further offers for good, and not for some seconds.
+    pub rests: bool,
     /// How long a short task runs.
     #[serde(rename = "load_task_ms", serialize_with = "as_ms")]
     pub load_task: Duration,
@@ -68,6 +70,7 @@ impl Options {
         Self {
             program,
             agents: 50,
+            rests: false,
             agents_per_connection: 1,
             tasks: 500,
             frameworks: 4,

@@ -13,6 +13,7 @@ use tokio::sync::oneshot;
 
 use crate::cluster::{Cluster, MASTERS};
 use crate::framework::{self, AuditResult, Handle, Order, Plan};
+use crate::port::Port;
 use crate::report::{Counts, Report, Round};
 use crate::start::Start;
 use crate::watch::Marks;
@@ -25,6 +26,8 @@ const GUARANTEE: f64 = 0.1;
 const CPUS_PER_AGENT: f64 = 8.0;
 /// Open files of this process beside the agents' sessions.
 const FILES_SPARE: u64 = 500;
+/// A launch now and then moves a few offers.
+const DECLINED_AT_REST: u64 = 200;
 /// How often it is told how far a slow start is.
 const TELL: Duration = Duration::from_secs(5);
 
@@ -104,7 +107,8 @@ impl Bench {
             start: Start::default(),
             rounds: Vec::new(),
         };
-        let masters = bench.cluster.addresses.clone();
+        let addresses = bench.cluster.addresses.iter().cloned();
+        let masters: Vec<_> = addresses.map(Port::new).map(Arc::new).collect();
         let first = Instant::now();
         let numbers: Vec<usize> = (0..bench.options.agents).collect();
         for numbers in numbers.chunks(bench.options.agents_per_connection) {
@@ -117,6 +121,9 @@ impl Bench {
         bench.wait_until_running().await?;
         bench.audit().await?;
         bench.wait_until_answered().await?;
+        if bench.options.rests {
+            bench.wait_until_at_rest().await?;
+        }
         let leader = bench.cluster.leader().await?;
         bench.start.watch(&bench.cluster.masters, leader).await?;
         Ok(bench)
@@ -188,6 +195,7 @@ impl Bench {
                 steady: share + usize::from(number < self.options.tasks % count),
                 launches_per_second: self.options.launches_per_second / count as f64,
                 load_task: self.options.load_task,
+                rests: self.options.rests,
                 patience: self.options.patience,
             };
             let world = Arc::clone(&self.world);
@@ -211,6 +219,24 @@ impl Bench {
         let due = number(&counts.calls_due);
         self.wait("calls are answered", due, || number(&counts.calls_done))
             .await
+    }
+
+    /// Waits until the frameworks have refused for good what they do not need.
+    async fn wait_until_at_rest(&self) -> Result<()> {
+        let declined = || self.world.counts.declined.load(Ordering::Relaxed);
+        let began = Instant::now();
+        loop {
+            self.say("waiting until offers come to rest");
+            let before = declined();
+            tokio::time::sleep(framework::REFUSAL).await;
+            if declined() - before <= DECLINED_AT_REST {
+                return Ok(());
+            }
+            anyhow::ensure!(
+                began.elapsed() < self.options.patience,
+                "offers do not come to rest"
+            );
+        }
     }
 
     async fn round(&mut self, number: usize, fault: Fault) -> Result<()> {

@@ -12,8 +12,8 @@ use crate::{Options, run};
 pub struct Size {
     pub agents: usize,
     pub tasks: usize,
-    /// In the order of [`FIGURES`].
-    pub figures: [f64; FIGURES.len()],
+    /// In the order of [`FIGURES`]; none for what did not happen in time.
+    pub figures: [Option<f64>; FIGURES.len()],
     /// Whether nothing was lost, doubled or broken.
     pub clean: bool,
 }
@@ -52,12 +52,15 @@ pub async fn measure(options: Options, agents: usize, tasks_per_agent: usize) ->
 impl Size {
     fn of(report: &Report) -> Self {
         let start = &report.start;
-        let [leader, offer, launch, attached] = SHOWN.map(|phase| report.phases[phase].p50_ms);
+        let [leader, offer, launch, attached] = SHOWN.map(|place| {
+            let phase = &report.phases[place];
+            (phase.rounds > 0).then_some(phase.p50_ms)
+        });
         let figures = [
-            start.attach_seconds,
-            start.leader_mb,
-            start.follower_mb,
-            start.cpu_percent,
+            Some(start.attach_seconds),
+            Some(start.leader_mb),
+            Some(start.follower_mb),
+            Some(start.cpu_percent),
             leader,
             offer,
             launch,
@@ -103,7 +106,7 @@ pub fn svg(sizes: &[Size]) -> String {
         );
         let points = sizes
             .iter()
-            .map(|size| (size.agents as f64, size.figures[place]));
+            .filter_map(|size| Some((size.agents as f64, size.figures[place]?)));
         panel(
             &mut out,
             corner,
@@ -181,14 +184,18 @@ mod tests {
     }
 
     #[test]
-    fn each_size_is_a_point_in_each_panel() {
+    fn each_figure_that_was_measured_is_a_point() {
         let size = |agents, value| Size {
             agents,
             tasks: 10 * agents,
             figures: [value; FIGURES.len()],
             clean: true,
         };
-        let svg = svg(&[size(1000, 4.26), size(5000, 20.4)]);
+        let svg = svg(&[
+            size(1000, Some(4.26)),
+            size(5000, Some(20.4)),
+            size(9000, None),
+        ]);
         assert_eq!(svg.matches("<circle").count(), 2 * FIGURES.len());
         assert_eq!(svg.matches(">4.3<").count(), FIGURES.len());
         assert_eq!(svg.matches(">20<").count(), FIGURES.len());

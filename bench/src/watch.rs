@@ -17,6 +17,8 @@ struct State {
     term: u64,
     /// The term in which each agent is attached; 0 for none.
     attached: Vec<u64>,
+    /// How many of them are attached in the highest term.
+    attached_now: usize,
     /// Sessions with masters in which the master has spoken.
     sessions: usize,
     /// Who made the offers that were seen so far.
@@ -73,6 +75,7 @@ impl Watch {
             state: Mutex::new(State {
                 term: 0,
                 attached: vec![0; agents],
+                attached_now: 0,
                 sessions: 0,
                 makers: BTreeSet::new(),
                 frameworks,
@@ -109,6 +112,7 @@ impl Watch {
             return;
         }
         state.term = term;
+        state.attached_now = state.attached.iter().filter(|own| **own >= term).count();
         if let Some(round) = state.round.as_mut().filter(|r| term > r.term_before) {
             let at = round.began.elapsed();
             round.marks.leader.get_or_insert(at);
@@ -120,8 +124,8 @@ impl Watch {
     /// An agent is attached in this term.
     pub fn attached(&self, agent: usize, term: u64) {
         let mut state = self.lock();
-        state.attached[agent] = term;
-        if state.attached_now() < state.attached.len() {
+        state.set_attached(agent, term);
+        if state.attached_now < state.attached.len() {
             return;
         }
         let current = state.term;
@@ -133,12 +137,12 @@ impl Watch {
 
     /// It is not any more.
     pub fn detached(&self, agent: usize) {
-        self.lock().attached[agent] = 0;
+        self.lock().set_attached(agent, 0);
     }
 
     /// How many agents are attached to the current leader.
     pub fn attached_now(&self) -> usize {
-        self.lock().attached_now()
+        self.lock().attached_now
     }
 
     /// A session with a master works.
@@ -207,9 +211,10 @@ impl Watch {
 }
 
 impl State {
-    fn attached_now(&self) -> usize {
-        let current = |term: &&u64| **term > 0 && **term >= self.term;
-        self.attached.iter().filter(current).count()
+    fn set_attached(&mut self, agent: usize, term: u64) {
+        let before = std::mem::replace(&mut self.attached[agent], term);
+        let counts = |term: u64| usize::from(term > 0 && term >= self.term);
+        self.attached_now = self.attached_now + counts(term) - counts(before);
     }
 }
 

@@ -33,6 +33,8 @@ pub struct Counts {
     pub finished: AtomicU64,
     /// Launches that were answered with TASK_DROPPED because their offer was gone.
     pub refused: AtomicU64,
+    /// Offers that were declined.
+    pub declined: AtomicU64,
     /// Streams of frameworks that ended, broke or began anew.
     pub streams_broken: AtomicU64,
     /// Calls of frameworks that got no success.

@@ -2,6 +2,8 @@
 //! nobody from reading events. A bound on how many are under way keeps connections few.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use caprock_client::{ClientError, Scheduler};
 use caprock_proto::mesos::v1::offer::{Operation, operation};
@@ -17,8 +19,6 @@ const CALLS_MAX: usize = 8;
 const ANSWERS_MAX: usize = 8;
 const WAITING_MAX: usize = 200;
 const TASKS_PER_QUESTION: usize = 200;
-/// How long an agent is not offered again whose offer was not wanted.
-const REFUSE_SECONDS: f64 = 10.0;
 
 /// What became of an ACCEPT.
 #[derive(Debug)]
@@ -94,10 +94,12 @@ impl Caller {
         });
     }
 
-    pub fn decline(&self, offers: Vec<OfferId>) {
+    pub fn decline(&self, offers: Vec<OfferId>, refusal: Duration) {
+        let declined = &self.world.counts.declined;
+        declined.fetch_add(offers.len() as u64, Ordering::Relaxed);
         let decline = call::Decline {
             offer_ids: offers,
-            filters: Some(refuse(REFUSE_SECONDS)),
+            filters: Some(refuse(refusal.as_secs_f64())),
         };
         let call = Call {
             r#type: Some(call::Type::Decline as i32),

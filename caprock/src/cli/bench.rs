@@ -75,6 +75,7 @@ impl ScaleFlags {
             kills: self.kills,
             faults: vec![Fault::Kill],
             launches_per_second: 1.0,
+            rests: true,
             ..Options::new(program)
         }
     }

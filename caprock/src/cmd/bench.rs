@@ -105,7 +105,10 @@ impl Row for SizeRow {
 
     fn cells(&self) -> Vec<String> {
         let figures = self.0.figures.iter().zip(scale::FIGURES);
-        let cells = figures.map(|(value, (_, unit))| format!("{} {unit}", scale::round(*value)));
+        let cells = figures.map(|(value, (_, unit))| match value {
+            Some(value) => format!("{} {unit}", scale::round(*value)),
+            None => "not in time".to_owned(),
+        });
         let mut row = vec![self.0.agents.to_string()];
         row.extend(cells);
         row
