@@ -4,6 +4,7 @@
 
 mod harness;
 
+use caprock_core_testing::leader::caller;
 use caprock_leader::{AgentSessionId, Config, Input};
 use caprock_model::{DurationMs, Inventory};
 use caprock_proto::caprock::session::{
@@ -11,6 +12,7 @@ use caprock_proto::caprock::session::{
     from_master, order::Order,
 };
 use caprock_proto::mesos::v1::TaskState;
+use caprock_proto::mesos::v1::scheduler::{Call, call};
 use harness::{Harness, Scheduler, framework_info, launch, task};
 
 const AGENT: &str = "cpus:4;mem:1024";
@@ -250,6 +252,8 @@ fn an_agent_with_work_to_do_does_not_wait_for_its_turn() {
     });
     harness.agent_as("a", "", AGENT);
     let scheduler = harness.subscribe(framework_info(&[]));
+    harness.pass(10);
+    let offer = harness.offers(scheduler.session).pop().unwrap();
     harness.elect();
     connect(&mut harness);
     let session = AgentSessionId(harness.fresh());
@@ -266,8 +270,18 @@ fn an_agent_with_work_to_do_does_not_wait_for_its_turn() {
             .any(|message| matches!(message, from_master::Message::Ping(ping) if !ping.attached))
     };
     assert!(!is_asked(&harness));
-    let offer = harness.offers(scheduler.session).pop().unwrap();
-    let operations = vec![launch(vec![task("t", &offer, "cpus:1")])];
-    harness.accept(&scheduler, &[&offer], operations);
+    // A gateway has held this call through the election.
+    let accept = Some(call::Accept {
+        offer_ids: vec![offer.id.clone()],
+        operations: vec![launch(vec![task("t", &offer, "cpus:1")])],
+        filters: None,
+    });
+    let mut gateway = caller(scheduler.session);
+    gateway.former_offers = vec![offer];
+    let call = Call {
+        accept,
+        ..Call::default()
+    };
+    harness.call_as(&scheduler, gateway, call::Type::Accept, call);
     assert!(is_asked(&harness));
 }
