@@ -41,6 +41,8 @@ pub enum TimerKey {
     OfferExpiry(String),
     /// Ping the attached agents and count the misses.
     PingAgents,
+    /// The next slice of these pings leaves.
+    SendPings,
     /// An agent that has not attached since the election or since it disconnected.
     AgentDeadline(String),
     /// The removal rate limit lets the next missing agent go.

@@ -54,6 +54,7 @@ mod tasks;
 mod view;
 
 use caprock_model::{DurationMs, Millis};
+use caprock_proto::caprock::session::from_agent;
 use caprock_registry::Registry;
 
 pub use allocate::explain::{cluster_view_of, task_facts};
@@ -101,6 +102,13 @@ impl Leader {
 
     /// Takes one input and adds what has to be done to `out`, in order.
     pub fn step(&mut self, registry: &Registry, now: Millis, input: Input, out: &mut Effects) {
+        self.take(registry, now, input, out);
+        self.flush(registry, now, out);
+    }
+
+    /// The first half of a step. Status updates that are taken in a row before one
+    /// [`flush`](Self::flush) share an entry of the log.
+    pub fn take(&mut self, registry: &Registry, now: Millis, input: Input, out: &mut Effects) {
         let mut cx = StepContext {
             registry,
             now,
@@ -121,6 +129,20 @@ impl Leader {
                 Some(state) => state.step(&mut cx, input),
                 None => refuse(&mut cx, &input),
             },
+        }
+    }
+
+    /// Proposes the status updates that wait.
+    pub fn flush(&mut self, registry: &Registry, now: Millis, out: &mut Effects) {
+        let mut cx = StepContext {
+            registry,
+            now,
+            config: &self.config,
+            metrics: &mut self.metrics,
+            out,
+        };
+        if let Some(state) = &mut self.state {
+            state.task_handler().flush_updates(&mut cx);
         }
     }
 
@@ -162,6 +184,10 @@ fn abandon(state: &mut Option<Box<LeaderState>>, cx: &mut StepContext<'_>) {
 
 impl LeaderState {
     fn step(&mut self, cx: &mut StepContext<'_>, input: Input) {
+        // The end of an executor, say, must not overtake the updates that came before it.
+        if !lets_updates_wait(&input) {
+            self.task_handler().flush_updates(cx);
+        }
         match input {
             Input::Elected { .. } | Input::Deposed => {}
             Input::Subscribe {
@@ -214,11 +240,20 @@ impl LeaderState {
             TimerKey::FrameworkDeadline(id) => self.framework_deadline(cx, &id.into()),
             TimerKey::OfferExpiry(id) => self.offer_handler().expire(cx, &id.into()),
             TimerKey::PingAgents => self.ping_agents(cx),
+            TimerKey::SendPings => self.send_pings(cx),
             TimerKey::AgentDeadline(id) => self.agent_deadline(cx, &id.into()),
             TimerKey::GiveUpAgent => self.give_up_next(cx),
             TimerKey::FlushUpdates => self.task_handler().flush_timer(cx),
             TimerKey::ExpireFilters => self.offer_handler().expire_filters(cx),
         }
+    }
+}
+
+fn lets_updates_wait(input: &Input) -> bool {
+    match input {
+        Input::AgentMessage { message, .. } => matches!(message, from_agent::Message::Update(_)),
+        Input::Applied { .. } => true,
+        _ => false,
     }
 }
 

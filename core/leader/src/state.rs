@@ -1,9 +1,9 @@
 //! The soft state of one leadership: everything here is lost with it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use caprock_model::{FrameworkId, Millis};
+use caprock_model::{AgentId, FrameworkId, Millis};
 use caprock_proto::mesos::v1::MasterInfo;
 
 use crate::agents::Agents;
@@ -42,6 +42,8 @@ pub(crate) struct LeaderState {
     pub agents: Agents,
     /// When which agent attaches.
     pub pace: Pace,
+    /// Agents whose ping of this round has not left yet, with its number.
+    pub unsent_pings: VecDeque<(AgentId, u64)>,
     pub proposals: Proposals,
     pub updates: Updates,
     pub allocation: Allocation,
@@ -79,6 +81,7 @@ impl LeaderState {
             filters: Filters::default(),
             agents: Agents::default(),
             pace: Pace::default(),
+            unsent_pings: VecDeque::new(),
             proposals: Proposals::new(term),
             updates: Updates::default(),
             allocation,

@@ -1,8 +1,10 @@
-//! A large cluster is allocated in slices.
+//! A large cluster is allocated, and pinged, in slices.
 
 mod harness;
 
-use caprock_leader::Config;
+use caprock_leader::{Config, Effect};
+use caprock_model::DurationMs;
+use caprock_proto::caprock::session::from_master::Message;
 use caprock_proto::mesos::v1::scheduler::{Call, call};
 use harness::{Harness, framework_info};
 
@@ -29,4 +31,34 @@ fn every_agent_is_offered_in_its_turn_however_often_all_are_asked_for() {
         let sizes: Vec<usize> = offers.map(|event| event.offers.len()).collect();
         assert_eq!(sizes, [3, 3, 3, 1]);
     }
+}
+
+/// How many of 250 agents are pinged in each of the first milliseconds in which any is.
+fn pings_at_once(agent_ping_timeout: DurationMs) -> Vec<usize> {
+    let mut harness = Harness::with(Config {
+        agent_ping_timeout,
+        ..Config::default()
+    });
+    (harness.is_checked, harness.answers_pings) = (false, false);
+    for _ in 0..250 {
+        harness.agent("cpus:1;mem:64");
+    }
+    let is_ping = |effect: &Effect| match effect {
+        Effect::ToAgent { message, .. } => matches!(**message, Message::Ping(_)),
+        _ => false,
+    };
+    let mut counts = Vec::new();
+    for _ in 0..4 * agent_ping_timeout.0 {
+        harness.pass(1);
+        counts.push(harness.take().into_iter().filter(is_ping).count());
+    }
+    assert_eq!(harness.unreachable_agents(), 0);
+    let counts = counts.into_iter().filter(|count| *count > 0);
+    counts.take(4).collect()
+}
+
+#[test]
+fn pings_leave_in_slices_and_all_before_the_next_round() {
+    assert_eq!(pings_at_once(DurationMs(100)), [100, 100, 50, 100]);
+    assert_eq!(pings_at_once(DurationMs(13))[..3], [100, 100, 50 + 100]);
 }

@@ -6,6 +6,7 @@ mod harness;
 
 use std::collections::VecDeque;
 
+use caprock_leader::{Effect, Effects, Input};
 use caprock_proto::caprock::registry::{MarkAgentUnreachable, entry::Command};
 use caprock_proto::caprock::session::{StatusUpdate, from_agent};
 use caprock_proto::mesos::v1::scheduler::{Call, call};
@@ -96,4 +97,49 @@ fn no_task_ends_while_the_log_has_its_agent_as_unreachable() {
     };
     harness.call(&scheduler, call::Type::Acknowledge, call);
     assert_eq!(harness.orders(agent), []);
+}
+
+/// The entries that one turn proposes, in which the agent says this: how many updates each has.
+fn entries_of_turn(words: &[&str]) -> Vec<Option<usize>> {
+    let (mut harness, agent, scheduler) = pair(&[]);
+    let offer = harness.offers(scheduler.session)[0].clone();
+    let tasks = ["a", "b", "c"].map(|id| task(id, &offer, "cpus:1;mem:32"));
+    harness.accept(&scheduler, &[&offer], vec![launch(tasks.to_vec())]);
+    let mut effects = Effects::new();
+    for word in words {
+        let message = match *word {
+            "bye" => from_agent::Message::Unregister(Default::default()),
+            task => from_agent::Message::Update(StatusUpdate {
+                framework_id: scheduler.id.clone(),
+                status: Some(TaskStatus {
+                    task_id: task.into(),
+                    state: TaskState::TaskRunning as i32,
+                    ..TaskStatus::default()
+                }),
+                ..StatusUpdate::default()
+            }),
+        };
+        let session = agent;
+        let input = Input::AgentMessage { session, message };
+        harness
+            .leader
+            .take(&harness.registry, harness.now, input, &mut effects);
+    }
+    harness
+        .leader
+        .flush(&harness.registry, harness.now, &mut effects);
+    let updates = |effect| match effect {
+        Effect::Propose { entry, .. } => Some(match entry.command {
+            Some(Command::RecordUpdates(record)) => Some(record.updates.len()),
+            _ => None,
+        }),
+        _ => None,
+    };
+    effects.into_iter().filter_map(updates).collect()
+}
+
+#[test]
+fn the_updates_of_a_turn_share_an_entry_and_nothing_overtakes_them() {
+    assert_eq!(entries_of_turn(&["a", "b", "c"]), [Some(3)]);
+    assert_eq!(entries_of_turn(&["a", "b", "bye"]), [Some(2), None]);
 }

@@ -2,7 +2,7 @@
 //! SlaveObserver in src/master/master.cpp).
 
 use caprock_model::faults::{self, Fault};
-use caprock_model::{AgentId, Millis, TaskId};
+use caprock_model::{AgentId, DurationMs, Millis, TaskId};
 use caprock_proto::caprock::registry::RecordedUpdate;
 use caprock_proto::caprock::session::{Ping, from_master};
 use caprock_proto::mesos::v1::{TaskState, task_status::Reason};
@@ -14,6 +14,11 @@ use crate::input::TimerKey;
 use crate::orders;
 use crate::state::LeaderState;
 use crate::tasks::status::MasterStatus;
+
+/// So many pings leave at once, and the next ones after a pause: those of a large cluster and their
+/// answers would keep the leader from everything else for a second.
+const PING_SLICE: usize = 100;
+const PING_PAUSE: DurationMs = DurationMs(10);
 
 /// The pings of one agent.
 #[derive(Debug, Default, Clone, Copy)]
@@ -59,6 +64,8 @@ impl LeaderState {
     /// broke misses every ping.
     pub(crate) fn ping_agents(&mut self, cx: &mut StepContext<'_>) {
         let max_misses = cx.config.max_agent_ping_timeouts.max(1);
+        // With a short `agent_ping_timeout` the last agents would never have their turn.
+        self.send_first_pings(cx, usize::MAX);
         let mut lost = Vec::new();
         for (agent, presence, pings) in self.agents.all_pings_mut() {
             if presence == Presence::Recovered {
@@ -67,14 +74,11 @@ impl LeaderState {
             let (sequence, misses) = pings.next_ping();
             if misses >= max_misses {
                 lost.push(agent.clone());
-            } else if let Presence::Attached(session) = presence {
-                let ping = Ping {
-                    sequence,
-                    attached: true,
-                };
-                cx.to_agent(session, from_master::Message::Ping(ping));
+            } else if let Presence::Attached(_) = presence {
+                self.unsent_pings.push_back((agent.clone(), sequence));
             }
         }
+        self.send_pings(cx);
         for agent in lost {
             self.give_up_agent(cx, &agent, RemovalReason::Unhealthy);
         }
@@ -82,6 +86,26 @@ impl LeaderState {
         self.ask_to_attach(cx);
         let at = cx.now + cx.config.agent_ping_timeout;
         cx.wake(at, TimerKey::PingAgents);
+    }
+
+    pub(crate) fn send_pings(&mut self, cx: &mut StepContext<'_>) {
+        self.send_first_pings(cx, PING_SLICE);
+        if !self.unsent_pings.is_empty() {
+            cx.wake(cx.now + PING_PAUSE, TimerKey::SendPings);
+        }
+    }
+
+    fn send_first_pings(&mut self, cx: &mut StepContext<'_>, most: usize) {
+        let count = self.unsent_pings.len().min(most);
+        for (agent, sequence) in self.unsent_pings.drain(..count) {
+            if let Some(session) = self.agents.attached_session(&agent) {
+                let ping = Ping {
+                    sequence,
+                    attached: true,
+                };
+                cx.to_agent(session, from_master::Message::Ping(ping));
+            }
+        }
     }
 
     /// Streams without an attached agent: it has to attach (again).

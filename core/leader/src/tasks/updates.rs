@@ -81,7 +81,7 @@ fn ends(record: &RecordedUpdate) -> bool {
 }
 
 impl TaskHandler<'_> {
-    /// An update of an attached agent.
+    /// An update of an attached agent. It waits for `flush_updates`, as others may be behind it.
     pub(crate) fn status_update(
         &mut self,
         cx: &mut StepContext<'_>,
@@ -120,7 +120,7 @@ impl TaskHandler<'_> {
             status: Some(status),
             latest_state: latest_state as i32,
         };
-        self.record_update(cx, record);
+        self.updates.waiting.push_back(record);
     }
 
     /// Logs an update, then forwards it.
@@ -130,7 +130,7 @@ impl TaskHandler<'_> {
     }
 
     /// Logs what waits, unless the batch before is still on its way.
-    fn flush_updates(&mut self, cx: &mut StepContext<'_>) {
+    pub(crate) fn flush_updates(&mut self, cx: &mut StepContext<'_>) {
         let updates = &mut *self.updates;
         if updates.in_flight || updates.backing_off || updates.waiting.is_empty() {
             return;
@@ -160,14 +160,12 @@ impl TaskHandler<'_> {
                 for record in batch {
                     self.update_logged(cx, record);
                 }
-                self.flush_updates(cx);
             }
             Verdict::Rejected(rejection) => {
                 cx.warn(format!(
                     "The log rejected {} updates: {rejection}",
                     batch.len()
                 ));
-                self.flush_updates(cx);
             }
             // Recording an update twice changes nothing, so both are tried again.
             Verdict::NotCommitted | Verdict::Unknown if faults::is(Fault::GiveUpUpdates) => {
