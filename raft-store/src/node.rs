@@ -131,6 +131,7 @@ impl Node {
             identity: identity.clone(),
             channels: channels.clone(),
             addresses: addresses.clone(),
+            cluster: cluster.clone(),
             setup: lease,
             paused: paused.clone(),
             acks: acks.clone(),

@@ -9,6 +9,7 @@ mod writer;
 
 pub(crate) use store::LogStore;
 pub(crate) use syncs::Syncs;
+pub(crate) use tail::size_of_entry;
 
 use caprock_proto::caprock::raft as pb;
 use prost::Message;

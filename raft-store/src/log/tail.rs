@@ -93,7 +93,7 @@ impl Tail {
     }
 }
 
-pub(super) fn size_of_entry(entry: &Entry) -> usize {
+pub(crate) fn size_of_entry(entry: &Entry) -> usize {
     match &entry.payload {
         EntryPayload::Normal(Command::User(bytes)) => bytes.len() + 16,
         EntryPayload::Normal(_) | EntryPayload::Blank | EntryPayload::Membership(_) => 256,

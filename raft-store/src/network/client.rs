@@ -18,13 +18,14 @@ use openraft::raft::{
     AppendEntriesRequest, SnapshotResponse, StreamAppendError, StreamAppendResult,
     TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
+use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::Code;
 use tonic::transport::Channel;
 
 use super::channels::{Channels, Lane};
 use super::snapshot::send_snapshot;
-use super::{header, piggyback};
+use super::{batching, header};
 use crate::MemberId;
 use crate::acks::Acks;
 use crate::addresses::Addresses;
@@ -34,7 +35,7 @@ use crate::convert::{
 use crate::identity::Identity;
 use crate::match_index::MatchIndexes;
 use crate::snapshot::Generation;
-use crate::types::{LogId, Node, TypeConfig, Vote};
+use crate::types::{ClusterState, LogId, Node, TypeConfig, Vote};
 use pb::raft_client::RaftClient;
 
 type Error = RPCError<TypeConfig>;
@@ -50,6 +51,7 @@ pub(crate) struct Network {
     pub(crate) identity: Arc<Identity>,
     pub(crate) channels: Arc<Channels>,
     pub(crate) addresses: Arc<Addresses>,
+    pub(crate) cluster: watch::Receiver<ClusterState>,
     /// How long a stream may take to be set up.
     pub(crate) setup: Duration,
     /// While set, no entries are sent either, since followers take them for heartbeats.
@@ -113,6 +115,13 @@ impl Peer {
         match_indexes
             .covers(term, self.target, last)
             .then_some(last)
+    }
+
+    /// Says whether commits can do without this member; members come and go while a stream lasts.
+    fn spare_check(&self) -> impl Fn() -> bool + use<> {
+        let (target, leader) = (self.target, self.network.identity.member_id());
+        let cluster = self.network.cluster.clone();
+        move || batching::is_spare(target, leader, cluster.borrow().members.iter())
     }
 
     fn header(&self) -> pb::Header {
@@ -280,7 +289,8 @@ impl NetStreamAppend<TypeConfig> for Peer {
             let first = sent(&unanswered, append_message(Some(self.header()), &first));
             let paused = self.network.paused.clone();
             let queue = unanswered.clone();
-            let rest = piggyback::commits(input)
+            let progress = batching::Progress::default();
+            let rest = batching::batches(input, progress.clone(), self.spare_check())
                 .take_while(move |_| std::future::ready(!paused.load(Ordering::Relaxed)))
                 .map(move |request| sent(&queue, append_message(None, &request)));
             let requests = stream::once(std::future::ready(first)).chain(rest);
@@ -292,6 +302,9 @@ impl NetStreamAppend<TypeConfig> for Peer {
                 let mut queue = unanswered.lock().unwrap_or_else(PoisonError::into_inner);
                 let message = queue.pop_front();
                 let result = append_result(response);
+                if let Ok(Ok(matched)) = result {
+                    progress.note_answer(matched);
+                }
                 if let (Some((term, at)), Ok(Ok(_) | Err(StreamAppendError::Conflict(_)))) =
                     (message, &result)
                 {

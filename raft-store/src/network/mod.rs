@@ -1,8 +1,8 @@
 //! Member to member over gRPC: the engine's messages one way, their handlers the other.
 
+mod batching;
 mod channels;
 mod client;
-mod piggyback;
 mod server;
 mod snapshot;
 
