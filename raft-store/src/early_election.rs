@@ -4,7 +4,7 @@
 //! A leader whose process has died closes its connections; one whose machine has died or hangs
 //! sends no heartbeats. The followers then start elections one after the other. If the leader lives
 //! after all, nothing happens: each election begins with a pre-vote, which every member refuses
-//! that has heard from the leader within the lease.
+//! that has heard from the leader within the lease. Only a `resignation` ends the lease early.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -34,6 +34,8 @@ const RETRY_AFTER: Duration = Duration::from_millis(100);
 pub(crate) struct Contact {
     messages: AtomicU64,
     latest: Mutex<Instant>,
+    /// The last term whose leader has resigned.
+    resigned: watch::Sender<u64>,
 }
 
 impl Default for Contact {
@@ -41,6 +43,7 @@ impl Default for Contact {
         Self {
             messages: AtomicU64::new(0),
             latest: Mutex::new(Instant::now()),
+            resigned: watch::Sender::default(),
         }
     }
 }
@@ -49,6 +52,10 @@ impl Contact {
     pub(crate) fn heard(&self) {
         self.messages.fetch_add(1, Ordering::Relaxed);
         *self.latest.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+    }
+
+    pub(crate) fn resigned(&self, term: u64) {
+        self.resigned.send_replace(term);
     }
 
     pub(crate) fn silence(&self) -> Duration {
@@ -96,9 +103,27 @@ impl Moment {
 }
 
 pub(crate) async fn run(node: Arc<Node>) {
+    // Side by side: an election after a resignation may fail, as any other.
+    tokio::join!(after_leases(&node), after_resignations(&node));
+}
+
+async fn after_resignations(node: &Node) {
+    let mut resigned = node.contact.resigned.subscribe();
+    while resigned.changed().await.is_ok() {
+        let term = *resigned.borrow_and_update();
+        if term == node.metrics().current_term
+            && let Some(leader) = node.other_leader()
+        {
+            tracing::info!(leader = leader.member_id, "the leader's process has ended");
+            ask_for_election(node, &leader, MARGIN).await;
+        }
+    }
+}
+
+async fn after_leases(node: &Node) {
     let mut status = node.status.subscribe();
     loop {
-        let Ok(leader) = other_leader(&node, &mut status).await else {
+        let Ok(leader) = other_leader(node, &mut status).await else {
             return;
         };
         let lease = Duration::from_millis(node.options.lease_ms());
@@ -107,11 +132,11 @@ pub(crate) async fn run(node: Arc<Node>) {
         let rest_of_lease = tokio::select! {
             _ = status.wait_for(is_over) => continue,
             // The connections of a large process close long after its last message.
-            () = departure(&node, &leader) => lease.saturating_sub(node.contact.silence()) + MARGIN,
+            () = departure(node, &leader) => lease.saturating_sub(node.contact.silence()) + MARGIN,
             () = node.contact.lost_for(lease + heartbeat * HEARTBEATS_LATE) => Duration::ZERO,
         };
         node.channels.forget(&leader.address, Lane::Control);
-        ask_for_election(&node, &leader, rest_of_lease).await;
+        ask_for_election(node, &leader, rest_of_lease).await;
         // Not again at once: the leader may be there for the others.
         let _elected = tokio::time::timeout(lease, status.wait_for(is_over)).await;
     }

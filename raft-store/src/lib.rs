@@ -22,7 +22,8 @@
 //! |---|---|
 //! | who belongs to the cluster | `identity`, `formation`, `membership`, `joint`, `epoch` |
 //! | where the members are, and what they understand | `peers`, `addresses`, `revisions` |
-//! | elections, leases | `acks`, `early_election`, `heartbeat_pause`, `match_index`, `transfer` |
+//! | leases | `acks`, `heartbeat_pause`, `resignation` |
+//! | elections | `early_election`, `match_index`, `transfer` |
 //! | log and state | `log`, `state`, `snapshot`, `network` |
 //! | disks | `db`, `damage` (what is lost), `space` (what is full) |
 //!
@@ -54,6 +55,7 @@ mod node;
 pub mod offline;
 mod options;
 mod peers;
+mod resignation;
 mod revisions;
 mod runtime;
 mod save;
@@ -76,6 +78,7 @@ pub use latencies::Latencies;
 pub use leadership::{Leader, Leadership};
 pub use machine::{Committed, FrozenState, StateMachine};
 pub use options::Options;
+pub use resignation::Resignation;
 pub use space::wait_for_room;
 pub use status::{MemberStatus, Role, Status};
 pub use store::{Proposed, Store};

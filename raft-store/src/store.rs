@@ -16,8 +16,8 @@ use tonic::service::Routes;
 use crate::machine::{AnyOutcome, Erased};
 use crate::node::{Applied, Node};
 use crate::{
-    Leadership, LogIndex, MemberError, MemberId, OpenError, Options, ProposeError, StateMachine,
-    Status, TransferError,
+    Leadership, LogIndex, MemberError, MemberId, OpenError, Options, ProposeError, Resignation,
+    StateMachine, Status, TransferError,
 };
 
 /// A proposal that is committed, and applied on this leader.
@@ -120,6 +120,12 @@ impl<S> Store<S> {
     /// its process is about to stop.
     pub fn resign(&self) {
         self.node.resign();
+    }
+
+    /// What spares the others the wait for this leader's lease when its process has ended; none
+    /// unless it leads other members.
+    pub fn resignation(&self) -> Option<Resignation> {
+        self.node.resignation()
     }
 
     /// How long this member needed at its last election until it had caught up with the log.

@@ -75,6 +75,14 @@ pub enum Response {
     Unknown(String),
 }
 
+/// The name of the operator's host.
+pub const OPERATOR_HOST: &str = "operator";
+
+/// The name of a client's host.
+pub fn client_host(client: u64) -> String {
+    format!("client{client}")
+}
+
 /// The name of a member's host.
 pub fn host(id: MemberId) -> String {
     format!("m{id}")

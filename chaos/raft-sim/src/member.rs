@@ -58,6 +58,18 @@ pub async fn run(id: MemberId, world: World) -> turmoil::Result {
     Ok(())
 }
 
+/// The watchdogs of all members, on a host of their own: no cut keeps a resignation away.
+pub async fn watchdogs(world: World) -> turmoil::Result {
+    loop {
+        for (id, resignation) in world.take_resignations() {
+            let surroundings = world.surroundings(id);
+            // Who cannot be told waits for the lease.
+            tokio::spawn(async move { resignation.deliver(None, Some(surroundings)).await });
+        }
+        tokio::time::sleep(Duration::from_millis(1)).await;
+    }
+}
+
 /// Directories have random names, which are not for the trace.
 fn without_path(text: &str) -> String {
     let words = text.split(' ');
@@ -98,6 +110,9 @@ async fn watch_status(member: MemberId, life: u64, store: Store<Machine>, world:
         if before.as_ref() != Some(&view) {
             before = Some(view.clone());
             world.record(What::Status { member, life, view });
+        }
+        if let Some(resignation) = store.resignation() {
+            world.leave_resignation(member, resignation);
         }
         if watch.changed().await.is_err() {
             return;

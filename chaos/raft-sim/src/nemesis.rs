@@ -9,12 +9,12 @@ use caprock_raft_store::MemberId;
 use turmoil::Sim;
 
 use crate::aim::{Aim, Blow, Whom};
-use crate::call::host;
+use crate::call::{OPERATOR_HOST, client_host, host};
 use crate::disks::{Disks, Loss};
 use crate::event::{Event, What};
 use crate::member;
 use crate::network::{Cut, Network};
-use crate::plan::Plan;
+use crate::plan::{CLIENTS, Plan};
 use crate::rng::Rng;
 use crate::world::{Wish, World};
 
@@ -174,6 +174,12 @@ impl Nemesis {
         self.aim.clear();
         self.mend(sim);
         sim.set_fail_rate(0.0);
+        // A link that has failed at random mends only by chance, and only while it is used.
+        for caller in (1..=CLIENTS).map(client_host).chain([OPERATOR_HOST.into()]) {
+            for id in &self.present {
+                sim.repair(caller.as_str(), host(*id));
+            }
+        }
         sim.set_max_message_latency(Duration::from_millis(self.plan.latency_ms.1));
         let now_ms = self.world.now_ms();
         for at in self.down.values_mut() {
@@ -313,6 +319,7 @@ impl Nemesis {
         let disk = self.disks.crash(id, doom.loss)?;
         if doom.loss == Loss::Nothing {
             sim.crash(host(id));
+            self.world.wake_watchdog(id);
         } else {
             let end = |sim: &mut Sim<'_>| sim.crash(host(id));
             self.network.silently(sim, &self.present, id, end);

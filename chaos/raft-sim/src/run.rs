@@ -6,14 +6,14 @@ use std::time::{Duration, SystemTime};
 use caprock_raft_store::simulation;
 use turmoil::Sim;
 
-use crate::call::host;
+use crate::call::{OPERATOR_HOST, client_host, host};
 use crate::disks::Disks;
 use crate::event::{Event, What};
 use crate::nemesis::Nemesis;
 use crate::oracles::{End, Oracles};
 use crate::plan::{CLIENTS, Plan};
 use crate::world::World;
-use crate::{client, operator};
+use crate::{client, member, operator};
 
 /// How a run went.
 #[derive(Clone, Debug, Default)]
@@ -47,9 +47,11 @@ pub fn run(seed: u64, disks: Option<&Path>, sink: &mut dyn FnMut(&str)) -> anyho
     }
     for id in 1..=CLIENTS {
         let world = world.clone();
-        sim.client(format!("client{id}"), client::run(id, world));
+        sim.client(client_host(id), client::run(id, world));
     }
-    sim.client("operator", operator::run(world.clone()));
+    sim.client(OPERATOR_HOST, operator::run(world.clone()));
+    let watched = world.clone();
+    sim.host("watchdogs", move || member::watchdogs(watched.clone()));
     let mut progress = Progress {
         oracles: Oracles::new(&plan),
         report: Report {

@@ -7,8 +7,8 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use caprock_raft_store::MemberId;
 use caprock_raft_store::simulation::{self, Connection, Disk};
+use caprock_raft_store::{MemberId, Resignation};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
@@ -37,6 +37,10 @@ struct Inner {
     wishes: Vec<Wish>,
     disks: BTreeMap<MemberId, DiskState>,
     leases: BTreeSet<MemberId>,
+    /// What each member has left with its watchdog.
+    resignations: BTreeMap<MemberId, Resignation>,
+    /// Those of members whose process has ended.
+    due_resignations: Vec<(MemberId, Resignation)>,
     wiped: BTreeSet<MemberId>,
     clients_at_rest: u64,
 }
@@ -60,6 +64,8 @@ impl World {
             wishes: Vec::new(),
             disks: BTreeMap::new(),
             leases: BTreeSet::new(),
+            resignations: BTreeMap::new(),
+            due_resignations: Vec::new(),
             wiped: BTreeSet::new(),
             clients_at_rest: 0,
         })))
@@ -156,6 +162,23 @@ impl World {
     /// Who may answer now.
     pub fn leases(&self) -> Vec<MemberId> {
         self.get().leases.iter().copied().collect()
+    }
+
+    /// A leader gives its watchdog orders. They stay, as those of a real one may be old.
+    pub fn leave_resignation(&self, id: MemberId, resignation: Resignation) {
+        self.get().resignations.insert(id, resignation);
+    }
+
+    /// The member's process has ended, and its watchdog has not.
+    pub fn wake_watchdog(&self, id: MemberId) {
+        let mut inner = self.get();
+        let left = inner.resignations.remove_entry(&id);
+        inner.due_resignations.extend(left);
+    }
+
+    /// What watchdogs have to deliver since the last call.
+    pub fn take_resignations(&self) -> Vec<(MemberId, Resignation)> {
+        std::mem::take(&mut self.get().due_resignations)
     }
 
     /// The member lost its disk: it has to be replaced.

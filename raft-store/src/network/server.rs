@@ -328,11 +328,15 @@ impl pb::raft_server::Raft for Service {
             vote_from_proto(request.from_leader.as_ref()).map_err(|error| invalid(&error))?;
         let last = request.last_log_id.as_ref().map(log_id_from_proto);
         let engine = TransferLeaderRequest::new(from, request.to, last);
+        let resigns = request.to == from.leader_id.voted_for;
         let result = self
             .raft
             .handle_transfer_leader(engine)
             .await
             .map_err(stopped)?;
+        if resigns {
+            self.contact.resigned(from.leader_id.term);
+        }
         let refusal = result
             .err()
             .map_or_else(String::new, |error| error.to_string());

@@ -1,5 +1,7 @@
 //! Who leads, as it is published to the application.
 
+use std::time::Duration;
+
 use crate::testing::{Cluster, DEADLINE, Lines, steady};
 use crate::{Leadership, MemberId, Store};
 
@@ -56,5 +58,45 @@ async fn a_leader_is_published_when_the_application_serves() {
     followed.propose("a".into()).await.unwrap();
     cluster.all_have(&["a".to_owned()]).await;
     assert_eq!(*store.leadership().borrow(), Leadership::Stopped);
+    cluster.stop_all().await;
+}
+
+/// The leader lives on here and renews its lease, so nothing else could bring an election about.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_resignation_ends_the_lease_of_its_own_term_only() {
+    let mut cluster = Cluster::started(3, steady).await;
+    let (first, term) = serve(&cluster).await;
+    let store = cluster.members[&first].store.clone();
+    let resignation = store.resignation().unwrap();
+    let elected = async {
+        // A heartbeat that comes in between calls the election off.
+        while store.status().term == term {
+            resignation.deliver(None, None).await;
+            let mut status = store.watch();
+            let later = status.wait_for(|status| status.term > term);
+            let _again = tokio::time::timeout(Duration::from_millis(300), later).await;
+        }
+    };
+    tokio::time::timeout(DEADLINE, elected).await.unwrap();
+    wait(&store, |now| matches!(now, Leadership::Following(_))).await;
+    assert_eq!(store.resignation(), None);
+
+    let second = &cluster.members[&cluster.leader().await].store;
+    let later = second.status().term;
+    let failures = resignation.deliver(None, None).await;
+    assert!(failures.is_empty(), "{failures:?}");
+    for member in cluster.members.values() {
+        member
+            .store
+            .node()
+            .raft
+            .trigger()
+            .elect(true)
+            .await
+            .unwrap();
+    }
+    assert_eq!(second.propose("a".into()).await.unwrap().term, later);
+    cluster.all_have(&["a".to_owned()]).await;
+    assert_eq!(second.status().term, later);
     cluster.stop_all().await;
 }

@@ -1,0 +1,87 @@
+//! Ends the lease of a leader whose process is known to have ended, so that nobody waits for it.
+//!
+//! A resignation is a transfer of the leadership to the member that had it: followers give up their
+//! promise not to vote, and nobody is asked to take over. It names one term, which no member leads
+//! again after a restart, so it does no harm however late it comes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use caprock_proto::caprock::raft as pb;
+use caprock_tls::Tls;
+use futures::future::join_all;
+use serde::{Deserialize, Serialize};
+
+use crate::MemberId;
+use crate::convert::vote_to_proto;
+use crate::network::{Channels, Lane};
+use crate::node::Node;
+use crate::simulation::World;
+use crate::types::Vote;
+
+/// What a leader leaves with somebody who outlives its process.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Resignation {
+    cluster_id: String,
+    epoch: u64,
+    leader: MemberId,
+    term: u64,
+    followers: BTreeMap<MemberId, String>,
+    /// After so long the followers do not wait any more anyway.
+    lease_ms: u64,
+}
+
+impl Resignation {
+    /// Tells the followers, and returns why some could not be told. Only for whoever knows that the
+    /// leader's process has ended: as long as it lives, it answers reads on the strength of its
+    /// lease.
+    pub async fn deliver(
+        &self,
+        tls: Option<&Tls>,
+        world: Option<Arc<dyn World>>,
+    ) -> BTreeMap<MemberId, anyhow::Error> {
+        let lease = Duration::from_millis(self.lease_ms);
+        let channels = &Channels::new(lease, tls, world);
+        let tell = async |to: MemberId, address: &str| {
+            let mut client = channels.client(address, Lane::Control)?;
+            tokio::time::timeout(lease, client.transfer_leader(self.message(to))).await??;
+            anyhow::Ok(())
+        };
+        let followers = self.followers.iter();
+        let told = followers
+            .map(|(id, address)| async move { Some((*id, tell(*id, address).await.err()?)) });
+        join_all(told).await.into_iter().flatten().collect()
+    }
+
+    fn message(&self, to: MemberId) -> pb::TransferLeaderRequest {
+        pb::TransferLeaderRequest {
+            header: Some(pb::Header {
+                cluster_id: self.cluster_id.clone(),
+                from: self.leader,
+                to,
+                epoch: self.epoch,
+            }),
+            from_leader: Some(vote_to_proto(&Vote::new_committed(self.term, self.leader))),
+            to: self.leader,
+            last_log_id: None,
+        }
+    }
+}
+
+impl Node {
+    pub(crate) fn resignation(&self) -> Option<Resignation> {
+        let (term, _) = self.leadership.borrow().own()?;
+        let status = self.current_status();
+        let others = status.members.into_iter().filter(|it| it.id != self.id());
+        let followers: BTreeMap<_, _> = others.map(|it| (it.id, it.address)).collect();
+        (!followers.is_empty()).then(|| Resignation {
+            cluster_id: status.cluster_id,
+            epoch: status.epoch,
+            leader: self.id(),
+            term,
+            followers,
+            lease_ms: self.options.lease_ms(),
+        })
+    }
+}
