@@ -12,7 +12,7 @@ use http::{HeaderMap, StatusCode};
 use http_body_util::BodyExt;
 
 use crate::limits::{Limits, Memory};
-use crate::{Reply, accept, reply};
+use crate::{Reply, accept, reply, threads};
 
 /// A client that has sent a part of its body and then nothing for so long has gone.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -77,13 +77,16 @@ where
 {
     let mut buffer = collect(body, limits, PATIENCE).await?;
     if is_gzip(headers) {
-        buffer = gunzip(&buffer.bytes, limits)?;
+        // A few bytes may stand for many.
+        let is_large = threads::is_large(buffer.bytes.len().saturating_mul(100));
+        buffer = threads::compute(is_large, || gunzip(&buffer.bytes, limits))?;
     }
     buffer.bytes = without_mark(buffer.bytes.into()).into();
     // Endpoints that are older than the v1 API read JSON whatever the content type says.
     let start = buffer.bytes.trim_ascii_start().first();
     if matches!(start, Some(b'{' | b'[')) {
-        let tree = footprint::of_json(&buffer.bytes);
+        let is_large = threads::is_large(buffer.bytes.len());
+        let tree = threads::compute(is_large, || footprint::of_json(&buffer.bytes));
         let deepest = usize::from(limits.max_json_depth);
         if tree.depth > deepest && accept::content_type(headers) != Some(accept::PROTOBUF) {
             let text =

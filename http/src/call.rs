@@ -7,7 +7,7 @@ use caprock_proto::{BadBody, MediaType, MesosMessage, footprint, json};
 use http::{HeaderMap, Method, Request, StatusCode};
 
 use crate::limits::Limits;
-use crate::{Reply, accept, body, reply};
+use crate::{Reply, accept, body, reply, threads};
 
 /// Reads a call whose method may still be wrong.
 ///
@@ -48,6 +48,15 @@ where
 /// # Errors
 /// The answer that says what is wrong with it.
 pub fn decode<M: MesosMessage>(
+    media: MediaType,
+    body: &[u8],
+    limits: &Limits,
+) -> Result<M, Box<Reply>> {
+    let is_large = threads::is_large(body.len());
+    threads::compute(is_large, || decode_here(media, body, limits))
+}
+
+fn decode_here<M: MesosMessage>(
     media: MediaType,
     body: &[u8],
     limits: &Limits,

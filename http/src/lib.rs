@@ -35,6 +35,7 @@ pub mod server;
 pub mod source;
 pub mod stream;
 pub mod tally;
+pub mod threads;
 pub mod token;
 pub mod version;
 

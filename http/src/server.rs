@@ -4,6 +4,7 @@
 
 mod header_guard;
 mod pipeline;
+mod placement;
 mod probation;
 mod spelling;
 
@@ -20,10 +21,11 @@ use http::{Request, Response, StatusCode, Version};
 use http_body_util::BodyExt;
 use http_body_util::combinators::UnsyncBoxBody;
 use hyper::body::Incoming;
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use rustix::net::sockopt;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -34,6 +36,7 @@ use crate::tally::{Place, Tally};
 use header_guard::{HeaderGuard, Requests};
 pub use pipeline::Pipeline;
 use pipeline::Pipelined;
+use placement::{Placed, Placement};
 use probation::Probation;
 use spelling::Spelling;
 
@@ -70,6 +73,11 @@ pub trait Service: Send + Sync + 'static {
     /// Who sends a request: it decides who may stay when few files are left.
     fn rank(&self, request: &Request<Incoming>) -> Rank;
 
+    /// Where a connection is served that begins with this request, if not among all others.
+    fn runtime_for(&self, _request: &Request<Incoming>) -> Option<Handle> {
+        None
+    }
+
     /// Answers one request.
     fn answer(&self, request: Request<Incoming>) -> impl Future<Output = Response<AnyBody>> + Send;
 }
@@ -104,7 +112,6 @@ pub async fn serve<S: Service>(
     drain: Duration,
 ) {
     let connections = Arc::new(Connections {
-        protocol: protocol(service.limits()),
         service,
         tls,
         cors,
@@ -136,7 +143,9 @@ pub async fn serve<S: Service>(
             Some(needed) => {
                 let limit = connections.service.limits().max_connections_per_address;
                 let place = per_address.take(from.ip(), limit);
-                tasks.spawn(Arc::clone(&connections).run(stream, needed, place));
+                let placement = Placement::default();
+                let run = Arc::clone(&connections).run(stream, needed, place, placement.clone());
+                tasks.spawn(placement.run(Box::pin(run)));
             }
             None => probation::refuse_at_once(&stream),
         }
@@ -170,8 +179,8 @@ fn wire_answer(status: StatusCode, connection: &str, text: &str) -> String {
     )
 }
 
-fn protocol(limits: &Limits) -> auto::Builder<TokioExecutor> {
-    let mut builder = auto::Builder::new(TokioExecutor::new());
+fn protocol(limits: &Limits, placement: Placement) -> auto::Builder<Placement> {
+    let mut builder = auto::Builder::new(placement);
     builder
         .http1()
         .timer(TokioTimer::new())
@@ -197,7 +206,6 @@ struct Connections<S> {
     service: S,
     tls: Tls,
     cors: Cors,
-    protocol: auto::Builder<TokioExecutor>,
     spelling: Spelling,
     stopping: CancellationToken,
 }
@@ -205,7 +213,13 @@ struct Connections<S> {
 impl<S: Service> Connections<S> {
     /// Serves a connection that only somebody of this rank may keep. Without a place its address
     /// has too many clients.
-    async fn run(self: Arc<Self>, stream: TcpStream, needed: Rank, place: Option<Place<IpAddr>>) {
+    async fn run(
+        self: Arc<Self>,
+        stream: TcpStream,
+        needed: Rank,
+        place: Option<Place<IpAddr>>,
+        placement: Placement,
+    ) {
         if let Err(error) = prepare(&stream) {
             tracing::debug!(%error, "a connection has lost some of its options");
         }
@@ -226,7 +240,7 @@ impl<S: Service> Connections<S> {
         let requests = Arc::new(Requests::default());
         let pipeline = Pipeline::default();
         let stream = Pipelined {
-            stream,
+            stream: Placed::new(stream, placement.clone()),
             pipeline: pipeline.clone(),
         };
         let stream = HeaderGuard::new(stream, Arc::clone(&requests), limits);
@@ -241,6 +255,7 @@ impl<S: Service> Connections<S> {
             let (this, probation) = (Arc::clone(&self), Arc::clone(&probation));
             request.extensions_mut().insert(peer.clone());
             request.extensions_mut().insert(dialled);
+            placement.decide(|| self.service.runtime_for(&request));
             async move {
                 let answer = this.answer(request, &probation).await;
                 if let Some((requests, pipeline)) = requests {
@@ -250,7 +265,8 @@ impl<S: Service> Connections<S> {
                 Ok::<_, Infallible>(answer)
             }
         });
-        let connection = self.protocol.serve_connection(TokioIo::new(stream), answer);
+        let protocol = protocol(limits, placement.clone());
+        let connection = protocol.serve_connection(TokioIo::new(stream), answer);
         tokio::pin!(connection);
         let ended = tokio::select! {
             ended = connection.as_mut() => ended,

@@ -2,6 +2,22 @@
 
 mod wire;
 
+use std::io;
+use std::time::Duration;
+
+use bytes::Bytes;
+use caprock_http::cors::Cors;
+use caprock_http::limits::Limits;
+use caprock_http::open_files::Rank;
+use caprock_http::reply;
+use caprock_http::server::{self, AnyBody, Service};
+use caprock_tls::{Mode, Tls};
+use http::{Request, Response, StatusCode};
+use http_body_util::{BodyExt, Empty};
+use hyper::body::Incoming;
+use hyper_util::client::legacy::Client;
+use hyper_util::rt::TokioExecutor;
+use tokio::runtime::{Builder, Handle};
 use wire::{LARGE, exchange, get, start};
 
 #[tokio::test]
@@ -58,4 +74,59 @@ async fn pages_of_other_origins_read_what_they_may() {
     assert!(answer.contains("Access-Control-Expose-Headers: Mesos-Stream-Id"));
     let answer = get(address, "/", "Origin: https://other.example\r\n").await;
     assert!(!answer.contains("Access-Control"), "{answer}");
+}
+
+/// Says on which thread it answers, and has other threads for some.
+struct Threads(Limits, Handle);
+
+impl Service for Threads {
+    fn limits(&self) -> &Limits {
+        &self.0
+    }
+
+    fn rank(&self, _: &Request<Incoming>) -> Rank {
+        Rank::Client
+    }
+
+    fn runtime_for(&self, request: &Request<Incoming>) -> Option<Handle> {
+        (request.uri().path() == "/member").then(|| self.1.clone())
+    }
+
+    async fn answer(&self, _: Request<Incoming>) -> Response<AnyBody> {
+        let thread = std::thread::current().name().unwrap_or_default().to_owned();
+        reply::text(StatusCode::OK, thread).map(server::any_body)
+    }
+}
+
+#[test]
+fn a_moved_connection_is_served_while_the_runtime_of_its_port_stands_still() -> io::Result<()> {
+    let mut members = Builder::new_multi_thread();
+    let members = members.thread_name("members").enable_all().build()?;
+    // It runs only while this thread waits in it.
+    let port = Builder::new_current_thread().enable_all().build()?;
+    let address = port.block_on(async {
+        let listener = server::bind(([127, 0, 0, 1], 0).into())?;
+        let address = listener.local_addr()?;
+        let service = Threads(Limits::default(), members.handle().clone());
+        let (tls, cors) = (Tls::new(Mode::Off).unwrap(), Cors::default());
+        let (never, drain) = (std::future::pending(), Duration::ZERO);
+        tokio::spawn(server::serve(listener, service, tls, cors, never, drain));
+        io::Result::Ok(address)
+    })?;
+    let entered = members.enter();
+    let client = Client::builder(TokioExecutor::new())
+        .http2_only(true)
+        .build_http::<Empty<Bytes>>();
+    drop(entered);
+    let thread_of_answer = || {
+        let asked = client.get(format!("http://{address}/member").parse().unwrap());
+        members.spawn(async {
+            let answer = tokio::time::timeout(Duration::from_secs(60), asked).await;
+            let body = answer.unwrap().unwrap().into_body().collect().await;
+            body.unwrap().to_bytes()
+        })
+    };
+    assert_eq!(port.block_on(thread_of_answer())?, "members");
+    assert_eq!(members.block_on(thread_of_answer())?, "members");
+    Ok(())
 }

@@ -1,6 +1,7 @@
 //! The bytes of a connection, encrypted or not.
 
 use std::io::{self, IoSlice};
+use std::os::fd::AsFd;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -8,6 +9,7 @@ use std::task::{Context, Poll};
 use hyper_util::client::legacy::connect::{Connected, Connection};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
+use tokio::runtime::Handle;
 use tokio_rustls::TlsStream;
 
 use crate::explain;
@@ -55,6 +57,21 @@ impl Stream {
     /// Whether it speaks TLS.
     pub fn is_encrypted(&self) -> bool {
         matches!(self.0, Kind::Tls(_))
+    }
+
+    /// Lets another runtime wait for the bytes from now on.
+    ///
+    /// # Errors
+    /// No file is left; nothing has changed then.
+    pub fn move_to(&mut self, runtime: &Handle) -> io::Result<()> {
+        let tcp = match &mut self.0 {
+            Kind::Plain(tcp) => tcp,
+            Kind::Tls(tls) => tls.stream.get_mut().0,
+        };
+        let same = tcp.as_fd().try_clone_to_owned()?;
+        let _entered = runtime.enter();
+        *tcp = TcpStream::from_std(same.into())?;
+        Ok(())
     }
 
     #[cfg(test)]

@@ -1,0 +1,123 @@
+//! Moves a connection to another runtime once its first request has shown whose it is. Heartbeats
+//! between members must not queue behind the tasks of thousands of agents on the same port.
+
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::sync::{Arc, OnceLock};
+use std::task::{Context, Poll};
+
+use caprock_tls::Stream;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::runtime::Handle;
+use tokio::sync::Notify;
+
+/// Where the tasks of one connection run. Clones share it.
+#[derive(Debug, Clone, Default)]
+pub struct Placement(Arc<Shared>);
+
+#[derive(Debug, Default)]
+struct Shared {
+    /// None inside: the connection stays where it was accepted.
+    decided: OnceLock<Option<Handle>>,
+    moved: Notify,
+}
+
+impl Placement {
+    /// Only the first decision counts.
+    pub fn decide(&self, runtime: impl FnOnce() -> Option<Handle>) {
+        if self.0.decided.get().is_none() && self.0.decided.get_or_init(runtime).is_some() {
+            self.0.moved.notify_one();
+        }
+    }
+
+    fn other_runtime(&self) -> Option<&Handle> {
+        self.0.decided.get()?.as_ref()
+    }
+
+    /// Runs the connection's own task, here and then wherever it belongs.
+    pub async fn run(self, mut connection: Pin<Box<impl Future<Output = ()> + Send + 'static>>) {
+        tokio::select! {
+            biased;
+            () = self.0.moved.notified() => {}
+            () = &mut connection => return,
+        }
+        if let Some(runtime) = self.other_runtime()
+            && let Err(error) = runtime.spawn(connection).await
+        {
+            tracing::debug!(%error, "a connection has ended with its runtime");
+        }
+    }
+}
+
+/// Starts the tasks of the connection's HTTP/2 requests.
+impl<F: Future<Output: Send> + Send + 'static> hyper::rt::Executor<F> for Placement {
+    fn execute(&self, request: F) {
+        match self.other_runtime() {
+            Some(runtime) => runtime.spawn(request),
+            None => tokio::spawn(request),
+        };
+    }
+}
+
+/// A socket that follows its connection.
+pub struct Placed {
+    stream: Stream,
+    /// Until it has moved.
+    placement: Option<Placement>,
+}
+
+impl Placed {
+    pub fn new(stream: Stream, placement: Placement) -> Self {
+        let placement = Some(placement);
+        Self { stream, placement }
+    }
+}
+
+impl AsyncRead for Placed {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let this = self.get_mut();
+        if let Some(runtime) = this.placement.as_ref().and_then(Placement::other_runtime) {
+            if let Err(error) = this.stream.move_to(runtime) {
+                tracing::warn!(%error, "a member's connection has to wait among the others");
+            }
+            this.placement = None;
+            // A write may have waited for the socket in its old place.
+            context.waker().wake_by_ref();
+        }
+        Pin::new(&mut this.stream).poll_read(context, buffer)
+    }
+}
+
+impl AsyncWrite for Placed {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(context, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write_vectored(context, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.stream.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}
