@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use caprock_http::clock;
+use caprock_http::{clock, threads};
 use caprock_proto::caprock::registry::{CreateCluster, Entry, SnapshotChunk, entry};
 use caprock_raft_store::{ApplyError, Committed, FrozenState, StateMachine, Store};
 use caprock_registry::{FORMAT, Limits, Outcome, Registry};
@@ -34,13 +34,26 @@ impl RegistryMachine {
         }
     }
 
-    fn apply_one(&mut self, committed: &Committed) -> Result<Outcome, ApplyError> {
-        let entry = Entry::decode(committed.command.clone()).map_err(|error| {
-            ApplyError(format!(
-                "entry {} of the log is not readable: {error}",
-                committed.index
-            ))
-        })?;
+    /// Applies entries and publishes the result. From the first one on that may take long, the
+    /// thread of the log is left to its heartbeats.
+    fn apply_all(
+        &mut self,
+        batch: &[Committed],
+        outcomes: &mut Vec<Outcome>,
+        has_stepped_aside: bool,
+    ) -> Result<(), ApplyError> {
+        for (place, committed) in batch.iter().enumerate() {
+            let entry = decode(committed)?;
+            if !has_stepped_aside && !costs_by_size(&entry) {
+                return threads::compute(true, || self.apply_all(&batch[place..], outcomes, true));
+            }
+            outcomes.push(self.apply_one(committed, entry)?);
+        }
+        self.published.set_registry(self.registry.clone());
+        Ok(())
+    }
+
+    fn apply_one(&mut self, committed: &Committed, entry: Entry) -> Result<Outcome, ApplyError> {
         let watched = self.published.change_watchers() > 0;
         let before = watched.then(|| self.registry.clone());
         let outcome = self
@@ -60,16 +73,34 @@ impl RegistryMachine {
     }
 }
 
+fn decode(committed: &Committed) -> Result<Entry, ApplyError> {
+    Entry::decode(committed.command.clone()).map_err(|error| {
+        ApplyError(format!(
+            "entry {} of the log is not readable: {error}",
+            committed.index
+        ))
+    })
+}
+
+/// Whether the work grows with the entry alone. A few bytes that remove a framework may end a
+/// hundred thousand tasks.
+fn costs_by_size(entry: &Entry) -> bool {
+    use entry::Command::{AcknowledgeTask, Launch, RecordUpdates, RequestKill, ReviveRoles};
+    matches!(
+        entry.command,
+        Some(Launch(_) | RecordUpdates(_) | AcknowledgeTask(_) | RequestKill(_) | ReviveRoles(_))
+    )
+}
+
 impl StateMachine for RegistryMachine {
     type Outcome = Outcome;
 
     fn apply(&mut self, batch: &[Committed]) -> Result<Vec<Outcome>, ApplyError> {
-        let outcomes: Result<Vec<_>, _> = batch
-            .iter()
-            .map(|committed| self.apply_one(committed))
-            .collect();
-        self.published.set_registry(self.registry.clone());
-        outcomes
+        let bytes = batch.iter().map(|committed| committed.command.len()).sum();
+        let is_large = threads::is_large(bytes);
+        let mut outcomes = Vec::with_capacity(batch.len());
+        threads::compute(is_large, || self.apply_all(batch, &mut outcomes, is_large))?;
+        Ok(outcomes)
     }
 
     fn first_command(&self, cluster_id: &str) -> Option<Bytes> {

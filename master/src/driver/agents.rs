@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use caprock_http::backlog::Backlog;
 use caprock_leader::AgentSessionId;
-use caprock_proto::caprock::session::{FromMaster, Hello, Members, Standing, from_master};
+use caprock_proto::caprock::session::{FromMaster, Hello, Members, from_master};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::audit::Requester;
@@ -111,11 +111,9 @@ impl Agents {
         }
     }
 
-    /// Tells all agents who leads; returns the sessions whose agents could not be told.
-    pub fn announce(&self, stamp: Stamp, standing: &Standing) -> Vec<AgentSessionId> {
-        let message = from_master::Message::Standing(standing.clone());
-        let told = |session: &AgentSessionId| !self.send(*session, stamp, message.clone());
-        self.streams.keys().copied().filter(told).collect()
+    /// The sessions from this one on.
+    pub fn sessions_from(&self, first: AgentSessionId) -> impl Iterator<Item = AgentSessionId> {
+        self.streams.range(first..).map(|(session, _)| *session)
     }
 
     /// Sessions and the Hello that each began with.

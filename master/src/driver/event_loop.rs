@@ -20,6 +20,7 @@ use super::proposer::{Ended, LeadershipId, Proposer};
 use super::sessions::{Sessions, Undelivered};
 use super::timers::Timers;
 use super::{Command, NO_LEADER};
+use crate::audit;
 use crate::identity::Identity;
 use crate::machine::RegistryStore;
 use crate::published::{Open, Published};
@@ -31,6 +32,10 @@ const LEASE_POLL: Duration = Duration::from_millis(5);
 /// For each of its agents, a follower waits so long before it tells them of a change of leader. The
 /// new leader tells them itself, and thousands of messages would slow its election down.
 const ANNOUNCE_DELAY_MS: i64 = 2;
+/// So many agents are told at once, and the next ones after a pause: the calls that a follower
+/// forwards must not queue behind thousands of messages.
+const ANNOUNCE_SLICE: usize = 100;
+const ANNOUNCE_PAUSE: DurationMs = DurationMs(10);
 
 /// What the driver needs to know beside its channels.
 #[derive(Debug)]
@@ -62,6 +67,8 @@ pub struct Driver {
     members_until: Millis,
     /// When agents are next told that this member does not lead.
     announce_at: Millis,
+    /// The first of those that are told then.
+    announce_from: AgentSessionId,
     timers: Timers,
     proposer: Proposer,
     next_request: u64,
@@ -113,6 +120,7 @@ impl Driver {
             members: Arc::default(),
             members_until: Millis::default(),
             announce_at: Millis::default(),
+            announce_from: AgentSessionId(0),
             timers: Timers::default(),
             proposer,
             next_request: 1,
@@ -217,6 +225,9 @@ impl Driver {
     /// effect also finds its cause in the view.
     fn finish_turn(&mut self) {
         if self.term.is_some() {
+            let registry = self.published.registry();
+            self.leader
+                .flush(&registry, clock::now(), &mut self.effects);
             self.published.set_view(self.leader.view());
         }
         // Closing a stream that is too slow makes new effects: carry out those too.
@@ -241,7 +252,7 @@ impl Driver {
             Input::Timer(TimerKey::Allocate | TimerKey::AllocateAll)
         );
         let begun = allocates.then(Instant::now);
-        self.leader.step(&registry, now, input, &mut self.effects);
+        self.leader.take(&registry, now, input, &mut self.effects);
         if let Some(begun) = begun {
             let timings = &self.published.timings;
             timings.allocation_run.record(begun.elapsed());
@@ -419,6 +430,7 @@ impl Driver {
     fn follow_leadership(&mut self, leadership: &Leadership) {
         let own = leadership.own();
         let led = self.term.is_some();
+        self.announce_from = AgentSessionId(0);
         if led && own.map(|(_, serial)| serial) != Some(self.serial) {
             self.deposed();
         }
@@ -512,10 +524,19 @@ impl Driver {
     }
 
     fn announce_leader(&mut self) {
-        self.announce_at = clock::now() + self.settings.leader.agent_ping_timeout;
-        let unreached = self.agents.announce(self.stamp(), &self.leader_notice());
-        for session in unreached {
-            self.agent_closed(session);
+        let mut sessions = self.agents.sessions_from(self.announce_from);
+        let slice: Vec<_> = sessions.by_ref().take(ANNOUNCE_SLICE).collect();
+        let next = sessions.next();
+        drop(sessions);
+        let pause = next.map_or(self.settings.leader.agent_ping_timeout, |_| ANNOUNCE_PAUSE);
+        self.announce_at = clock::now() + pause;
+        self.announce_from = next.unwrap_or(AgentSessionId(0));
+        let (stamp, standing) = (self.stamp(), self.leader_notice());
+        for session in slice {
+            let message = session::from_master::Message::Standing(standing.clone());
+            if !self.agents.send(session, stamp, message) {
+                self.agent_closed(session);
+            }
         }
     }
 
@@ -528,7 +549,8 @@ impl Driver {
                     serial: self.serial,
                     term: self.known_term(),
                 };
-                self.proposer.propose(leadership, proposal, entry);
+                let command = audit::encode(&self.store, *entry);
+                self.proposer.propose(leadership, proposal, command);
             }
             Effect::Reply { request, reply } => self.sessions.reply(request, reply),
             Effect::Event { session, event } => self.deliver(session, event),

@@ -4,15 +4,14 @@
 
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use caprock_leader::{Applied, ProposalFailure, ProposalId, Term};
-use caprock_proto::caprock::registry::Entry;
 use futures::future::BoxFuture;
 use futures::stream::FuturesOrdered;
 use futures::{FutureExt, StreamExt};
 use tokio::sync::mpsc;
 use tokio::task::coop::unconstrained;
 
-use crate::audit;
 use crate::machine::RegistryStore;
 
 /// The leadership in which a proposal was made: it is logged in that term or not at all.
@@ -39,7 +38,7 @@ enum Job {
     Propose {
         leadership: LeadershipId,
         proposal: ProposalId,
-        entry: Box<Entry>,
+        entry: Bytes,
     },
     Forget,
 }
@@ -64,7 +63,7 @@ impl Proposer {
     }
 
     /// Proposes an entry with the next `flush`.
-    pub fn propose(&mut self, leadership: LeadershipId, proposal: ProposalId, entry: Box<Entry>) {
+    pub fn propose(&mut self, leadership: LeadershipId, proposal: ProposalId, entry: Bytes) {
         self.of_this_turn.push(Job::Propose {
             leadership,
             proposal,
@@ -128,15 +127,12 @@ async fn propose(
     store: RegistryStore,
     leadership: LeadershipId,
     proposal: ProposalId,
-    entry: Box<Entry>,
+    entry: Bytes,
 ) -> Ended {
     use caprock_raft_store::ProposeError;
 
     let begun = Instant::now();
-    let result = match store
-        .propose_in_term(leadership.term, audit::encode(&store, *entry))
-        .await
-    {
+    let result = match store.propose_in_term(leadership.term, entry).await {
         Ok(proposed) => Ok(Applied {
             index: proposed.index.0,
             outcome: proposed.outcome,
@@ -167,7 +163,7 @@ async fn propose(
 mod tests {
     use std::sync::Arc;
 
-    use caprock_proto::caprock::registry::{RecordUpdates, entry::Command};
+    use caprock_proto::caprock::registry::{Entry, RecordUpdates, entry::Command};
     use caprock_raft_store::{Options, Store};
     use tokio::time::timeout;
 
@@ -200,11 +196,12 @@ mod tests {
 
         let (mut proposer, mut results) = Proposer::start(store.clone());
         for number in 0..1_000 {
-            let entry = Box::new(Entry {
+            let entry = Entry {
                 format: caprock_registry::FORMAT,
                 command: Some(Command::RecordUpdates(RecordUpdates::default())),
                 ..Entry::default()
-            });
+            };
+            let entry = crate::audit::encode(&store, entry);
             proposer.propose(LeadershipId { serial, term }, ProposalId(number), entry);
         }
         proposer.flush();
