@@ -239,7 +239,10 @@ impl Framework {
             }
             event::Type::Rescind => {
                 let id = event.rescind.map(|rescind| rescind.offer_id);
-                self.offers.retain(|offer| Some(&offer.id) != id.as_ref());
+                let is_it = |offer: &Offer| Some(&offer.id) == id.as_ref();
+                if let Some(place) = self.offers.iter().position(is_it) {
+                    self.offers.swap_remove_front(place);
+                }
             }
             event::Type::Update => {
                 if let Some(update) = event.update {
@@ -258,9 +261,11 @@ impl Framework {
 
     fn take_offers(&mut self, offers: Vec<Offer>) {
         let mut unwanted = Vec::new();
+        // Declining what it is about to need would fill a large cluster at the pace of refusals.
+        let needed = self.plan.steady.saturating_sub(self.steady) / BATCH_MAX;
         for offer in offers {
             self.world.watch.offer(self.plan.number, &offer.id.value);
-            if self.offers.len() < OFFERS_HELD && task::room(&offer) > 0 {
+            if self.offers.len() < OFFERS_HELD + needed && task::room(&offer) > 0 {
                 self.offers.push_back(offer);
             } else {
                 unwanted.push(offer.id);
