@@ -16,6 +16,7 @@ use caprock_identity::{Applicant, Folder, Keeper};
 use caprock_model::attribute;
 use caprock_proto::mesos::v1::AgentInfo;
 use caprock_tls::Role;
+use futures::future::BoxFuture;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
@@ -31,7 +32,13 @@ use crate::signals::{Signal, Signals};
 use crate::{disk_reserve, libmesos, machine, master_link};
 
 /// Runs an agent until it is told to stop or has retired.
-pub async fn run(mut config: AgentConfig, mut signals: Signals) -> anyhow::Result<()> {
+// Boxed to have it compiled here, for speed; the program's own crate is compiled for size.
+#[inline(never)]
+pub fn run(config: AgentConfig, signals: Signals) -> BoxFuture<'static, anyhow::Result<()>> {
+    Box::pin(serve(config, signals))
+}
+
+async fn serve(mut config: AgentConfig, mut signals: Signals) -> anyhow::Result<()> {
     config.validate().map_err(|message| anyhow!(message))?;
     open_files::raise()?;
     // Files that this process was started with, such as somebody's lock, are not for tasks, which

@@ -26,6 +26,23 @@ def free_ports(count):
     return ports
 
 
+def resident_pages(pid):
+    """All pages of a process in memory, and those that are not mapped from files."""
+    with open(f'/proc/{pid}/statm') as file:
+        resident, of_files = map(int, file.read().split()[1:3])
+    return resident, resident - of_files
+
+
+def children(pid):
+    for number in filter(str.isdigit, os.listdir('/proc')):
+        try:
+            with open(f'/proc/{number}/stat') as file:
+                if int(file.read().rsplit(')', 1)[1].split()[1]) == pid:
+                    yield number
+        except OSError:
+            continue  # It has ended meanwhile.
+
+
 class Cluster:
     """What both have in common. The same API on the same paths tells when they are ready."""
 
@@ -86,12 +103,14 @@ class Cluster:
         return total
 
     def master_megabytes(self):
-        """The resident memory of the largest master: all, and what is not mapped from files."""
+        """The resident memory of the largest master: all, and what is not mapped from files.
+
+        A leader's watchdog counts with the latter, as it runs the same program."""
         pages = 0, 0
         for process in self.processes[:len(self.masters)]:
-            with open(f'/proc/{process.pid}/statm') as file:
-                resident, of_files = map(int, file.read().split()[1:3])
-            pages = max(pages, (resident, resident - of_files))
+            resident, own = resident_pages(process.pid)
+            beside = sum(resident_pages(child)[1] for child in children(process.pid))
+            pages = max(pages, (resident + beside, own + beside))
         return [count * os.sysconf('SC_PAGE_SIZE') / (1 << 20) for count in pages]
 
     def stop(self):

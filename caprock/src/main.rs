@@ -15,6 +15,8 @@ mod stop;
 
 use std::process::ExitCode;
 
+use caprock_master::watchdog;
+
 use crate::cli::{Cli, Command};
 
 /// A new leader builds its view of the whole cluster in one go, on two threads at least: with the
@@ -23,11 +25,15 @@ use crate::cli::{Cli, Command};
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    // A container's launcher is started for every task: it must not pay for the parser,
-    // the runtime or the logging of the rest.
+    // A container's launcher is started for every task, and a watchdog for every leader: they must
+    // not pay for the parser, the runtime or the logging of the rest.
     let mut arguments = std::env::args_os().skip(1);
-    if arguments.next().is_some_and(|first| first == "launch") {
+    let first = arguments.next().unwrap_or_default();
+    if first == "launch" {
         return caprock_agent::launcher::main(arguments);
+    }
+    if first == watchdog::ARGUMENT {
+        return watchdog::run().map_or_else(|error| failure(&error), |()| ExitCode::SUCCESS);
     }
     let cli = match config_file::parse_with_file(std::env::args_os()) {
         Ok(matches) => matches,

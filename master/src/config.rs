@@ -107,7 +107,7 @@ pub struct MasterConfig {
     /// threads of everything else
     #[arg(
         long,
-        default_value_t = 2,
+        default_value_t = 1,
         value_name = "NUMBER",
         help_heading = "Raft"
     )]
@@ -125,6 +125,9 @@ pub struct MasterConfig {
     #[arg(long = "leader-min-tenure", default_value = "30secs", value_parser = milliseconds)]
     #[arg(value_name = "DURATION", help_heading = "Raft")]
     pub leader_min_tenure_ms: u64,
+    /// The program that runs [`crate::watchdog::run`]; without one a leader has no watchdog.
+    #[arg(skip)]
+    pub watchdog_program: Option<PathBuf>,
 
     /// Interval of allocations over the whole cluster; freed resources are offered at once
     #[arg(long = "allocation-interval", default_value = "1secs", value_parser = milliseconds)]

@@ -14,8 +14,8 @@
 //!
 //! Reading order: [`config`]; `node` (assembles, nothing else) with `raft_threads`; `driver` (the
 //! loop); `machine` and `published` (the state, and what readers see of it); `leader_health` (a
-//! leader that is too slow hands over); `http` (every endpoint); [`gateway`] (members that do not
-//! lead); `grpc`; `jobs` (the framework behind `caprock job`);
+//! leader that is too slow hands over) and [`watchdog`] (one that has died); `http` (every
+//! endpoint); [`gateway`] (members that do not lead); `grpc`; `jobs` (behind `caprock job`);
 //! [`identities`] (certificates of the cluster); [`audit`]; `reads` and `metrics` (what is
 //! shown); [`offline`] (snapshot files, and members that are stopped).
 
@@ -44,6 +44,7 @@ mod published;
 mod raft_threads;
 mod reads;
 mod requests;
+pub mod watchdog;
 mod zookeeper;
 
 pub use caprock_http::version::{CAPROCK_VERSION, MESOS_VERSION};

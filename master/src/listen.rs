@@ -13,6 +13,7 @@ use caprock_tls::{NotAllowed, Peer, Role, Tls};
 use http::{Request, Response, StatusCode};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
+use tokio::runtime::Handle;
 use tonic::Status;
 use tonic::service::Routes;
 use tower::ServiceExt;
@@ -31,6 +32,8 @@ pub struct Port {
     pub http: Server,
     pub grpc: Routes,
     pub tls: Tls,
+    /// The threads of the log, if it has its own.
+    pub raft_threads: Option<Handle>,
 }
 
 impl Service for Port {
@@ -49,6 +52,11 @@ impl Service for Port {
             true => Rank::Member,
             false => Rank::Attached,
         }
+    }
+
+    fn runtime_for(&self, request: &Request<Incoming>) -> Option<Handle> {
+        let threads = self.raft_threads.as_ref()?;
+        (self.rank(request) == Rank::Member).then(|| threads.clone())
     }
 
     async fn answer(&self, request: Request<Incoming>) -> Response<AnyBody> {

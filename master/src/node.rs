@@ -1,7 +1,6 @@
 //! Assembles a master from its parts, runs it, and takes it down in the right order.
 
 use std::net::SocketAddr;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,6 +16,7 @@ use caprock_proto::caprock::identity::identities_server::IdentitiesServer;
 use caprock_proto::caprock::session::agent_session_server::AgentSessionServer;
 use caprock_raft_store::{OpenError, Options, Store, wait_for_room};
 use caprock_tls::{Role as Peer, Tls};
+use futures::future::BoxFuture;
 use tokio::sync::oneshot;
 use tonic::service::Routes;
 
@@ -40,6 +40,7 @@ use crate::published::{Published, Shown};
 use crate::raft_threads::RaftThreads;
 use crate::reads::Answers;
 use crate::requests::Requests;
+use crate::watchdog;
 
 /// How long a stopping leader waits for another to take over, once the others can do without it.
 const TRANSFER_PATIENCE: Duration = Duration::from_secs(3);
@@ -64,10 +65,22 @@ struct Parts {
 /// # Errors
 /// One line that says what is wrong: a setting, the data directory, the port, the log.
 pub async fn run(
-    mut config: MasterConfig,
-    shutdown: impl Future<Output = ()>,
+    config: MasterConfig,
+    shutdown: impl Future<Output = ()> + Send,
 ) -> anyhow::Result<()> {
-    let mut shutdown = pin!(shutdown);
+    boxed(config, Box::pin(shutdown)).await
+}
+
+/// Has the master compiled here, for speed; the program's own crate is compiled for size.
+#[inline(never)]
+fn boxed(config: MasterConfig, shutdown: BoxFuture<'_, ()>) -> BoxFuture<'_, anyhow::Result<()>> {
+    Box::pin(run_until(config, shutdown))
+}
+
+async fn run_until(
+    mut config: MasterConfig,
+    mut shutdown: BoxFuture<'_, ()>,
+) -> anyhow::Result<()> {
     while let Err(error) = run_while_there_is_room(&mut config, shutdown.as_mut()).await {
         if !is_disk_full(&error) {
             return Err(error);
@@ -141,12 +154,18 @@ async fn run_while_there_is_room(
     let driver = tokio::spawn(driver.run());
     let jobs = tokio::spawn(jobs::run(Arc::clone(&master), job_requests));
     let certificates = tokio::spawn(identities::keep(Arc::clone(&master)));
+    let watchdog = tokio::spawn(watchdog::keep(
+        master.config.watchdog_program.clone(),
+        master.store.clone(),
+        master.tls.clone(),
+    ));
     let port = Port {
         drivers,
         limits: master.config.limits.clone(),
         member: master.identity.member_id,
         http: Server::new(Arc::clone(&master)),
         grpc: routes(&master).prepare(),
+        raft_threads: raft_threads.handle(),
         tls: master.tls.clone(),
     };
     let cors = master.config.cors_allow_origin.clone().unwrap_or_default();
@@ -173,6 +192,7 @@ async fn run_while_there_is_room(
     // Resign before the streams of frameworks end, since a leader would take them for disconnected.
     master.store.resign();
     driver.await.context("the driver failed")?;
+    watchdog.abort();
     jobs.abort();
     drop(driver_sessions);
     drop(stopping);

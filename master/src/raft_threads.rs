@@ -2,7 +2,7 @@
 //! still send its heartbeats in time, or the other members elect another leader.
 
 use anyhow::Context;
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::{Builder, Handle, Runtime};
 
 /// The threads of the log; they end when this value is dropped. If there are none, the log runs on
 /// the threads of the caller.
@@ -25,6 +25,11 @@ impl RaftThreads {
             .build()
             .context("the threads of the replicated log cannot be started")?;
         Ok(Self(Some(runtime)))
+    }
+
+    /// For the connections of other members; none if the log has no threads of its own.
+    pub fn handle(&self) -> Option<Handle> {
+        self.0.as_ref().map(|runtime| runtime.handle().clone())
     }
 
     /// Calls a function; the tasks that it spawns run on these threads.

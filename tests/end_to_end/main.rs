@@ -44,3 +44,4 @@ mod reservations;
 mod restart;
 mod third_party;
 mod volumes;
+mod watchdog;

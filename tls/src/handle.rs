@@ -165,6 +165,13 @@ impl Tls {
         self.change(|(files, _)| *files = material)
     }
 
+    /// What is in force, from both sources: for a child process that speaks in this one's name.
+    pub fn material(&self) -> Material {
+        let sources = self.shared.sources.lock();
+        let sources = sources.unwrap_or_else(PoisonError::into_inner);
+        sources.0.over(&sources.1)
+    }
+
     fn change(&self, change: impl FnOnce(&mut (Material, Material))) -> Result<(), TlsError> {
         let sources = self.shared.sources.lock();
         let mut sources = sources.unwrap_or_else(PoisonError::into_inner);

@@ -39,6 +39,8 @@ impl MasterFlags {
             advertise: self
                 .address
                 .advertise(given.advertise.as_ref(), given.listen),
+            // It stays the same program when the file is replaced by an upgrade.
+            watchdog_program: Some("/proc/self/exe".into()),
             ..given
         })
     }

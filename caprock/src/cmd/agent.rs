@@ -10,9 +10,7 @@ use crate::cli::AgentFlags;
 pub fn run(flags: &AgentFlags) -> anyhow::Result<ExitCode> {
     let config = flags.to_config();
     crate::logging::start(&flags.log)?;
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .build()?;
+    let runtime = caprock_http::threads::runtime()?;
     runtime.block_on(async { caprock_agent::run(config, Signals::listen()?).await })?;
     Ok(ExitCode::SUCCESS)
 }

@@ -9,9 +9,7 @@ use crate::stop::stop_signal;
 pub fn run(flags: &MasterFlags) -> anyhow::Result<ExitCode> {
     let config = flags.to_config()?;
     crate::logging::start(&flags.log)?;
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .enable_all()
-        .build()?;
+    let runtime = caprock_http::threads::runtime()?;
     runtime.block_on(async { caprock_master::run(config, stop_signal()?).await })?;
     Ok(ExitCode::SUCCESS)
 }

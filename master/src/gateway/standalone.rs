@@ -19,6 +19,7 @@ use caprock_proto::caprock::admin::admin_client::AdminClient;
 use caprock_proto::caprock::admin::{LeaderChange, WatchLeaderRequest};
 use caprock_raft_store::{Leader, Leadership};
 use caprock_tls::{Connector, Role};
+use futures::future::BoxFuture;
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
 use tokio::sync::watch;
@@ -127,7 +128,20 @@ impl Service {
 ///
 /// # Errors
 /// One line that says what is wrong: no masters, the port.
-pub async fn run(config: GatewayConfig, shutdown: impl Future<Output = ()>) -> anyhow::Result<()> {
+pub async fn run(
+    config: GatewayConfig,
+    shutdown: impl Future<Output = ()> + Send,
+) -> anyhow::Result<()> {
+    boxed(config, Box::pin(shutdown)).await
+}
+
+/// Has the gateway compiled here, for speed; the program's own crate is compiled for size.
+#[inline(never)]
+fn boxed(config: GatewayConfig, shutdown: BoxFuture<'_, ()>) -> BoxFuture<'_, anyhow::Result<()>> {
+    Box::pin(run_until(config, shutdown))
+}
+
+async fn run_until(config: GatewayConfig, shutdown: BoxFuture<'_, ()>) -> anyhow::Result<()> {
     if config.masters.is_empty() {
         bail!("no masters are given");
     }

@@ -1,0 +1,200 @@
+//! A small process beside the leader that tells the other members when the leader's process has
+//! ended, so that they need not wait for its lease. From another machine that cannot be known: a
+//! firewall closes connections as a death does, and the leader behind it still answers reads.
+//!
+//! ```text
+//!   leader ── a pipe, which closes when it dies ──► watchdog ── resignation ──► followers
+//! ```
+
+use std::io::BufRead;
+use std::os::unix::process::parent_id;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, anyhow, bail};
+use caprock_raft_store::Resignation;
+use caprock_tls::{Material, OwnCertificate, Tls};
+use rustls::pki_types::PrivateKeyDer;
+use serde::{Deserialize, Serialize};
+use tokio::io::AsyncWriteExt;
+use tokio::process::Command;
+
+use crate::machine::RegistryStore;
+
+/// The only argument of the program when it is a watchdog.
+pub const ARGUMENT: &str = "watchdog";
+/// How often a leader looks whether members or certificates have changed.
+const REFRESH: Duration = Duration::from_secs(1);
+/// The kernel closes the files of a process a moment before its children get another parent.
+const EXIT_PATIENCE: Duration = Duration::from_secs(1);
+const EXIT_POLL: Duration = Duration::from_micros(500);
+
+/// All that a watchdog needs: one line on its pipe. The last one counts.
+#[derive(PartialEq, Serialize, Deserialize)]
+struct Orders {
+    pid: u32,
+    resignation: Resignation,
+    tls: Credentials,
+}
+
+/// The leader's side of TLS.
+#[derive(PartialEq, Serialize, Deserialize)]
+struct Credentials {
+    mode: String,
+    chain_and_key: Option<(Vec<Vec<u8>>, Vec<u8>)>,
+    authorities: Vec<Vec<u8>>,
+    roles: String,
+}
+
+impl Credentials {
+    fn of(tls: &Tls) -> Self {
+        let material = tls.material();
+        let own = |own: OwnCertificate| {
+            let chain = own.chain.iter().map(|der| der.to_vec()).collect();
+            (chain, own.key.secret_der().to_vec())
+        };
+        Self {
+            mode: tls.mode().to_string(),
+            chain_and_key: material.own.map(own),
+            authorities: material.authorities.iter().map(|it| it.to_vec()).collect(),
+            roles: material.roles.to_string(),
+        }
+    }
+
+    fn into_tls(self) -> anyhow::Result<Tls> {
+        let own = |(chain, key): (Vec<Vec<u8>>, Vec<u8>)| {
+            anyhow::Ok(OwnCertificate {
+                chain: chain.into_iter().map(Into::into).collect(),
+                key: PrivateKeyDer::try_from(key).map_err(anyhow::Error::msg)?,
+            })
+        };
+        let tls = Tls::new(self.mode.parse().map_err(anyhow::Error::msg)?)?;
+        tls.replace(Material {
+            own: self.chain_and_key.map(own).transpose()?,
+            authorities: self.authorities.into_iter().map(Into::into).collect(),
+            roles: self.roles.parse().map_err(anyhow::Error::msg)?,
+            ..Material::default()
+        })?;
+        Ok(tls)
+    }
+}
+
+/// Keeps a watchdog whenever this member leads others, if there is a program for it.
+pub(crate) async fn keep(program: Option<PathBuf>, store: RegistryStore, tls: Tls) {
+    let Some(program) = program else { return };
+    let mut leadership = store.leadership();
+    let mut has_warned = false;
+    loop {
+        if let Err(error) = keep_one(&program, &store, &tls).await
+            && !std::mem::replace(&mut has_warned, true)
+        {
+            tracing::warn!(
+                "no watchdog: {error:#}. Until another one starts, the members would wait for \
+                 this leader's lease if it died"
+            );
+        }
+        // A leader that was alone gets members without a change of leadership.
+        if let Ok(Err(_)) = tokio::time::timeout(REFRESH, leadership.changed()).await {
+            return;
+        }
+    }
+}
+
+/// Returns when there is no leadership to resign any more.
+async fn keep_one(program: &Path, store: &RegistryStore, tls: &Tls) -> anyhow::Result<()> {
+    let orders = || {
+        Some(Orders {
+            resignation: store.resignation()?,
+            pid: std::process::id(),
+            tls: Credentials::of(tls),
+        })
+    };
+    if orders().is_none() {
+        return Ok(());
+    }
+    let mut child = Command::new(program)
+        .arg0("caprock")
+        .arg(ARGUMENT)
+        .stdin(Stdio::piped())
+        .stdout(Stdio::null())
+        // A signal for the leader's group must not take its watchdog along.
+        .process_group(0)
+        .kill_on_drop(true)
+        .spawn()
+        .with_context(|| format!("{} cannot be started", program.display()))?;
+    let mut pipe = child.stdin.take().context("it has no pipe")?;
+    let mut leadership = store.leadership();
+    let mut given = None;
+    while let now @ Some(_) = orders() {
+        if now != given {
+            let line = serde_json::to_string(&now)? + "\n";
+            pipe.write_all(line.as_bytes()).await?;
+            tracing::debug!(pid = child.id(), "the watchdog has its orders");
+            given = now;
+        }
+        tokio::select! {
+            ended = child.wait() => bail!("it has ended ({})", ended?),
+            _ = tokio::time::timeout(REFRESH, leadership.changed()) => {}
+        }
+    }
+    Ok(())
+}
+
+/// The watchdog's process: waits for the end of its parent, and resigns in its name.
+///
+/// # Errors
+/// Its input is not that of a leader, or some follower could not be told.
+pub fn run() -> anyhow::Result<()> {
+    let Some(line) = last_whole_line(std::io::stdin().lock())? else {
+        return Ok(());
+    };
+    let orders: Orders = serde_json::from_slice(&line).context("only a master starts this")?;
+    // A closed pipe alone proves nothing: a master that lives may have let go of it.
+    let closed_at = Instant::now();
+    while parent_id() == orders.pid {
+        if closed_at.elapsed() > EXIT_PATIENCE {
+            return Ok(());
+        }
+        std::thread::sleep(EXIT_POLL);
+    }
+    let tls = orders.tls.into_tls()?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    let failures = runtime.block_on(orders.resignation.deliver(Some(&tls), None));
+    let failures = failures.iter();
+    let failures = failures.map(|(id, error)| format!("member {id}: {}", error.root_cause()));
+    match failures.collect::<Vec<_>>().join("; ") {
+        failures if failures.is_empty() => Ok(()),
+        failures => Err(anyhow!(
+            "the leader has ended, and its watchdog could not tell {failures}"
+        )),
+    }
+}
+
+/// A leader may die while it writes.
+fn last_whole_line(mut input: impl BufRead) -> std::io::Result<Option<Vec<u8>>> {
+    let mut last = None;
+    loop {
+        let mut line = Vec::new();
+        input.read_until(b'\n', &mut line)?;
+        if line.last() != Some(&b'\n') {
+            return Ok(last);
+        }
+        last = Some(line);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_last_whole_line_counts() {
+        let last = |input: &str| last_whole_line(input.as_bytes()).unwrap();
+        assert_eq!(last("old\nnew\n").unwrap(), b"new\n");
+        assert_eq!(last("old\nne").unwrap(), b"old\n");
+        assert_eq!(last("ol"), None);
+    }
+}

@@ -1,0 +1,107 @@
+//! A leader's watchdog tells the others when that process has ended, and at no other time.
+
+use std::process::Stdio;
+
+use anyhow::{Context, Result};
+use caprock_tests::cluster::{LASTING_LEADER, free_ports, test_dir};
+use caprock_tests::process::{Signal, binary, signal_process};
+use caprock_tests::{Cluster, eventually};
+use serde_json::json;
+use tokio::io::AsyncWriteExt;
+use tokio::process::Command;
+
+const LOG: &str = "--log=info,caprock_master::watchdog=debug";
+const TOLD: &str = "the leader's process has ended";
+
+/// Waits until a master has a watchdog that is none of these; its place, and the watchdog's pid.
+async fn new_watchdog(cluster: &Cluster, known: &[u32]) -> (usize, u32) {
+    eventually("a watchdog", async || {
+        let of_master = |(place, log): (usize, String)| {
+            let (_, rest) = log.rsplit_once("the watchdog has its orders pid=")?;
+            let pid = rest.lines().next()?.parse().ok()?;
+            (!known.contains(&pid)).then_some((place, pid))
+        };
+        let logs = cluster.masters.iter().map(|master| master.log());
+        logs.enumerate().find_map(of_master).ok_or("none")
+    })
+    .await
+}
+
+#[tokio::test]
+async fn a_killed_leader_is_reported_under_tls_also_by_its_second_watchdog() -> Result<()> {
+    let dir = test_dir()?;
+    let token = dir.path().join("token");
+    let mut create = Command::new(binary());
+    let created = create.args(["token", "create", "--new-cluster"]).output();
+    std::fs::write(&token, created.await?.stdout)?;
+    let token = format!("--join-token-file={}", token.display());
+    let flags = [&LASTING_LEADER[..], &[LOG, "--tls=require", &token]].concat();
+    let mut cluster = Cluster::start_masters(dir, &free_ports(3)?, &flags)?;
+    let (_, first) = new_watchdog(&cluster, &[]).await;
+    signal_process(first, Signal::KILL)?;
+    let (leader, second) = new_watchdog(&cluster, &[first]).await;
+    let mut followers = (0..3).filter(|place| *place != leader);
+    let followers = [followers.next(), followers.next()].map(Option::unwrap_or_default);
+    let both_say = async |cluster: &Cluster, text: &str| {
+        eventually(text, async || {
+            let logs = followers.map(|place| cluster.masters[place].log());
+            let said = logs.iter().all(|log| log.contains(text));
+            said.then_some(()).ok_or(logs)
+        })
+        .await;
+    };
+    both_say(&cluster, "following").await;
+
+    cluster.masters[leader].kill();
+    both_say(&cluster, TOLD).await;
+    assert_ne!(new_watchdog(&cluster, &[first, second]).await.0, leader);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_paused_leader_is_not_reported() -> Result<()> {
+    let cluster = Cluster::start_with(3, 0, &[&LASTING_LEADER[..], &[LOG]].concat()).await?;
+    let (leader, watchdog) = new_watchdog(&cluster, &[]).await;
+    cluster.pause(leader);
+    assert_ne!(new_watchdog(&cluster, &[watchdog]).await.0, leader);
+    cluster.resume(leader);
+    eventually("the end of a deposed leader's watchdog", async || {
+        let is_there = std::path::Path::new(&format!("/proc/{watchdog}/exe")).exists();
+        (!is_there).then_some(()).ok_or("it runs")
+    })
+    .await;
+    for master in &cluster.masters {
+        assert!(!master.log().contains(TOLD), "{}", master.log());
+    }
+    Ok(())
+}
+
+/// Whether a watchdog of the leader with this pid calls a follower when its pipe is closed.
+async fn calls_a_follower(leader: u32) -> Result<bool> {
+    let follower = std::net::TcpListener::bind("127.0.0.1:0")?;
+    follower.set_nonblocking(true)?;
+    let orders = json!({
+        "pid": leader,
+        "resignation": {
+            "cluster_id": "c", "epoch": 1, "leader": 1, "term": 1, "lease_ms": 2000,
+            "followers": {"2": follower.local_addr()?.to_string()},
+        },
+        "tls": {"mode": "off", "chain_and_key": null, "authorities": [], "roles": ""},
+    });
+    let mut watchdog = Command::new(binary());
+    let watchdog = watchdog.arg("watchdog").stdin(Stdio::piped());
+    let mut watchdog = watchdog.kill_on_drop(true).spawn()?;
+    let mut pipe = watchdog.stdin.take().context("a pipe")?;
+    pipe.write_all(format!("{orders}\n").as_bytes()).await?;
+    drop(pipe);
+    eventually("its end", async || watchdog.try_wait()?.context("it runs")).await;
+    Ok(follower.accept().is_ok())
+}
+
+#[tokio::test]
+async fn a_closed_pipe_is_no_proof_while_the_parent_lives() -> Result<()> {
+    let parent = std::process::id();
+    assert!(!calls_a_follower(parent).await?);
+    assert!(calls_a_follower(parent + 1).await?);
+    Ok(())
+}
