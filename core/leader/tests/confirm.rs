@@ -55,7 +55,7 @@ fn report(harness: &Harness) -> Attach {
         }
         let task = found.task(task).unwrap();
         attach.tasks.push(ReportedTask {
-            info: Some((*task.info).clone()),
+            info: Some(task.info.whole()),
             framework_id: framework.to_string(),
             launch_index: task.launch_index,
             ..ReportedTask::default()

@@ -48,7 +48,7 @@ fn report(harness: &Harness, scheduler: &Scheduler, state: TaskState) -> Attach 
         let unreachable = framework.unreachable_tasks.get(&id);
         framework.task(&id).or(unreachable).cloned()
     });
-    let info = known.map(|task| (*task.info).clone());
+    let info = known.map(|task| task.info.whole());
     let status = TaskStatus {
         state: state as i32,
         ..TaskStatus::default()

@@ -52,6 +52,7 @@ mod registry;
 mod removed;
 mod snapshot;
 mod task;
+mod task_info;
 mod upgrade;
 
 #[cfg(test)]
@@ -77,6 +78,7 @@ pub use registry::{Registry, entry};
 pub use removed::RemovedAgent;
 pub use snapshot::{Chunks, RestoreError};
 pub use task::{Kill, Task};
+pub use task_info::PackedTaskInfo;
 pub use upgrade::{Unsupported, to_revision};
 
 /// Position of an entry in the log.

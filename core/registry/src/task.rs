@@ -10,6 +10,7 @@ use caprock_proto::mesos::v1::{KillPolicy, TaskInfo, TaskState, TaskStatus};
 
 use crate::LogIndex;
 use crate::outcome::Rejection;
+use crate::task_info::PackedTaskInfo;
 
 /// One task.
 #[derive(Clone, Debug)]
@@ -19,7 +20,7 @@ pub struct Task {
     pub agent_id: AgentId,
     /// The task's own id for a command task.
     pub executor_id: ExecutorId,
-    pub info: Arc<TaskInfo>,
+    pub info: PackedTaskInfo,
     /// In allocated form.
     pub resources: Resources,
     /// What the scheduler was told last; STAGING before the first update.
@@ -73,7 +74,7 @@ impl Task {
             kill: None,
             group,
             is_command: info.executor.is_none() && !group,
-            info: Arc::new(info),
+            info: PackedTaskInfo::new(info),
         })
     }
 
@@ -169,7 +170,7 @@ impl Task {
 
     pub(crate) fn to_record(&self, unreachable: bool) -> TaskRecord {
         TaskRecord {
-            info: Some(TaskInfo::clone(&self.info)),
+            info: Some(self.info.whole()),
             framework_id: self.framework_id.to_string(),
             state: self.state.into(),
             latest_state: self.latest_state.into(),

@@ -87,7 +87,8 @@ impl Viewer {
 
     /// Whether the reader may see a task of a framework that it sees.
     pub fn sees_task(&self, framework: &Framework, task: &Task) -> bool {
-        let user = user_of(&task.info).unwrap_or(&framework.info.user);
+        let info = task.info.without_resources();
+        let user = user_of(&info).unwrap_or(&framework.info.user);
         self.acls.common.may_view_task(self.principal(), user)
     }
 

@@ -26,7 +26,7 @@ pub(super) fn tasks_of(registry: &Registry, framework: &FrameworkId) -> Vec<Know
         let since = running.and_then(|running| starting.unwrap_or(running).timestamp);
         let last = task.statuses.last();
         KnownTask {
-            info: Arc::clone(&task.info),
+            info: Arc::new(task.info.whole()),
             agent: Agent {
                 id: task.agent_id.to_string(),
                 address: agent.map_or_else(String::new, |agent| agent.address.to_string()),

@@ -49,14 +49,14 @@ pub fn shown_state(task: &Task) -> TaskState {
 
 /// One task.
 pub fn task(task: &Task) -> v1::Task {
-    let info = &task.info;
+    let info = task.info.without_resources();
     let command = info.command.as_ref();
     let executor_command = info
         .executor
         .as_ref()
         .and_then(|executor| executor.command.as_ref());
     v1::Task {
-        name: info.name.clone(),
+        name: info.name,
         task_id: task.id.to_proto(),
         framework_id: task.framework_id.to_proto(),
         executor_id: (!task.is_command).then(|| task.executor_id.to_proto()),
@@ -70,14 +70,14 @@ pub fn task(task: &Task) -> v1::Task {
             .collect(),
         status_update_state: (!task.statuses.is_empty()).then_some(task.state as i32),
         status_update_uuid: (!task.status_uuid.is_empty()).then(|| task.status_uuid.clone()),
-        labels: info.labels.clone(),
-        discovery: info.discovery.clone(),
+        labels: info.labels,
+        discovery: info.discovery,
         container: redacted(&info.container),
         health_check: redacted(&info.health_check),
         kill_policy: info.kill_policy,
         user: command
             .or(executor_command)
             .and_then(|command| command.user.clone()),
-        limits: info.limits.clone(),
+        limits: info.limits,
     }
 }

@@ -65,7 +65,7 @@ fn facts_of(task: &Task, is_present: bool) -> TaskFacts {
     let role = task.resources.allocations().into_keys().next();
     TaskFacts {
         task_id: task.id.to_string(),
-        name: task.info.name.clone(),
+        name: task.info.without_resources().name,
         framework: task.framework_id.clone(),
         agent: task.agent_id.clone(),
         state: task.state.as_str_name().to_owned(),

@@ -74,7 +74,7 @@ impl TaskOrders {
             for (framework, task) in tasks {
                 let order = Launch {
                     framework: Some((*framework.info).clone()),
-                    task: Some((*task.info).clone()),
+                    task: Some(task.info.whole()),
                     launch_index,
                     new_executor: is_new(&task, &mut running),
                 };
@@ -97,8 +97,8 @@ fn group_order(
     running: &mut BTreeSet<ExecutorKey>,
 ) -> Option<Order> {
     let (framework, first) = tasks.first()?;
-    let executor: ExecutorInfo = first.info.executor.clone()?;
-    let infos: Vec<TaskInfo> = tasks.iter().map(|(_, task)| (*task.info).clone()).collect();
+    let infos: Vec<TaskInfo> = tasks.iter().map(|(_, task)| task.info.whole()).collect();
+    let executor: ExecutorInfo = infos.first()?.executor.clone()?;
     Some(Order::LaunchGroup(LaunchGroup {
         framework: Some((*framework.info).clone()),
         executor: Some(executor),

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use caprock_model::{AgentId, ExecutorId, FrameworkId, Resources, TaskId, validate};
 use caprock_proto::caprock::registry::Launch;
-use caprock_proto::mesos::v1::{ExecutorInfo, TaskInfo};
+use caprock_proto::mesos::v1::TaskInfo;
 
 use super::Moment;
 use crate::outcome::{Outcome, Rejection};
@@ -73,7 +73,7 @@ impl<'a> Plan<'a> {
 
     fn add_task(&mut self, info: &TaskInfo) -> Result<(), Rejection> {
         let task = self.check_task(info)?;
-        let executor = self.new_executor(&task)?;
+        let executor = self.new_executor(&task, info)?;
         let required = with_executor(&task.resources, executor.as_deref());
         self.take(&required)
             .map_err(|(required, available)| Rejection::NotEnoughResources {
@@ -89,7 +89,7 @@ impl<'a> Plan<'a> {
         let mut required = Resources::default();
         for info in infos {
             let task = self.check_task(info)?;
-            let executor = self.new_executor(&task)?;
+            let executor = self.new_executor(&task, info)?;
             required += &with_executor(&task.resources, executor.as_deref());
             self.add(task, executor);
         }
@@ -140,12 +140,18 @@ impl<'a> Plan<'a> {
     }
 
     /// The task's executor if it has to be started for it.
-    fn new_executor(&self, task: &Task) -> Result<Option<Arc<Executor>>, Rejection> {
+    fn new_executor(
+        &self,
+        task: &Task,
+        info: &TaskInfo,
+    ) -> Result<Option<Arc<Executor>>, Rejection> {
         if task.is_command {
             return Ok(None);
         }
         let id = &task.executor_id;
-        let Some(wanted) = self.executor_info(task) else {
+        let mut given = self.launch.new_executors.iter();
+        let given = given.find(|executor| *id == executor.executor_id);
+        let Some(wanted) = given.or(info.executor.as_ref()) else {
             return Err(Rejection::UnknownExecutor(id.clone()));
         };
         let present = self.agent.executor(&self.framework.id, id);
@@ -158,13 +164,6 @@ impl<'a> Plan<'a> {
         let framework_id = self.framework.id.clone();
         let executor = Executor::new(wanted.clone(), framework_id, self.agent.id.clone())?;
         Ok(Some(Arc::new(executor)))
-    }
-
-    fn executor_info<'b>(&'b self, task: &'b Task) -> Option<&'b ExecutorInfo> {
-        let mut given = self.launch.new_executors.iter();
-        given
-            .find(|executor| task.executor_id == executor.executor_id)
-            .or(task.info.executor.as_ref())
     }
 }
 

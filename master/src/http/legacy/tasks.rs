@@ -57,7 +57,7 @@ pub fn page(snapshot: &Snapshot, parameters: &Parameters) -> Result<Vec<u8>, Str
 
 /// One task.
 pub fn task(o: &mut Object<'_>, task: &Task) {
-    let info = &task.info;
+    let info = task.info.without_resources();
     o.field("id", task.id.as_str());
     o.field("name", &info.name);
     o.field("framework_id", task.framework_id.as_str());

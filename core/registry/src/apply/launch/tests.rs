@@ -1,6 +1,7 @@
 //! Launches.
 
 use caprock_proto::caprock::registry::entry::Command;
+use caprock_proto::mesos::v1::ExecutorInfo;
 
 use super::*;
 use crate::testing::{

@@ -1,0 +1,86 @@
+//! The `TaskInfo` of a task, kept as protobuf. As a struct it takes over 5 kB however little it
+//! says, which would be most of the memory of a large cluster; few readers ever look at it.
+
+use std::fmt;
+
+use bytes::Bytes;
+use caprock_proto::mesos::v1::TaskInfo;
+use prost::Message;
+
+/// What a task was launched with. Cheap to clone.
+#[derive(Clone)]
+pub struct PackedTaskInfo {
+    /// Two messages, which protobuf reads as one: the resources, then all the rest.
+    bytes: Bytes,
+    rest_at: usize,
+}
+
+impl PackedTaskInfo {
+    pub(crate) fn new(mut rest: TaskInfo) -> Self {
+        let resources = TaskInfo {
+            resources: std::mem::take(&mut rest.resources),
+            ..TaskInfo::default()
+        };
+        let rest_at = resources.encoded_len();
+        let mut bytes = Vec::with_capacity(rest_at + rest.encoded_len());
+        for part in [&resources, &rest] {
+            part.encode(&mut bytes).expect("a Vec grows as needed");
+        }
+        let bytes = bytes.into();
+        Self { bytes, rest_at }
+    }
+
+    /// As it was given.
+    pub fn whole(&self) -> TaskInfo {
+        self.unpack(0)
+    }
+
+    /// Quicker, for those who have [`Task::resources`](crate::Task::resources).
+    pub fn without_resources(&self) -> TaskInfo {
+        self.unpack(self.rest_at)
+    }
+
+    fn unpack(&self, from: usize) -> TaskInfo {
+        TaskInfo::decode(self.bytes.slice(from..)).expect("`new` has encoded it")
+    }
+}
+
+impl fmt::Debug for PackedTaskInfo {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.whole().fmt(formatter)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use caprock_model::Resources;
+    use caprock_proto::mesos::v1::{CommandInfo, ExecutorInfo};
+
+    use super::*;
+
+    #[test]
+    fn what_is_packed_comes_back_as_it_was() {
+        let resources = |text| Resources::parse(text, "*").unwrap().to_protos();
+        let rest = TaskInfo {
+            name: "größe".to_owned(),
+            task_id: "t".into(),
+            agent_id: "a".into(),
+            data: Some(Bytes::from_static(b"\0\xff")),
+            command: Some(CommandInfo::default()),
+            executor: Some(ExecutorInfo {
+                resources: resources("cpus:0.1"),
+                ..ExecutorInfo::default()
+            }),
+            ..TaskInfo::default()
+        };
+        for text in ["", "cpus:1;mem:64;ports:[1-2,7-9]"] {
+            let info = TaskInfo {
+                resources: resources(text),
+                ..rest.clone()
+            };
+            let packed = PackedTaskInfo::new(info.clone());
+            assert_eq!(packed.whole(), info);
+            assert_eq!(packed.without_resources(), rest);
+        }
+    }
+}
