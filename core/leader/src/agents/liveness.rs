@@ -79,10 +79,10 @@ impl LeaderState {
             }
         }
         self.send_pings(cx);
+        self.look_for_mass_loss(cx);
         for agent in lost {
             self.give_up_agent(cx, &agent, RemovalReason::Unhealthy);
         }
-        self.look_for_mass_loss(cx);
         self.ask_to_attach(cx);
         let at = cx.now + cx.config.agent_ping_timeout;
         cx.wake(at, TimerKey::PingAgents);

@@ -25,6 +25,8 @@ pub(crate) struct RemovalLimit {
     next_at: Millis,
     /// How many agents are missing, while these are too many.
     alarm: Option<usize>,
+    /// When they were counted last.
+    counted_at: Option<Millis>,
 }
 
 impl RemovalLimit {
@@ -54,7 +56,10 @@ impl LeaderState {
         if known.is_none_or(|peer| peer.removing) || self.removal_limit.queued.contains(agent) {
             return;
         }
-        self.look_for_mass_loss(cx);
+        // Thousands may be due at once, and each count walks over all agents.
+        if self.removal_limit.counted_at != Some(cx.now) {
+            self.look_for_mass_loss(cx);
+        }
         if self.removal_limit.alarm.is_some() {
             // A ping, or this timer, finds it missing again.
             let at = cx.now + cx.config.agent_ping_timeout;
@@ -142,5 +147,6 @@ impl LeaderState {
             (true, Some(_)) | (false, None) => {}
         }
         self.removal_limit.alarm = many.then_some(missing);
+        self.removal_limit.counted_at = Some(cx.now);
     }
 }
