@@ -39,6 +39,8 @@ pub enum TimerKey {
     FrameworkDeadline(String),
     /// An offer's `--offer-timeout`.
     OfferExpiry(String),
+    /// The next agents are told who leads.
+    GiveTurns,
     /// Ping the attached agents and count the misses.
     PingAgents,
     /// The next slice of these pings leaves.

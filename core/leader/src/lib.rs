@@ -109,23 +109,17 @@ impl Leader {
     /// The first half of a step. Status updates that are taken in a row before one
     /// [`flush`](Self::flush) share an entry of the log.
     pub fn take(&mut self, registry: &Registry, now: Millis, input: Input, out: &mut Effects) {
-        let mut cx = StepContext {
-            registry,
-            now,
-            config: &self.config,
-            metrics: &mut self.metrics,
-            out,
-        };
+        let (leadership, mut cx) = self.begin(registry, now, out);
         match input {
             Input::Elected { term, master } => {
-                abandon(&mut self.state, &mut cx);
+                abandon(leadership, &mut cx);
                 *cx.metrics = Counters::default();
                 let mut state = Box::new(LeaderState::new(cx.config, term, now, master));
                 state.elected(&mut cx);
-                self.state = Some(state);
+                *leadership = Some(state);
             }
-            Input::Deposed => abandon(&mut self.state, &mut cx),
-            input => match &mut self.state {
+            Input::Deposed => abandon(leadership, &mut cx),
+            input => match leadership {
                 Some(state) => state.step(&mut cx, input),
                 None => refuse(&mut cx, &input),
             },
@@ -134,16 +128,26 @@ impl Leader {
 
     /// Proposes the status updates that wait.
     pub fn flush(&mut self, registry: &Registry, now: Millis, out: &mut Effects) {
-        let mut cx = StepContext {
+        let (leadership, mut cx) = self.begin(registry, now, out);
+        if let Some(state) = leadership {
+            state.task_handler().flush_updates(&mut cx);
+        }
+    }
+
+    fn begin<'a>(
+        &'a mut self,
+        registry: &'a Registry,
+        now: Millis,
+        out: &'a mut Effects,
+    ) -> (&'a mut Option<Box<LeaderState>>, StepContext<'a>) {
+        let cx = StepContext {
             registry,
             now,
             config: &self.config,
             metrics: &mut self.metrics,
             out,
         };
-        if let Some(state) = &mut self.state {
-            state.task_handler().flush_updates(&mut cx);
-        }
+        (&mut self.state, cx)
     }
 
     /// The soft state for readers.
@@ -239,6 +243,7 @@ impl LeaderState {
             TimerKey::Heartbeat(session) => self.heartbeat(cx, session),
             TimerKey::FrameworkDeadline(id) => self.framework_deadline(cx, &id.into()),
             TimerKey::OfferExpiry(id) => self.offer_handler().expire(cx, &id.into()),
+            TimerKey::GiveTurns => self.give_turns(cx),
             TimerKey::PingAgents => self.ping_agents(cx),
             TimerKey::SendPings => self.send_pings(cx),
             TimerKey::AgentDeadline(id) => self.agent_deadline(cx, &id.into()),

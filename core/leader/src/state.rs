@@ -71,6 +71,7 @@ impl LeaderState {
     pub fn new(config: &Config, term: Term, now: Millis, master: MasterInfo) -> Self {
         let allocation = Allocation::new(config, term);
         let new_ids = NewIds::new(&master);
+        let agents = Agents::new(&master);
         Self {
             term,
             elected_at: now,
@@ -79,7 +80,7 @@ impl LeaderState {
             offers: Offers::default(),
             rescinded: RescindedOffers::default(),
             filters: Filters::default(),
-            agents: Agents::default(),
+            agents,
             pace: Pace::default(),
             unsent_pings: VecDeque::new(),
             proposals: Proposals::new(term),

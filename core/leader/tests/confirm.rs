@@ -196,23 +196,30 @@ fn agents_are_asked_one_after_the_other() {
         reattach_rate: 10,
         ..Config::default()
     });
-    let waits: Vec<u32> = (0..3)
-        .map(|_| {
-            let session = connect(&mut harness);
-            let standing = harness.messages(session).into_iter().find_map(|m| match m {
-                from_master::Message::Standing(standing) => Some(standing),
-                _ => None,
-            });
-            let Standing {
-                takes_digest,
-                attach_after_ms,
-                ..
-            } = standing.unwrap();
-            assert!(takes_digest);
-            attach_after_ms
-        })
-        .collect();
-    assert_eq!(waits, [0, 100, 200]);
+    let sessions = [(); 4].map(|()| connect(&mut harness));
+    let greeted = |harness: &Harness| sessions.map(|session| greetings(harness, session));
+    assert_eq!(greeted(&harness), [1, 0, 0, 0]);
+    // A second Hello takes no second turn, and a stream that has ended is told nothing.
+    harness.hear(sessions[1], from_agent::Message::Hello(Hello::default()));
+    harness.step(Input::AgentDisconnected(sessions[2]));
+    harness.pass(100);
+    assert_eq!(greeted(&harness), [1, 1, 0, 0]);
+    harness.pass(200);
+    assert_eq!(greeted(&harness), [1, 1, 0, 1]);
+}
+
+/// How often the stream was told of a leader that it may attach to at once.
+fn greetings(harness: &Harness, session: AgentSessionId) -> usize {
+    let greets = |message: &from_master::Message| match message {
+        from_master::Message::Standing(Standing {
+            is_leader,
+            takes_digest,
+            attach_after_ms: 0,
+            ..
+        }) => *is_leader && *takes_digest,
+        _ => false,
+    };
+    harness.messages(session).into_iter().filter(greets).count()
 }
 
 #[test]
@@ -264,12 +271,7 @@ fn an_agent_with_work_to_do_does_not_wait_for_its_turn() {
     harness.step(Input::AgentConnected { session, hello });
     let scheduler = harness.resubscribe(&scheduler, framework_info(&[]));
     harness.pass(100);
-    let is_asked = |harness: &Harness| {
-        let mut messages = harness.messages(session).into_iter();
-        messages
-            .any(|message| matches!(message, from_master::Message::Ping(ping) if !ping.attached))
-    };
-    assert!(!is_asked(&harness));
+    assert_eq!(greetings(&harness, session), 0);
     // A gateway has held this call through the election.
     let accept = Some(call::Accept {
         offer_ids: vec![offer.id.clone()],
@@ -283,5 +285,5 @@ fn an_agent_with_work_to_do_does_not_wait_for_its_turn() {
         ..Call::default()
     };
     harness.call_as(&scheduler, gateway, call::Type::Accept, call);
-    assert!(is_asked(&harness));
+    assert_eq!(greetings(&harness, session), 1);
 }

@@ -112,7 +112,7 @@ impl LeaderState {
     fn ask_to_attach(&mut self, cx: &mut StepContext<'_>) {
         let idle: Vec<_> = self
             .agents
-            .links(cx.now)
+            .links()
             .filter(|(session, agent)| {
                 let peer = agent.and_then(|agent| self.agents.peer(agent));
                 let attaching = peer.is_some_and(|peer| peer.attaching == Some(*session));

@@ -18,12 +18,12 @@ use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 
 use caprock_model::{AgentId, Millis, Resources};
-use caprock_proto::caprock::session::{Attach, Fenced, Hello, Standing, from_agent, from_master};
+use caprock_proto::caprock::session::{Attach, Fenced, Hello, from_agent};
+use caprock_proto::mesos::v1::MasterInfo;
 use caprock_registry::{Agent, Map, Operation, OperationUuid, Registry};
 use rpds::RedBlackTreeMapSync;
 
 use crate::agents::liveness::Pings;
-use crate::config::Config;
 use crate::context::StepContext;
 use crate::input::{AgentSessionId, ProposalId};
 use crate::metrics;
@@ -55,8 +55,8 @@ pub(crate) struct Peer {
     pub removing: bool,
     /// Its attachment is on its way through the log, for this stream.
     pub attaching: Option<AgentSessionId>,
-    /// The stream on which it has been told to wait for its turn to attach.
-    waiting: Option<AgentSessionId>,
+    /// The last stream that has said to be its own.
+    stream: Option<AgentSessionId>,
     /// It was registered in this leadership, and has not attached yet.
     pub is_new: bool,
     /// How many attachments are on their way, those of streams that ended included.
@@ -75,7 +75,7 @@ impl Peer {
             holds: BTreeMap::new(),
             removing: false,
             attaching: None,
-            waiting: None,
+            stream: None,
             is_new: false,
             attachments: 0,
             deferred: None,
@@ -89,15 +89,19 @@ impl Peer {
 struct Link {
     /// The agent that attached, or is attaching, on it.
     agent: Option<AgentId>,
-    /// When it was asked to attach.
-    attach_at: Millis,
+    /// Its turn to attach has not come.
+    waits: bool,
 }
 
 /// All agents and their streams.
 #[derive(Debug, Default)]
 pub(crate) struct Agents {
+    /// host:port of this leader, as they are told.
+    pub leader_address: String,
     peers: BTreeMap<AgentId, Peer>,
     links: BTreeMap<AgentSessionId, Link>,
+    /// The links that have an agent, by that agent.
+    assigned: BTreeSet<(AgentId, AgentSessionId)>,
     /// The agents of the registry by their address.
     by_address: BTreeMap<String, AgentId>,
     /// First registrations on their way through the log, with the stream that asked last.
@@ -111,6 +115,16 @@ pub(crate) struct Agents {
 }
 
 impl Agents {
+    pub fn new(master: &MasterInfo) -> Self {
+        let address = master.address.as_ref();
+        let host = address.and_then(|address| address.ip.as_ref().or(address.hostname.as_ref()));
+        let leader_address = host.map(|host| format!("{host}:{}", master.port));
+        Self {
+            leader_address: leader_address.unwrap_or_default(),
+            ..Self::default()
+        }
+    }
+
     /// Begins with the agents of the registry.
     pub fn recover(&mut self, registry: &Registry) {
         for agent in registry.agents() {
@@ -191,10 +205,10 @@ impl Agents {
     }
 
     /// The streams of agents that may attach by now, with who attached on them.
-    pub fn links(&self, now: Millis) -> impl Iterator<Item = (AgentSessionId, Option<&AgentId>)> {
+    pub fn links(&self) -> impl Iterator<Item = (AgentSessionId, Option<&AgentId>)> {
         self.links
             .iter()
-            .filter(move |(_, link)| link.attach_at <= now)
+            .filter(|(_, link)| !link.waits)
             .map(|(session, link)| (*session, link.agent.as_ref()))
     }
 
@@ -202,25 +216,41 @@ impl Agents {
         self.links.contains_key(&session)
     }
 
-    pub fn open(&mut self, session: AgentSessionId, attach_at: Millis) {
-        self.links.entry(session).or_default().attach_at = attach_at;
+    /// Takes up a stream that waits for its turn; false if it does so already.
+    fn open(&mut self, session: AgentSessionId, agent: &str) -> bool {
+        if let Some(peer) = self.peers.get_mut(agent) {
+            peer.stream = Some(session);
+        }
+        !std::mem::replace(&mut self.links.entry(session).or_default().waits, true)
+    }
+
+    /// False if the stream has ended meanwhile.
+    fn end_wait(&mut self, session: AgentSessionId) -> bool {
+        let link = self.links.get_mut(&session);
+        link.is_some_and(|link| std::mem::take(&mut link.waits))
     }
 
     /// The stream of an agent that still waits for its turn after an election.
     pub fn waiting_session(&self, agent: &AgentId) -> Option<AgentSessionId> {
-        let session = self.peers.get(agent)?.waiting?;
-        self.links.get(&session)?.agent.is_none().then_some(session)
+        let session = self.peers.get(agent)?.stream?;
+        let link = self.links.get(&session)?;
+        (link.waits && link.agent.is_none()).then_some(session)
     }
 
     /// Forgets a stream; the agent that was on it.
     pub fn close(&mut self, session: AgentSessionId) -> Option<AgentId> {
-        self.links.remove(&session)?.agent
+        let key = (self.links.remove(&session)?.agent?, session);
+        self.assigned.remove(&key);
+        Some(key.0)
     }
 
     /// Says whose stream this is.
     pub fn assign(&mut self, session: AgentSessionId, agent: &AgentId) {
         if let Some(link) = self.links.get_mut(&session) {
-            link.agent = Some(agent.clone());
+            if let Some(former) = link.agent.replace(agent.clone()) {
+                self.assigned.remove(&(former, session));
+            }
+            self.assigned.insert((agent.clone(), session));
         }
     }
 
@@ -274,8 +304,12 @@ impl Agents {
         self.connected.remove_mut(agent);
         self.attached_at.remove_mut(agent);
         self.touch(agent);
-        for link in self.links.values_mut() {
-            if link.agent.as_ref() == Some(agent) {
+        let first = (agent.clone(), AgentSessionId(0));
+        while let Some(key) = self.assigned.range(&first..).next().cloned()
+            && key.0 == *agent
+        {
+            self.assigned.remove(&key);
+            if let Some(link) = self.links.get_mut(&key.1) {
                 link.agent = None;
             }
         }
@@ -328,6 +362,11 @@ impl Agents {
         if self.peers.values().filter(recovered).count() != self.unconfirmed {
             found.push("unconfirmed agents are miscounted".to_owned());
         }
+        let links = self.links.iter();
+        let assigned = links.filter_map(|(session, link)| Some((link.agent.clone()?, *session)));
+        if assigned.collect::<BTreeSet<_>>() != self.assigned {
+            found.push("the streams of agents are not indexed as they are".to_owned());
+        }
         for (agent, peer) in &self.peers {
             let attached = matches!(peer.presence, Presence::Attached(_));
             if attached != self.connected.contains_key(agent) {
@@ -345,15 +384,8 @@ impl Agents {
     }
 }
 
-/// How long an agent waits for a ping before it connects again.
-fn ping_timeout_ms(config: &Config) -> u32 {
-    let each = config.agent_ping_timeout.0;
-    let all = each.saturating_mul(i64::from(config.max_agent_ping_timeouts));
-    u32::try_from(all).unwrap_or(u32::MAX)
-}
-
 impl LeaderState {
-    /// A stream opened: the agent learns who leads.
+    /// A stream opened: the agent learns who leads, when its turn has come.
     pub(crate) fn agent_connected(
         &mut self,
         cx: &mut StepContext<'_>,
@@ -367,24 +399,9 @@ impl LeaderState {
             );
             cx.warn(text);
         }
-        let wait = self.pace.delay(cx.now, cx.config.reattach_rate);
-        self.agents.open(session, cx.now + wait);
-        if let Some(peer) = self.agents.peers.get_mut(hello.agent_id.as_str()) {
-            peer.waiting = (wait.0 > 0).then_some(session);
+        if self.agents.open(session, &hello.agent_id) {
+            self.wait_for_turn(cx, session);
         }
-        let address = self.master.address.as_ref();
-        let host = address.and_then(|address| address.ip.as_ref().or(address.hostname.as_ref()));
-        let leader_address = host.map(|host| format!("{host}:{}", self.master.port));
-        let standing = Standing {
-            is_leader: true,
-            leader_address: leader_address.unwrap_or_default(),
-            leader_member_id: cx.config.member_id,
-            cluster_id: cx.registry.cluster_id().unwrap_or_default().to_owned(),
-            ping_timeout_ms: ping_timeout_ms(cx.config),
-            takes_digest: true,
-            attach_after_ms: u32::try_from(wait.0).unwrap_or(u32::MAX),
-        };
-        cx.to_agent(session, from_master::Message::Standing(standing));
     }
 
     pub(crate) fn agent_message(

@@ -1,28 +1,69 @@
 //! `--reattach-rate`: how many agents a second are asked to attach. After an election all of
-//! them are there at once, over streams that were open before; each is told how long to wait,
-//! so that calls of frameworks get their turn in between.
+//! them are there at once, over streams that were open before. Each hears of its leader only when
+//! its turn has come: even one message to each would hold up the first offers for long.
+
+use std::collections::VecDeque;
 
 use caprock_model::{DurationMs, Millis};
 
+use crate::context::StepContext;
+use crate::input::{AgentSessionId, TimerKey};
+use crate::orders;
+use crate::state::LeaderState;
+
 const MICROS_PER_SECOND: i64 = 1_000_000;
+/// The turns of so long a time are given together.
+const SLICE: DurationMs = DurationMs(10);
+/// Turns that were not used are kept for so long. A leader that is behind does not make up for
+/// more: it would fall behind further.
+const KEPT: DurationMs = DurationMs(2 * SLICE.0);
 
 /// Spreads agents over time.
 #[derive(Debug, Default)]
 pub(crate) struct Pace {
-    /// When the next agent attaches, in microseconds: a rate may be above one per millisecond.
+    /// A timer is set as long as one waits.
+    waiting: VecDeque<AgentSessionId>,
+    /// When the next turn is, in microseconds: a rate may be above one per millisecond.
     next_us: i64,
 }
 
 impl Pace {
-    /// How long the next agent waits; at a rate of 0 none does.
-    pub fn delay(&mut self, now: Millis, per_second: u32) -> DurationMs {
-        if per_second == 0 {
-            return DurationMs::ZERO;
+    /// The stream whose turn it is; at a rate of 0 none waits.
+    fn next_due(&mut self, now: Millis, per_second: u32) -> Option<AgentSessionId> {
+        let micros = |time: Millis| time.0.saturating_mul(1_000);
+        if self.next_us > micros(now) {
+            return None;
         }
-        let now_us = now.0.saturating_mul(1_000);
-        let at_us = self.next_us.max(now_us);
-        self.next_us = at_us.saturating_add(MICROS_PER_SECOND / i64::from(per_second));
-        DurationMs((at_us - now_us) / 1_000)
+        let session = self.waiting.pop_front()?;
+        let gap = MICROS_PER_SECOND.checked_div(i64::from(per_second));
+        let earliest = micros(now - KEPT);
+        self.next_us = self.next_us.max(earliest).saturating_add(gap.unwrap_or(0));
+        Some(session)
+    }
+
+    fn wake_at(&self, now: Millis) -> Option<Millis> {
+        let next = Millis(self.next_us.saturating_add(999) / 1_000);
+        (!self.waiting.is_empty()).then(|| next.max(now + SLICE))
+    }
+}
+
+impl LeaderState {
+    pub(super) fn wait_for_turn(&mut self, cx: &mut StepContext<'_>, session: AgentSessionId) {
+        self.pace.waiting.push_back(session);
+        if self.pace.waiting.len() == 1 {
+            self.give_turns(cx);
+        }
+    }
+
+    pub(crate) fn give_turns(&mut self, cx: &mut StepContext<'_>) {
+        while let Some(session) = self.pace.next_due(cx.now, cx.config.reattach_rate) {
+            if self.agents.end_wait(session) {
+                orders::greet(cx, &self.agents, session);
+            }
+        }
+        if let Some(at) = self.pace.wake_at(cx.now) {
+            cx.wake(at, TimerKey::GiveTurns);
+        }
     }
 }
 
@@ -30,20 +71,44 @@ impl Pace {
 mod tests {
     use super::*;
 
+    fn crowd(count: u64) -> Pace {
+        Pace {
+            waiting: (0..count).map(AgentSessionId).collect(),
+            next_us: 0,
+        }
+    }
+
+    fn turns(pace: &mut Pace, now: i64, per_second: u32) -> usize {
+        std::iter::from_fn(|| pace.next_due(Millis(now), per_second)).count()
+    }
+
     #[test]
-    fn a_crowd_is_spread_and_a_latecomer_is_not_kept_waiting() {
-        let mut pace = Pace::default();
-        let now = Millis(5_000);
-        let waits: Vec<i64> = (0..1_001).map(|_| pace.delay(now, 2_000).0).collect();
-        assert_eq!((waits[0], waits[1], waits[2]), (0, 0, 1));
-        assert_eq!((waits[500], waits[1_000]), (250, 500));
-        assert_eq!(pace.delay(Millis(5_400), 2_000), DurationMs(100));
-        assert_eq!(pace.delay(Millis(9_000), 2_000), DurationMs::ZERO);
+    fn a_crowd_is_spread_at_the_rate() {
+        let mut pace = crowd(1_000);
+        assert_eq!(turns(&mut pace, 5_000, 2_000), 41);
+        assert_eq!(pace.wake_at(Millis(5_000)), Some(Millis(5_010)));
+        assert_eq!(turns(&mut pace, 5_010, 2_000), 20);
+        assert_eq!(turns(&mut pace, 5_025, 2_000), 30);
+    }
+
+    #[test]
+    fn a_leader_that_is_behind_does_not_make_up_for_it() {
+        let mut pace = crowd(1_000);
+        turns(&mut pace, 5_000, 2_000);
+        assert_eq!(turns(&mut pace, 5_300, 2_000), 41);
+    }
+
+    #[test]
+    fn a_slow_rate_wakes_nobody_in_between() {
+        let mut pace = crowd(2);
+        assert_eq!(turns(&mut pace, 5_000, 1), 1);
+        assert_eq!(pace.wake_at(Millis(5_000)), Some(Millis(5_980)));
+        assert_eq!(turns(&mut pace, 5_980, 1), 1);
+        assert_eq!(pace.wake_at(Millis(5_980)), None);
     }
 
     #[test]
     fn without_a_rate_nobody_waits() {
-        let mut pace = Pace::default();
-        assert!((0..100).all(|_| pace.delay(Millis(1), 0) == DurationMs::ZERO));
+        assert_eq!(turns(&mut crowd(1_000), 1, 0), 1_000);
     }
 }

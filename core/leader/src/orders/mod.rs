@@ -27,6 +27,22 @@ fn send(cx: &mut StepContext<'_>, agents: &Agents, agent: &AgentId, order: Order
     }
 }
 
+/// Tells the agent on this stream who leads, which makes it attach.
+pub(crate) fn greet(cx: &mut StepContext<'_>, agents: &Agents, session: AgentSessionId) {
+    let pings = i64::from(cx.config.max_agent_ping_timeouts);
+    let ping_timeout = cx.config.agent_ping_timeout.0.saturating_mul(pings);
+    let standing = session::Standing {
+        is_leader: true,
+        leader_address: agents.leader_address.clone(),
+        leader_member_id: cx.config.member_id,
+        cluster_id: cx.registry.cluster_id().unwrap_or_default().to_owned(),
+        ping_timeout_ms: u32::try_from(ping_timeout).unwrap_or(u32::MAX),
+        takes_digest: true,
+        attach_after_ms: 0,
+    };
+    cx.to_agent(session, from_master::Message::Standing(standing));
+}
+
 /// Tells the agent on this stream that it is not attached.
 pub(crate) fn attach_now(cx: &mut StepContext<'_>, session: AgentSessionId) {
     let ping = session::Ping {
@@ -39,7 +55,7 @@ pub(crate) fn attach_now(cx: &mut StepContext<'_>, session: AgentSessionId) {
 /// An agent that has work to do need not wait for its turn, which takes seconds in a large cluster.
 fn hurry(cx: &mut StepContext<'_>, agents: &Agents, agent: &AgentId) {
     if let Some(session) = agents.waiting_session(agent) {
-        attach_now(cx, session);
+        greet(cx, agents, session);
     }
 }
 
