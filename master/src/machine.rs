@@ -129,14 +129,16 @@ impl StateMachine for RegistryMachine {
         &mut self,
         chunks: &mut dyn Iterator<Item = anyhow::Result<Bytes>>,
     ) -> anyhow::Result<()> {
-        let mut unpacked = Vec::new();
-        let mut bytes = 0;
-        for piece in chunks {
-            let piece = piece?;
-            bytes += piece.len();
-            unpack(piece, &mut unpacked)?;
-        }
-        self.registry = Registry::restore(unpacked)?;
+        let (mut bytes, mut read) = (0, Ok(()));
+        // Piece by piece: all chunks at once would take more memory than the registry.
+        let pieces = chunks.map_while(|piece| {
+            let piece = piece.inspect(|piece| bytes += piece.len());
+            let unpacked = piece.and_then(unpack);
+            unpacked.map_err(|error| read = Err(error)).ok()
+        });
+        let restored = Registry::restore(pieces.flatten());
+        read?;
+        self.registry = restored?;
         self.published.set_snapshot_bytes(bytes);
         self.published.set_registry(self.registry.clone());
         Ok(())
@@ -182,11 +184,12 @@ pub fn snapshot_bytes(registry: &Registry) -> usize {
     registry.chunks().map(length).sum()
 }
 
-fn unpack(mut piece: Bytes, chunks: &mut Vec<SnapshotChunk>) -> anyhow::Result<()> {
+fn unpack(mut piece: Bytes) -> anyhow::Result<Vec<SnapshotChunk>> {
+    let mut chunks = Vec::new();
     while !piece.is_empty() {
         chunks.push(SnapshotChunk::decode_length_delimited(&mut piece)?);
     }
-    Ok(())
+    Ok(chunks)
 }
 
 #[cfg(test)]
@@ -194,27 +197,47 @@ mod tests {
     use super::*;
     use crate::published::Shown;
 
-    #[test]
-    fn the_size_of_the_registry_is_that_of_its_snapshot() {
-        let shown = Shown {
+    fn machine() -> RegistryMachine {
+        RegistryMachine::new(Arc::new(Published::new(Shown {
             completed_frameworks: 1,
             completed_tasks_per_framework: 1,
             unreachable_tasks_per_framework: 1,
-        };
-        let published = Arc::new(Published::new(shown));
-        let mut machine = RegistryMachine::new(Arc::clone(&published));
-        let measured = published.registry_bytes();
+        })))
+    }
+
+    fn snapshot(machine: &RegistryMachine) -> Vec<Bytes> {
         let mut pieces = Vec::new();
         let keep = &mut |piece| {
             pieces.push(piece);
             Ok(())
         };
         machine.freeze().write(keep).unwrap();
+        pieces
+    }
+
+    #[test]
+    fn the_size_of_the_registry_is_that_of_its_snapshot() {
+        let mut machine = machine();
+        let published = Arc::clone(&machine.published);
+        let measured = published.registry_bytes();
+        let pieces = snapshot(&machine);
         let written: usize = pieces.iter().map(Bytes::len).sum();
         assert!(written > 0);
         assert_eq!(measured, written as u64);
         published.set_snapshot_bytes(0);
         machine.restore(&mut pieces.into_iter().map(Ok)).unwrap();
         assert_eq!(published.snapshot_bytes(), written as u64);
+    }
+
+    #[test]
+    fn a_piece_that_cannot_be_read_is_named_wherever_it_comes() {
+        let mut machine = machine();
+        let whole = snapshot(&machine);
+        for place in 0..=whole.len() {
+            let mut pieces: Vec<_> = whole.iter().cloned().map(Ok).collect();
+            pieces.insert(place, Err(anyhow::anyhow!("wrong checksum")));
+            let error = machine.restore(&mut pieces.into_iter()).unwrap_err();
+            assert_eq!(error.to_string(), "wrong checksum");
+        }
     }
 }
