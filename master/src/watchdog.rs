@@ -6,7 +6,7 @@
 //!   leader ── a pipe, which closes when it dies ──► watchdog ── resignation ──► followers
 //! ```
 
-use std::io::BufRead;
+use std::io::{BufRead, IsTerminal};
 use std::os::unix::process::parent_id;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -29,6 +29,7 @@ const REFRESH: Duration = Duration::from_secs(1);
 /// The kernel closes the files of a process a moment before its children get another parent.
 const EXIT_PATIENCE: Duration = Duration::from_secs(1);
 const EXIT_POLL: Duration = Duration::from_micros(500);
+const NOT_BY_HAND: &str = "only a master starts this";
 
 /// All that a watchdog needs: one line on its pipe. The last one counts.
 #[derive(PartialEq, Serialize, Deserialize)]
@@ -146,10 +147,12 @@ async fn keep_one(program: &Path, store: &RegistryStore, tls: &Tls) -> anyhow::R
 /// # Errors
 /// Its input is not that of a leader, or some follower could not be told.
 pub fn run() -> anyhow::Result<()> {
-    let Some(line) = last_whole_line(std::io::stdin().lock())? else {
+    let input = std::io::stdin().lock();
+    anyhow::ensure!(!input.is_terminal(), NOT_BY_HAND);
+    let Some(line) = last_whole_line(input)? else {
         return Ok(());
     };
-    let orders: Orders = serde_json::from_slice(&line).context("only a master starts this")?;
+    let orders: Orders = serde_json::from_slice(&line).context(NOT_BY_HAND)?;
     // A closed pipe alone proves nothing: a master that lives may have let go of it.
     let closed_at = Instant::now();
     while parent_id() == orders.pid {

@@ -16,6 +16,7 @@ use caprock_raft_store::Leadership;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::agents::{Agents, Stamp};
+use super::announcements::Announcements;
 use super::proposer::{Ended, LeadershipId, Proposer};
 use super::sessions::{Sessions, Undelivered};
 use super::timers::Timers;
@@ -29,13 +30,6 @@ use crate::published::{Open, Published};
 const BATCH: usize = 512;
 /// How often a leader without its lease checks for it.
 const LEASE_POLL: Duration = Duration::from_millis(5);
-/// For each of its agents, a follower waits so long before it tells them of a change of leader. The
-/// new leader tells them itself, and thousands of messages would slow its election down.
-const ANNOUNCE_DELAY_MS: i64 = 2;
-/// So many agents are told at once, and the next ones after a pause: the calls that a follower
-/// forwards must not queue behind thousands of messages.
-const ANNOUNCE_SLICE: usize = 100;
-const ANNOUNCE_PAUSE: DurationMs = DurationMs(10);
 
 /// What the driver needs to know beside its channels.
 #[derive(Debug)]
@@ -65,10 +59,7 @@ pub struct Driver {
     /// The quorum, as agents are told.
     members: Arc<session::Members>,
     members_until: Millis,
-    /// When agents are next told that this member does not lead.
-    announce_at: Millis,
-    /// The first of those that are told then.
-    announce_from: AgentSessionId,
+    announcements: Announcements,
     timers: Timers,
     proposer: Proposer,
     next_request: u64,
@@ -108,6 +99,7 @@ impl Driver {
         Self {
             leader: Leader::new(settings.leader.clone()),
             sessions: Sessions::new(settings.scheduler_event_buffer, closed_sender),
+            announcements: Announcements::new(settings.leader.agent_ping_timeout),
             settings,
             identity,
             store,
@@ -119,8 +111,6 @@ impl Driver {
             agents: Agents::default(),
             members: Arc::default(),
             members_until: Millis::default(),
-            announce_at: Millis::default(),
-            announce_from: AgentSessionId(0),
             timers: Timers::default(),
             proposer,
             next_request: 1,
@@ -151,7 +141,7 @@ impl Driver {
     async fn wait(&mut self) -> Wakeup {
         let now = clock::now();
         let timer = self.timers.next_at().map(|at| until(now, at));
-        let reannounce = until(now, self.announce_at);
+        let reannounce = until(now, self.announcements.at);
         let following = self.term.is_none() && self.agents.len() > 0;
         tokio::select! {
             biased;
@@ -409,7 +399,7 @@ impl Driver {
         let hello = stream.hello.clone();
         warn_of_newer_epoch(&hello, self.store.epoch());
         self.agents.insert(session, stream);
-        // A leader's state machine sends `Standing` itself, with the time to attach.
+        // A leader's state machine sends `Standing` itself, when the agent's turn has come.
         if self.term.is_some() {
             return self.step(Input::AgentConnected { session, hello });
         }
@@ -430,20 +420,15 @@ impl Driver {
     fn follow_leadership(&mut self, leadership: &Leadership) {
         let own = leadership.own();
         let led = self.term.is_some();
-        self.announce_from = AgentSessionId(0);
+        self.announcements
+            .begin_anew(clock::now(), self.agents.len());
         if led && own.map(|(_, serial)| serial) != Some(self.serial) {
             self.deposed();
         }
         match own {
             Some((term, serial)) if self.term.is_none() => self.elected(term, serial),
-            Some(_) => {}
             None if led => self.announce_leader(),
-            None => {
-                let agents = i64::try_from(self.agents.len()).unwrap_or_default();
-                self.announce_at = clock::now()
-                    + DurationMs(agents * ANNOUNCE_DELAY_MS)
-                        .min(self.settings.leader.agent_ping_timeout);
-            }
+            Some(_) | None => {}
         }
     }
 
@@ -524,13 +509,8 @@ impl Driver {
     }
 
     fn announce_leader(&mut self) {
-        let mut sessions = self.agents.sessions_from(self.announce_from);
-        let slice: Vec<_> = sessions.by_ref().take(ANNOUNCE_SLICE).collect();
-        let next = sessions.next();
-        drop(sessions);
-        let pause = next.map_or(self.settings.leader.agent_ping_timeout, |_| ANNOUNCE_PAUSE);
-        self.announce_at = clock::now() + pause;
-        self.announce_from = next.unwrap_or(AgentSessionId(0));
+        let sessions = self.agents.sessions_from(self.announcements.from);
+        let slice = self.announcements.slice(clock::now(), sessions);
         let (stamp, standing) = (self.stamp(), self.leader_notice());
         for session in slice {
             let message = session::from_master::Message::Standing(standing.clone());

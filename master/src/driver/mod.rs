@@ -8,6 +8,7 @@
 //! ```
 
 mod agents;
+mod announcements;
 mod event_loop;
 mod proposer;
 mod sessions;
