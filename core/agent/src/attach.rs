@@ -295,16 +295,49 @@ impl Agent {
         *fully |= !exits.is_empty();
         exits.clear();
         let (link, fully) = (*link, *fully);
-        let report = self.attach_message();
-        let message = if fully {
-            from_agent::Message::Attach(report)
-        } else {
-            from_agent::Message::Confirm(Confirm {
-                agent_id: report.agent_id.clone(),
-                digest: Inventory::of(&report).digest().to_vec().into(),
-            })
+        let message = match fully {
+            true => from_agent::Message::Attach(self.full_report()),
+            false => from_agent::Message::Confirm(self.confirmation()),
         };
         self.send_to_master(link, message);
+    }
+
+    fn full_report(&self) -> Attach {
+        let report = |(framework, executor, task)| self.reported_task(framework, executor, task);
+        Attach {
+            tasks: self.tasks_to_report().map(report).collect(),
+            ..self.report_without_tasks()
+        }
+    }
+
+    /// The digest of the full report, without copying every task into one.
+    fn confirmation(&self) -> Confirm {
+        let report = self.report_without_tasks();
+        let tasks = self.tasks_to_report().map(|(framework, _, task)| {
+            let id = task.info.task_id.value.as_str();
+            (framework.id.as_str(), id, task.launch_index)
+        });
+        let inventory = Inventory {
+            tasks: tasks.collect(),
+            ..Inventory::of(&report)
+        };
+        Confirm {
+            agent_id: report.agent_id.clone(),
+            digest: inventory.digest().to_vec().into(),
+        }
+    }
+
+    fn frameworks_to_report(&self) -> impl Iterator<Item = &Framework> {
+        self.frameworks.values().filter(|it| !it.terminating)
+    }
+
+    fn tasks_to_report(&self) -> impl Iterator<Item = (&Framework, &Executor, &Task)> {
+        self.frameworks_to_report().flat_map(|framework| {
+            framework.executors.values().flat_map(move |executor| {
+                let tasks = executor.tasks.values();
+                tasks.map(move |task| (framework, executor, task))
+            })
+        })
     }
 
     /// The agent's information with its id.
@@ -314,7 +347,7 @@ impl Agent {
         info
     }
 
-    fn attach_message(&self) -> Attach {
+    fn report_without_tasks(&self) -> Attach {
         let mut message = Attach {
             agent_id: self.identity.agent_id.clone(),
             info: Some(self.full_info()),
@@ -328,22 +361,12 @@ impl Agent {
             message.checkpointed_resources = self.total.to_protos();
         }
         message.applied_operations = self.applied_operations();
-        for framework in self
-            .frameworks
-            .values()
-            .filter(|framework| !framework.terminating)
-        {
+        for framework in self.frameworks_to_report() {
             let info = Some(framework.info.as_ref().clone());
             message.frameworks.push(ReportedFramework { info });
-            for executor in framework.executors.values() {
-                if is_reported(executor) {
-                    message.executors.push(executor.info.as_ref().clone());
-                }
-                let tasks = executor.tasks.values();
-                message
-                    .tasks
-                    .extend(tasks.map(|task| self.reported_task(framework, executor, task)));
-            }
+            let executors = framework.executors.values().filter(|it| is_reported(it));
+            let infos = executors.map(|executor| executor.info.as_ref().clone());
+            message.executors.extend(infos);
         }
         message
     }
