@@ -39,6 +39,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     tonic_prost_build::configure()
         .btree_map(".")
         .bytes(".")
+        .codec_path("crate::codec::SmallBuffers")
         // `google.protobuf.Duration` is printed like any other message, so it has to be ours.
         .compile_well_known_types(true)
         .include_file("proto.rs")

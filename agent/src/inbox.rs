@@ -61,7 +61,11 @@ impl Inbox {
 
     /// Brings an input.
     pub fn input(&self, input: Input) -> impl Future<Output = ()> + Send + '_ {
-        self.send(Message::Input(Box::new(input)))
+        self.boxed_input(Box::new(input))
+    }
+
+    pub(crate) async fn boxed_input(&self, input: Box<Input>) {
+        self.send(Message::Input(input)).await;
     }
 
     /// A session with a master begins.

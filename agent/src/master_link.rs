@@ -1,6 +1,7 @@
 //! The session with one master: connects, keeps connected, passes messages both ways. Every
 //! master has a link, not only the leader, so that a new leader can speak up at once.
 
+use std::error::Error;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -8,16 +9,16 @@ use std::time::Duration;
 
 use caprock_agent_core::{Input, LinkId};
 use caprock_http::backlog;
+use caprock_proto::caprock::session::FromAgent;
 use caprock_proto::caprock::session::agent_session_client::AgentSessionClient;
 use caprock_proto::caprock::session::from_agent::Message;
-use caprock_proto::caprock::session::{FromAgent, FromMaster};
 use caprock_tls::Connector;
+use futures::TryStreamExt;
 use rand::Rng;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
-use tokio_stream::Stream;
-use tonic::Streaming;
-use tonic::transport::{Channel, Endpoint};
+use tokio_stream::{Stream, StreamExt};
+use tonic::transport::{self, Channel, Endpoint};
 
 use crate::inbox::Inbox;
 
@@ -36,6 +37,10 @@ const MESSAGE_MAX_BYTES: usize = 256 * 1024 * 1024;
 
 /// Where messages for a master go while its link is up. Boxed, as a channel sets room aside.
 pub type Outbox = mpsc::Sender<Box<Message>>;
+
+/// Why a session did not begin, or broke. That is routine, and not worth the backtrace that
+/// `anyhow` may take.
+pub type SessionError = Box<dyn Error + Send + Sync>;
 
 /// Keeps a link to each of these masters, and to others that are named later. One that has left
 /// the quorum keeps its link until the agent starts again: it costs next to nothing.
@@ -75,7 +80,7 @@ pub async fn run(link: LinkId, address: String, connector: Connector, inbox: Inb
 /// As [`run`], over the connections that `connect` gives.
 pub async fn run_over<F>(link: LinkId, address: &str, connect: impl Fn() -> F, inbox: Inbox)
 where
-    F: Future<Output = anyhow::Result<Channel>>,
+    F: Future<Output = Result<Channel, SessionError>>,
 {
     let mut backoff = BACKOFF_MIN;
     loop {
@@ -83,8 +88,8 @@ where
             Ok(true) => backoff = BACKOFF_MIN,
             Ok(false) => {}
             Err(error) => {
-                tracing::debug!(%address, "no session with the master: {error:#}");
-                if is_refused(&error) {
+                tracing::debug!(%address, error = &*error, "no session with the master");
+                if is_refused(&*error) {
                     backoff = BACKOFF_MAX;
                 }
             }
@@ -97,17 +102,17 @@ where
 
 /// Nobody listens: that process is gone. Thousands of agents that kept knocking at the door of a
 /// dead leader would take the time that the next one needs.
-fn is_refused(error: &anyhow::Error) -> bool {
-    let mut causes = error.chain().filter_map(|e| e.downcast_ref::<io::Error>());
+fn is_refused(error: &(dyn Error + 'static)) -> bool {
+    let mut causes = anyhow::Chain::new(error).filter_map(|e| e.downcast_ref::<io::Error>());
     causes.any(|error| error.kind() == io::ErrorKind::ConnectionRefused)
 }
 
 /// One session; says whether the master spoke in it.
 async fn session(
     link: LinkId,
-    channel: impl Future<Output = anyhow::Result<Channel>>,
+    channel: impl Future<Output = Result<Channel, SessionError>>,
     inbox: &Inbox,
-) -> anyhow::Result<bool> {
+) -> Result<bool, SessionError> {
     let channel = channel.await?;
     let (outbox, messages) = mpsc::channel(QUEUE_CAPACITY);
     // Up before the call: a master may answer the call only after it has heard Hello.
@@ -118,7 +123,7 @@ async fn session(
 }
 
 /// How agents connect to the master at this address.
-pub fn endpoint(address: &str) -> anyhow::Result<Endpoint> {
+pub fn endpoint(address: &str) -> Result<Endpoint, transport::Error> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))?
         .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
         .keep_alive_timeout(KEEPALIVE_TIMEOUT)
@@ -131,12 +136,14 @@ async fn converse(
     messages: mpsc::Receiver<Box<Message>>,
     link: LinkId,
     inbox: &Inbox,
-) -> anyhow::Result<bool> {
+) -> Result<bool, SessionError> {
     let mut client = AgentSessionClient::new(channel)
         .max_decoding_message_size(MESSAGE_MAX_BYTES)
         .max_encoding_message_size(MESSAGE_MAX_BYTES);
     let (outgoing, sent) = Outgoing::new(messages);
-    let mut incoming: Streaming<FromMaster> = client.open(outgoing).await?.into_inner();
+    let incoming = client.open(outgoing).await?.into_inner();
+    // Boxed at once: this future would set 7 kB aside for each place that holds a message.
+    let mut incoming = incoming.map_ok(|message| Box::new(Input::Master { link, message }));
     let farewell = async {
         // Fails only if the stream was dropped unread: then the connection is dead anyway.
         let _ = sent.await;
@@ -146,10 +153,10 @@ async fn converse(
     let mut spoke = false;
     loop {
         tokio::select! {
-            received = incoming.message() => match received? {
-                Some(message) => {
+            received = incoming.next() => match received.transpose()? {
+                Some(input) => {
                     spoke = true;
-                    inbox.input(Input::Master { link, message }).await;
+                    inbox.boxed_input(input).await;
                 }
                 None => return Ok(spoke),
             },

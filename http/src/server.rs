@@ -256,14 +256,15 @@ impl<S: Service> Connections<S> {
             request.extensions_mut().insert(peer.clone());
             request.extensions_mut().insert(dialled);
             placement.decide(|| self.service.runtime_for(&request));
-            async move {
+            // Boxed: hyper keeps the room for it while an answer streams, and an agent's never ends.
+            Box::pin(async move {
                 let answer = this.answer(request, &probation).await;
                 if let Some((requests, pipeline)) = requests {
                     pipeline.answer();
                     requests.answer();
                 }
                 Ok::<_, Infallible>(answer)
-            }
+            })
         });
         let protocol = protocol(limits, placement.clone());
         let connection = protocol.serve_connection(TokioIo::new(stream), answer);

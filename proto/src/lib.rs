@@ -23,6 +23,7 @@
 //! needs), [`json`], [`table`] and [`required`] (how), [`footprint`], [`recordio`], [`id`].
 
 pub mod body;
+mod codec;
 pub mod footprint;
 pub mod id;
 pub mod json;

@@ -1,0 +1,35 @@
+//! How gRPC services encode their messages: as usual, but with buffers that begin small. Each
+//! master keeps two for each agent, whose messages are mostly a few bytes.
+
+use std::marker::PhantomData;
+
+use prost::Message;
+use tonic::codec::{BufferSettings, Codec};
+use tonic_prost::{ProstCodec, ProstDecoder, ProstEncoder};
+
+/// An eighth of the usual; they grow as needed.
+const BUFFER_BYTES: usize = 1024;
+/// Messages that wait are sent together up to this size, as usual.
+const CHUNK_BYTES: usize = 32 * 1024;
+
+#[derive(Debug, Default)]
+pub(crate) struct SmallBuffers<Sent, Received>(PhantomData<(Sent, Received)>);
+
+impl<Sent, Received> Codec for SmallBuffers<Sent, Received>
+where
+    Sent: Message + 'static,
+    Received: Message + Default + 'static,
+{
+    type Encode = Sent;
+    type Decode = Received;
+    type Encoder = ProstEncoder<Sent>;
+    type Decoder = ProstDecoder<Received>;
+
+    fn encoder(&mut self) -> Self::Encoder {
+        ProstCodec::<Sent, Received>::raw_encoder(BufferSettings::new(BUFFER_BYTES, CHUNK_BYTES))
+    }
+
+    fn decoder(&mut self) -> Self::Decoder {
+        ProstCodec::<Sent, Received>::raw_decoder(BufferSettings::new(BUFFER_BYTES, CHUNK_BYTES))
+    }
+}
