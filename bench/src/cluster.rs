@@ -10,8 +10,8 @@ use caprock_local_cluster::{Net, Process, Signal, Spec, free_ports};
 use caprock_proto::mesos::v1::master::{Call, call};
 use caprock_proto::mesos::v1::quota::QuotaConfig;
 use caprock_proto::mesos::v1::value::Scalar;
-use tokio::runtime::{Builder, Runtime};
 
+use crate::threads::Threads;
 use crate::{Fault, Options};
 
 /// Members of the quorum.
@@ -28,8 +28,8 @@ pub struct Cluster {
     pub gateway_addresses: Vec<String>,
     /// Between the masters, if one is to be isolated.
     net: Option<Net>,
-    /// The threads of the net: heartbeats must not queue behind thousands of simulated agents.
-    proxies: Option<Runtime>,
+    /// Those of the net.
+    proxies: Option<Threads>,
     admin: Admin,
     patience: Duration,
 }
@@ -54,8 +54,7 @@ impl Cluster {
             patience: options.patience,
         };
         if let Some(net) = cluster.net.clone() {
-            let runtime = Builder::new_multi_thread().enable_all().build()?;
-            let proxies = cluster.proxies.insert(runtime);
+            let proxies = &cluster.proxies.insert(Threads::start()?).handle;
             for (place, (front, real)) in fronts.iter().zip(master_ports).enumerate() {
                 let (net, front, real) = (net.clone(), loopback(*front), loopback(*real));
                 let serve = async move { net.serve(&name(place), front, real).await };
@@ -230,18 +229,15 @@ impl Cluster {
         Ok(())
     }
 
+    /// What each master and gateway has written.
+    pub fn logs(&self) -> Vec<String> {
+        let children = self.masters.iter().chain(&self.gateways);
+        children.map(Process::log).collect()
+    }
+
     fn check_runs(&mut self) -> Result<()> {
         let mut children = self.masters.iter_mut().chain(&mut self.gateways);
         children.try_for_each(Process::check_runs)
-    }
-}
-
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        // A task may not wait for the threads of a runtime.
-        if let Some(proxies) = self.proxies.take() {
-            proxies.shutdown_background();
-        }
     }
 }
 

@@ -104,6 +104,8 @@ struct Framework {
     steady: usize,
     sequence: u64,
     calm: bool,
+    /// It has declined offers for good since it last revived them.
+    has_refused: bool,
     /// Short tasks that are due.
     due: f64,
     probe: Option<Probe>,
@@ -130,6 +132,7 @@ pub async fn start(gateway: &str, plan: Plan, world: Arc<World>) -> Result<Handl
         steady: 0,
         sequence: 0,
         calm: false,
+        has_refused: false,
         due: 0.0,
         probe: None,
         audit: None,
@@ -273,7 +276,8 @@ impl Framework {
         }
         self.launch();
         if !unwanted.is_empty() {
-            let rests = self.plan.rests && self.steady >= self.plan.steady;
+            let rests = self.plan.rests;
+            self.has_refused |= rests;
             self.caller
                 .decline(unwanted, if rests { REFUSAL_AT_REST } else { REFUSAL });
         }
@@ -286,6 +290,11 @@ impl Framework {
             self.due = (self.due + new).min(most);
         }
         self.launch();
+        // The offers that it kept had less room than it thought.
+        let lacks_offers = self.offers.is_empty() && self.steady < self.plan.steady;
+        if lacks_offers && std::mem::take(&mut self.has_refused) {
+            self.caller.revive();
+        }
         self.ask_again();
     }
 

@@ -12,6 +12,7 @@ pub struct Ledger {
 #[derive(Debug, Default)]
 struct Tasks {
     by_id: HashMap<String, Life>,
+    running: usize,
     doubled: BTreeSet<String>,
     lost: BTreeSet<String>,
 }
@@ -27,7 +28,9 @@ impl Ledger {
     /// An agent starts the task; says whether it is the first to do so.
     pub fn start(&self, task: &str) -> bool {
         let mut tasks = self.lock();
-        if tasks.by_id.insert(task.to_owned(), Life::Runs).is_none() {
+        let before = tasks.by_id.insert(task.to_owned(), Life::Runs);
+        tasks.running += usize::from(before != Some(Life::Runs));
+        if before.is_none() {
             return true;
         }
         tasks.doubled.insert(task.to_owned());
@@ -36,8 +39,10 @@ impl Ledger {
 
     /// It does not run any more.
     pub fn end(&self, task: &str) {
-        if let Some(life) = self.lock().by_id.get_mut(task) {
+        let tasks = &mut *self.lock();
+        if let Some(life @ Life::Runs) = tasks.by_id.get_mut(task) {
             *life = Life::Ended;
+            tasks.running -= 1;
         }
     }
 
@@ -63,8 +68,7 @@ impl Ledger {
 
     /// How many run now.
     pub fn running(&self) -> usize {
-        let tasks = self.lock();
-        tasks.by_id.values().filter(|l| **l == Life::Runs).count()
+        self.lock().running
     }
 
     fn lock(&self) -> MutexGuard<'_, Tasks> {

@@ -14,7 +14,7 @@
 //! with every master, with tasks that only pretend to run. Everything else is the program itself.
 //!
 //! Reading order: [`options`], `run`, `cluster`, `fault`, `agent`,
-//! `framework` with `task`, what they tell `watch` and `ledger`, and what comes of it:
+//! `framework` with `task`, what they tell `watch` and `ledger`, `steps`, and what comes of it:
 //! [`report`], [`plot`]. [`scale`] does it all for clusters of several sizes.
 
 mod agent;
@@ -29,7 +29,9 @@ pub mod report;
 mod run;
 pub mod scale;
 pub mod start;
+mod steps;
 mod task;
+mod threads;
 mod watch;
 mod world;
 

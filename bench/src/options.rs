@@ -29,7 +29,7 @@ pub struct Options {
     pub faults: Vec<Fault>,
     /// Short tasks that are launched per second, over all frameworks.
     pub launches_per_second: f64,
-    /// Frameworks that have their tasks refuse further offers for good, and not for some seconds.
+    /// Frameworks refuse the offers that they do not need for good, and not for some seconds.
     pub rests: bool,
     /// How long a short task runs.
     #[serde(rename = "load_task_ms", serialize_with = "as_ms")]

@@ -226,7 +226,8 @@ mod tests {
             offer: mark(320),
             ..Marks::default()
         };
-        let round = |number, fault| Round::new(number, fault, Duration::ZERO, &marks, true);
+        let steps = crate::steps::Steps::default();
+        let round = |number, fault| Round::new(number, fault, Duration::ZERO, &marks, steps, true);
         let rounds = vec![round(1, Fault::Kill), round(2, Fault::Pause)];
         let options = Options::new("caprock".into());
         let took = Duration::from_secs(1);

@@ -5,6 +5,7 @@ use std::time::Duration;
 use serde::Serialize;
 
 use crate::start::Start;
+use crate::steps::{STEPS, Steps};
 use crate::watch::Marks;
 use crate::{Fault, Options};
 
@@ -19,6 +20,8 @@ pub struct Report {
     pub start: Start,
     /// Over the rounds, in the order in which things happen.
     pub phases: Vec<Phase>,
+    /// The same for what precedes the new leader, over the kills.
+    pub steps: Vec<Phase>,
     pub counts: Counts,
     pub rounds: Vec<Round>,
     /// What ought not to have happened, in words.
@@ -68,6 +71,8 @@ pub struct Round {
     /// In the order of [`PHASES`].
     #[serde(flatten)]
     pub times: Times,
+    /// In the order of the report's steps.
+    pub steps_ms: [Option<f64>; STEPS.len()],
 }
 
 /// The measured times of a round, in milliseconds; None for what was not seen.
@@ -100,6 +105,7 @@ impl Round {
         fault: Fault,
         at: Duration,
         marks: &Marks,
+        steps: Steps,
         complete: bool,
     ) -> Self {
         let ms = |mark: Option<Duration>| mark.map(|d| (d.as_secs_f64() * 1e5).round() / 100.0);
@@ -117,6 +123,7 @@ impl Round {
             at_seconds: at.as_secs_f64(),
             complete,
             times,
+            steps_ms: steps.map(ms),
         }
     }
 
@@ -156,12 +163,17 @@ impl Report {
             let seen = rounds.iter().filter_map(|round| get(&round.times));
             Phase::new(name, seen.collect())
         });
+        let steps = STEPS.iter().enumerate().map(|(place, (name, _))| {
+            let seen = rounds.iter().filter_map(|round| round.steps_ms[place]);
+            Phase::new(name, seen.collect())
+        });
         Self {
             options,
             machine_cpus: std::thread::available_parallelism().map_or(1, usize::from),
             took_seconds: took.as_secs_f64(),
             start,
             phases: phases.to_vec(),
+            steps: steps.collect(),
             counts,
             rounds,
             notes,
@@ -217,7 +229,8 @@ mod tests {
             leader: Some(Duration::from_micros(300_400)),
             ..Marks::default()
         };
-        let round = Round::new(1, Fault::Kill, Duration::ZERO, &marks, false);
+        let steps = Steps::default();
+        let round = Round::new(1, Fault::Kill, Duration::ZERO, &marks, steps, false);
         assert_eq!(round.times.leader_ms, Some(300.4));
         let line = round.line(9, 2);
         assert!(

@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, Result};
 use caprock_tls::{Role, Tls};
@@ -16,6 +16,8 @@ use crate::framework::{self, AuditResult, Handle, Order, Plan};
 use crate::port::Port;
 use crate::report::{Counts, Report, Round};
 use crate::start::Start;
+use crate::steps::{self, Steps};
+use crate::threads::Threads;
 use crate::watch::Marks;
 use crate::world::World;
 use crate::{Fault, Options, agent, task};
@@ -35,6 +37,7 @@ struct Bench {
     options: Options,
     // Before the cluster: they are dropped, and so stopped, first.
     frameworks: Vec<Handle>,
+    agents: Threads,
     cluster: Cluster,
     world: Arc<World>,
     began: Instant,
@@ -101,6 +104,7 @@ impl Bench {
         let mut bench = Self {
             options,
             frameworks: Vec::new(),
+            agents: Threads::start()?,
             cluster,
             world,
             began,
@@ -112,6 +116,7 @@ impl Bench {
         let first = Instant::now();
         let numbers: Vec<usize> = (0..bench.options.agents).collect();
         for numbers in numbers.chunks(bench.options.agents_per_connection) {
+            let _entered = bench.agents.handle.enter();
             agent::spawn(numbers, &masters, &bench.world)?;
         }
         bench.wait_until_attached().await?;
@@ -245,6 +250,7 @@ impl Bench {
         let leader = self.cluster.leader().await?;
         let at = self.began.elapsed();
         self.world.watch.begin(Instant::now());
+        let by_the_clock = SystemTime::now();
         self.cluster.harm(leader, fault)?;
         let harmed = Instant::now();
         for framework in &self.frameworks {
@@ -268,6 +274,10 @@ impl Bench {
         }
         // An election of its own from here on is not this fault's.
         let marks = self.world.watch.marks();
+        let steps = match fault {
+            Fault::Kill => steps::read(&self.cluster.logs(), by_the_clock),
+            Fault::Stop | Fault::Pause | Fault::Isolate => Steps::default(),
+        };
         let away = match fault {
             Fault::Kill | Fault::Stop => Duration::ZERO,
             Fault::Pause | Fault::Isolate => self.options.away,
@@ -282,7 +292,7 @@ impl Bench {
             every_offer,
             ..marks
         };
-        let round = Round::new(number, fault, at, &marks, missing.is_none());
+        let round = Round::new(number, fault, at, &marks, steps, missing.is_none());
         self.say(&round.line(self.options.kills, audit.not_started));
         self.rounds.push(round);
         Ok(())

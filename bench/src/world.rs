@@ -21,7 +21,8 @@ pub struct World {
     /// How agents reach masters.
     pub link: Connector,
     progress: fn(&str),
-    notes: Mutex<Vec<String>>,
+    /// None when the run is over: what still is under way fails as the cluster goes.
+    notes: Mutex<Option<Vec<String>>>,
 }
 
 /// What has happened, over the whole run.
@@ -55,14 +56,14 @@ impl World {
             counts: Counts::default(),
             link,
             progress,
-            notes: Mutex::default(),
+            notes: Mutex::new(Some(Vec::new())),
         }
     }
 
     /// Something that ought not to happen: told at once, and kept for the report.
     pub fn note(&self, text: String) {
         let mut notes = self.notes.lock().expect("nobody panics with this lock");
-        if notes.len() < NOTES_MAX {
+        if let Some(notes) = notes.as_mut().filter(|notes| notes.len() < NOTES_MAX) {
             (self.progress)(&format!("  ! {text}"));
             notes.push(text);
         }
@@ -83,7 +84,8 @@ impl World {
     }
 
     pub fn take_notes(&self) -> Vec<String> {
-        std::mem::take(&mut *self.notes.lock().expect("nobody panics with this lock"))
+        let mut notes = self.notes.lock().expect("nobody panics with this lock");
+        notes.take().unwrap_or_default()
     }
 }
 

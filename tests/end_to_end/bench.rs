@@ -39,6 +39,11 @@ fn a_small_failover_bench_loses_doubles_and_breaks_nothing() -> Result<()> {
             assert!(round[what].as_f64() > Some(0.0), "{what}: {round}");
         }
     }
+    // Whether the watchdog is quicker than the lease depends on the machine.
+    let steps = report["steps"].as_array().context("no steps")?;
+    let sure = steps.iter().filter(|step| step["name"] != "death reported");
+    let seen: Vec<&Value> = sure.map(|step| &step["rounds"]).collect();
+    assert_eq!(seen, [1, 1, 1, 1], "{steps:?}");
     let plot = std::fs::read_to_string(&svg)?;
     assert!(plot.starts_with("<svg") && plot.ends_with("</svg>\n"));
     Ok(())

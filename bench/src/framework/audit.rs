@@ -15,6 +15,8 @@ const SAMPLE: usize = 20;
 const ASK_AGAIN: Duration = Duration::from_millis(500);
 /// A whole audit takes longer, and its answers are not waited for by the watch.
 const AUDIT_AGAIN: Duration = Duration::from_secs(5);
+/// Tasks that an audit asks after at once. The answers to all would take longer than its patience.
+const AUDIT_BATCH: usize = 2_000;
 /// An accepted task that no agent has started after so long never will be.
 const START_MAX: Duration = Duration::from_secs(30);
 
@@ -28,8 +30,10 @@ pub struct Probe {
 /// All tasks, each until it is answered.
 #[derive(Debug)]
 pub struct Audit {
+    unasked: Vec<String>,
     waiting: BTreeSet<String>,
     asked: Instant,
+    /// When those that are waited for were first asked after.
     began: Instant,
     reply: oneshot::Sender<AuditResult>,
 }
@@ -50,15 +54,14 @@ impl Framework {
 
     pub(super) fn begin_audit(&mut self, reply: oneshot::Sender<AuditResult>) {
         let known = self.tasks.iter().filter(|(_, task)| task.accepted);
-        let waiting: BTreeSet<String> = known.map(|(id, _)| id.clone()).collect();
-        self.caller.reconcile(waiting.iter());
         self.audit = Some(Audit {
-            waiting,
+            unasked: known.map(|(id, _)| id.clone()).collect(),
+            waiting: BTreeSet::new(),
             asked: Instant::now(),
             began: Instant::now(),
             reply,
         });
-        self.end_audit_if_done();
+        self.continue_audit();
     }
 
     /// A status came, asked for or not.
@@ -81,7 +84,7 @@ impl Framework {
         if let Some(audit) = &mut self.audit {
             audit.waiting.remove(id);
         }
-        self.end_audit_if_done();
+        self.continue_audit();
     }
 
     pub(super) fn ask_again(&mut self) {
@@ -97,7 +100,8 @@ impl Framework {
         if let Some(audit) = &mut self.audit {
             audit.waiting.retain(|id| self.tasks.contains_key(id));
             if audit.began.elapsed() >= patience {
-                for id in std::mem::take(&mut audit.waiting) {
+                let waiting = std::mem::take(&mut audit.waiting);
+                for id in waiting.into_iter().chain(audit.unasked.drain(..)) {
                     self.world.lost(&id, "no answer to RECONCILE");
                 }
             } else if audit.asked.elapsed() >= AUDIT_AGAIN {
@@ -105,12 +109,19 @@ impl Framework {
                 self.caller.reconcile(audit.waiting.iter());
             }
         }
-        self.end_audit_if_done();
+        self.continue_audit();
     }
 
-    fn end_audit_if_done(&mut self) {
-        if self.audit.as_ref().is_none_or(|a| !a.waiting.is_empty()) {
+    /// When all questions are answered, asks the next ones or tells the result.
+    fn continue_audit(&mut self) {
+        let Some(audit) = self.audit.as_mut().filter(|it| it.waiting.is_empty()) else {
             return;
+        };
+        let rest = audit.unasked.len().saturating_sub(AUDIT_BATCH);
+        audit.waiting.extend(audit.unasked.drain(rest..));
+        if !audit.waiting.is_empty() {
+            (audit.began, audit.asked) = (Instant::now(), Instant::now());
+            return self.caller.reconcile(audit.waiting.iter());
         }
         let Some(audit) = self.audit.take() else {
             return;

@@ -109,6 +109,14 @@ impl Caller {
         self.send("DECLINE", &self.answers, call);
     }
 
+    pub fn revive(&self) {
+        let call = Call {
+            r#type: Some(call::Type::Revive as i32),
+            ..Call::default()
+        };
+        self.send("REVIVE", &self.calls, call);
+    }
+
     pub fn acknowledge(&self, status: &TaskStatus) {
         let (Some(uuid), Some(agent_id)) = (status.uuid.clone(), status.agent_id.clone()) else {
             return;

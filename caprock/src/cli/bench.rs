@@ -23,8 +23,9 @@ pub enum BenchCommand {
     /// simulated agents and frameworks to them, and then kills, pauses or isolates whoever
     /// leads. After each fault it measures how long it takes until there is a new leader, an
     /// offer, a launched task that runs, a truthful answer to RECONCILE, and until all agents
-    /// are attached; then it looks after every single task. Exits with 1 if a task was lost or
-    /// started twice, or a framework's event stream broke.
+    /// are attached; for a kill also the steps before the new leader. Then it looks after every
+    /// single task. Exits with 1 if a task was lost or started twice, or a framework's event
+    /// stream broke.
     ///
     /// The figures of a large cluster, in less than 10 minutes:
     ///   caprock bench failover --agents 1000 --tasks 10000 --frameworks 20 --kills 100
@@ -34,8 +35,8 @@ pub enum BenchCommand {
     ///
     /// For each size it starts three masters, connects simulated agents to them, lets tasks run
     /// on each, and tells how long the agents take to attach, what memory and CPU the masters
-    /// need at rest, and how long a failover takes. 20,000 agents need some 4 GB of memory and,
-    /// as root or with a high ulimit -Hn, 61,000 open files.
+    /// need at rest, and how long a failover takes. 20,000 agents take ten minutes, some 10 GB of
+    /// memory and, without --agents-per-connection, 61,000 open files (ulimit -Hn).
     ///
     ///   caprock bench scale --agents 1000,5000,20000 --svg scale.svg
     #[command(verbatim_doc_comment)]

@@ -31,17 +31,13 @@ where
         progress: |line| eprintln!("{line}"),
         ..options
     };
-    let measured = runtime.block_on(run(options))?;
-    // The agents would go on for ever.
-    runtime.shutdown_background();
-    Ok(measured)
+    runtime.block_on(run(options))
 }
 
 fn scale(flags: &ScaleFlags) -> anyhow::Result<ExitCode> {
     let options = flags.to_options(std::env::current_exe()?);
     let mut sizes = Vec::new();
     for agents in &flags.agents {
-        // A runtime for each: the agents of the last size would go on.
         let run = |options| scale::measure(options, *agents, flags.tasks_per_agent);
         sizes.push(measure(options.clone(), run)?);
     }
@@ -146,7 +142,8 @@ impl Row for CountRow {
 }
 
 fn print(report: &Report) -> anyhow::Result<()> {
-    let phases: Vec<PhaseRow<'_>> = report.phases.iter().map(PhaseRow).collect();
+    let steps = report.steps.iter().filter(|step| step.rounds > 0);
+    let phases: Vec<PhaseRow<'_>> = steps.chain(&report.phases).map(PhaseRow).collect();
     output::print(Format::Table, &phases, "phases")?;
     println!();
     let counts = &report.counts;

@@ -1,0 +1,51 @@
+//! The steps from the death of a leader to the next one. No agent or framework sees them, so their
+//! times are read from the logs of masters and gateways.
+
+use std::time::{Duration, SystemTime};
+
+use chrono::DateTime;
+
+/// What each step is called, and the words of the line that is logged at its end.
+pub const STEPS: [(&str, &str); 5] = [
+    ("connections closed", "the leader's stream ended"),
+    ("death reported", "the leader's process has ended"),
+    ("election begun", "asking for an election"),
+    ("first entry committed", "this member leads member="),
+    ("cluster taken over", "Leading since term"),
+];
+
+/// In the order of [`STEPS`], from the kill; None for what nobody has logged.
+pub type Steps = [Option<Duration>; STEPS.len()];
+
+/// The first time of each step after the kill.
+pub fn read(logs: &[String], kill: SystemTime) -> Steps {
+    STEPS.map(|(_, words)| {
+        let lines = logs.iter().flat_map(|log| log.lines());
+        let times = lines.filter(|line| line.contains(words)).filter_map(time);
+        times.filter_map(|at| at.duration_since(kill).ok()).min()
+    })
+}
+
+fn time(line: &str) -> Option<SystemTime> {
+    let (stamp, _) = line.split_once(' ')?;
+    Some(DateTime::parse_from_rfc3339(stamp).ok()?.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_step_is_the_first_line_after_the_kill_in_any_log() {
+        let logs = [
+            "1970-01-01T00:00:00.9Z INFO asking for an election\n\
+             1970-01-01T00:00:01.3Z INFO asking for an election\n\
+             no time: Leading since term 2\n",
+            "1970-01-01T00:00:01.1Z INFO asking for an election\n",
+        ];
+        let kill = SystemTime::UNIX_EPOCH + Duration::from_secs(1);
+        let election = Some(Duration::from_millis(100));
+        let steps = read(&logs.map(str::to_owned), kill);
+        assert_eq!(steps, [None, None, election, None, None]);
+    }
+}

@@ -1,0 +1,31 @@
+//! Threads for what stands in for other machines, so that the tasks of one part do not queue
+//! behind those of another.
+
+use std::io;
+
+use tokio::runtime::{Builder, Handle, Runtime};
+
+/// A runtime that a task may drop.
+#[derive(Debug)]
+pub struct Threads {
+    pub handle: Handle,
+    runtime: Option<Runtime>,
+}
+
+impl Threads {
+    pub fn start() -> io::Result<Self> {
+        let runtime = Builder::new_multi_thread().enable_all().build()?;
+        Ok(Self {
+            handle: runtime.handle().clone(),
+            runtime: Some(runtime),
+        })
+    }
+}
+
+impl Drop for Threads {
+    fn drop(&mut self) {
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_background();
+        }
+    }
+}
