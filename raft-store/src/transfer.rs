@@ -41,6 +41,9 @@ impl Node {
         &self,
         to: Option<MemberId>,
     ) -> Result<MemberId, TransferError> {
+        if to.is_none() {
+            self.wait_for_first_answer().await;
+        }
         let metrics = self.metrics();
         if metrics.running_state.is_err() {
             return Err(TransferError::Stopped);
@@ -59,6 +62,23 @@ impl Node {
         self.transfer_term.store(term, Ordering::Release);
         self.publish_status();
         self.wait_for_other_leader(target, term).await
+    }
+
+    /// A leader that was elected a moment ago has votes, but no follower has answered its entries.
+    async fn wait_for_first_answer(&self) {
+        let expects_one = |metrics: &Metrics| {
+            let mut voters = metrics.membership_config.voter_ids();
+            metrics.state == ServerState::Leader
+                && voters.any(|id| id != metrics.id)
+                && most_caught_up(metrics).is_none()
+        };
+        let answered = async {
+            while expects_one(&self.metrics()) {
+                tokio::time::sleep(FOLLOWED_POLL).await;
+            }
+        };
+        let lease = Duration::from_millis(self.options.lease_ms());
+        let _in_vain = tokio::time::timeout(lease, answered).await;
     }
 
     async fn wait_for_other_leader(

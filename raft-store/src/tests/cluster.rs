@@ -302,6 +302,22 @@ async fn a_command_as_large_as_a_request_costs_no_leadership() {
     cluster.stop_all().await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_that_has_only_its_votes_yet_can_hand_over() {
+    let mut cluster = Cluster::started(3, steady).await;
+    let old = cluster.leader().await;
+    cluster.stop(old).await;
+    let hand_over = async |member: &Member| {
+        member.wait("its election", |it| it.is_leader()).await;
+        member.store.transfer_leadership(None).await
+    };
+    let members = cluster.members.values();
+    let all = members.map(|member| Box::pin(hand_over(member)));
+    let (handed_over, ..) = futures::future::select_all(all).await;
+    assert_ne!(handed_over.unwrap(), old);
+    cluster.stop_all().await;
+}
+
 /// Found by review: who had asked for it went away, and the member trusted its lease never again.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_leads_again_after_a_transfer_that_nobody_waited_for() {
