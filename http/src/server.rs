@@ -256,7 +256,7 @@ impl<S: Service> Connections<S> {
             request.extensions_mut().insert(peer.clone());
             request.extensions_mut().insert(dialled);
             placement.decide(|| self.service.runtime_for(&request));
-            // Boxed: hyper keeps the room for it while an answer streams, and an agent's never ends.
+            // Boxed: hyper keeps room for it while an answer streams, and an agent's never ends.
             Box::pin(async move {
                 let answer = this.answer(request, &probation).await;
                 if let Some((requests, pipeline)) = requests {
