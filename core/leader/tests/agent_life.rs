@@ -432,6 +432,20 @@ fn none_is_given_up_while_a_mass_is_missing() {
 }
 
 #[test]
+fn a_silent_mass_is_still_missing_when_its_streams_break() {
+    // Agents on the desk answer no pings, and are due with the sixth.
+    let (mut harness, sessions) = crowd(Config::default(), 10);
+    harness.pass(80_000);
+    assert_eq!(harness.leader.view().mass_loss, Some(10));
+    for session in sessions {
+        harness.step(Input::AgentDisconnected(session));
+    }
+    harness.pass(3_000_000);
+    assert_eq!(harness.unreachable_agents(), 0);
+    assert_eq!(harness.leader.view().mass_loss, Some(10));
+}
+
+#[test]
 fn who_never_came_back_after_an_election_is_counted_as_such() {
     let (mut harness, _) = crowd(Config::default(), 2);
     harness.answers_pings = true;

@@ -111,10 +111,12 @@ impl LeaderState {
     fn is_missing(&self, cx: &StepContext<'_>, peer: &Peer) -> bool {
         let tolerated = cx.config.max_agent_ping_timeouts / 2;
         let away = |since: Millis| cx.now >= since + cx.config.agent_ping_timeout;
+        let is_silent = peer.pings.misses() > tolerated;
         match peer.presence {
-            Presence::Attached(_) => peer.pings.misses() > tolerated,
+            Presence::Attached(_) => is_silent,
             Presence::Recovered => away(self.elected_at),
-            Presence::Disconnected { since, .. } => away(since),
+            // That the stream of a silent agent breaks at last is no sign of life.
+            Presence::Disconnected { since, .. } => is_silent || away(since),
         }
     }
 
