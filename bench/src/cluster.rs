@@ -73,6 +73,10 @@ impl Cluster {
             ];
             let name = format!("gateway-{number}");
             let gateway = start(options, dir, &name, arguments)?;
+            // A stranger is only found to be one after a look at every file of every master.
+            if let (Some(net), Some(pid)) = (&cluster.net, gateway.pid()) {
+                net.know(pid, &name);
+            }
             wait_until_listening(&address(*port), options.patience).await?;
             cluster.gateways.push(gateway);
         }

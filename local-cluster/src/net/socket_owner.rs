@@ -35,10 +35,18 @@ pub fn of(peer: SocketAddr, local: SocketAddr, names: &BTreeMap<u32, String>) ->
             })
         })
     };
-    names
-        .iter()
-        .find(|(pid, _)| owns(pid))
-        .map(|(_, name)| name.clone())
+    // A gateway opens hundreds of connections at once, and a master may have thousands of files.
+    let mut processes: Vec<_> = names.iter().collect();
+    processes.sort_by_cached_key(|(pid, _)| room_for_files(**pid));
+    let (_, name) = processes.into_iter().find(|(pid, _)| owns(pid))?;
+    Some(name.clone())
+}
+
+/// The size of the table of open files of a process; none if it has ended.
+fn room_for_files(pid: u32) -> Option<usize> {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+    let size = status.lines().find_map(|line| line.strip_prefix("FDSize:"));
+    size?.trim().parse().ok()
 }
 
 /// The inode of the socket whose own address is `peer` and whose other end is `local`.
@@ -99,6 +107,7 @@ mod tests {
         let this = BTreeMap::from([(std::process::id(), "this".to_owned())]);
         assert_eq!(of(peer, local, &this).as_deref(), Some("this"));
         assert_eq!(of(peer, local, &BTreeMap::new()), None);
+        assert!(room_for_files(std::process::id()) > Some(2));
         drop(client);
         let nobody = SocketAddr::from(([127, 0, 0, 9], 9));
         assert!(inode(nobody, local).is_err());
