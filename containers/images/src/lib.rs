@@ -68,7 +68,8 @@ pub struct Settings {
     pub docker_config: Option<String>,
     /// Certificates of authorities to trust beside those of this machine, in PEM.
     pub ca_files: Vec<PathBuf>,
-    /// Registries, `HOST:PORT`, that may be used without encryption. Those on this machine may.
+    /// Registries (`HOST:PORT` or a CIDR range) that may use plaintext or an untrusted certificate.
+    /// Those on loopback always may.
     pub insecure_registries: Vec<String>,
     /// A pull ends that brings less than a byte a second for so long.
     pub stall_timeout: Duration,

@@ -103,7 +103,7 @@ impl Logins {
         let helper = helper.map(|(_, helper)| helper).or(self.store.as_ref());
         let written = self.written(registry, repository);
         match helper {
-            Some(helper) if written.is_none() => {
+            Some(helper) if may_run || written.is_none() => {
                 if !may_run {
                     return Err(format!(
                         "the pull secret leaves the login to the credential helper '{helper}'; it \
@@ -115,7 +115,14 @@ impl Logins {
                     DOCKER_HUB => "https://index.docker.io/v1/",
                     registry => registry,
                 };
-                helper::ask(helper, server, patience).await
+                // The helper takes precedence, because `auths` often holds an expired login.
+                match helper::ask(helper, server, patience).await {
+                    Err(error) if written.is_some() => {
+                        tracing::warn!(%registry, %error, "using the login from 'auths' instead");
+                        Ok(written)
+                    }
+                    answer => Ok(answer?.or(written)),
+                }
             }
             _ => Ok(written),
         }

@@ -138,7 +138,7 @@ impl Puller {
     ) -> Result<Found, String> {
         let settings = &self.settings;
         let endpoint = Endpoint::of(name, default, &settings.insecure_registries);
-        let tls = tls::config(&settings.ca_files, &endpoint.registry)?;
+        let tls = tls::config(&settings.ca_files, &endpoint)?;
         let login = self.login(&endpoint, pull_secret).await?;
         let waiting = Waiting {
             stall_timeout: settings.stall_timeout,

@@ -22,7 +22,7 @@ use crate::logins::Login;
 use crate::manifest::{MAX_BYTES, MEDIA_TYPES};
 use crate::progress::Progress;
 use endpoint::Endpoint;
-use patience::{Failure, Patience, Tries, failed};
+use patience::{Failure, Patience, Tries, failed, retry_after};
 
 /// Of an address that does not answer; a host may have others.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -231,6 +231,7 @@ impl Registry {
     /// What an answer means that is no success.
     async fn refusal(&self, response: Response) -> Failure {
         let status = response.status();
+        let delay = retry_after(response.headers());
         let body = self.body(response, MAX_ANSWER).await.unwrap_or_default();
         let said = said(&body);
         let passing = status.is_server_error()
@@ -262,7 +263,7 @@ impl Registry {
             _ => format!("{registry} answered {status}{said}"),
         };
         if passing {
-            Failure::Passing(text)
+            Failure::Passing(text).after(delay)
         } else {
             Failure::Final(text)
         }

@@ -1,6 +1,8 @@
 //! Whom to trust: the certificates of this machine (or of `SSL_CERT_FILE`), those that the
 //! operator names, and those that Docker has for a registry in `/etc/docker/certs.d`.
 
+mod verifier;
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::{fs, io};
@@ -9,24 +11,43 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, RootCertStore};
 
+use crate::registry::endpoint::Endpoint;
+use verifier::{Unverified, Verifier};
+
 /// One folder for each registry, `HOST:PORT/*.crt`.
 const DOCKER_CERTIFICATES: &str = "/etc/docker/certs.d";
 
-pub fn config(ca_files: &[PathBuf], registry: &str) -> Result<ClientConfig, String> {
+pub fn config(ca_files: &[PathBuf], endpoint: &Endpoint) -> Result<ClientConfig, String> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    let of_docker = of_docker(&Path::new(DOCKER_CERTIFICATES).join(registry));
+    let of_docker = of_docker(&Path::new(DOCKER_CERTIFICATES).join(&endpoint.registry));
+    let mut pinned = Vec::new();
     for file in ca_files.iter().chain(&of_docker) {
         for certificate in read(file)? {
+            pinned.push(certificate.clone());
             let added = roots.add(certificate);
             added.map_err(|error| format!("'{}': {error}", file.display()))?;
         }
     }
     let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let unverified = match (endpoint.is_insecure, endpoint.is_local()) {
+        (true, _) => Unverified::All,
+        (false, true) => Unverified::Loopback,
+        (false, false) => Unverified::None,
+    };
+    let verifier = Verifier {
+        roots,
+        pinned,
+        unverified,
+        algorithms: provider.signature_verification_algorithms,
+    };
     let config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(|error| error.to_string())?;
-    Ok(config.with_root_certificates(roots).with_no_client_auth())
+    let config = config
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier));
+    Ok(config.with_no_client_auth())
 }
 
 /// The certificates of a file in PEM.

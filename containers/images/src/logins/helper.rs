@@ -58,6 +58,10 @@ async fn run(program: &str, server: &str) -> Result<Option<Login>, String> {
     };
     let missing = "its answer has no Username and Secret";
     let (user, secret) = text("Username").zip(text("Secret")).ok_or(missing)?;
+    // Some helpers report an unknown registry with empty fields.
+    if secret.is_empty() {
+        return Ok(None);
+    }
     Ok(Some(match user.as_str() {
         TOKEN_USER => Login::IdentityToken(secret),
         _ => Login::Password {

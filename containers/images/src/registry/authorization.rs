@@ -9,7 +9,7 @@ use reqwest::{Response, StatusCode, Url};
 use serde_json::Value;
 
 use super::endpoint::is_local;
-use super::patience::{Failure, Patience, Tries, failed};
+use super::patience::{Failure, Patience, Tries, failed, retry_after};
 use super::{MAX_ANSWER, Registry, said};
 use crate::logins::Login;
 
@@ -94,7 +94,7 @@ impl Registry {
         let mut tries = Tries::new(self.waiting.retry_delay);
         loop {
             match self.ask_for_token(url.clone(), &asked).await {
-                Err(failure @ Failure::Passing(_)) => {
+                Err(failure @ (Failure::Passing(_) | Failure::Throttled(..))) => {
                     tries.again(failure).await.map_err(Failure::Final)?;
                 }
                 answer => return answer,
@@ -152,9 +152,10 @@ impl Registry {
         let response = patience.wait(request.send()).await?;
         let response = response.map_err(|error| failed(&error))?;
         let status = response.status();
+        let delay = retry_after(response.headers());
         let body = self.body(response, MAX_ANSWER).await?;
         if !status.is_success() {
-            return Err(self.no_token(status, &body));
+            return Err(self.no_token(status, &body).after(delay));
         }
         let answer: Value = serde_json::from_slice(&body).unwrap_or_default();
         let token = answer["token"].as_str().or(answer["access_token"].as_str());

@@ -2,6 +2,8 @@
 
 use std::net::IpAddr;
 
+use ipnet::IpNet;
+
 use crate::name::{DOCKER_HUB, Name};
 use crate::source::DefaultRegistry;
 
@@ -17,6 +19,8 @@ pub struct Endpoint {
     pub repository: String,
     /// It may do without encryption.
     pub plain_http: bool,
+    /// It is in `--insecure-registries`, so its certificate is not verified.
+    pub is_insecure: bool,
 }
 
 impl Endpoint {
@@ -24,9 +28,8 @@ impl Endpoint {
     pub fn of(name: &Name, default: &DefaultRegistry, insecure: &[String]) -> Self {
         let registry = name.registry.as_ref().unwrap_or(&default.host);
         let mut repository = name.repository_at(registry);
-        let mut plain_http = insecure
-            .iter()
-            .any(|host| host.eq_ignore_ascii_case(registry));
+        let is_insecure = insecure.iter().any(|entry| is_listed(entry, registry));
+        let mut plain_http = is_insecure;
         if name.registry.is_none() {
             plain_http |= default.plain_http;
             if !default.prefix.is_empty() {
@@ -42,6 +45,7 @@ impl Endpoint {
             server: server.to_owned(),
             repository,
             plain_http,
+            is_insecure,
         };
         let plain_http = plain_http || endpoint.is_local();
         Self {
@@ -56,13 +60,28 @@ impl Endpoint {
     }
 }
 
-/// Whether a host, perhaps with a port, is this machine.
-pub fn is_local(server: &str) -> bool {
+/// Whether an entry of `--insecure-registries`, `HOST[:PORT]` or a CIDR range, matches a registry.
+fn is_listed(entry: &str, registry: &str) -> bool {
+    let entry = entry.trim();
+    if let Ok(range) = entry.parse::<IpNet>() {
+        let address = host_of(registry).parse::<IpAddr>();
+        return address.is_ok_and(|address| range.contains(&address));
+    }
+    let entry = entry.split_once("://").map_or(entry, |(_, rest)| rest);
+    entry.trim_end_matches('/').eq_ignore_ascii_case(registry)
+}
+
+fn host_of(server: &str) -> &str {
     let host = match server.rsplit_once(':') {
         Some((host, port)) if !port.contains(']') => host,
         _ => server,
     };
-    let host = host.trim_start_matches('[').trim_end_matches(']');
+    host.trim_start_matches('[').trim_end_matches(']')
+}
+
+/// Whether a host, perhaps with a port, is this machine.
+pub fn is_local(server: &str) -> bool {
+    let host = host_of(server);
     host == "localhost"
         || host
             .parse::<IpAddr>()
@@ -73,6 +92,20 @@ pub fn is_local(server: &str) -> bool {
 mod tests {
     use super::*;
     use crate::source::Source;
+
+    #[test]
+    fn insecure_registries_match_by_name_or_range() {
+        for (entry, registry, expected) in [
+            ("lan:5000", "lan:5000", true),
+            ("http://LAN:5000/", "lan:5000", true),
+            ("lan", "lan:5000", false),
+            ("10.1.0.0/16", "10.1.2.3:5000", true),
+            ("10.1.0.0/16", "10.2.2.3:5000", false),
+            ("fd00::/8", "[fd00::9]:5000", true),
+        ] {
+            assert_eq!(is_listed(entry, registry), expected, "{entry} {registry}");
+        }
+    }
 
     fn of(name: &str, default: &str) -> Endpoint {
         let Ok(Source::Registry(default)) = default.parse() else {

@@ -3,22 +3,55 @@
 use std::error::Error;
 use std::fmt;
 use std::io;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
+
+use reqwest::header::{DATE, HeaderMap, RETRY_AFTER};
 
 /// After the first one.
 const TRIES: u32 = 3;
+/// A pull fails if the registry asks for a longer wait, because the task holds its resources.
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(300);
 
 /// Why a request brought nothing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Failure {
     /// It may work the next time.
     Passing(String),
+    /// The server has asked for a wait before the next attempt.
+    Throttled(String, Duration),
     Final(String),
+}
+
+impl Failure {
+    /// Applies the delay of a `Retry-After` header to a temporary failure.
+    pub fn after(self, delay: Option<Duration>) -> Self {
+        match (self, delay) {
+            (Self::Passing(cause), Some(delay)) if delay > RETRY_AFTER_MAX => {
+                Self::Final(format!("{cause}; retry after {} s", delay.as_secs()))
+            }
+            (Self::Passing(cause), Some(delay)) => Self::Throttled(cause, delay),
+            (failure, _) => failure,
+        }
+    }
+}
+
+/// Reads `Retry-After`: seconds, or a date that is compared with the server's own clock.
+pub fn retry_after(headers: &HeaderMap) -> Option<Duration> {
+    let text = headers.get(RETRY_AFTER)?.to_str().ok()?.trim();
+    if let Ok(seconds) = text.parse() {
+        return Some(Duration::from_secs(seconds));
+    }
+    let now = headers.get(DATE).and_then(|date| date.to_str().ok());
+    let now = now.and_then(|date| httpdate::parse_http_date(date).ok());
+    let until = httpdate::parse_http_date(text).ok()?;
+    until
+        .duration_since(now.unwrap_or_else(SystemTime::now))
+        .ok()
 }
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (Self::Passing(cause) | Self::Final(cause)) = self;
+        let (Self::Passing(cause) | Self::Throttled(cause, _) | Self::Final(cause)) = self;
         f.write_str(cause)
     }
 }
@@ -37,16 +70,16 @@ impl Tries {
 
     /// Waits before the next try, if there is to be one.
     pub async fn again(&mut self, failure: Failure) -> Result<(), String> {
-        match failure {
-            Failure::Passing(cause) if self.left > 0 => {
-                tracing::debug!("a registry is asked again: {cause}");
-                tokio::time::sleep(self.delay).await;
-                self.left -= 1;
-                self.delay *= 2;
-                Ok(())
-            }
-            failure => Err(failure.to_string()),
-        }
+        let delay = match &failure {
+            Failure::Passing(_) if self.left > 0 => self.delay,
+            Failure::Throttled(_, asked) if self.left > 0 => self.delay.max(*asked),
+            _ => return Err(failure.to_string()),
+        };
+        tracing::debug!(%failure, ?delay, "retrying a registry request");
+        tokio::time::sleep(delay).await;
+        self.left -= 1;
+        self.delay *= 2;
+        Ok(())
     }
 }
 
@@ -95,11 +128,11 @@ pub fn failed(error: &reqwest::Error) -> Failure {
     let host = host.unwrap_or("the registry");
     match tls_error(error) {
         Some(rustls::Error::InvalidMessage(_)) => Failure::Final(format!(
-            "{host} answers without encryption ({last}); if that is right, name it among the \
-             insecure registries"
+            "{host} answers without encryption ({last}); to allow that, add it to the \
+             insecure registries (--insecure-registries)"
         )),
         Some(rustls::Error::InvalidCertificate(_)) => Failure::Final(format!(
-            "the certificate of {host} is not trusted ({last}); name the file of its CA"
+            "the certificate of {host} is not trusted ({last}); add its CA to --registry-ca-files"
         )),
         Some(_) => Failure::Final(format!("cannot talk to {host} with encryption: {last}")),
         None if error.is_builder() || error.is_redirect() => Failure::Final(last),

@@ -237,3 +237,38 @@ async fn a_full_disk_is_named_and_nothing_stays_on_it() {
     let left = std::fs::read_dir(disk.path().join("images/layers")).unwrap();
     assert_eq!(left.count(), 0);
 }
+
+#[tokio::test]
+async fn retry_after_is_honoured_up_to_a_limit() {
+    let registry = TestRegistry::start(Access::Everybody);
+    let image = TestImage::default().layer(Files::default().file("a", b"1"), Packing::Gzip);
+    let name = registry.push("team/throttled:1", &image);
+    let throttle = |headers: &[(&str, &str)]| {
+        let headers = headers.iter();
+        let headers = headers.map(|(name, value)| (name.to_string(), value.to_string()));
+        let headers: Vec<_> = headers.collect();
+        let first = std::sync::OnceLock::new();
+        registry.change(move |request, answer| {
+            let is_early = request.path.contains("/manifests/")
+                && first.get_or_init(std::time::Instant::now).elapsed() < Duration::from_secs(1);
+            match is_early {
+                true => Answer {
+                    status: 429,
+                    headers: headers.clone(),
+                    ..Answer::default()
+                },
+                false => answer,
+            }
+        });
+    };
+    throttle(&[("Retry-After", "1")]);
+    Given::new().pull(&name).await.unwrap();
+    throttle(&[
+        ("Date", "Sun, 06 Nov 1994 08:49:37 GMT"),
+        ("Retry-After", "Sun, 06 Nov 1994 08:49:38 GMT"),
+    ]);
+    Given::new().pull(&name).await.unwrap();
+    throttle(&[("Retry-After", "301")]);
+    let error = Given::new().pull(&name).await.unwrap_err();
+    assert!(error.contains("retry after 301 s"), "{error}");
+}

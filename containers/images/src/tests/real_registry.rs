@@ -148,8 +148,8 @@ async fn a_real_registry_and_a_real_overlay() {
         registry.settings(settings);
         settings.ca_files.clear();
     });
-    let error = untrusted.pull(&name).await.unwrap_err();
-    assert!(error.contains("is not trusted"), "{error}");
+    // As in Docker, a registry on loopback is insecure by default.
+    untrusted.pull(&format!("{name}:gzip")).await.unwrap();
 
     if !rustix::process::geteuid().is_root() {
         // Only root can mount what root has unpacked.

@@ -74,7 +74,10 @@ impl Root {
                     return Err(error);
                 }
                 let folder = self.folder(&above)?;
-                rustix::fs::mkdirat(&folder, part.as_os_str(), Mode::from_raw_mode(0o755))?;
+                let mode = Mode::from_raw_mode(0o755);
+                rustix::fs::mkdirat(&folder, part.as_os_str(), mode)?;
+                // The mode must not depend on the agent's umask.
+                rustix::fs::chmodat(&folder, part.as_os_str(), mode, AtFlags::empty())?;
             }
             above = next;
         }
