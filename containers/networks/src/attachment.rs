@@ -31,10 +31,10 @@ pub(crate) struct Attachment {
     #[serde(default)]
     version: Option<String>,
     /// What each plugin is told, but for the result of the one before it.
-    plugins: Vec<Map<String, Value>>,
+    pub plugins: Vec<Map<String, Value>>,
     /// What the last one answered; none as long as they are at work.
     #[serde(default)]
-    result: Option<Value>,
+    pub result: Option<Value>,
 }
 
 impl Attachment {
@@ -80,6 +80,7 @@ impl Attachment {
         }
         let outcome = Outcome::of(&result)?;
         self.result = Some(result);
+        crate::firewall::allow_mapped_ports(self, plugins).await?;
         keeps_promises(&outcome, joined)
     }
 
@@ -229,7 +230,7 @@ fn mappings(ports: &[PortMapping]) -> Value {
     ports.iter().map(mapping).collect()
 }
 
-fn with_result(plugin: &Map<String, Value>, result: Option<&Value>) -> Value {
+pub(crate) fn with_result(plugin: &Map<String, Value>, result: Option<&Value>) -> Value {
     let mut input = plugin.clone();
     if let Some(result) = result.filter(|result| !result.is_null()) {
         input.insert("prevResult".into(), result.clone());

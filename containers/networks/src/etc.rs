@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write as _};
 use std::net::IpAddr;
+use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use crate::options::{Dns, HOST_NAME_MAX_BYTES};
@@ -88,9 +89,18 @@ impl Files {
 
     /// Writes them into a folder.
     pub fn write(&self, folder: &Path) -> io::Result<()> {
-        fs::write(folder.join(HOSTS), &self.hosts)?;
-        fs::write(folder.join(RESOLV_CONF), &self.resolv_conf)?;
-        fs::write(folder.join(HOSTNAME), format!("{}\n", self.hostname))
+        let hostname = format!("{}\n", self.hostname);
+        let files = [
+            (HOSTS, &self.hosts),
+            (RESOLV_CONF, &self.resolv_conf),
+            (HOSTNAME, &hostname),
+        ];
+        for (name, text) in files {
+            fs::write(folder.join(name), text)?;
+            // Every user of the container must be able to read it, whatever the agent's umask is.
+            fs::set_permissions(folder.join(name), fs::Permissions::from_mode(0o644))?;
+        }
+        Ok(())
     }
 }
 

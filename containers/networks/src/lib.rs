@@ -19,6 +19,7 @@ mod bridge;
 mod configuration;
 mod default_dns;
 mod etc;
+mod firewall;
 mod names;
 pub mod namespace;
 mod options;
@@ -114,6 +115,15 @@ pub struct Attached {
 }
 
 impl Attached {
+    /// Whether the container has a network but no name server.
+    pub fn lacks_name_server(&self) -> bool {
+        let has_none = |text: String| {
+            let mut lines = text.lines();
+            !lines.any(|line| line.trim_start().starts_with("nameserver"))
+        };
+        !self.networks.is_empty() && fs::read_to_string(&self.files[1].0).is_ok_and(has_none)
+    }
+
     fn of(folder: &Path, record: &Record) -> io::Result<Self> {
         let namespace = folder.join(NAMESPACE);
         let hostname = fs::read_to_string(folder.join(etc::HOSTNAME))?;
