@@ -20,7 +20,7 @@ const MIN_QUOTA_US: u64 = 1_000;
 const MIN_MEMORY_BYTES: u64 = 32 << 20;
 const SHOWN_MARGIN_BYTES: u64 = 1 << 20;
 /// Groups in that of a container which have its processes: ours, and the one that runtimes make.
-const PROCESSES: [&str; 2] = ["leaf", "run"];
+pub(crate) const PROCESSES: [&str; 2] = ["leaf", "run"];
 
 /// What is `None` stays as it is; a new group has no limits.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
@@ -104,17 +104,32 @@ impl Cgroup {
         Ok(())
     }
 
+    /// The CPU time that the group may use and the period it applies to, in microseconds.
+    pub fn cpu_quota(&self) -> io::Result<Option<(u64, u64)>> {
+        let (version, dir) = self.dir_with(Controller::Cpu)?;
+        let quota = read_quota(version, &dir)?.filter(|quota| *quota != UNLIMITED);
+        Ok(quota.map(|quota| (quota, PERIOD_US)))
+    }
+
+    /// Programs read the quota from their own group, so the groups of the processes mirror it,
+    /// unless a Docker option has given them another one.
     fn set_quota(&self, quota: u64) -> io::Result<()> {
-        match self.dir_with(Controller::Cpu)? {
-            (Version::V1, dir) => {
-                files::write(&dir.join("cpu.cfs_period_us"), PERIOD_US)?;
-                files::write(&dir.join("cpu.cfs_quota_us"), text(quota, "-1"))
-            }
-            (Version::V2, dir) => {
-                let value = format!("{} {PERIOD_US}", text(quota, "max"));
-                files::write(&dir.join("cpu.max"), value)
+        let (version, dir) = self.dir_with(Controller::Cpu)?;
+        let previous = read_quota(version, &dir)?;
+        if previous == Some(quota) {
+            return Ok(());
+        }
+        let mut mirrors = Vec::new();
+        for group in PROCESSES.map(|group| dir.join(group)) {
+            if previous.is_some() && read_quota(version, &group)? == previous {
+                // Version 1 refuses a quota below that of a child.
+                write_quota(version, &group, UNLIMITED)?;
+                mirrors.push(group);
             }
         }
+        write_quota(version, &dir, quota)?;
+        let mut mirrors = mirrors.iter();
+        mirrors.try_for_each(|group| write_quota(version, group, quota))
     }
 
     fn set_soft_memory(&self, bytes: u64) -> io::Result<()> {
@@ -167,6 +182,32 @@ impl Cgroup {
             }
         }
         Ok(())
+    }
+}
+
+/// None if the group does not exist or has no CPU controller.
+fn read_quota(version: Version, dir: &Path) -> io::Result<Option<u64>> {
+    let file = match version {
+        Version::V1 => "cpu.cfs_quota_us",
+        Version::V2 => "cpu.max",
+    };
+    let text = files::read_if_there(&dir.join(file))?;
+    Ok(text.map(|text| {
+        let quota = text.split(' ').next().and_then(files::parse_limit);
+        quota.unwrap_or(UNLIMITED)
+    }))
+}
+
+fn write_quota(version: Version, dir: &Path, quota: u64) -> io::Result<()> {
+    match version {
+        Version::V1 => {
+            files::write(&dir.join("cpu.cfs_period_us"), PERIOD_US)?;
+            files::write(&dir.join("cpu.cfs_quota_us"), text(quota, "-1"))
+        }
+        Version::V2 => {
+            let value = format!("{} {PERIOD_US}", text(quota, "max"));
+            files::write(&dir.join("cpu.max"), value)
+        }
     }
 }
 

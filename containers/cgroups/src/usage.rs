@@ -67,16 +67,20 @@ impl Cgroup {
 
     fn add_cpu_limits(&self, to: &mut ResourceStatistics) -> io::Result<()> {
         let (version, dir) = self.dir_with(Controller::Cpu)?;
-        let text = files::read(&dir.join("cpu.stat"))?;
-        let count = |key| value_of(&text, key).and_then(|count| u32::try_from(count).ok());
+        // The groups of the processes mirror the quota, and either level can throttle them.
+        let mut texts = vec![files::read(&dir.join("cpu.stat"))?];
+        for group in crate::limits::PROCESSES {
+            texts.extend(files::read_if_there(&dir.join(group).join("cpu.stat"))?);
+        }
+        let highest = |key: &str| texts.iter().filter_map(|text| value_of(text, key)).max();
+        let count = |key| highest(key).and_then(|count| u32::try_from(count).ok());
         to.cpus_nr_periods = count("nr_periods");
         to.cpus_nr_throttled = count("nr_throttled");
         let (throttled, per_second) = match version {
             Version::V1 => ("throttled_time", 1e9),
             Version::V2 => ("throttled_usec", 1e6),
         };
-        to.cpus_throttled_time_secs =
-            value_of(&text, throttled).map(|time| time as f64 / per_second);
+        to.cpus_throttled_time_secs = highest(throttled).map(|time| time as f64 / per_second);
         let (quota, period) = match version {
             Version::V1 => (
                 files::read(&dir.join("cpu.cfs_quota_us"))?,
