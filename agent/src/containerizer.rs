@@ -16,21 +16,25 @@ pub mod account;
 pub mod collector;
 mod container_config;
 mod counts;
+mod disk;
 pub mod engine;
 pub mod environment;
 mod exits;
 mod fetch;
+mod gpus;
 pub mod groups;
 mod image_collector;
 pub mod inside;
 pub mod isolation;
 mod launch;
 pub mod limits;
+mod namespaces;
 pub mod nested;
 mod own_root;
 mod pod;
 mod prepare;
 mod recover;
+mod registry_login;
 mod remains;
 mod rlimit;
 pub mod run_dir;
@@ -53,6 +57,7 @@ use caprock_agent_core::{ContainerResources, Input, LaunchSpec, Volume, VolumeMo
 use caprock_http::open_files;
 use caprock_images::Images;
 use caprock_model::{ContainerId, DurationMs};
+use caprock_runtime::Root;
 use rustix::process::Signal;
 use tokio::sync::watch as channel;
 
@@ -120,6 +125,7 @@ struct Shared {
     making_pod: Mutex<()>,
     /// Held while a pod is brought into its networks.
     joining_pod: tokio::sync::Mutex<()>,
+    disk_usage: Mutex<BTreeMap<ContainerId, disk::Usage>>,
     exits: Exits,
     collector: Collector,
     counts: Arc<Counts>,
@@ -156,6 +162,7 @@ impl Containerizer {
                 nested: Mutex::default(),
                 making_pod: Mutex::default(),
                 joining_pod: tokio::sync::Mutex::default(),
+                disk_usage: Mutex::default(),
                 exits: Exits::default(),
                 collector,
                 counts,
@@ -198,26 +205,29 @@ impl Containerizer {
         }
     }
 
-    /// SIGTERM begins a grace period for all processes of the container, and SIGKILL ends it.
-    fn send_signal(&self, run: &RunDir, processes: Processes, mut signal: Signal) {
+    /// SIGTERM starts the grace period of the container, and SIGKILL ends it.
+    fn send_signal(&self, run: &RunDir, processes: Processes, signal: Signal) {
         let noted = match signal {
-            Signal::TERM => run.begin_grace(Grace::Signalled).map(|()| {
-                // The image may want another one.
-                let bundle = run.bundle().ok().flatten();
-                let wanted = bundle.and_then(|record| record.bundle.container.stop_signal);
-                signal = wanted.and_then(Signal::from_named_raw).unwrap_or(signal);
-            }),
+            Signal::TERM => run.begin_grace(Grace::Signalled),
             Signal::KILL => run.end_grace(),
             _ => Ok(()),
         };
         if let Err(error) = noted {
-            tracing::warn!("cannot change the grace period of a container: {error}");
+            tracing::warn!(%error, "cannot change the grace period of a container");
         }
-        let counts = Arc::clone(&self.shared.counts);
+        let (counts, run) = (Arc::clone(&self.shared.counts), run.clone());
         // Walks /proc.
         tokio::task::spawn_blocking(move || {
-            if !signal::send(processes, signal) && signal == Signal::KILL {
-                counts.destroy_errors.add_one();
+            let bundle = run.bundle().ok().flatten().map(|record| record.bundle);
+            match bundle.filter(|bundle| bundle.root != Root::Host) {
+                Some(bundle) if signal != Signal::KILL => {
+                    signal::send_to_main(&bundle, processes, signal);
+                }
+                _ => {
+                    if !signal::send(processes, signal) && signal == Signal::KILL {
+                        counts.destroy_errors.add_one();
+                    }
+                }
             }
         });
     }
@@ -236,6 +246,8 @@ impl Containerizer {
     /// What a container may use has changed. One that is still being launched gets the limits
     /// before its first process.
     pub fn update(&self, container: &ContainerId, resources: ContainerResources) {
+        self.update_disk_limit(container, &resources);
+        self.settings().tools.gpus.resize(container, &resources);
         if let Some(handed) = self.run_dir(container).engine() {
             let container = container.clone();
             tokio::spawn(async move {
@@ -289,6 +301,7 @@ impl Containerizer {
             tracing::warn!(%container, "cannot give up a container: {error}");
         }
         self.shared.exits.given_up();
+        self.settings().tools.gpus.release(container);
         if let Ok(groups) = &self.settings().tools.groups {
             groups.forget(container);
         }

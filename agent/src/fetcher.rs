@@ -6,6 +6,7 @@
 //! `merge`.
 
 mod archive;
+pub mod cache;
 mod download;
 mod ftp;
 mod http;
@@ -38,15 +39,20 @@ pub struct FetchSpec {
     pub account: Option<Account>,
     /// `--fetcher_stall_timeout`: a download that brings nothing for so long has failed.
     pub stall_timeout: DurationMs,
+    /// The cache directory of the user; none if the cache is disabled or not needed.
+    #[serde(default)]
+    pub cache: Option<PathBuf>,
 }
 
-/// One URI. The fetcher cache is not kept, so `cache` has no meaning here.
+/// One URI.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Item {
     pub uri: String,
     pub executable: bool,
     pub extract: bool,
     pub output_file: Option<String>,
+    #[serde(default)]
+    pub cache: bool,
 }
 
 impl From<&Uri> for Item {
@@ -55,6 +61,7 @@ impl From<&Uri> for Item {
             uri: uri.value.trim().to_string(),
             executable: uri.executable(),
             extract: uri.extract(),
+            cache: uri.cache(),
             output_file: uri.output_file.clone().filter(|name| !name.is_empty()),
         }
     }
@@ -79,7 +86,13 @@ fn fetch_item(spec: &FetchSpec, item: &Item) -> Result<(), String> {
     }
     match source {
         Source::Local(path) => copy(&path, &target)?,
-        Source::Remote(url) => download::download(url, &target, spec.stall_timeout)?,
+        Source::Remote(url) => {
+            let download = |path: &Path| download::download(url, path, spec.stall_timeout);
+            match spec.cache.as_ref().filter(|_| item.cache) {
+                Some(directory) => cache::fetch(directory, &item.uri, &target, download)?,
+                None => download(&target)?,
+            }
+        }
     }
     if item.executable {
         fs::set_permissions(&target, Permissions::from_mode(0o755))

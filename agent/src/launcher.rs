@@ -4,12 +4,14 @@
 //! command has ended, the others are killed, unless the agent has begun a grace period.
 //!
 //! `caprock launch SPEC` is synchronous. It has one thread until the command runs, because what
-//! makes a container works on threads; then another may wait for a lack of memory.
+//! makes a container works on threads; then others copy output and watch for OOM kills.
 
 mod bundle;
 mod command;
 mod group;
 mod inside;
+mod output;
+mod pod_init;
 mod terminal;
 
 use std::ffi::OsString;
@@ -24,9 +26,11 @@ use rustix::process::{Pid, Signal, WaitOptions};
 
 use crate::containerizer::run_dir::{Grace, LaunchInfo, RunDir};
 use crate::fetcher::{self, FetchSpec};
+use crate::logs::Rotation;
 use crate::mounts;
 use crate::procfs;
 use group::Group;
+use output::Output;
 
 /// First word of the hidden second stage that becomes the task's user.
 const BECOME: &str = "--become";
@@ -41,6 +45,12 @@ pub(crate) const SESSION: &str = "--session";
 
 /// First word of a process that makes a network namespace and binds it to a file.
 pub(crate) const NETWORK_NAMESPACE: &str = "--network-namespace";
+
+/// First argument of a process that creates the PID and IPC namespaces of a pod.
+pub(crate) const POD_NAMESPACES: &str = "--pod-namespaces";
+
+/// First argument of PID 1 in those namespaces.
+const POD_INIT: &str = "--pod-init";
 
 /// Before all others: the soft limit of open files that the agent has found, and has raised for
 /// itself. Containers get what they would have without an agent between.
@@ -64,6 +74,8 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
         [word, file] if word == NETWORK_NAMESPACE => {
             caprock_networks::namespace::make(Path::new(file))
         }
+        [word, spec] if word == POD_NAMESPACES => pod_init::start(Path::new(spec)),
+        [word, _] if word == POD_INIT => pod_init::run(),
         [word, spec] if word == BECOME => Err(command::become_command(Path::new(spec))),
         [word, spec] if word == SESSION => Err(command::begin_session(Path::new(spec))),
         _ => Err("usage: caprock launch SPEC".to_string()),
@@ -90,7 +102,10 @@ fn supervise(spec_path: &Path) -> Result<(), String> {
     let _ = rustix::process::setsid();
     rustix::process::set_child_subreaper(Some(rustix::process::getpid()))
         .map_err(|error| format!("cannot become a subreaper: {error}"))?;
+    // Dropped before the lock, so that the logs are complete when the launcher is seen to exit.
+    let mut output = None;
     let started = prepare(&run, &info).and_then(|bundle| {
+        output = redirect_output(&info, bundle.as_ref())?;
         let group = info.group.as_ref().map(Group::open).transpose()?;
         let (child, running) = match bundle {
             Some(bundle) => {
@@ -99,6 +114,8 @@ fn supervise(spec_path: &Path) -> Result<(), String> {
             }
             None => (start(&info, spec_path, group.as_ref())?, None),
         };
+        let copying = output.as_mut().map_or(Ok(()), Output::start);
+        copying.map_err(|error| format!("Failed to start copying the output: {error}"))?;
         Ok((group, child, running))
     });
     let (group, child, running) = match started {
@@ -154,6 +171,18 @@ fn prepare(run: &RunDir, info: &LaunchInfo) -> Result<Option<Bundle>, String> {
     mounts::protect(&info.read_only, &info.directory)?;
     info.rlimits.iter().try_for_each(|limit| limit.allow())?;
     Ok(None)
+}
+
+/// A plain command whose logs are not rotated writes directly to the files.
+fn redirect_output(info: &LaunchInfo, bundle: Option<&Bundle>) -> Result<Option<Output>, String> {
+    let options = bundle.map(|bundle| bundle.container.log);
+    let rotation = Rotation::with_options(info.log_rotation, options.unwrap_or_default());
+    if rotation.is_none() && bundle.is_none() && info.inside.is_none() {
+        return Ok(None);
+    }
+    Output::redirect(&info.directory, rotation)
+        .map(Some)
+        .map_err(|error| format!("Failed to create pipes for the output: {error}"))
 }
 
 /// Returns the process of the command.

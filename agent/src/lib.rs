@@ -32,6 +32,7 @@ pub mod inbox;
 pub mod launcher;
 mod libmesos;
 pub mod links;
+mod logs;
 mod machine;
 pub mod master_link;
 mod mounts;

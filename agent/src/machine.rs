@@ -14,6 +14,7 @@ pub fn resources(
     given: Option<&str>,
     default_role: &str,
     work_dir: &Path,
+    gpus: usize,
 ) -> Result<Resources, ResourceError> {
     let mut total = Resources::parse(given.unwrap_or_default(), default_role)?;
     let names: Vec<String> = total
@@ -27,7 +28,8 @@ pub fn resources(
         ("disk", format!("disk:{}", disk_mib(work_dir))),
         ("ports", "ports:[31000-32000]".to_string()),
     ];
-    for (name, text) in detected {
+    let gpus = (gpus > 0).then(|| ("gpus", format!("gpus:{gpus}")));
+    for (name, text) in detected.into_iter().chain(gpus) {
         if !names.iter().any(|known| known == name) {
             total += &Resources::parse(&text, default_role)?;
         }
@@ -103,7 +105,7 @@ mod tests {
 
     #[test]
     fn what_is_given_is_not_detected() {
-        let total = resources(Some("cpus:4;ports:[1-2]"), "*", Path::new("/")).unwrap();
+        let total = resources(Some("cpus:4;ports:[1-2]"), "*", Path::new("/"), 0).unwrap();
         assert_eq!(total.cpus().to_f64(), 4.0);
         assert_eq!(total.ports().iter().collect::<Vec<_>>(), [(1, 2)]);
         assert!(total.mem().to_f64() > 0.0 && total.disk().to_f64() > 0.0);
@@ -111,10 +113,10 @@ mod tests {
 
     #[test]
     fn everything_is_detected() {
-        let total = resources(None, "*", Path::new("/")).unwrap();
+        let total = resources(None, "*", Path::new("/"), 0).unwrap();
         assert!(total.cpus().to_f64() >= 1.0);
         assert_eq!(total.ports().iter().collect::<Vec<_>>(), [(31000, 32000)]);
-        assert!(resources(Some("cpus"), "*", Path::new("/")).is_err());
+        assert!(resources(Some("cpus"), "*", Path::new("/"), 0).is_err());
     }
 
     #[test]

@@ -60,7 +60,7 @@ async fn serve(mut config: AgentConfig, mut signals: Signals) -> anyhow::Result<
         Ok(_) => Launcher::Linux,
         Err(_) => Launcher::Posix,
     });
-    let mut core = core_config(&config, &advertised)?;
+    let mut core = core_config(&config, &advertised, tools.gpus.count())?;
     core.limits_are_enforced = tools.groups.is_ok();
 
     let authenticator = Authenticator::new(&config)?;
@@ -183,9 +183,14 @@ fn advertised(config: &AgentConfig) -> String {
     })
 }
 
-fn core_config(config: &AgentConfig, advertised: &str) -> anyhow::Result<CoreConfig> {
+fn core_config(config: &AgentConfig, advertised: &str, gpus: usize) -> anyhow::Result<CoreConfig> {
     let given = config.resources.as_deref();
-    let resources = machine::resources(given, &config.default_role, &config.work_dir)
+    let gpus = if config.containers.isolation.gpu {
+        gpus
+    } else {
+        0
+    };
+    let resources = machine::resources(given, &config.default_role, &config.work_dir, gpus)
         .context("bad --resources")?;
     let attributes = attribute::parse(config.attributes.as_deref().unwrap_or_default())
         .context("bad --attributes")?;

@@ -37,23 +37,55 @@ pub fn process(pid: u32) -> Option<Process> {
     parse_stat(&fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)
 }
 
-/// Whether a process is the first one of a PID namespace and does nothing about a signal: others
-/// would end by it, but this one does not.
+/// Whether a process is PID 1 of a namespace and certainly has no use for a signal. The kernel
+/// discards such a signal, where any other process would be terminated by it.
 pub fn is_deaf(pid: u32, signal: i32) -> bool {
+    let read = |name: &str| fs::read_to_string(format!("/proc/{pid}/{name}")).unwrap_or_default();
+    let is_unused = || {
+        let status = read("status");
+        has_no_default(&status, signal)
+            && !is_in_mask(&status, "SigBlk:", signal)
+            && field(&status, "Threads:") == Some("1")
+    };
+    // A signal looks unblocked during sigwait(3), which only the wait channel reveals.
+    let is_elsewhere = |channel: &str| channel.len() > 1 && !channel.contains("sigtimedwait");
+    is_unused() && is_elsewhere(&read("wchan")) && is_unused()
+}
+
+/// Whether a process is a shell that neither traps nor ignores a signal.
+pub fn is_shell_without_trap(pid: u32, signal: i32) -> bool {
+    const SHELLS: [&str; 7] = ["sh", "ash", "bash", "dash", "ksh", "mksh", "zsh"];
+    let arguments = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+    let arguments = String::from_utf8_lossy(&arguments);
+    let program = arguments.split('\0').next().unwrap_or_default();
+    let name = program.rsplit(['/', '-']).next().unwrap_or_default();
     let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
-    has_no_default(&status, signal)
+    SHELLS.contains(&name) && !is_handled(&status, signal)
+}
+
+fn field<'a>(status: &'a str, name: &str) -> Option<&'a str> {
+    status
+        .lines()
+        .find_map(|line| line.strip_prefix(name))
+        .map(str::trim)
+}
+
+/// A mask that cannot be read counts as containing the signal.
+fn is_in_mask(status: &str, name: &str, signal: i32) -> bool {
+    let mask = field(status, name).and_then(|mask| u64::from_str_radix(mask, 16).ok());
+    mask.is_none_or(|mask| mask >> (signal - 1) & 1 == 1)
+}
+
+fn is_handled(status: &str, signal: i32) -> bool {
+    is_in_mask(status, "SigCgt:", signal) || is_in_mask(status, "SigIgn:", signal)
 }
 
 fn has_no_default(status: &str, signal: i32) -> bool {
-    let field = |name: &str| status.lines().find_map(|line| line.strip_prefix(name));
-    let pids = field("NSpid:").unwrap_or_default().split_whitespace();
+    let pids = field(status, "NSpid:")
+        .unwrap_or_default()
+        .split_whitespace();
     let is_first = pids.clone().count() > 1 && pids.last() == Some("1");
-    let has = |name: &str| {
-        let mask = field(name).map(str::trim);
-        let mask = mask.and_then(|mask| u64::from_str_radix(mask, 16).ok());
-        mask.is_none_or(|mask| mask >> (signal - 1) & 1 == 1)
-    };
-    is_first && !has("SigCgt:") && !has("SigIgn:")
+    is_first && !is_handled(status, signal)
 }
 
 /// Whether the environment that a process was started with names this folder, or one in it.

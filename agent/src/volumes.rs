@@ -15,7 +15,7 @@ use std::path::{Component, Path, PathBuf};
 use caprock_agent_core::{Volume, VolumeDisk, VolumeMount};
 
 use crate::containerizer::account::Account;
-use crate::containerizer::sandbox::{own, unique_sibling};
+use crate::containerizer::sandbox::{create_directories, own, unique_sibling};
 
 /// Where volumes wait to be deleted, beside those that live.
 const DOOMED: &str = ".destroyed";
@@ -50,7 +50,7 @@ pub fn make(work_dir: &Path, volumes: &[Volume]) -> io::Result<()> {
         if path.is_dir() {
             continue;
         }
-        fs::create_dir_all(&path)?;
+        create_directories(&path)?;
         sync_parent(&path)?;
     }
     Ok(())

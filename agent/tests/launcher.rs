@@ -308,3 +308,26 @@ fn another_user_is_taken_on_for_good() {
         assert_eq!(done.text("stdout"), expected);
     }
 }
+
+#[test]
+fn another_user_starts_in_a_sandbox_below_a_private_directory() {
+    if !rustix::process::geteuid().is_root() {
+        return;
+    }
+    let private = tempfile::tempdir().unwrap();
+    fs::set_permissions(private.path(), fs::Permissions::from_mode(0o700)).unwrap();
+    let sandbox = private.path().join("sandbox");
+    fs::create_dir(&sandbox).unwrap();
+    fs::write(sandbox.join("run"), "#!/bin/sh\nid -u").unwrap();
+    fs::set_permissions(sandbox.join("run"), fs::Permissions::from_mode(0o755)).unwrap();
+    // A user with several groups is started through a second stage.
+    for groups in [json!([65534]), json!([1, 65534])] {
+        let mut run = run_with(&json!(["run"]), "./run", |spec| {
+            spec["directory"] = json!(sandbox);
+            spec["account"] = json!({"uid": 65534, "gid": 65534, "groups": groups});
+        });
+        run.launcher.wait().unwrap();
+        let output = fs::read_to_string(run.folder.path().join("stdout")).unwrap();
+        assert_eq!(output, "65534\n", "{}", run.answer);
+    }
+}

@@ -4,8 +4,10 @@ use std::path::{Path, PathBuf};
 
 use caprock_http::source;
 use caprock_images::Source;
-use caprock_model::{DurationMs, parse_duration};
+use caprock_model::{DurationMs, format_duration, parse_duration};
 use caprock_networks::{DefaultDns, Ipv4Net};
+use caprock_runtime::LogOptions;
+use caprock_runtime::docker::bytes;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{ArgAction, Args};
 
@@ -25,13 +27,13 @@ pub enum Launcher {
 /// Settings of containers.
 #[derive(Debug, Clone, Args)]
 pub struct Containers {
-    /// Keep the processes of containers together by control groups (linux), or not (posix); by
-    /// default as the machine can
+    /// Track the processes of containers with cgroups (linux) or without (posix). Default: linux
+    /// if cgroups are available
     #[arg(long, value_name = "linux|posix", value_parser = launcher())]
     #[arg(help_heading = "Containers")]
     pub launcher: Option<Launcher>,
-    /// What limits containers without an image: cgroups/cpu, cgroups/mem, cgroups/all, or
-    /// posix/cpu,posix/mem for none; those with an image always have limits
+    /// Isolators to enable: cgroups/cpu, cgroups/mem, cgroups/all, disk/du, gpu/nvidia. Containers
+    /// with an image always have CPU and memory limits
     #[arg(
         long,
         default_value = "posix/cpu,posix/mem",
@@ -39,22 +41,22 @@ pub struct Containers {
     )]
     #[arg(help_heading = "Containers")]
     pub isolation: Isolation,
-    /// Name of the control group that those of containers are in
+    /// Name of the parent cgroup of all containers
     #[arg(long, default_value = "caprock", value_name = "NAME", value_parser = group_name)]
     #[arg(help_heading = "Containers")]
     pub cgroups_root: PathBuf,
-    /// Never let containers use more CPU time than their tasks ask for, also if some is left
+    /// Limit containers to their requested CPUs, even when CPUs are idle
     #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1)]
     #[arg(default_missing_value = "true")]
     #[arg(help_heading = "Containers")]
     pub cgroups_enable_cfs: bool,
-    /// Count swap as memory that containers use
+    /// Count swap against the memory limit of containers
     #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1)]
     #[arg(default_missing_value = "true")]
     #[arg(help_heading = "Containers")]
     pub cgroups_limit_swap: bool,
 
-    /// Types of containers that may run: mesos, docker, or both; the agent runs them all itself
+    /// Container types to accept: mesos, docker, or both
     #[arg(
         long,
         default_value = "mesos,docker",
@@ -64,34 +66,68 @@ pub struct Containers {
     #[arg(value_parser = PossibleValuesParser::new(["mesos", "docker"]))]
     #[arg(help_heading = "Containers")]
     pub containerizers: Vec<String>,
-    /// Have the Docker engine at this socket run containers of the type DOCKER; needs its program
-    /// `docker`
+    /// Run DOCKER containers through the Docker engine at this socket. Requires the `docker` CLI
     #[arg(long, value_name = "PATH", help_heading = "Containers")]
     pub docker_socket: Option<PathBuf>,
-    /// The program that runs containers; by default crun, or runc
+    /// OCI runtime binary. Default: crun if it is installed, otherwise runc
     #[arg(long, value_name = "PROGRAM")]
     #[arg(help_heading = "Containers")]
     pub oci_runtime: Option<PathBuf>,
-    /// Directory of what is only true until the machine is booted again
+    /// Directory for runtime state that is cleared on reboot
     #[arg(long, default_value = "/run/caprock", value_name = "DIR")]
     #[arg(help_heading = "Containers")]
     pub runtime_dir: PathBuf,
-    /// Where containers with an image see their sandbox
+    /// Path of the sandbox inside containers with an image
     #[arg(long, default_value = "/mnt/mesos/sandbox", value_name = "PATH")]
     #[arg(help_heading = "Containers")]
     pub sandbox_directory: PathBuf,
-    /// Whether containers may be privileged: they are root on this machine
+    /// Allow privileged containers, which have root access to the host
     #[arg(long, default_value_t = true, action = ArgAction::Set, num_args = 0..=1)]
     #[arg(default_missing_value = "true")]
     #[arg(help_heading = "Containers")]
     pub allow_privileged: bool,
-    /// Files of this machine that containers with a root of their own may see: any, none, or those
-    /// in some directories
+    /// Host paths that containers may mount as volumes: any, none, or a list of directories
     #[arg(long, default_value = "any", value_name = "any|none|DIR,...")]
     #[arg(help_heading = "Containers")]
     pub host_path_volumes: HostPaths,
+    /// Directory of the seccomp profiles that tasks can select by name
+    #[arg(long, value_name = "DIR", help_heading = "Containers")]
+    pub seccomp_config_dir: Option<PathBuf>,
+    /// File in --seccomp-config-dir that replaces the built-in seccomp profile
+    #[arg(long, value_name = "NAME", requires = "seccomp_config_dir")]
+    #[arg(help_heading = "Containers")]
+    pub seccomp_profile_name: Option<String>,
+    /// Directories of CDI specs that describe GPUs; later ones take precedence
+    #[arg(long, default_value = "/etc/cdi,/var/run/cdi", value_name = "DIR,...")]
+    #[arg(value_delimiter = ',', help_heading = "Containers")]
+    pub cdi_spec_dirs: Vec<PathBuf>,
+    /// Size at which a container's stdout or stderr is rotated; 0 disables rotation. Default:
+    /// 100MB, or 0 if the work directory was created by a version without rotation
+    #[arg(long, value_name = "SIZE", value_parser = bytes, help_heading = "Containers")]
+    pub container_log_max_size: Option<u64>,
+    /// Maximum number of files for each of stdout and stderr, including the current one
+    #[arg(
+        long,
+        default_value_t = 5,
+        value_name = "COUNT",
+        help_heading = "Containers"
+    )]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..=i64::from(LogOptions::MAX_FILES)))]
+    pub container_log_max_files: u32,
+    /// Kill containers that exceed their disk resource. Requires disk/du in --isolation
+    #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1)]
+    #[arg(default_missing_value = "true", help_heading = "Containers")]
+    pub enforce_container_disk_quota: bool,
+    /// Interval between measurements of the disk usage of containers
+    #[arg(long, default_value = "15secs", value_parser = parse_duration)]
+    #[arg(value_name = "DURATION", help_heading = "Containers")]
+    pub container_disk_watch_interval: DurationMs,
+    /// Maximum size of the cache for URIs with `cache: true`; 0 disables it
+    #[arg(long, default_value = "2GB", value_name = "SIZE", value_parser = bytes)]
+    #[arg(help_heading = "Containers")]
+    pub fetcher_cache_size: u64,
 
-    /// Kinds of images that tasks may name
+    /// Image types to accept
     #[arg(
         long,
         default_value = "docker",
@@ -100,8 +136,7 @@ pub struct Containers {
     )]
     #[arg(value_parser = PossibleValuesParser::new(["docker"]))]
     pub image_providers: String,
-    /// Where images without a registry in their name come from: a URL, or a directory or archive
-    /// that all images come from
+    /// URL of the default registry, or a directory or archive that provides all images
     #[arg(
         long,
         default_value = "https://registry-1.docker.io",
@@ -109,13 +144,13 @@ pub struct Containers {
     )]
     #[arg(value_parser = registry, help_heading = "Images")]
     pub docker_registry: String,
-    /// Logins of registries, as in ~/.docker/config.json: a file, or JSON
+    /// Registry credentials, as in ~/.docker/config.json: a file, or JSON
     #[arg(long, value_name = "FILE|JSON", help_heading = "Images")]
     pub docker_config: Option<String>,
-    /// Directory of the images; by default one in the work dir
+    /// Directory for images. Default: images in the work directory
     #[arg(long, value_name = "DIR", help_heading = "Images")]
     pub docker_store_dir: Option<PathBuf>,
-    /// Certificates of authorities to trust for registries, beside those of this machine
+    /// Additional CA certificates, or self-signed server certificates, to trust for registries
     #[arg(
         long,
         value_name = "FILE,...",
@@ -123,7 +158,8 @@ pub struct Containers {
         help_heading = "Images"
     )]
     pub registry_ca_files: Vec<PathBuf>,
-    /// Registries to use without encryption; those on this machine always may be
+    /// Registries (HOST:PORT or CIDR) that may use plain HTTP or an untrusted certificate.
+    /// Registries on loopback always may
     #[arg(
         long,
         value_name = "HOST:PORT,...",
@@ -135,12 +171,12 @@ pub struct Containers {
     #[arg(long, default_value = "1weeks", value_parser = parse_duration)]
     #[arg(value_name = "DURATION", help_heading = "Images")]
     pub image_gc_delay: DurationMs,
-    /// When to delete images that no container uses for want of room, and which ones never: a file,
-    /// or JSON such as {"image_disk_headroom": 0.1}
+    /// Policy for deleting unused images when disk space is low: a file, or JSON such as
+    /// {"image_disk_headroom": 0.1}
     #[arg(long, value_name = "FILE|JSON", help_heading = "Images")]
     pub image_gc_config: Option<ImageGc>,
 
-    /// Directories of the configurations of CNI networks
+    /// Directories of CNI network configurations
     #[arg(
         long,
         value_name = "DIR,...",
@@ -148,7 +184,7 @@ pub struct Containers {
         help_heading = "Networks"
     )]
     pub network_cni_config_dir: Vec<PathBuf>,
-    /// Directories of CNI plugins; by default where packages put them
+    /// Directories of CNI plugins. Default: /usr/lib/cni:/opt/cni/bin:/usr/libexec/cni
     #[arg(
         long,
         value_name = "DIR:...",
@@ -156,11 +192,10 @@ pub struct Containers {
         help_heading = "Networks"
     )]
     pub network_cni_plugins_dir: Vec<PathBuf>,
-    /// Subnet of the bridge that containers with Docker's network BRIDGE are on, such as
-    /// 10.9.0.0/16; by default one that this machine has no route to
+    /// Subnet of the BRIDGE network, such as 10.9.0.0/16. Default: an unused private subnet
     #[arg(long, value_name = "SUBNET", help_heading = "Networks")]
     pub bridge_subnet: Option<Ipv4Net>,
-    /// Name servers of networks whose plugins name none: a file, or JSON
+    /// Default name servers for container networks: a file, or JSON
     #[arg(long, value_name = "FILE|JSON", help_heading = "Networks")]
     #[arg(value_parser = |text: &str| name_servers(text).map(|_| text.to_string()))]
     pub default_container_dns: Option<String>,
@@ -201,9 +236,26 @@ impl Containers {
             ("sandbox_directory", shown(&self.sandbox_directory)),
             ("image_providers", self.image_providers.clone()),
             ("docker_registry", self.docker_registry.clone()),
+            (
+                "enforce_container_disk_quota",
+                self.enforce_container_disk_quota.to_string(),
+            ),
+            (
+                "container_disk_watch_interval",
+                format_duration(self.container_disk_watch_interval),
+            ),
+            (
+                "fetcher_cache_size",
+                format!("{}B", self.fetcher_cache_size),
+            ),
         ];
         let optional = [
             ("launcher", launcher),
+            (
+                "seccomp_config_dir",
+                self.seccomp_config_dir.as_deref().map(shown),
+            ),
+            ("seccomp_profile_name", self.seccomp_profile_name.clone()),
             (
                 "docker_config",
                 self.docker_config.as_deref().map(source::shown),

@@ -59,6 +59,22 @@ pub fn lookup(user: &str) -> Result<Option<Account>, AccountError> {
     Ok(Some(account))
 }
 
+/// `UID` or `UID:GID`. As in Docker, the group of a user without an account is 0. Each number has
+/// one spelling and root is excluded, so that an ACL for one user cannot be evaded with an alias.
+pub fn numeric(user: &str) -> Option<Account> {
+    let number = |text: &str| {
+        let id = text
+            .parse::<i32>()
+            .ok()
+            .filter(|id| id.to_string() == text)?;
+        u32::try_from(id).ok()
+    };
+    let (uid, gid) = user.split_once(':').unwrap_or((user, "0"));
+    let (uid, gid) = (number(uid).filter(|uid| *uid != 0)?, number(gid)?);
+    let groups = vec![gid];
+    Some(Account { uid, gid, groups })
+}
+
 /// The name of a user, or the number where it has none.
 pub fn user_name(passwd: &str, uid: u32) -> String {
     let line = passwd

@@ -50,6 +50,8 @@ pub(super) struct ContainerConfig {
     pub read_only: Vec<PathBuf>,
     /// The sandbox of the container that it is nested in.
     pub parent_sandbox: Option<PathBuf>,
+    /// The main process of that container, if it has namespaces of its own.
+    pub parent_pid: Option<u32>,
 }
 
 impl Containerizer {
@@ -57,7 +59,7 @@ impl Containerizer {
     pub(super) fn config_of(&self, spec: LaunchSpec) -> Result<ContainerConfig, String> {
         let settings = self.settings();
         let work_dir = &settings.work_dir;
-        let account = self.account_of(spec.user.as_deref())?;
+        let account = self.account_in(spec.container_info.as_ref(), spec.user.as_deref())?;
         let run = self.run_dir(&spec.container);
         let mut sandbox = Sandbox::of_run(work_dir, &spec).map_err(no_sandbox)?;
         let mut parent = None;
@@ -68,6 +70,7 @@ impl Containerizer {
         } else {
             // One that lies in another's goes with that.
             run.record_sandbox(&sandbox.path).map_err(no_sandbox)?;
+            self.record_disk_limit(&run, &spec.resources, &spec.volumes)?;
         }
         let info = spec.container_info.clone().unwrap_or_else(plain);
         let pod = spec.parent.as_ref().map(|pod| Pod {
@@ -80,7 +83,7 @@ impl Containerizer {
         if let Some(pod) = &pod
             && needs_root.is_none()
         {
-            needs_root = pod.needs_root()?;
+            needs_root = pod.needs_root(&info)?;
         }
         let group = self.group_of(&spec, parent.as_ref(), needs_root.is_some())?;
         let inherited = parent.as_ref().map(|pod| pod.read_only.as_slice());
@@ -105,6 +108,19 @@ impl Containerizer {
             persistent_volumes: spec.volumes,
             read_only,
             parent_sandbox: parent.map(|pod| pod.directory),
+            parent_pid: None,
+        })
+    }
+
+    /// In a container with an image, a numeric user needs no account on the host.
+    pub(super) fn account_in(
+        &self,
+        info: Option<&ContainerInfo>,
+        user: Option<&str>,
+    ) -> Result<Option<Account>, String> {
+        self.account_of(user).or_else(|error| {
+            let user = user.filter(|_| info.is_some_and(super::nested::has_image));
+            user.and_then(account::numeric).map(Some).ok_or(error)
         })
     }
 

@@ -26,7 +26,7 @@ use tokio::process::{Child, Command};
 
 use super::Containerizer;
 use super::container_config::{ContainerConfig, no_sandbox, plain};
-use super::run_dir::{MemoryExceeded, RunDir};
+use super::run_dir::{LimitExceeded, RunDir};
 use crate::volumes::mounted::{self, Place};
 use arguments::Described;
 
@@ -360,9 +360,10 @@ impl Containerizer {
             tracing::warn!("{} stays in the Docker engine: {error}", handed.name);
         };
         if handed.look().await.is_some_and(|seen| seen.out_of_memory) {
-            let exceeded = MemoryExceeded {
+            let exceeded = LimitExceeded {
                 message: "Memory limit exceeded: the Docker engine has ended the container".into(),
                 used_bytes: 0,
+                is_disk: false,
             };
             if let Err(error) = run.record_limitation(&exceeded) {
                 failed(&error);

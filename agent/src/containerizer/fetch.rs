@@ -1,6 +1,7 @@
 //! Fetching the URIs of a container into its sandbox, by a process that has the rights of its user.
 
 use std::io;
+use std::path::PathBuf;
 use std::process::Stdio;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -19,6 +20,24 @@ impl Containerizer {
         if prepared.items.is_empty() {
             return Ok(());
         }
+        let cache = self.settings().tools.fetcher_cache.clone();
+        let Some(cache) = cache.filter(|_| prepared.items.iter().any(|item| item.cache)) else {
+            return self.run_fetcher(prepared, None).await;
+        };
+        let directory = cache.directory_of(prepared.launch_info.account.as_ref());
+        let directory = directory.inspect_err(|error| {
+            tracing::warn!(%error, "cannot use the fetcher cache; downloading directly");
+        });
+        let fetched = self.run_fetcher(prepared, directory.ok()).await;
+        tokio::task::spawn_blocking(move || {
+            if let Err(error) = cache.evict() {
+                tracing::warn!(%error, "cannot evict files from the fetcher cache");
+            }
+        });
+        fetched
+    }
+
+    async fn run_fetcher(&self, prepared: &Prepared, cache: Option<PathBuf>) -> Result<(), String> {
         let failed = |error: io::Error| format!("Failed to fetch URIs: {error}");
         let spec = serde_json::to_vec(&FetchSpec {
             directory: prepared.launch_info.directory.clone(),
@@ -26,6 +45,7 @@ impl Containerizer {
             frameworks_home: self.settings().frameworks_home.clone(),
             account: prepared.launch_info.account.clone(),
             stall_timeout: self.settings().fetcher_stall_timeout,
+            cache,
         })
         .map_err(|error| failed(error.into()))?;
         let mut command = tokio::process::Command::from(self.launcher_command([FETCH.into()]));

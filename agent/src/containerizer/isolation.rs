@@ -11,6 +11,8 @@ pub struct Isolation {
     names: String,
     pub cpu: bool,
     pub memory: bool,
+    pub disk: bool,
+    pub gpu: bool,
 }
 
 /// What an isolator is to this agent.
@@ -19,6 +21,8 @@ enum Isolator {
     Cpu,
     Memory,
     CpuAndMemory,
+    Disk,
+    Gpu,
     /// A container that asks for it has it, whatever the list says.
     Always,
     Missing,
@@ -29,6 +33,9 @@ const ISOLATORS: [(&str, Isolator); 42] = [
     ("cgroups/mem", Isolator::Memory),
     ("cgroups/all", Isolator::CpuAndMemory),
     ("cgroups", Isolator::CpuAndMemory),
+    ("disk/du", Isolator::Disk),
+    ("posix/disk", Isolator::Disk),
+    ("gpu/nvidia", Isolator::Gpu),
     ("posix", Isolator::Always),
     ("process", Isolator::Always),
     ("posix/cpu", Isolator::Always),
@@ -56,16 +63,13 @@ const ISOLATORS: [(&str, Isolator); 42] = [
     ("cgroups/net_cls", Isolator::Missing),
     ("cgroups/net_prio", Isolator::Missing),
     ("cgroups/perf_event", Isolator::Missing),
-    ("disk/du", Isolator::Missing),
     ("disk/xfs", Isolator::Missing),
     ("docker/volume", Isolator::Missing),
     ("filesystem/shared", Isolator::Missing),
-    ("gpu/nvidia", Isolator::Missing),
     ("linux/devices", Isolator::Missing),
     ("linux/nnp", Isolator::Missing),
     ("network/port_mapping", Isolator::Missing),
     ("network/ports", Isolator::Missing),
-    ("posix/disk", Isolator::Missing),
     ("volume/csi", Isolator::Missing),
 ];
 
@@ -79,6 +83,8 @@ impl FromStr for Isolation {
             names: names.join(","),
             cpu: false,
             memory: false,
+            disk: false,
+            gpu: false,
         };
         for name in names {
             let known = ISOLATORS.iter().find(|(known, _)| *known == name);
@@ -86,6 +92,8 @@ impl FromStr for Isolation {
                 Some(Isolator::Cpu) => isolation.cpu = true,
                 Some(Isolator::Memory) => isolation.memory = true,
                 Some(Isolator::CpuAndMemory) => (isolation.cpu, isolation.memory) = (true, true),
+                Some(Isolator::Disk) => isolation.disk = true,
+                Some(Isolator::Gpu) => isolation.gpu = true,
                 Some(Isolator::Always) => {}
                 Some(Isolator::Missing) => {
                     return Err(format!("there is no '{name}' in Caprock: leave it out"));

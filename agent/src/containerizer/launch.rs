@@ -61,6 +61,7 @@ impl Containerizer {
             }
             Err(message) => {
                 self.live().remove(&container);
+                self.settings().tools.gpus.release(&container);
                 tracing::warn!(%container, "cannot launch the container: {message}");
                 self.tell(Input::ContainerFailed { container, message })
                     .await;
@@ -126,10 +127,16 @@ impl Containerizer {
         prepared: Prepared,
         mut signals: Signals,
     ) -> Result<Started, String> {
+        let (fetched, is_fetched) = watch::channel(false);
+        let fetch = async {
+            self.fetch(&prepared).await?;
+            fetched.send_replace(true);
+            Ok::<_, String>(())
+        };
         let provide = async {
             match &prepared.root {
                 // Large, and most containers do without.
-                Some(root) => Box::pin(self.provide(root, &prepared.stderr))
+                Some(root) => Box::pin(self.provide(root, &prepared.stderr, is_fetched))
                     .await
                     .map(Some),
                 None => Ok(None),
@@ -137,7 +144,7 @@ impl Containerizer {
         };
         let provided = Box::pin(async {
             tokio::select! {
-                provided = async { tokio::try_join!(self.fetch(&prepared), provide) } => provided,
+                provided = async { tokio::try_join!(fetch, provide) } => provided,
                 _ = signals.wait_for(Option::is_some) => Err(KILLED.into()),
             }
         });
@@ -239,6 +246,7 @@ impl Containerizer {
         if run.sandbox().is_none() || !self.is_out_of_the_way(&run, container.as_str()) {
             self.clear_remains(&run, run.directory()).await;
         }
+        self.settings().tools.gpus.release(container);
         let wait_status = run.status();
         self.shared
             .exits
@@ -263,14 +271,18 @@ impl Containerizer {
 pub(super) fn limitation_of(run: &RunDir) -> Option<Limitation> {
     let exceeded = run.limitation()?;
     let value = exceeded.used_bytes as f64 / 1_048_576.0;
+    let (name, reason) = match exceeded.is_disk {
+        true => ("disk", Reason::ContainerLimitationDisk),
+        false => ("mem", Reason::ContainerLimitationMemory),
+    };
     let used = Resource {
-        name: "mem".into(),
+        name: name.into(),
         r#type: value::Type::Scalar.into(),
         scalar: Some(value::Scalar { value }),
         ..Resource::default()
     };
     Some(Limitation {
-        reason: Reason::ContainerLimitationMemory,
+        reason,
         message: exceeded.message,
         resources: vec![used],
     })

@@ -176,6 +176,10 @@ impl Containerizer {
             Some((run, parent)) if !has_image(&info) => Inside::of(run, parent, &spec.command)?,
             _ => None,
         };
+        let parent_pid = parent.as_ref().and_then(|(run, _)| {
+            run.bundle().ok()??;
+            Some(run.processes()?.command)
+        });
         let parent = parent.map(|(_, info)| info);
         let folder = match &parent {
             Some(parent) => parent.directory.join("containers"),
@@ -186,7 +190,9 @@ impl Containerizer {
             return Err(format!("{} is a link", folder.display()));
         }
         let account = match &spec.command.user {
-            Some(user) if self.settings().switch_user => self.account_of(Some(user))?,
+            Some(user) if self.settings().switch_user => {
+                self.account_in(Some(&info), Some(user))?
+            }
             _ => parent.as_ref().and_then(|parent| parent.account.clone()),
         };
         if parent.is_none() {
@@ -227,6 +233,7 @@ impl Containerizer {
             persistent_volumes: Vec::new(),
             read_only,
             parent_sandbox,
+            parent_pid,
         })
     }
 
@@ -526,7 +533,7 @@ pub(super) fn is_below(id: &[String], container: &ContainerId) -> bool {
     above.iter().any(|name| name == container.as_str())
 }
 
-fn has_image(info: &ContainerInfo) -> bool {
+pub(super) fn has_image(info: &ContainerInfo) -> bool {
     let mesos = info.mesos.as_ref();
     info.docker.is_some() || mesos.is_some_and(|mesos| mesos.image.is_some())
 }

@@ -15,17 +15,22 @@ use caprock_proto::mesos::v1::volume::Mode;
 use caprock_proto::mesos::v1::volume::source::sandbox_path;
 use caprock_proto::mesos::v1::{CommandInfo, ContainerInfo, NetworkInfo, Volume};
 use caprock_runtime::{Bundle, Mount, Resolved, Root, Runtime, Wanted, docker};
+use tokio::sync::watch;
 
 use super::Containerizer;
 use super::account::Account;
-use super::container_config::ContainerConfig;
-use super::limits;
+use super::container_config::{ContainerConfig, no_group};
+use super::namespaces::Sharing;
 use super::pod::Pod;
 use super::run_dir::{BundleRecord, RunDir};
+use super::{limits, registry_login};
 use crate::volumes::mounted::{self, Place};
 
 /// The group into which runtimes put a container's processes, below the one that has its limits.
 const PROCESSES: &str = "run";
+
+const NO_NAME_SERVER: &str = "the container has no name server, because the host has none that is \
+                              reachable from a container network; set --default-container-dns";
 
 /// What such a container is made of.
 #[derive(Debug)]
@@ -49,6 +54,10 @@ pub(super) struct OwnRoot {
     pub resources: ContainerResources,
     /// The control group that has its limits.
     pub group: Option<PathBuf>,
+    /// The main process of the parent, for a nested container whose parent has a root filesystem.
+    pub parent_pid: Option<u32>,
+    /// The devices that are assigned to it.
+    pub gpus: Vec<String>,
 }
 
 /// What takes time to get.
@@ -85,6 +94,8 @@ impl From<ContainerConfig> for OwnRoot {
             pod: config.pod,
             resources: config.resources,
             group: config.group.map(|group| group.record.path),
+            parent_pid: config.parent_pid,
+            gpus: Vec::new(),
         }
     }
 }
@@ -148,10 +159,15 @@ impl OwnRoot {
 impl Containerizer {
     /// Gets the images of a container and puts it into its networks, at the same time. People read
     /// in `stderr` how a pull goes on.
-    pub(super) async fn provide(&self, root: &OwnRoot, stderr: &File) -> Result<Provided, String> {
+    pub(super) async fn provide(
+        &self,
+        root: &OwnRoot,
+        stderr: &File,
+        is_fetched: watch::Receiver<bool>,
+    ) -> Result<Provided, String> {
         let images = async {
             let image = match root.image()? {
-                Some(wanted) => Some(self.image(&wanted, stderr).await?),
+                Some(wanted) => Some(self.main_image(root, wanted, stderr, is_fetched).await?),
                 None => None,
             };
             let mut volume_images = BTreeMap::new();
@@ -164,11 +180,40 @@ impl Containerizer {
         };
         let (images, network) = tokio::join!(images, self.join_networks(root));
         let (image, volume_images) = images?;
+        let network = network?;
+        if network.as_ref().is_some_and(Attached::lacks_name_server) {
+            tracing::warn!(container = %root.id, "{NO_NAME_SERVER}");
+            // The agent's log has the warning, even if the sandbox is full.
+            let _ = writeln!(&mut { stderr }, "Warning: {NO_NAME_SERVER}");
+        }
         Ok(Provided {
             image,
             volume_images,
-            network: network?,
+            network,
         })
+    }
+
+    /// The pull runs while URIs are fetched. If it fails, it is repeated with the registry login
+    /// that the URIs have put into the sandbox, if there is one.
+    async fn main_image(
+        &self,
+        root: &OwnRoot,
+        mut wanted: WantedImage,
+        stderr: &File,
+        mut is_fetched: watch::Receiver<bool>,
+    ) -> Result<Image, String> {
+        let error = match self.image(&wanted, stderr).await {
+            Err(error) if wanted.pull_secret.is_none() && !root.command.uris.is_empty() => error,
+            other => return other,
+        };
+        if is_fetched.wait_for(|done| *done).await.is_err() {
+            return Err(error);
+        }
+        let login = registry_login::read(&root.sandbox).map_err(|cause| {
+            format!("{error}; cannot read the Docker configuration in the sandbox: {cause}")
+        })?;
+        wanted.pull_secret = Some(login.ok_or(error)?);
+        self.image(&wanted, stderr).await
     }
 
     async fn image(&self, wanted: &WantedImage, mut stderr: &File) -> Result<Image, String> {
@@ -266,7 +311,7 @@ impl Containerizer {
         let account = root.account.as_ref();
         let memory_bytes = root.resources.limit("mem").map(limits::bytes);
         let group = root.group.map(|group| Path::new("/").join(group));
-        let resolved = Resolved {
+        let mut resolved = Resolved {
             sandbox: root.sandbox.clone(),
             environment: in_network(root.environment, network),
             account: account.map(|account| caprock_runtime::Account {
@@ -281,7 +326,17 @@ impl Containerizer {
             memory_bytes,
             ..Resolved::default()
         };
+        if let Some(pod) = &root.pod {
+            self.share_with_pod(&root.info, pod, &mut resolved)
+                .map_err(|error| format!("Failed to create the pod's namespaces: {error}"))?;
+        } else if let Some(parent) = root.parent_pid {
+            Sharing::of(&root.info).join(parent, &mut resolved);
+        }
         let mut container = caprock_runtime::describe(wanted, resolved, &tools.allowed.defaults)?;
+        let injected = tools
+            .gpus
+            .inject(&root.gpus, image.is_some(), &mut container);
+        injected.map_err(|error| format!("Failed to add GPUs: {error}"))?;
         let has_more_limits = container.has_more_limits();
         container.show_memory_limit(memory_bytes.map(caprock_cgroups::shown_memory));
         let mut runtime = tools.runtime.clone()?;
@@ -289,6 +344,11 @@ impl Containerizer {
             runtime = Runtime::find(Some(named), runtime.state_dir)?;
         }
         let groups = tools.groups.as_ref();
+        if let (Some(path), Ok(groups)) = (&group, groups)
+            && let Some((quota, period)) = groups.group(path).cpu_quota().map_err(no_group)?
+        {
+            container.show_cpu_quota(quota, period);
+        }
         let is_in_group = group.is_some()
             && !has_more_limits
             && runtime.can_leave_groups_alone()
@@ -390,6 +450,8 @@ mod tests {
             }),
             resources: ContainerResources::default(),
             group: None,
+            parent_pid: None,
+            gpus: Vec::new(),
         };
         let (others, mounts) = root.volumes_of_pod(root.volumes().unwrap());
         let expected = VolumeMount {

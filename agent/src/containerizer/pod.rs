@@ -11,6 +11,7 @@ use caprock_proto::mesos::v1::{CommandInfo, ContainerInfo};
 
 use super::account::Account;
 use super::container_config::{no_group, no_sandbox, no_volumes, plain};
+use super::namespaces::Sharing;
 use super::run_dir::{GroupPaths, GroupRecord, LaunchInfo, RunDir};
 use super::sandbox::Sandbox;
 use super::{Containerizer, environment, groups, supported};
@@ -28,8 +29,11 @@ pub(super) struct Pod {
 }
 
 impl Pod {
-    /// Why its tasks have to have namespaces of their own, if they have to.
-    pub fn needs_root(&self) -> Result<Option<&'static str>, String> {
+    /// The field for which a task of the pod needs an OCI runtime, if there is one.
+    pub fn needs_root(&self, task: &ContainerInfo) -> Result<Option<&'static str>, String> {
+        if Sharing::of(task).with_private(&self.info).is_any() {
+            return Ok(Some("ExecutorInfo.container.linux_info"));
+        }
         let network = WantedNetwork::of(&self.info)?;
         Ok(network
             .needs_namespace()
@@ -96,6 +100,8 @@ impl Containerizer {
         supported::pod(&info)?;
         let described = volumes::described::attach(&info, &sandbox.path, None, account)?;
         let read_only = volumes::read_only(work_dir, spec.pod_volumes.iter(), &described);
+        let mounts = [spec.pod_volumes.as_slice(), &spec.volumes].concat();
+        self.record_disk_limit(&run, &spec.pod_resources, &mounts)?;
         let group = self.make_group_of_pod(pod, spec, &run)?;
         let launch_info = LaunchInfo {
             program: String::new(),
@@ -107,6 +113,7 @@ impl Containerizer {
             rlimits: Vec::new(),
             group,
             inside: None,
+            log_rotation: None,
             launcher_arguments: self.settings().launcher_arguments.clone(),
         };
         run.create(&launch_info).map_err(no_sandbox)?;

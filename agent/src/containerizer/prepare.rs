@@ -30,11 +30,17 @@ impl Containerizer {
     pub(super) fn prepare(&self, mut config: ContainerConfig) -> Result<Prepared, String> {
         supported::command(&config.command)?;
         let tools = &self.settings().tools;
+        let mut gpus = Vec::new();
         if let Some(engine) = &tools.engine
             && config.info.r#type() == Type::Docker
             && tools.allowed.docker
         {
             config = self.hand_over(engine, config)?;
+        } else {
+            let assigned = tools
+                .gpus
+                .assign(&config.id.as_str().into(), &config.resources);
+            gpus = assigned.map_err(|error| format!("Failed to assign GPUs: {error}"))?;
         }
         if let Some(field) = config.needs_root {
             self.check_root(field, config.info.r#type())?;
@@ -52,6 +58,7 @@ impl Containerizer {
             rlimits: Vec::new(),
             group: None,
             inside: config.inside.clone(),
+            log_rotation: tools.log_rotation,
             launcher_arguments: self.settings().launcher_arguments.clone(),
         };
         if config.needs_root.is_none() {
@@ -64,6 +71,9 @@ impl Containerizer {
                 volumes::described::attach(&config.info, &sandbox.path, parent, account)?;
             launch_info.read_only = [config.read_only.as_slice(), &described].concat();
             launch_info.environment = environment::complete(config.environment.clone());
+            launch_info
+                .environment
+                .extend(super::gpus::environment(&gpus));
         }
         let (stdout, stderr) = sandbox.open_outputs(account).map_err(no_sandbox)?;
         Ok(Prepared {
@@ -71,7 +81,10 @@ impl Containerizer {
             launch_info,
             group: config.group.clone(),
             items: config.command.uris.iter().map(Item::from).collect(),
-            root: config.needs_root.map(|_| OwnRoot::from(config)),
+            root: config.needs_root.map(|_| OwnRoot {
+                gpus,
+                ..OwnRoot::from(config)
+            }),
             stdout,
             stderr,
         })

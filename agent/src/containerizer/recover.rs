@@ -40,6 +40,7 @@ impl Containerizer {
                 }
                 Err(found) => {
                     self.clear_remains(&run, directory).await;
+                    self.settings().tools.gpus.release(&container);
                     let wait_status = match found {
                         Found::Exited(status) => Some(status),
                         Found::Alive(_) | Found::Unknown => None,
@@ -85,8 +86,12 @@ impl Containerizer {
         networks.collect(&alive).await;
     }
 
-    /// From here on the ends of the survivors are reported.
+    /// Starts to report the exits of the survivors, and to watch disks and firewall rules.
     pub fn attach(&self, survivors: Survivors) {
+        tokio::spawn(self.clone().watch_disks());
+        if let Ok(networks) = &self.settings().tools.networks {
+            tokio::spawn(networks.clone().maintain_firewall());
+        }
         for (container, watch) in survivors.0 {
             let live = Live {
                 processes: Some(watch.processes),

@@ -44,6 +44,9 @@ fn clear_files(run: &RunDir, directory: Option<PathBuf>) -> Option<String> {
     if let Err(error) = end_group(run) {
         warn("the control group", &error);
     }
+    if let Err(error) = super::namespaces::remove(run) {
+        warn("the shared memory", &error);
+    }
     if let (Some(processes), Some(directory)) = (run.processes(), directory) {
         signal::kill_abandoned(processes, &directory);
         if let Err(error) = run.forget_processes() {

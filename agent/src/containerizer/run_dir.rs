@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use caprock_model::{ContainerId, Millis};
 use caprock_runtime::Bundle;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::account::Account;
@@ -17,6 +18,7 @@ use super::engine::Handed;
 use super::inside::Inside;
 use super::rlimit::ResourceLimit;
 use super::sandbox::unique_sibling;
+use crate::logs::Rotation;
 
 const SPEC: &str = "spec.json";
 const PROCESSES: &str = "processes";
@@ -44,6 +46,13 @@ const STANDALONE: &str = "standalone";
 /// The folders of the containers that were launched below this one.
 const BELOW: &str = "containers";
 
+/// The disk limit of a container with its own sandbox.
+pub const DISK: &str = "disk.json";
+/// The GPUs that are assigned to the container.
+pub const GPUS: &str = "gpus.json";
+/// The PID and IPC namespaces of a pod.
+pub const NAMESPACES: &str = "namespaces.json";
+
 /// What the launcher runs.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LaunchInfo {
@@ -66,6 +75,9 @@ pub struct LaunchInfo {
     /// It runs in the container of another one.
     #[serde(default)]
     pub inside: Option<Box<Inside>>,
+    /// None: the logs are not rotated, unless the task has `log-opt` settings.
+    #[serde(default)]
+    pub log_rotation: Option<Rotation>,
     /// What this binary needs to be called with to be the launcher again. Stored under the name
     /// that the first release reads, so that an agent can go back to it and still check its tasks.
     #[serde(rename = "shim_arguments", alias = "launcher_arguments")]
@@ -98,11 +110,13 @@ pub struct BundleRecord {
     pub layers: Vec<PathBuf>,
 }
 
-/// The container used more memory than it may, and was ended for that.
+/// The container was killed because it exceeded its memory or disk limit.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MemoryExceeded {
+pub struct LimitExceeded {
     pub message: String,
     pub used_bytes: u64,
+    #[serde(default)]
+    pub is_disk: bool,
 }
 
 /// What becomes of the other processes of a container when its command has ended in a grace
@@ -189,6 +203,32 @@ impl RunDir {
         Ok(self.path.join(SPEC))
     }
 
+    /// The path of the spec, which need not exist.
+    pub fn spec_path(&self) -> PathBuf {
+        self.path.join(SPEC)
+    }
+
+    /// The directory with the container's writable layer and its anonymous volumes.
+    pub fn bundle_dir(&self) -> PathBuf {
+        self.path.join(BUNDLE_DIR)
+    }
+
+    /// Writes one of the records [`DISK`], [`GPUS`] and [`NAMESPACES`].
+    pub fn write_record(&self, name: &str, record: &impl Serialize) -> io::Result<()> {
+        self.make()?;
+        self.write_atomically(name, &serde_json::to_string(record)?)
+    }
+
+    /// None if the record is missing, or was cut short by a power failure.
+    pub fn read_record<T: DeserializeOwned>(&self, name: &str) -> Option<T> {
+        serde_json::from_slice(&fs::read(self.path.join(name)).ok()?).ok()
+    }
+
+    /// Removes a record, if it exists.
+    pub fn remove_record(&self, name: &str) -> io::Result<()> {
+        self.remove_files(&[name])
+    }
+
     /// Notes where the sandbox is, so that it can be collected by any later agent.
     pub fn record_sandbox(&self, path: &Path) -> io::Result<()> {
         if self.path.join(SANDBOX).exists() {
@@ -258,7 +298,15 @@ impl RunDir {
 
     /// Removes what the launcher needs and leaves; the rest stays for the collector.
     pub fn clear(&self) -> io::Result<()> {
-        self.remove_files(&[SPEC, PROCESSES, STATUS, RESERVED_STATUS, GRACE, LIMITATION])
+        self.remove_files(&[
+            SPEC,
+            PROCESSES,
+            STATUS,
+            RESERVED_STATUS,
+            GRACE,
+            LIMITATION,
+            DISK,
+        ])
     }
 
     /// Nothing starts from this folder any more.
@@ -337,12 +385,12 @@ impl RunDir {
     }
 
     /// Says that it ended for lack of memory; before the status.
-    pub fn record_limitation(&self, exceeded: &MemoryExceeded) -> io::Result<()> {
+    pub fn record_limitation(&self, exceeded: &LimitExceeded) -> io::Result<()> {
         self.write_atomically(LIMITATION, &serde_json::to_string(exceeded)?)
     }
 
     /// Whether it ended for lack of memory.
-    pub fn limitation(&self) -> Option<MemoryExceeded> {
+    pub fn limitation(&self) -> Option<LimitExceeded> {
         let text = fs::read_to_string(self.path.join(LIMITATION)).ok()?;
         serde_json::from_str(&text).ok()
     }
@@ -515,6 +563,7 @@ mod tests {
             rlimits: vec![],
             group: None,
             inside: None,
+            log_rotation: None,
             launcher_arguments: vec![],
         }
     }

@@ -131,9 +131,20 @@ fn component(id: &str) -> io::Result<&str> {
     Ok(id)
 }
 
+/// Creates the missing directories of a path with mode 0755, whatever the agent's umask is, so
+/// that tasks of other users can reach their files.
+pub fn create_directories(path: &Path) -> io::Result<()> {
+    let ancestors = path.ancestors();
+    let missing = ancestors.take_while(|one| !one.as_os_str().is_empty() && !one.exists());
+    let missing: Vec<&Path> = missing.collect();
+    fs::create_dir_all(path)?;
+    let mut missing = missing.into_iter();
+    missing.try_for_each(|one| fs::set_permissions(one, Permissions::from_mode(0o755)))
+}
+
 /// Makes a folder that belongs to the account.
 pub fn make_owned(path: &Path, account: Option<&Account>) -> io::Result<()> {
-    fs::create_dir_all(path)?;
+    create_directories(path)?;
     fs::set_permissions(path, Permissions::from_mode(0o750))?;
     own(path, account)
 }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use caprock_runtime::Bundle;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
 use super::run_dir::Processes;
@@ -41,6 +42,49 @@ pub fn send(container: Processes, signal: Signal) -> bool {
         reached &= with_pid(process.pid, |pid| kill_process(pid, signal));
     }
     reached
+}
+
+/// Signals PID 1 of a container with an image, as `docker stop` does, and replaces SIGTERM with the
+/// image's stop signal. A shell that does not trap the signal would neither exit nor forward it,
+/// so the programs that it has started receive it too.
+pub fn send_to_main(bundle: &Bundle, container: Processes, signal: Signal) {
+    let stop_signal = bundle
+        .container
+        .stop_signal
+        .filter(|_| signal == Signal::TERM);
+    let number = stop_signal.unwrap_or(signal.as_raw());
+    let Some(signal) = Signal::from_named_raw(number) else {
+        if let Err(error) = bundle.kill(number) {
+            tracing::warn!(container = %bundle.id, %error, "cannot send the stop signal");
+        }
+        return;
+    };
+    let below = procfs::descendants(&procfs::processes(), container.launcher);
+    // The PID may have been reused if the process is no longer below the launcher.
+    if !below.iter().any(|process| process.pid == container.command) {
+        return;
+    }
+    let is_wrapper = |pid| procfs::is_shell_without_trap(pid, number);
+    for pid in recipients(&below, container.command, is_wrapper) {
+        with_pid(pid, |pid| kill_process(pid, signal));
+    }
+}
+
+/// The main process, and the first process below each chain of wrappers. Inner wrappers are left
+/// out: their exit would end the container before their programs have shut down.
+fn recipients(all: &[Process], main: u32, is_wrapper: impl Fn(u32) -> bool) -> Vec<u32> {
+    let mut found = vec![main];
+    let mut pending = vec![main];
+    while let Some(pid) = pending.pop() {
+        let children = all.iter().filter(|one| one.parent == pid && !one.zombie);
+        let children: Vec<u32> = children.map(|child| child.pid).collect();
+        if !children.is_empty() && is_wrapper(pid) {
+            pending.extend(children);
+        } else if pid != main {
+            found.push(pid);
+        }
+    }
+    found
 }
 
 /// Kills what a launcher left behind that was itself killed, and returns when it is gone: what it

@@ -21,7 +21,11 @@ impl Containerizer {
             let processes = |part: &ContainerId| live.get(part)?.processes;
             parts.iter().filter_map(processes).collect()
         };
-        (!running.is_empty()).then(|| self.measure_path(&[container.to_string()], &running))
+        (!running.is_empty()).then(|| {
+            let mut usage = self.measure_path(&[container.to_string()], &running);
+            self.add_disk_usage(container, &mut usage.statistics);
+            usage
+        })
     }
 
     /// The same for any container, by its ids from the outermost.

@@ -62,8 +62,13 @@ pub(super) fn pod(info: &ContainerInfo) -> Result<(), String> {
     if info.tty_info.is_some() {
         return Err("'ContainerInfo.tty_info': a pod has no process of its own".into());
     }
+    let linux_info = info.linux_info.clone().map(|linux| LinuxInfo {
+        ipc_mode: None,
+        ..linux
+    });
     session(&ContainerInfo {
         hostname: None,
+        linux_info,
         ..info.clone()
     })
 }

@@ -4,17 +4,26 @@
 use std::ffi::OsString;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use caprock_images::{Images, Settings as ImageSettings};
+use caprock_model::Resources;
 use caprock_networks::{Networks, Settings as NetworkSettings};
 use caprock_runtime::{Defaults, Runtime};
 
+use super::disk;
 use super::engine::Engine;
+use super::gpus::Gpus;
 use super::groups::Groups;
 use super::limits::Policy;
 use crate::config::{AgentConfig, Containers, Launcher};
+use crate::fetcher::cache::Cache;
 use crate::launcher::NETWORK_NAMESPACE;
+use crate::logs::Rotation;
 use crate::volumes::host_paths::HostPaths;
+
+/// Bounds the list of device indexes that is derived from `--resources`.
+const GPUS_MAX: usize = 65_536;
 
 /// A tool, or why it is missing.
 pub type Tool<T> = Result<T, String>;
@@ -31,6 +40,12 @@ pub struct Tools {
     /// Runs the containers of the type DOCKER, if there is one.
     pub engine: Option<Engine>,
     pub allowed: Allowed,
+    pub gpus: Arc<Gpus>,
+    pub disk: disk::Policy,
+    /// None: logs are only rotated for tasks that ask for it.
+    pub log_rotation: Option<Rotation>,
+    /// None: `--fetcher-cache-size` is 0.
+    pub fetcher_cache: Option<Cache>,
 }
 
 /// What containers may have, and get without asking.
@@ -48,6 +63,16 @@ impl Tools {
     /// Fails if the operator asks for something that is missing.
     pub fn find(config: &AgentConfig) -> Result<Self, String> {
         let settings = &config.containers;
+        let unusable = |error| format!("cannot use {}: {error}", config.work_dir.display());
+        let log_rotation = Rotation::of_agent(
+            settings.container_log_max_size,
+            settings.container_log_max_files,
+            &config.work_dir,
+            !config.work_dir.join("containers").exists(),
+        );
+        let log_rotation = log_rotation.map_err(unusable)?;
+        let fetcher_cache = Cache::open(&config.work_dir, settings.fetcher_cache_size);
+        let fetcher_cache = fetcher_cache.map_err(unusable)?;
         let groups = groups(settings);
         if let Err(reason) = &groups {
             let isolation = &settings.isolation;
@@ -72,6 +97,10 @@ impl Tools {
             runtime,
             images,
             networks,
+            gpus: Arc::new(gpus(config)?),
+            disk: disk_policy(settings)?,
+            log_rotation,
+            fetcher_cache,
             engine: settings
                 .docker_socket
                 .as_deref()
@@ -84,6 +113,8 @@ impl Tools {
                 defaults: Defaults {
                     sandbox_directory: settings.sandbox_directory.clone(),
                     may_be_privileged: settings.allow_privileged,
+                    seccomp_dir: settings.seccomp_config_dir.clone(),
+                    seccomp_profile: settings.seccomp_profile_name.clone(),
                     ..Defaults::default()
                 },
             },
@@ -107,6 +138,38 @@ impl Tools {
             }
         }
     }
+}
+
+fn gpus(config: &AgentConfig) -> Result<Gpus, String> {
+    let given = config.resources.as_deref().unwrap_or_default();
+    let given = Resources::parse(given, &config.default_role);
+    let given = given.map_err(|error| format!("bad --resources: {error}"))?;
+    let given = given
+        .to_protos()
+        .into_iter()
+        .filter(|one| one.name == "gpus");
+    let count: f64 = given
+        .filter_map(|one| one.scalar)
+        .map(|one| one.value)
+        .sum();
+    let spec_dirs = config.containers.cdi_spec_dirs.clone();
+    let containers_dir = config.work_dir.join("containers");
+    Gpus::open(spec_dirs, (count as usize).min(GPUS_MAX), containers_dir)
+        .map_err(|error| format!("cannot discover GPUs: {error}"))
+}
+
+fn disk_policy(settings: &Containers) -> Result<disk::Policy, String> {
+    if settings.enforce_container_disk_quota && !settings.isolation.disk {
+        return Err("--enforce-container-disk-quota needs disk/du in --isolation".into());
+    }
+    let interval = u64::try_from(settings.container_disk_watch_interval.0).ok();
+    let interval = interval.filter(|milliseconds| *milliseconds > 0);
+    let interval = interval.ok_or("--container-disk-watch-interval must be more than 0")?;
+    Ok(disk::Policy {
+        measures_all: settings.isolation.disk,
+        enforces: settings.enforce_container_disk_quota,
+        interval: Duration::from_millis(interval),
+    })
 }
 
 fn groups(settings: &Containers) -> Tool<Arc<Groups>> {
@@ -144,7 +207,7 @@ fn images(config: &AgentConfig) -> Result<Images, String> {
         docker_config: settings.docker_config.clone(),
         ca_files: settings.registry_ca_files.clone(),
         insecure_registries: settings.insecure_registries.clone(),
-        stall_timeout: std::time::Duration::from_millis(stall_timeout),
+        stall_timeout: Duration::from_millis(stall_timeout),
         ..ImageSettings::new(&dir)
     });
     opened.map_err(|error| format!("images cannot be kept in {}: {error}", dir.display()))

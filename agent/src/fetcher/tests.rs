@@ -17,6 +17,7 @@ fn item(uri: impl Into<String>) -> Item {
         executable: false,
         extract: true,
         output_file: None,
+        cache: false,
     }
 }
 
@@ -26,6 +27,7 @@ fn fetch_into(sandbox: &Path, items: &[Item]) -> Result<(), String> {
         items: items.to_vec(),
         frameworks_home: None,
         account: None,
+        cache: None,
         stall_timeout: DurationMs::from_secs(60),
     })
 }

@@ -27,7 +27,7 @@ use super::legacy::write;
 use super::sandbox_file::SandboxFile;
 use super::{Context, Refusal, access};
 use crate::containerizer::{account, sandbox};
-use crate::volumes;
+use crate::{logs, volumes};
 
 type Query = BTreeMap<String, String>;
 
@@ -116,7 +116,8 @@ fn text_of(data: &[u8], may_grow: bool) -> String {
     text
 }
 
-/// `/files/download`: the bytes as they are; all, or those of a `Range`.
+/// `/files/download`: the bytes as they are; all, or those of a `Range`. With `rotated=true`, the
+/// range refers to a whole log with its rotated files, and the answer has the bytes of one file.
 pub async fn download(
     context: &Context,
     headers: &HeaderMap,
@@ -128,16 +129,37 @@ pub async fn download(
         .next()
         .unwrap_or_default()
         .replace(['"', '\\'], "_");
-    let file = open(context, path).await?;
-    let (mut file, size) = blocking(move || {
-        let metadata = file.metadata()?;
-        if !metadata.is_file() {
-            return Err(io::Error::from(io::ErrorKind::IsADirectory));
+    let (mut file, first, size, wanted) = match byte_range::wanted(headers, u64::MAX) {
+        Wanted::Part(range) if query.get("rotated").is_some_and(|value| value == "true") => {
+            let (found, name) = (find(context, &path).await?, name.clone());
+            let locate = move || logs::locate(|name| found.open_sibling(name), &name, range.start);
+            let segment = blocking(locate).await?;
+            // The answer starts later than requested if older files have been deleted.
+            let start = range.start.max(segment.start);
+            let part = start
+                ..segment
+                    .end
+                    .min(start.saturating_add(range.end - range.start));
+            let wanted = if part.is_empty() {
+                Wanted::Nothing
+            } else {
+                Wanted::Part(part)
+            };
+            (segment.file, segment.start, segment.end, wanted)
         }
-        Ok((file, metadata.len()))
-    })
-    .await?;
-    let wanted = byte_range::wanted(headers, size);
+        _ => {
+            let file = open(context, path).await?;
+            let (file, size) = blocking(move || {
+                let metadata = file.metadata()?;
+                if !metadata.is_file() {
+                    return Err(io::Error::from(io::ErrorKind::IsADirectory));
+                }
+                Ok((file, metadata.len()))
+            })
+            .await?;
+            (file, 0, size, byte_range::wanted(headers, size))
+        }
+    };
     let (status, content_range, wanted) = match wanted {
         Wanted::All => (StatusCode::OK, None, 0..size),
         Wanted::Part(part) => {
@@ -150,7 +172,7 @@ pub async fn download(
         }
     };
     let file = blocking(move || {
-        file.seek(SeekFrom::Start(wanted.start))?;
+        file.seek(SeekFrom::Start(wanted.start.saturating_sub(first)))?;
         Ok(file)
     })
     .await?;

@@ -18,6 +18,9 @@ use crate::containerizer::nested::{Launched, NestedSpec};
 /// Longest value of an id.
 const ID_BYTES_MAX: usize = 242;
 
+/// Maximum number of IDs in a `ContainerID`, including the top-level container.
+const DEPTH_MAX: usize = 32;
+
 /// Launches a container: 200, or 202 if an earlier call has done so.
 pub async fn launch(context: &Context, call: Call) -> Result<Reply, Refusal> {
     let wanted = match call.r#type() {
@@ -155,6 +158,11 @@ pub fn path_of(id: &ContainerId) -> Result<ContainerPath, Refusal> {
             return Err(invalid(&format!(
                 "'ContainerID.value' '{}' is invalid",
                 id.value
+            )));
+        }
+        if ids.len() == DEPTH_MAX {
+            return Err(invalid(&format!(
+                "'ContainerID' is nested more than {DEPTH_MAX} levels deep"
             )));
         }
         ids.push(id.value.clone());

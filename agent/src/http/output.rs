@@ -2,7 +2,10 @@
 //! output goes to files, which are followed; Mesos can do so only where the container was
 //! launched with a terminal (Mesos: src/slave/containerizer/mesos/io/switchboard.cpp).
 
-use std::path::Path;
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,13 +14,12 @@ use caprock_proto::mesos::v1::agent::Call;
 use caprock_proto::mesos::v1::agent::process_io::data::Type as DataType;
 use http::{HeaderMap, StatusCode};
 use rustix::fs::{Mode, OFlags};
-use tokio::fs::File;
-use tokio::io::{AsyncReadExt, AsyncSeekExt};
 
 use super::nested::{not_found, path_of};
 use super::session::{self, HEARTBEAT_INTERVAL, Records};
 use super::{Context, Refusal};
 use crate::containerizer::{ContainerPath, Containerizer};
+use crate::logs;
 
 /// How often the files are looked at: nothing tells that they have grown.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
@@ -75,38 +77,59 @@ async fn forward(
     }
 }
 
-/// A file that is read as it grows.
+/// A log that is read as it grows, across rotations.
 struct Followed {
     kind: DataType,
-    file: File,
-    buffer: Vec<u8>,
+    sandbox: PathBuf,
+    name: &'static str,
+    /// In the whole stream.
+    offset: u64,
 }
 
 impl Followed {
-    async fn open(kind: DataType, sandbox: &Path, name: &str) -> Result<Self, Refusal> {
-        let path = sandbox.join(name);
-        // The sandbox belongs to the task: a link may lead anywhere, a pipe may block.
-        let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
-        let failed = |error: std::io::Error| {
+    async fn open(kind: DataType, sandbox: &Path, name: &'static str) -> Result<Self, Refusal> {
+        let mut followed = Self {
+            kind,
+            sandbox: sandbox.to_path_buf(),
+            name,
+            offset: u64::MAX,
+        };
+        // Reading beyond the end moves the offset to the end.
+        let early = followed.read().await.map_err(|error| {
             let text = format!("Failed to attach to the container's output: {error}");
             reply::text(StatusCode::INTERNAL_SERVER_ERROR, text)
-        };
-        let opened = rustix::fs::open(path, flags, Mode::empty());
-        let opened = opened.map_err(|error| failed(error.into()))?;
-        let mut file = File::from_std(opened.into());
-        file.seek(std::io::SeekFrom::End(0)).await.map_err(failed)?;
-        Ok(Self {
-            kind,
-            file,
-            buffer: vec![0; PIECE_BYTES],
-        })
+        })?;
+        followed.offset -= early.len() as u64;
+        Ok(followed)
     }
 
-    /// Sends what is new; none if nobody reads any more.
+    /// Returns the next bytes; none at the end of the log.
+    async fn read(&mut self) -> io::Result<Bytes> {
+        let (sandbox, name, offset) = (self.sandbox.clone(), self.name, self.offset);
+        let read = move || {
+            // The sandbox belongs to the task: a link may lead anywhere, a pipe may block.
+            let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+            let open = |name: &str| -> io::Result<File> {
+                Ok(rustix::fs::open(sandbox.join(name), flags, Mode::empty())?.into())
+            };
+            let segment = logs::locate(open, name, offset)?;
+            let offset = offset.clamp(segment.start, segment.end);
+            let mut data = vec![0; PIECE_BYTES];
+            let length = segment.file.read_at(&mut data, offset - segment.start)?;
+            data.truncate(length);
+            Ok::<_, io::Error>((offset + length as u64, data))
+        };
+        let (offset, data) = tokio::task::spawn_blocking(read).await??;
+        self.offset = offset;
+        Ok(data.into())
+    }
+
+    /// Sends new output; returns none if the client has disconnected.
     async fn forward(&mut self, records: &Records) -> Option<()> {
-        while let Ok(length @ 1..) = self.file.read(&mut self.buffer).await {
-            let piece = Bytes::copy_from_slice(&self.buffer[..length]);
-            records.data(self.kind, piece).await?;
+        while let Ok(data) = self.read().await
+            && !data.is_empty()
+        {
+            records.data(self.kind, data).await?;
         }
         Some(())
     }

@@ -94,6 +94,14 @@ impl SandboxFile {
         Ok(opened.into())
     }
 
+    /// Opens another file in the directory of this one.
+    pub fn open_sibling(&self, name: &str) -> io::Result<File> {
+        let inner = self.inner.with_file_name(name);
+        Ok(self
+            .reach(&inner, OFlags::RDONLY | OFlags::NONBLOCK)?
+            .into())
+    }
+
     /// What a link in this folder leads to, if that may be seen.
     pub fn behind(&self, name: &Path) -> io::Result<Stat> {
         let reached = self.reach(&self.inner.join(name), OFlags::PATH)?;

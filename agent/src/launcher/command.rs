@@ -13,6 +13,7 @@ use crate::mounts;
 
 /// Starts the command, in a process group of its own.
 pub(super) fn spawn(info: &LaunchInfo, spec_path: &Path) -> Result<u32, String> {
+    enter_sandbox(info)?;
     let account = info.account.as_ref();
     // Who has more than one group needs a stage that takes them on.
     let is_usual = account.is_none_or(|account| account.groups == [account.gid]);
@@ -39,13 +40,20 @@ pub(super) fn spawn(info: &LaunchInfo, spec_path: &Path) -> Result<u32, String> 
     }
 }
 
+/// Done before the change of user, who may not be allowed to traverse the directories above.
+fn enter_sandbox(info: &LaunchInfo) -> Result<(), String> {
+    std::env::set_current_dir(&info.directory).map_err(|error| {
+        let sandbox = info.directory.display();
+        format!("Failed to enter the sandbox {sandbox}: {error}")
+    })
+}
+
 fn command_of(info: &LaunchInfo) -> Command {
     let mut command = Command::new(program_path(info));
     if let Some((name, rest)) = info.arguments.split_first() {
         command.arg0(name).args(rest);
     }
     command
-        .current_dir(&info.directory)
         .env_clear()
         .envs(info.environment.iter().map(|(name, value)| (name, value)));
     command
@@ -56,13 +64,13 @@ fn command_of(info: &LaunchInfo) -> Command {
 fn program_path(info: &LaunchInfo) -> PathBuf {
     let program = Path::new(&info.program);
     if info.program.contains('/') {
-        return info.directory.join(program);
+        return program.to_path_buf();
     }
     let path = info.environment.iter().rfind(|(name, _)| name == "PATH");
     let folders = path.map(|(_, value)| value.as_str()).unwrap_or_default();
     folders
         .split(':')
-        .map(|folder| info.directory.join(folder).join(program))
+        .map(|folder| Path::new(".").join(folder).join(program))
         .find(|candidate| candidate.is_file())
         .unwrap_or_else(|| program.to_path_buf())
 }
@@ -73,6 +81,9 @@ pub(super) fn become_command(spec_path: &Path) -> String {
         Ok(info) => info,
         Err(error) => return format!("cannot read {}: {error}", spec_path.display()),
     };
+    if let Err(message) = enter_sandbox(&info) {
+        return message;
+    }
     if let Err(message) = info.rlimits.iter().try_for_each(|limit| limit.set()) {
         return message;
     }

@@ -6,7 +6,7 @@ use std::path::Path;
 use caprock_cgroups::{Cgroup, Hierarchies};
 use caprock_runtime::Bundle;
 
-use crate::containerizer::run_dir::{GroupPaths, MemoryExceeded};
+use crate::containerizer::run_dir::{GroupPaths, LimitExceeded};
 
 /// The groups that a launcher works with.
 #[derive(Debug)]
@@ -83,17 +83,18 @@ impl Group {
     }
 
     /// Whether the system has killed for lack of memory, and what was used.
-    pub fn exceeded(&self) -> io::Result<Option<MemoryExceeded>> {
+    pub fn exceeded(&self) -> io::Result<Option<LimitExceeded>> {
         if self.container.oom_kills()? == 0 {
             return Ok(None);
         }
-        Ok(Some(MemoryExceeded {
+        Ok(Some(LimitExceeded {
             message: self.container.oom_message()?,
             used_bytes: self
                 .container
                 .usage()?
                 .memory_peak_bytes
                 .unwrap_or_default(),
+            is_disk: false,
         }))
     }
 }

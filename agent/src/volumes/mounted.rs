@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Component, Path, PathBuf};
 
 use caprock_agent_core::VolumeMount;
@@ -13,12 +13,12 @@ use caprock_proto::mesos::v1::mount_propagation::Mode as Propagation;
 use caprock_proto::mesos::v1::volume::source::{DockerVolume, Type, sandbox_path};
 use caprock_proto::mesos::v1::volume::{Mode, Source};
 use caprock_proto::mesos::v1::{Image, Secret, Volume, secret};
-use caprock_runtime::Mount;
+use caprock_runtime::{Mount, Ownership};
 
 use super::host_paths::HostPaths;
 use super::{component, path_of};
 use crate::containerizer::account::Account;
-use crate::containerizer::sandbox::{make_owned, own};
+use crate::containerizer::sandbox::{create_directories, make_owned, own};
 
 /// A container that is launched, and what its volumes are made of.
 #[derive(Debug, Clone, Copy)]
@@ -86,13 +86,61 @@ impl Place<'_> {
                 )
             })
         });
-        let described = volumes.iter().enumerate().map(|(index, volume)| {
-            self.described(index, volume).map_err(|error| {
+        let mut mounts: Vec<Mount> = persistent.collect::<Result<_, _>>()?;
+        // Volumes from the sandbox come last, because their source may be another volume.
+        let mut order: Vec<(usize, &Volume)> = volumes.iter().enumerate().collect();
+        order.sort_by_key(|(_, volume)| path_in_sandbox(volume).is_some());
+        let mut described = BTreeMap::new();
+        for (index, volume) in order {
+            let earlier = mounts.iter().chain(described.values());
+            let mount = match self.through_mount(volume, earlier) {
+                Ok(Some(mount)) => Ok(mount),
+                Ok(None) => self.described(index, volume),
+                Err(error) => Err(error),
+            };
+            let mount = mount.map_err(|error| {
                 let path = &volume.container_path;
                 format!("Failed to mount a volume at '{path}': {error}")
-            })
-        });
-        persistent.chain(described).collect()
+            })?;
+            described.insert(index, mount);
+        }
+        mounts.extend(described.into_values());
+        Ok(mounts)
+    }
+
+    /// Resolves a volume whose source is at or below another volume in the sandbox. That volume is
+    /// only mounted in the container: on the host, its place is an empty directory.
+    fn through_mount<'m>(
+        &self,
+        volume: &Volume,
+        mounts: impl Iterator<Item = &'m Mount>,
+    ) -> io::Result<Option<Mount>> {
+        let Some(path) = path_in_sandbox(volume).and_then(|path| target(path).ok()) else {
+            return Ok(None);
+        };
+        let above =
+            mounts.filter_map(|mount| Some((mount, path.strip_prefix(&mount.target).ok()?)));
+        let Some((above, rest)) = above.max_by_key(|(mount, _)| mount.target.components().count())
+        else {
+            return Ok(None);
+        };
+        let mut mount = Mount {
+            target: target(&volume.container_path)?,
+            read_only: above.read_only || volume.mode() == Mode::Ro,
+            ..above.clone()
+        };
+        if !rest.as_os_str().is_empty() {
+            if above.file_system.is_some() || above.begins_as_image || !above.layers.is_empty() {
+                return Err(invalid(
+                    "its source is inside a named volume or an image volume",
+                ));
+            }
+            mount.source = super::described::inside(&above.source, &rest.to_string_lossy())?;
+            if !above.read_only && !mount.source.exists() {
+                make_owned(&mount.source, self.account)?;
+            }
+        }
+        Ok(Some(mount))
     }
 
     fn persistent(&self, wanted: &VolumeMount) -> io::Result<Mount> {
@@ -107,6 +155,10 @@ impl Place<'_> {
             source: source.canonicalize()?,
             target: target(&wanted.container_path)?,
             read_only: wanted.read_only,
+            ownership: match wanted.shared {
+                true => Ownership::Unchanged,
+                false => Ownership::Directory,
+            },
             ..Mount::default()
         })
     }
@@ -176,7 +228,7 @@ impl Place<'_> {
             if !self.makes_host_folders {
                 return Err(invalid(&format!("there is no '{path}' on this host")));
             }
-            fs::create_dir_all(&source)?;
+            create_directories(&source)?;
         }
         Ok(source)
     }
@@ -207,6 +259,7 @@ impl Place<'_> {
         let mut options = OpenOptions::new();
         options.write(true).create_new(true).mode(mode);
         options.open(&file)?.write_all(&value.data)?;
+        fs::set_permissions(&file, fs::Permissions::from_mode(mode))?;
         own(&file, self.account)?;
         Ok(file)
     }
@@ -258,7 +311,7 @@ impl Place<'_> {
         fs::create_dir_all(&folder)?;
         let source = folder.canonicalize()?.join(component(&volume.name)?);
         if begins_empty && !source.exists() {
-            fs::create_dir(&source)?;
+            create_directories(&source)?;
             own(&source, self.account)?;
         }
         // What is not there yet is made by the launcher, which sees the files of the image.
@@ -277,6 +330,20 @@ impl Place<'_> {
         let layers = layers.clone();
         Ok(Mount { layers, ..mount })
     }
+}
+
+/// The source of a volume, if that is a path in the container's own sandbox.
+fn path_in_sandbox(volume: &Volume) -> Option<&str> {
+    let source = volume.source.as_ref();
+    let host_path = source.and_then(|source| source.host_path.as_ref());
+    let own = source.and_then(|source| source.sandbox_path.as_ref());
+    let own = own.filter(|path| path.r#type() != sandbox_path::Type::Parent);
+    let path = volume
+        .host_path
+        .as_ref()
+        .or(host_path.map(|found| &found.path));
+    let path = path.or(own.map(|found| &found.path))?;
+    (!path.starts_with('/')).then_some(path.as_str())
 }
 
 /// The path without links, also if the end of it does not exist yet.

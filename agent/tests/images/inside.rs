@@ -4,10 +4,7 @@
 
 use std::fs;
 
-use caprock_proto::caprock::session::{Kill, order};
-use caprock_proto::mesos::v1::{
-    CheckInfo, DurationInfo, HealthCheck, KillPolicy, TaskState, check_info, health_check,
-};
+use caprock_proto::mesos::v1::{CheckInfo, HealthCheck, TaskState, check_info, health_check};
 use serde_json::{Value, json};
 
 use super::super::{get_json, open_session, output_of, request, send, text_of};
@@ -216,22 +213,18 @@ async fn nested_containers_with_an_image_share_the_network() {
     assert!(output.ends_with("\r\n\r\nhello\n"), "{output}");
 }
 
-/// The first process of a container does not end by SIGTERM if it does nothing about it.
+/// PID 1 discards a SIGTERM that it does not handle, where the same plain command would exit.
 #[tokio::test(flavor = "multi_thread")]
-async fn who_cannot_hear_is_not_waited_for() {
-    let Some((mut world, _images, _)) = running(DOCKER, "exec sleep 1000").await else {
+async fn command_without_an_image_that_cannot_handle_sigterm_is_killed_immediately() {
+    let container = r#"{"type":"MESOS","hostname":"web"}"#;
+    let Some((mut world, _images, _)) = running(container, "exec sleep 1000").await else {
         return;
     };
-    let grace = DurationInfo {
-        nanoseconds: 3_600_000_000_000,
-    };
-    world.master.order(order::Order::Kill(Kill {
-        framework_id: "F0".into(),
-        task_id: "t1".into(),
-        kill_policy: Some(KillPolicy {
-            grace_period: Some(grace),
-        }),
-    }));
+    let pid = get_json(&world.agent.url("/containers"))[0]["status"]["executor_pid"].clone();
+    until("the command sleeps", || {
+        fs::read_to_string(format!("/proc/{pid}/wchan")).is_ok_and(|at| at.contains("sleep"))
+    });
+    super::support::kill(&world, "t1", 3600);
     world.master.hear_state("t1", TaskState::TaskKilled).await;
     is_clean(world.work.path());
 }

@@ -1,6 +1,10 @@
 //! Containers with an image. Only root can have them.
 
 mod inside;
+mod isolation;
+mod real_images;
+mod servers;
+mod support;
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;

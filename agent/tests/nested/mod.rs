@@ -195,3 +195,27 @@ async fn a_container_is_killed_while_it_is_launched() {
     let status = update.status.unwrap();
     assert!(status.message().contains("being launched"), "{status:?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn containers_nest_32_levels_deep_and_no_deeper() {
+    let (world, container) = world_with_container().await;
+    let mut id = json!({"value": container});
+    for level in 2..=32 {
+        id = json!({"value": format!("n{level}"), "parent": id});
+        assert_eq!(launch(&world.agent, &id, "exec sleep 1000"), 200);
+    }
+    let deeper = json!({"value": "n33", "parent": id});
+    let payload = json!({"container_id": deeper, "command": {"value": "true"}});
+    for kind in ["LAUNCH_CONTAINER", "LAUNCH_NESTED_CONTAINER"] {
+        let (status, text) = call(&world.agent, kind, &payload);
+        assert!(
+            status == 400 && text.contains("more than 32 levels"),
+            "{text}"
+        );
+    }
+    assert_eq!(
+        call(&world.agent, "KILL_CONTAINER", &json!({"container_id": id})).0,
+        200
+    );
+    assert_eq!(wait(&world.agent, &id), 9);
+}

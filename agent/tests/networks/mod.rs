@@ -2,7 +2,7 @@
 //! makes itself. Only root can have them.
 
 #[path = "../../../containers/networks/tests/networks/own_host.rs"]
-mod own_host;
+pub mod own_host;
 
 use std::fs;
 use std::io::{Read, Write};

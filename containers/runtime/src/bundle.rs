@@ -10,11 +10,15 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use oci_spec::runtime::{Process, Spec};
+use rustix::fs::Mode;
 use serde::{Deserialize, Serialize};
 
-use crate::container::Container;
+use crate::container::{Container, User};
+use crate::propagation::SharedMounts;
 use crate::runtime::{Created, ExecRequest, Runtime};
-use crate::{compiled_filter, console, machine, new_volume, own_mounts, spec};
+use crate::{
+    compiled_filter, console, image_volumes, machine, new_volume, own_mounts, ownership, spec,
+};
 
 const CONFIG: &str = "config.json";
 
@@ -56,9 +60,12 @@ impl Bundle {
                 self.path.display()
             )
         };
+        // The agent's umask must not affect the modes of the root, `/etc/hosts` or mount points.
+        rustix::process::umask(Mode::from_raw_mode(0o022));
         fs::create_dir_all(&self.path).map_err(failed)?;
         // Runtimes refuse roots behind links.
         let path = fs::canonicalize(&self.path).map_err(failed)?;
+        let shared = SharedMounts::clone_from_host(&self.container.mounts)?;
         own_mounts::leave_those_of_others()
             .map_err(|error| format!("Failed to separate mounts: {error}"))?;
         let root = match &self.root {
@@ -67,6 +74,10 @@ impl Bundle {
         };
         let image = matches!(self.root, Root::Layers(_)).then_some(root.as_path());
         let mut container = self.container.clone();
+        shared.attach(&path, &mut container.mounts)?;
+        if let Some(image) = image {
+            image_volumes::add(&mut container, image, &path).map_err(failed)?;
+        }
         let mounts = container.mounts.iter_mut().enumerate();
         for (index, mount) in mounts.filter(|(_, mount)| !mount.layers.is_empty()) {
             let folder = path.join(format!("image-{index}"));
@@ -74,6 +85,9 @@ impl Bundle {
         }
         new_volume::make_missing(&container.mounts, &container.user, image)?;
         let found = machine::look_up(&container, &self.root, root, &path)?;
+        if matches!(container.user, User::Named(_)) {
+            ownership::apply(&container.mounts, &found.account)?;
+        }
         if self.runtime.is_crun() {
             own_mounts::hide_second_cgroups()?;
         }
@@ -167,6 +181,11 @@ impl Bundle {
         fs::remove_file(&file).map_err(|error| failed(&error))?;
         started?;
         read_pid(&request.folder).map_err(|error| failed(&error))
+    }
+
+    /// Sends a signal to PID 1 through the runtime, which also accepts real-time signals.
+    pub fn kill(&self, signal: i32) -> Result<(), String> {
+        self.run(&["kill", &self.id, &signal.to_string()])
     }
 
     /// Forgets a container all of whose processes have ended, without asking the runtime, which

@@ -9,6 +9,8 @@ use oci_spec::runtime::{
 };
 use serde::{Deserialize, Serialize};
 
+use crate::cdi::Hook;
+
 /// The description of one container. What only the machine knows (users of the image, numbers of
 /// devices, files) is still named here, and is looked up when the container is prepared.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,8 +76,41 @@ pub struct Container {
     /// NVIDIA's hook gives it the GPUs that its environment names.
     #[serde(default)]
     pub gpus: bool,
+    /// Hooks that CDI devices need.
+    #[serde(default)]
+    pub hooks: Vec<Hook>,
+    /// The `VOLUME` paths of the image.
+    #[serde(default)]
+    pub image_volumes: Vec<PathBuf>,
+    #[serde(default)]
+    pub log: LogOptions,
     /// Another program than the agent's to run this container with.
     pub runtime: Option<PathBuf>,
+}
+
+/// Docker's `log-opt` settings, which override those of the agent.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogOptions {
+    /// `max-size`; 0 disables rotation.
+    pub max_bytes: Option<u64>,
+    /// `max-file`, including the current file.
+    pub max_files: Option<u32>,
+}
+
+impl LogOptions {
+    /// Maximum number of files for one stream.
+    pub const MAX_FILES: u32 = 1000;
+}
+
+/// Which part of a mount's source is given to a non-root user that is defined by the image.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Ownership {
+    #[default]
+    Unchanged,
+    /// The directory, but not its contents.
+    Directory,
+    /// The directory and its contents.
+    Recursive,
 }
 
 /// Who the program runs as.
@@ -124,12 +159,31 @@ pub struct Mount {
     /// there goes with the container.
     #[serde(default)]
     pub layers: Vec<PathBuf>,
+    #[serde(default)]
+    pub ownership: Ownership,
+}
+
+impl Mount {
+    pub(crate) fn has_option(&self, option: &str) -> bool {
+        self.file_system.is_none() && self.options.iter().any(|known| known == option)
+    }
 }
 
 impl Container {
     /// Whether it has limits beside those of the task's resources.
     pub fn has_more_limits(&self) -> bool {
         self.resources != LinuxResources::default()
+    }
+
+    /// Makes the CPU quota visible inside the container, where language runtimes read it to size
+    /// their thread pools. A quota from a Docker option takes precedence.
+    pub fn show_cpu_quota(&mut self, quota_us: u64, period_us: u64) {
+        let mut cpu = self.resources.cpu().clone().unwrap_or_default();
+        if cpu.quota().is_none() && cpu.period().is_none() {
+            cpu.set_quota(i64::try_from(quota_us).ok())
+                .set_period(Some(period_us));
+            self.resources.set_cpu(Some(cpu));
+        }
     }
 
     /// What its programs find as the limit of their memory. The agent holds them to it.

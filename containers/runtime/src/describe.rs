@@ -15,7 +15,8 @@ use oci_spec::runtime::{
 };
 
 use crate::container::{
-    Account, Container, Device, Mount, Namespace, Namespaces, Seccomp, User, WindowSize,
+    Account, Container, Device, LogOptions, Mount, Namespace, Namespaces, Ownership, Seccomp, User,
+    WindowSize,
 };
 use crate::{capabilities, command, docker};
 
@@ -24,6 +25,12 @@ mod tests;
 
 /// What a container gets where nothing sets `PATH`.
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
+
+/// As in Docker, any user may bind low ports and send pings in the container's own network.
+const NETWORK_SYSCTLS: [(&str, &str); 2] = [
+    ("net.ipv4.ip_unprivileged_port_start", "0"),
+    ("net.ipv4.ping_group_range", "0 2147483647"),
+];
 
 /// What somebody wants.
 #[derive(Debug, Clone, Copy)]
@@ -134,6 +141,14 @@ pub fn describe(
     }
     shared.give(&mut container, defaults)?;
     check_sysctls(&container)?;
+    if wanted.image.is_some() && container.namespaces.network != Namespace::Host {
+        for (name, value) in NETWORK_SYSCTLS {
+            let mut given = container.sysctls.keys();
+            if !given.any(|given| given.replace('/', ".") == name) {
+                container.sysctls.insert(name.into(), value.into());
+            }
+        }
+    }
     complete_environment(&mut container, docker.is_some());
     arrange_mounts(&mut container)?;
     Ok(container)
@@ -151,6 +166,7 @@ fn basis(wanted: Wanted<'_>, resolved: Resolved, defaults: &Defaults) -> Result<
     let sandbox = sandbox.then(|| Mount {
         source: resolved.sandbox.clone(),
         target: inside.clone(),
+        ownership: Ownership::Recursive,
         ..Mount::default()
     });
     let mounts = sandbox.into_iter().chain(resolved.mounts);
@@ -214,6 +230,9 @@ fn basis(wanted: Wanted<'_>, resolved: Resolved, defaults: &Defaults) -> Result<
         stop_signal: stop_signal.map(docker::signal).transpose()?,
         init: false,
         gpus: false,
+        hooks: Vec::new(),
+        image_volumes: image_volumes(image),
+        log: LogOptions::default(),
         runtime: None,
     })
 }
@@ -250,6 +269,15 @@ fn of_docker(
     (container.capabilities, container.required_capabilities) =
         granted.map_err(|why| format!("docker parameters 'cap-add', 'cap-drop': {why}"))?;
     Ok(())
+}
+
+/// Sorted, so that a volume comes before the volumes inside it.
+fn image_volumes(image: Option<&Config>) -> Vec<PathBuf> {
+    let declared = image.and_then(|image| image.volumes().as_ref());
+    let declared = declared.into_iter().flatten();
+    let mut paths: Vec<PathBuf> = declared.map(|path| Path::new("/").join(path)).collect();
+    paths.sort();
+    paths
 }
 
 /// Variables of the image, and on top of them the others.
@@ -356,7 +384,7 @@ fn seccomp_of(linux: Option<&LinuxInfo>, defaults: &Defaults) -> Result<Seccomp,
     if !is_inside || name.as_os_str().is_empty() {
         let name = name.display();
         return Err(format!(
-            "'SeccompInfo.profile_name': '{name}' is no file of that folder"
+            "'SeccompInfo.profile_name': '{name}' is not a file in --seccomp-config-dir"
         ));
     }
     Ok(Seccomp::Profile(folder.join(name)))

@@ -17,6 +17,7 @@
 
 pub mod bundle;
 mod capabilities;
+pub mod cdi;
 mod command;
 mod compiled_filter;
 pub mod console;
@@ -24,17 +25,20 @@ pub mod container;
 pub mod describe;
 mod devices;
 pub mod docker;
+mod image_volumes;
 mod machine;
 mod new_volume;
 mod own_mounts;
+mod ownership;
 mod programs;
+mod propagation;
 pub mod runtime;
 mod seccomp;
 mod spec;
 mod users;
 
 pub use bundle::{Bundle, Root};
-pub use container::{Account, Container, Mount, WindowSize};
+pub use container::{Account, Container, LogOptions, Mount, Ownership, WindowSize};
 pub use describe::{Defaults, Resolved, Wanted, describe};
 pub use own_mounts::leave_those_of_others;
 pub use runtime::{Created, ExecRequest, Runtime};

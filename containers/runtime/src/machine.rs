@@ -100,7 +100,11 @@ fn optional(is_wanted: bool, names: &[&str], missing: &str) -> Result<Option<Pat
 
 /// Runtimes make the targets of mounts that are missing, and here that would be on the host.
 fn check_targets(container: &Container) -> Result<(), String> {
-    let missing = container.mounts.iter().find(|mount| !mount.target.exists());
+    // The working directory is the sandbox, where mount points may be created.
+    let is_missing = |mount: &&Mount| {
+        !mount.target.exists() && !mount.target.starts_with(&container.working_dir)
+    };
+    let missing = container.mounts.iter().find(is_missing);
     match missing {
         None => Ok(()),
         Some(mount) => Err(format!(

@@ -44,6 +44,11 @@ pub fn overlay(folder: &Path, layers: &[PathBuf]) -> std::result::Result<PathBuf
     }
     let mut names = Vec::new();
     for (index, layer) in layers.iter().enumerate() {
+        // Overlayfs refuses a directory that appears twice. The highest copy of a layer hides
+        // everything in the lower ones, so only that copy is mounted.
+        if layers[index + 1..].contains(layer) {
+            continue;
+        }
         symlink(layer, links.join(index.to_string())).map_err(failed)?;
         names.push(format!("l/{index}"));
     }

@@ -79,7 +79,7 @@ pub struct Target<'a> {
 
 /// Docker's default profile.
 pub fn default_profile(target: &Target<'_>) -> LinuxSeccomp {
-    default_profile::profile().resolved(target)
+    default_profile::profile(target).resolved(target)
 }
 
 /// The profile in a file, in Docker's format or as in `config.json`.

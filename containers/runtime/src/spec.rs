@@ -78,9 +78,24 @@ impl Container {
             .set_hostname(self.own_hostname())
             .set_mounts(Some(self.all_mounts(found)))
             .set_annotations(Some(self.labels.clone().into_iter().collect()))
-            .set_hooks(found.gpu_hook.as_deref().map(gpu_hooks))
+            .set_hooks(self.all_hooks(found))
             .set_linux(Some(self.linux(found)));
         spec
+    }
+
+    fn all_hooks(&self, found: &Found) -> Option<Hooks> {
+        let mut hooks = found.gpu_hook.as_deref().map(gpu_hooks);
+        for hook in &self.hooks {
+            hook.add_to(hooks.get_or_insert_default());
+        }
+        hooks
+    }
+
+    /// Runtimes make all mounts private unless the root has the propagation that a volume needs.
+    fn root_propagation(&self) -> Option<String> {
+        let is_used = |option: &&str| self.mounts.iter().any(|mount| mount.has_option(option));
+        let modes = ["rshared", "rslave"];
+        modes.into_iter().find(is_used).map(str::to_string)
     }
 
     fn own_hostname(&self) -> Option<String> {
@@ -138,6 +153,7 @@ impl Container {
             .set_devices(Some(nodes.collect()))
             .set_seccomp(found.seccomp.clone())
             .set_sysctl(Some(self.sysctls.clone().into_iter().collect()))
+            .set_rootfs_propagation(self.root_propagation())
             .set_mount_label(self.selinux_label.clone())
             .set_masked_paths(paths(&MASKED))
             .set_readonly_paths(paths(&READ_ONLY));

@@ -111,6 +111,7 @@ fn a_download_that_stalls_is_given_up() {
             items: vec![item(format!("http://{address}/f"))],
             frameworks_home: None,
             account: None,
+            cache: None,
             stall_timeout: DurationMs(300),
         });
         let text = text.unwrap_err();

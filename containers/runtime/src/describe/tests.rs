@@ -128,7 +128,6 @@ fn no_option_is_ignored() {
         "no-healthcheck",
         "memory-swap",
         "log-driver",
-        "log-opt",
     ];
     for option in OPTIONS {
         match option.handling {
@@ -237,6 +236,28 @@ fn values_of_options() {
 }
 
 #[test]
+fn gpus_option_selects_devices_and_driver_capabilities() {
+    for (value, devices, capabilities) in [
+        ("all", "all", "compute,utility"),
+        ("2", "0,1", "compute,utility"),
+        ("device=1,3", "1,3", "compute,utility"),
+        (
+            r#"all,"capabilities=video,compute""#,
+            "all",
+            "video,compute",
+        ),
+        (r#""capabilities=gpu,video",2"#, "0,1", "video"),
+        (r#"'"device=0,2",driver=nvidia'"#, "0,2", "compute,utility"),
+        ("capabilities=utility", "0", "utility"),
+    ] {
+        let container = docker(&[("gpus", value)]).unwrap();
+        let found = ["NVIDIA_VISIBLE_DEVICES", "NVIDIA_DRIVER_CAPABILITIES"];
+        let found = found.map(|name| variable(&container, name));
+        assert_eq!(found, [Some(devices), Some(capabilities)], "{value}");
+    }
+}
+
+#[test]
 fn bad_values_are_named() {
     for (key, value) in [
         ("ulimit", "nofile=3:2"),
@@ -254,6 +275,9 @@ fn bad_values_are_named() {
         ("stop-signal", "SIGNO"),
         ("sysctl", "kernel.hostname"),
         ("log-driver", "syslog"),
+        ("log-opt", "max-size=big"),
+        ("log-opt", "max-file=0"),
+        ("log-opt", "max-file=1001"),
         ("cpus", "0"),
         ("tmpfs", "run"),
         ("workdir", "app"),

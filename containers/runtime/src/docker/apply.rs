@@ -8,7 +8,7 @@ use super::values;
 use super::volumes::{self, Mounted};
 use super::{Parameter, options::Handling};
 use crate::capabilities::Changes;
-use crate::container::{Container, Device, Mount, Namespace, Seccomp, User};
+use crate::container::{Container, Device, LogOptions, Mount, Namespace, Seccomp, User};
 use crate::describe::rlimit;
 
 /// The options whose effect depends on others.
@@ -136,7 +136,7 @@ fn isolation(
                 ));
             }
         }
-        "log-opt" => {}
+        "log-opt" => log_option(value, &mut container.log)?,
         "memory-swap" => container.swap_bytes = swap(value, memory_bytes)?,
         "mount" => {
             if let Mounted::Tmpfs(tmpfs) = volumes::mount(value, None)? {
@@ -222,35 +222,63 @@ fn private_or_host(value: &str) -> Result<Namespace, String> {
     }
 }
 
-/// `all`, a number, `device=0,1`, or a list of `count=`, `device=` and `capabilities=`.
+fn log_option(text: &str, log: &mut LogOptions) -> Result<(), String> {
+    let (name, value) = text.split_once('=').unwrap_or((text, ""));
+    match (name.trim(), value.trim()) {
+        ("max-size", "-1") => log.max_bytes = Some(0),
+        ("max-size", size) => log.max_bytes = Some(values::bytes(size)?),
+        ("max-file", count) => match number(count)? {
+            count @ 1..=LogOptions::MAX_FILES => log.max_files = Some(count),
+            _ => {
+                let most = LogOptions::MAX_FILES;
+                return Err(format!("'max-file' must be between 1 and {most}"));
+            }
+        },
+        // The others configure Docker's file format or remote drivers.
+        _ => {}
+    }
+    Ok(())
+}
+
+/// A CSV record of `all` or a number, `count=`, `device=`, `driver=` and `capabilities=`. Lists
+/// such as `"device=0,1"` work with and without their quotes.
 fn gpus(text: &str, container: &mut Container) -> Result<(), String> {
-    let text = text.trim_matches(['"', '\'']);
-    let (mut devices, mut abilities) = (String::new(), String::from("utility"));
-    for field in text.split(',') {
-        let field = field.trim().trim_matches('"');
-        match field.split_once('=') {
-            Some(("device", value)) => devices = value.into(),
-            Some(("capabilities", value)) => abilities = value.into(),
-            Some(("driver", "nvidia")) => {}
-            Some(("count", value)) => devices = counted(value)?,
-            Some((other, _)) => return Err(format!("'{other}' is not supported")),
-            // The rest of a list of devices.
-            None if !devices.is_empty() => devices = format!("{devices},{field}"),
-            None => devices = counted(field)?,
+    const CAPABILITIES: &str = "NVIDIA_DRIVER_CAPABILITIES";
+    let (mut devices, mut capabilities) = (Vec::new(), Vec::new());
+    // The list that a field without a name continues.
+    let mut list = "";
+    for field in text.trim_matches('\'').split(',').map(str::trim) {
+        let bare = field.trim_matches('"');
+        let (name, value) = bare.split_once('=').unwrap_or((list, bare));
+        match name {
+            "device" => devices.push(value.to_string()),
+            "capabilities" if value == "gpu" => {}
+            "capabilities" => capabilities.push(value),
+            "driver" if value == "nvidia" => {}
+            "" | "count" => devices.push(counted(value)?),
+            _ => return Err(format!("'{bare}' is not supported")),
         }
+        let is_open = matches!(name, "device" | "capabilities") && !field.ends_with('"');
+        list = if is_open { name } else { "" };
     }
     container.gpus = true;
+    let environment = &mut container.environment;
+    if capabilities.is_empty() && environment.iter().all(|(name, _)| name != CAPABILITIES) {
+        capabilities = vec!["compute", "utility"];
+    }
+    // Docker's default is one GPU.
+    let devices = if devices.is_empty() {
+        "0".into()
+    } else {
+        devices.join(",")
+    };
     let variables = [
         ("NVIDIA_VISIBLE_DEVICES", devices),
-        ("NVIDIA_DRIVER_CAPABILITIES", abilities),
+        (CAPABILITIES, capabilities.join(",")),
     ];
-    for (name, value) in variables {
-        let is_set = container.environment.iter().any(|(known, _)| known == name);
-        // Images name what they need of the driver.
-        if !is_set || name == "NVIDIA_VISIBLE_DEVICES" {
-            container.environment.retain(|(known, _)| known != name);
-            container.environment.push((name.into(), value));
-        }
+    for (name, value) in variables.into_iter().filter(|(_, value)| !value.is_empty()) {
+        environment.retain(|(known, _)| known != name);
+        environment.push((name.into(), value));
     }
     Ok(())
 }

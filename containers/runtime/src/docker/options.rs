@@ -127,10 +127,7 @@ pub const OPTIONS: &[Known] = &[
     ),
     known("env-file", Refused("use `CommandInfo.environment`")),
     known("expose", Network("80", "changes nothing, as in Docker")),
-    known(
-        "gpus",
-        Done("all", "needs `nvidia-container-runtime-hook` on the agent"),
-    ),
+    known("gpus", Done("all", "see [GPUs](#gpus)")),
     known(
         "group-add",
         Done("audio", "a name of the image, or a number"),
@@ -176,7 +173,7 @@ pub const OPTIONS: &[Known] = &[
         "log-opt",
         Done(
             "max-size=10m",
-            "changes nothing: it is about files of Docker",
+            "`max-size` and `max-file` set [log rotation](#logs); other options have no effect",
         ),
     ),
     known("mac-address", Network("02:42:ac:11:00:02", "")),
@@ -221,7 +218,7 @@ pub const OPTIONS: &[Known] = &[
     ),
     known(
         "oom-kill-disable",
-        OnlyOff("who needs more than the limit ends"),
+        OnlyOff("containers that exceed their memory limit are OOM-killed"),
     ),
     known("oom-score-adj", Done("500", "")),
     known("pid", Done("host", "")),

@@ -12,7 +12,7 @@ pub fn is_on(text: &str) -> Result<bool, String> {
 /// `64m`, `64MB`, `64 MiB`, `1.5g`: always in steps of 1024.
 pub fn bytes(text: &str) -> Result<u64, String> {
     let text = text.trim();
-    let failed = || format!("'{text}' is no size: '64m' would be one");
+    let failed = || format!("'{text}' is not a valid size, such as '64m'");
     let lower = text.to_ascii_lowercase();
     let digits =
         lower.trim_end_matches(|letter: char| letter.is_ascii_alphabetic() || letter == ' ');

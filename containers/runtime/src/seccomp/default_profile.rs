@@ -1,9 +1,11 @@
-//! What Docker's default profile allows, as data. It is a list of what is harmless: calls that are
-//! missing fail with EPERM.
+//! The system calls that Docker's default profile allows. Calls that are known and not allowed fail
+//! with EPERM. All others fail with ENOSYS, so that libraries fall back to older calls.
+
+use std::collections::BTreeSet;
 
 use oci_spec::runtime::{Arch, LinuxSeccompAction, LinuxSeccompArgBuilder, LinuxSeccompOperator};
 
-use super::{ArchMap, Condition, Profile, Rule};
+use super::{ArchMap, Condition, Profile, Rule, Target};
 
 /// For every container.
 const ALWAYS: &str = "
@@ -79,6 +81,12 @@ const BY_CAPABILITY: [(&str, &str); 13] = [
     ("BPF", "bpf"),
 ];
 
+/// Refused with any capability.
+const NEVER: &str = "
+add_key io_uring_enter io_uring_register io_uring_setup kexec_file_load kexec_load keyctl
+migrate_pages move_pages nfsservctl pivot_root request_key swapoff swapon _sysctl sysfs uselib
+userfaultfd ustat vm86 vm86old";
+
 /// For programs of the machine.
 const BY_ARCH: [(&[&str], &str); 6] = [
     (&["ppc64le"], "swapcontext sync_file_range2"),
@@ -109,14 +117,17 @@ const ARCHITECTURES: [(Arch, &[Arch]); 6] = [
 
 /// Values of `personality`: Linux, with 32 bits, and with UNAME26; the last one only asks.
 const PERSONALITIES: [u64; 5] = [0, 8, 0x20000, 0x20008, 0xffff_ffff];
-/// AF_VSOCK speaks with the hypervisor, or with virtual machines.
-const VSOCK: u64 = 40;
+/// AF_ALG exposes the kernel's cryptography code, and AF_VSOCK reaches the hypervisor.
+const REFUSED_FAMILIES: [u64; 2] = [38, 40];
+/// The other address families from AF_ALG on. Listing them also refuses an argument that only
+/// differs from a refused family in the upper 32 bits, which the kernel ignores.
+const LATER_FAMILIES: [u64; 6] = [39, 41, 42, 43, 44, 45];
 /// The flags of `clone` that make namespaces.
 const NEW_NAMESPACES: u64 = 0x7e02_0000;
 const EPERM: u32 = 1;
 const ENOSYS: u32 = 38;
 
-pub(super) fn profile() -> Profile {
+pub(super) fn profile(target: &Target<'_>) -> Profile {
     let mut rules = vec![allow(ALWAYS)];
     // Older kernels could be tricked out of the filter by a tracer.
     rules.push(Rule {
@@ -126,8 +137,13 @@ pub(super) fn profile() -> Profile {
         }),
         ..allow("process_vm_readv process_vm_writev ptrace")
     });
-    rules.push(when("socket", 0, VSOCK, LinuxSeccompOperator::ScmpCmpNe));
-    let equal = LinuxSeccompOperator::ScmpCmpEq;
+    let (less, equal) = (
+        LinuxSeccompOperator::ScmpCmpLt,
+        LinuxSeccompOperator::ScmpCmpEq,
+    );
+    rules.push(when("socket", 0, REFUSED_FAMILIES[0], less));
+    rules.extend(LATER_FAMILIES.map(|family| when("socket", 0, family, equal)));
+    rules.extend(REFUSED_FAMILIES.map(|family| refuse(when("socket", 0, family, equal))));
     rules.extend(PERSONALITIES.map(|value| when("personality", 0, value, equal)));
     rules.extend(BY_CAPABILITY.map(|(capability, names)| Rule {
         includes: Some(capable(capability)),
@@ -142,9 +158,21 @@ pub(super) fn profile() -> Profile {
         ..allow(names)
     }));
     rules.extend(clone_without_namespaces());
+    rules.extend(clone_with_namespaces(target));
+    rules.retain(|rule| rule.counts(target));
+    let privileged = BY_CAPABILITY.iter().map(|(_, names)| *names);
+    let known = privileged.chain([NEVER]).flat_map(str::split_whitespace);
+    let has_rule = |name: &str| {
+        rules
+            .iter()
+            .flat_map(|rule| &rule.names)
+            .any(|one| one == name)
+    };
+    let refused: BTreeSet<&str> = known.filter(|name| !has_rule(name)).collect();
+    rules.push(refuse(allow(&Vec::from_iter(refused).join(" "))));
     Profile {
         default_action: LinuxSeccompAction::ScmpActErrno,
-        default_errno_ret: Some(EPERM),
+        default_errno_ret: Some(ENOSYS),
         architectures: None,
         arch_map: Some(ARCHITECTURES.map(arch_map).into()),
         flags: None,
@@ -180,6 +208,34 @@ fn clone_without_namespaces() -> [Rule; 3] {
             ..allow("clone3")
         },
     ]
+}
+
+/// One rule for each namespace flag, because a filter cannot negate a masked comparison.
+fn clone_with_namespaces(target: &Target<'_>) -> impl Iterator<Item = Rule> {
+    let index = usize::from(target.arch == "s390x");
+    let flags = (0..u32::BITS).map(|bit| 1_u64 << bit);
+    flags
+        .filter(|flag| flag & NEW_NAMESPACES != 0)
+        .map(move |flag| {
+            let arg = LinuxSeccompArgBuilder::default()
+                .index(index)
+                .value(flag)
+                .value_two(flag)
+                .op(LinuxSeccompOperator::ScmpCmpMaskedEq);
+            refuse(Rule {
+                args: Some(vec![arg.build().expect("all fields are set")]),
+                excludes: Some(capable("SYS_ADMIN")),
+                ..allow("clone")
+            })
+        })
+}
+
+fn refuse(rule: Rule) -> Rule {
+    Rule {
+        action: LinuxSeccompAction::ScmpActErrno,
+        errno_ret: Some(EPERM),
+        ..rule
+    }
 }
 
 fn allow(names: &str) -> Rule {

@@ -1,0 +1,222 @@
+//! Measures the disk usage of containers and enforces their `disk` resource, like the `disk/du`
+//! isolator of Mesos. The tasks of a pod are measured and limited together.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::sync::{MutexGuard, PoisonError};
+use std::time::Duration;
+
+use caprock_agent_core::{ContainerResources, VolumeMount};
+use caprock_model::ContainerId;
+use caprock_proto::mesos::v1::ResourceStatistics;
+use rustix::process::Signal;
+use serde::{Deserialize, Serialize};
+
+use super::run_dir::{DISK, LimitExceeded, RunDir};
+use super::{Containerizer, limits};
+use crate::volumes;
+
+/// The agent's flags.
+#[derive(Debug, Clone, Copy)]
+pub struct Policy {
+    /// `--isolation=disk/du`: measures all containers, and includes persistent volumes.
+    pub measures_all: bool,
+    pub enforces: bool,
+    pub interval: Duration,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Record {
+    /// 0: the container has no `disk` resource.
+    limit_bytes: u64,
+    /// Persistent volumes are part of the `disk` resource, so they count against it.
+    volumes: Vec<PathBuf>,
+}
+
+/// The result of the last measurement.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Usage {
+    used_bytes: u64,
+    limit_bytes: u64,
+}
+
+fn limit_of(resources: &ContainerResources) -> u64 {
+    resources
+        .requests
+        .get("disk")
+        .copied()
+        .map_or(0, limits::bytes)
+}
+
+impl Containerizer {
+    /// Stores the limit of a container with its own sandbox, so that it survives a restart.
+    pub(super) fn record_disk_limit(
+        &self,
+        run: &RunDir,
+        resources: &ContainerResources,
+        mounts: &[VolumeMount],
+    ) -> Result<(), String> {
+        let settings = self.settings();
+        let limit_bytes = limit_of(resources);
+        if limit_bytes == 0 && !settings.tools.disk.measures_all {
+            return Ok(());
+        }
+        let exclusive = mounts.iter().filter(|mount| !mount.shared);
+        let paths = exclusive.map(|mount| volumes::path_of(&settings.work_dir, &mount.volume));
+        paths
+            .collect::<Result<_, _>>()
+            .and_then(|volumes| {
+                run.write_record(
+                    DISK,
+                    &Record {
+                        limit_bytes,
+                        volumes,
+                    },
+                )
+            })
+            .map_err(|error| format!("Failed to record the disk limit: {error}"))
+    }
+
+    /// Changes the limit after the tasks of an executor have changed.
+    pub(super) fn update_disk_limit(&self, container: &ContainerId, new: &ContainerResources) {
+        let (run, limit_bytes) = (self.run_dir(container), limit_of(new));
+        let known: Option<Record> = run.read_record(DISK);
+        let previous = known.as_ref().map_or(0, |known| known.limit_bytes);
+        if previous == limit_bytes || run.sandbox().is_none() {
+            return;
+        }
+        let volumes = known.map(|known| known.volumes).unwrap_or_default();
+        if let Err(error) = run.write_record(
+            DISK,
+            &Record {
+                limit_bytes,
+                volumes,
+            },
+        ) {
+            tracing::warn!(%container, %error, "cannot update the disk limit");
+        }
+    }
+
+    pub(super) fn add_disk_usage(&self, container: &ContainerId, to: &mut ResourceStatistics) {
+        if let Some(usage) = self.disk_usage().get(container) {
+            to.disk_used_bytes = Some(usage.used_bytes);
+            to.disk_limit_bytes = Some(usage.limit_bytes).filter(|limit| *limit > 0);
+        }
+    }
+
+    /// Measures periodically. Never returns.
+    pub(super) async fn watch_disks(self) {
+        loop {
+            tokio::time::sleep(self.settings().tools.disk.interval).await;
+            let this = self.clone();
+            if let Err(error) = tokio::task::spawn_blocking(move || this.check_disks()).await {
+                tracing::warn!(%error, "cannot measure the disk usage of containers");
+            }
+        }
+    }
+
+    fn check_disks(&self) {
+        let policy = self.settings().tools.disk;
+        let mut measured = BTreeMap::new();
+        for (owner, members) in self.running_by_sandbox() {
+            let run = self.run_dir(&owner);
+            let (Some(record), Some(sandbox)) = (run.read_record::<Record>(DISK), run.sandbox())
+            else {
+                continue;
+            };
+            let roots = members.iter().map(|one| self.run_dir(one).bundle_dir());
+            let volumes = record.volumes.into_iter().filter(|_| policy.measures_all);
+            let used_bytes = used_bytes(roots.chain(volumes).chain([sandbox]));
+            // Measuring can take long, and tasks may have been added meanwhile.
+            let current = run.read_record::<Record>(DISK);
+            let limit_bytes = current.map_or(0, |record| record.limit_bytes);
+            if policy.enforces && limit_bytes > 0 && used_bytes > limit_bytes {
+                for container in &members {
+                    self.kill_for_disk(container, used_bytes, limit_bytes);
+                }
+            }
+            measured.insert(
+                owner,
+                Usage {
+                    used_bytes,
+                    limit_bytes,
+                },
+            );
+        }
+        *self.disk_usage() = measured;
+    }
+
+    /// The running containers, grouped by the container that owns their sandbox.
+    fn running_by_sandbox(&self) -> BTreeMap<ContainerId, Vec<ContainerId>> {
+        let running: Vec<ContainerId> = {
+            let live = self.live();
+            let started = live.iter().filter(|(_, live)| live.processes.is_some());
+            started.map(|(container, _)| container.clone()).collect()
+        };
+        let mut groups: BTreeMap<ContainerId, Vec<ContainerId>> = BTreeMap::new();
+        for container in running {
+            let run = self.run_dir(&container);
+            let owner = match run.sandbox() {
+                Some(_) => Some(container.clone()),
+                None => run.directory().as_deref().and_then(pod_of),
+            };
+            if let Some(owner) = owner {
+                groups.entry(owner).or_default().push(container);
+            }
+        }
+        groups
+    }
+
+    fn kill_for_disk(&self, container: &ContainerId, used_bytes: u64, limit_bytes: u64) {
+        let run = self.run_dir(container);
+        if run.status().is_some() || !self.live().contains_key(container) {
+            return;
+        }
+        tracing::warn!(%container, used_bytes, limit_bytes, "disk limit exceeded; killing");
+        let (used, limit) = (used_bytes.div_ceil(1 << 20), limit_bytes >> 20);
+        let exceeded = LimitExceeded {
+            message: format!("Disk usage ({used}MB) exceeds quota ({limit}MB)"),
+            used_bytes,
+            is_disk: true,
+        };
+        if let Err(error) = run.record_limitation(&exceeded) {
+            tracing::warn!(%container, %error, "cannot record why the container is killed");
+        }
+        self.signal(container, Signal::KILL);
+    }
+
+    fn disk_usage(&self) -> MutexGuard<'_, BTreeMap<ContainerId, Usage>> {
+        let usage = self.shared.disk_usage.lock();
+        usage.unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The sandbox of a pod's task is `POD/containers/TASK`.
+fn pod_of(sandbox: &Path) -> Option<ContainerId> {
+    let name = sandbox.ancestors().nth(2)?.file_name()?;
+    name.to_str().map(ContainerId::from)
+}
+
+/// Allocated bytes, as `du --one-file-system` counts them. Files that disappear are skipped.
+fn used_bytes(roots: impl Iterator<Item = PathBuf>) -> u64 {
+    let roots = roots.filter_map(|root| Some((fs::metadata(&root).ok()?.dev(), root)));
+    let mut pending: Vec<(u64, PathBuf)> = roots.collect::<BTreeSet<_>>().into_iter().collect();
+    let mut linked = BTreeSet::new();
+    let mut total = 0;
+    while let Some((device, directory)) = pending.pop() {
+        for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
+            let Some(metadata) = entry.metadata().ok().filter(|found| found.dev() == device) else {
+                continue;
+            };
+            if metadata.is_dir() {
+                pending.push((device, entry.path()));
+            } else if metadata.nlink() > 1 && !linked.insert((device, metadata.ino())) {
+                continue;
+            }
+            total += metadata.blocks() * 512;
+        }
+    }
+    total
+}

@@ -1,0 +1,141 @@
+//! The cache for URIs with `cache: true`. Each user has a directory in it, as in Mesos. Fetcher
+//! processes fill it, using a file lock so that concurrent tasks share one download, and the agent
+//! evicts the least recently used entries.
+
+use std::fs::{self, File, Permissions};
+use std::io;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+use std::time::SystemTime;
+
+use rustix::fs::{Mode, OFlags};
+use sha2::{Digest, Sha256};
+
+use crate::containerizer::account::Account;
+use crate::containerizer::sandbox::{create_directories, own};
+
+/// Extension of a download in progress, which is also the lock of its entry.
+const PARTIAL: &str = "part";
+
+/// The cache as the agent manages it.
+#[derive(Debug, Clone)]
+pub struct Cache {
+    root: PathBuf,
+    max_bytes: u64,
+}
+
+impl Cache {
+    /// Empties the cache, as Mesos does when the agent starts. None if `max_bytes` is 0.
+    pub fn open(work_dir: &Path, max_bytes: u64) -> io::Result<Option<Self>> {
+        let root = work_dir.join("fetcher-cache");
+        let cache = Self { root, max_bytes };
+        cache.shrink_to(0)?;
+        Ok((max_bytes > 0).then_some(cache))
+    }
+
+    /// Creates the directory of a user.
+    pub fn directory_of(&self, account: Option<&Account>) -> io::Result<PathBuf> {
+        let name = account.map_or("agent".into(), |account| account.uid.to_string());
+        let directory = self.root.join(name);
+        create_directories(&directory)?;
+        fs::set_permissions(&directory, Permissions::from_mode(0o700))?;
+        own(&directory, account)?;
+        Ok(directory)
+    }
+
+    /// Enforces the size limit. A fetcher that is copying an entry keeps it open.
+    pub fn evict(&self) -> io::Result<()> {
+        self.shrink_to(self.max_bytes)
+    }
+
+    fn shrink_to(&self, max_bytes: u64) -> io::Result<()> {
+        let users = match fs::read_dir(&self.root) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            other => other?,
+        };
+        let mut entries = Vec::new();
+        for user in users {
+            for entry in fs::read_dir(user?.path())? {
+                let entry = entry?;
+                let path = entry.path();
+                // It may have been renamed or evicted meanwhile.
+                let Some(metadata) = entry.metadata().ok().filter(fs::Metadata::is_file) else {
+                    continue;
+                };
+                if path.extension().is_some_and(|end| end == PARTIAL) {
+                    remove_abandoned(&path)?;
+                } else {
+                    entries.push((metadata.modified()?, metadata.len(), path));
+                }
+            }
+        }
+        entries.sort();
+        let (mut total, mut is_full) = (0, max_bytes == 0);
+        for (_, size, path) in entries.into_iter().rev() {
+            // A file that can never fit must not evict the others.
+            is_full |= size <= max_bytes && total + size > max_bytes;
+            if is_full || size > max_bytes {
+                remove(&path)?;
+            } else {
+                total += size;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Removes the partial download of a fetcher that was killed.
+fn remove_abandoned(path: &Path) -> io::Result<()> {
+    let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+    match rustix::fs::open(path, flags, Mode::empty()).map(File::from) {
+        Ok(file) if file.try_lock().is_ok() && is_at(&file, path) => remove(path),
+        _ => Ok(()),
+    }
+}
+
+fn is_at(file: &File, path: &Path) -> bool {
+    let found = file.metadata().ok().zip(fs::symlink_metadata(path).ok());
+    found.is_some_and(|(open, named)| open.ino() == named.ino())
+}
+
+fn remove(path: &Path) -> io::Result<()> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+        _ => Ok(()),
+    }
+}
+
+/// Copies a URI from a user's cache directory to `target`. If it is not cached, calls `download`
+/// with the path to write to, or waits for the fetcher that is already downloading it.
+pub fn fetch(
+    directory: &Path,
+    uri: &str,
+    target: &Path,
+    download: impl FnOnce(&Path) -> Result<(), String>,
+) -> Result<(), String> {
+    let failed = |error: io::Error| format!("cannot use {}: {error}", directory.display());
+    let entry = directory.join(format!("{:x}", Sha256::digest(uri)));
+    let partial = entry.with_extension(PARTIAL);
+    let mut cached = loop {
+        match File::open(&entry) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            other => break other.map_err(failed)?,
+        }
+        let mut options = File::options();
+        let lock = options.read(true).append(true).create(true).open(&partial);
+        let lock = lock.map_err(failed)?;
+        lock.lock().map_err(failed)?;
+        // The previous holder may have renamed or removed the file.
+        if is_at(&lock, &partial) && !entry.exists() {
+            download(&partial)?;
+            fs::rename(&partial, &entry).map_err(failed)?;
+            lock.unlock().map_err(failed)?;
+            break lock;
+        }
+    };
+    cached.set_modified(SystemTime::now()).map_err(failed)?;
+    let copied = File::create(target).and_then(|mut file| io::copy(&mut cached, &mut file));
+    copied
+        .map(drop)
+        .map_err(|error| super::cannot("write", target, &error))
+}

@@ -1,0 +1,53 @@
+//! The process that holds the PID and IPC namespaces of a pod. It runs in the pod's cgroup, so it
+//! outlives the agent and is killed when that cgroup is removed.
+
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use rustix::process::WaitOptions;
+use rustix::thread::UnshareFlags;
+
+use super::POD_INIT;
+use super::group::Group;
+use crate::containerizer::run_dir::RunDir;
+
+/// Time between checks for orphans while there are none.
+const IDLE: Duration = Duration::from_secs(1);
+
+/// Starts the init process in new namespaces and prints its PID.
+pub(super) fn start(spec_path: &Path) -> Result<(), String> {
+    let info = RunDir::of_spec(spec_path).read_spec();
+    let info = info.map_err(|error| format!("cannot read {}: {error}", spec_path.display()))?;
+    let group = Group::open(info.group.as_ref().ok_or("the pod has no cgroup")?)?;
+    #[expect(
+        deprecated,
+        reason = "it is unsafe for file descriptors, not for these namespaces"
+    )]
+    rustix::thread::unshare(UnshareFlags::NEWPID | UnshareFlags::NEWIPC)
+        .map_err(|error| format!("cannot create namespaces: {error}"))?;
+    let mut command = Command::new("/proc/self/exe");
+    command
+        .args(&info.launcher_arguments)
+        .arg(POD_INIT)
+        .arg(spec_path)
+        .env_clear()
+        .current_dir("/")
+        .stdin(Stdio::null())
+        .stdout(Stdio::null())
+        .stderr(Stdio::null());
+    let spawn = || command.spawn().map_err(|error| error.to_string());
+    println!("{}", group.start(spawn)?.id());
+    Ok(())
+}
+
+/// Reaps orphans until it is killed.
+pub(super) fn run() -> ! {
+    // Fails only for a process that already leads a process group.
+    let _ = rustix::process::setsid();
+    loop {
+        if rustix::process::wait(WaitOptions::empty()).is_err() {
+            std::thread::sleep(IDLE);
+        }
+    }
+}

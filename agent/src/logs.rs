@@ -1,0 +1,244 @@
+//! Rotation of a container's `stdout` and `stderr`, and reading across rotations.
+//!
+//! A full `stdout` becomes `stdout.1`, which later becomes `stdout.2`, and so on. The file
+//! `.stdout.index` maps each file's inode to the offset of its first byte in the whole stream, so
+//! that a reader can keep one offset while files are renamed.
+
+use std::collections::VecDeque;
+use std::fs::{self, File};
+use std::io::{self, Read, Write};
+use std::os::unix::fs::{MetadataExt, fchown};
+use std::path::Path;
+
+use caprock_runtime::LogOptions;
+use rustix::fs::{AtFlags, Mode, OFlags, linkat, openat, renameat, unlinkat};
+use rustix::io::Errno;
+use serde::{Deserialize, Serialize};
+
+/// Smaller limits would rotate on almost every write.
+const FILE_MIN_BYTES: u64 = 1024;
+/// Index entries for deleted files, which a reader may still have open.
+const SPARE_ENTRIES: usize = 16;
+const INDEX_MAX_BYTES: u64 = 64 * 1024;
+const DEFAULT_MAX_BYTES: u64 = 100 << 20;
+/// Exists in work directories that were created by a version with log rotation.
+const MARKER: &str = "rotate-logs";
+
+/// Limits for one stream.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rotation {
+    pub max_bytes: u64,
+    /// Including the current file.
+    pub max_files: u32,
+}
+
+impl Rotation {
+    /// The agent's default. Without an explicit size, only new work directories rotate, so that an
+    /// upgrade does not start to delete output. `is_new` must be true on the first start.
+    pub fn of_agent(
+        max_bytes: Option<u64>,
+        max_files: u32,
+        work_dir: &Path,
+        is_new: bool,
+    ) -> io::Result<Option<Self>> {
+        let marker = work_dir.join(MARKER);
+        if is_new {
+            fs::write(&marker, "")?;
+        }
+        let max_bytes = max_bytes.or(marker.exists().then_some(DEFAULT_MAX_BYTES));
+        Ok(max_bytes.filter(|bytes| *bytes > 0).map(|max_bytes| Self {
+            max_bytes,
+            max_files,
+        }))
+    }
+
+    /// Applies a task's `log-opt` settings. As in Docker, `max-size` alone keeps one file.
+    pub fn with_options(default: Option<Self>, options: LogOptions) -> Option<Self> {
+        let rotation = match options.max_bytes {
+            Some(0) => return None,
+            Some(max_bytes) => Self {
+                max_bytes,
+                max_files: 1,
+            },
+            None => default?,
+        };
+        Some(Self {
+            max_files: options.max_files.unwrap_or(rotation.max_files),
+            ..rotation
+        })
+    }
+}
+
+/// Appends to one stream and rotates it. The directory belongs to the task, so files are only
+/// created exclusively and no symbolic link is followed.
+#[derive(Debug)]
+pub struct Writer {
+    directory: File,
+    name: &'static str,
+    file: File,
+    rotation: Option<Rotation>,
+    /// Inodes and start offsets, newest first.
+    index: VecDeque<(u64, u64)>,
+}
+
+impl Writer {
+    /// `file` is the file `name` in `directory`, opened for appending.
+    pub fn new(
+        directory: &Path,
+        name: &'static str,
+        file: File,
+        rotation: Option<Rotation>,
+    ) -> io::Result<Self> {
+        Ok(Self {
+            directory: File::open(directory)?,
+            name,
+            index: VecDeque::from([(file.metadata()?.ino(), 0)]),
+            file,
+            rotation,
+        })
+    }
+
+    /// The current file.
+    pub fn file(&self) -> &File {
+        &self.file
+    }
+
+    /// Rotates at the end of a line where possible. If rotation fails, the data is still appended.
+    pub fn append(&mut self, mut data: &[u8]) -> io::Result<()> {
+        while let Some(rotation) = self.rotation {
+            let limit = rotation.max_bytes.max(FILE_MIN_BYTES);
+            let free = limit.saturating_sub(self.file.metadata()?.len());
+            let Some(fitting) = usize::try_from(free).ok().filter(|free| *free < data.len()) else {
+                break;
+            };
+            let newline = data[..fitting].iter().rposition(|byte| *byte == b'\n');
+            let (head, rest) = data.split_at(newline.map_or(fitting, |at| at + 1));
+            self.file.write_all(head)?;
+            data = rest;
+            if let Err(error) = self.rotate(rotation.max_files) {
+                return self.file.write_all(data).and(Err(error));
+            }
+        }
+        self.file.write_all(data)
+    }
+
+    fn rotate(&mut self, max_files: u32) -> io::Result<()> {
+        let (directory, name) = (&self.directory, self.name);
+        let next_name = format!(".{name}.next");
+        let next = self.create(&next_name)?;
+        let start = self.index.front().map_or(0, |(_, start)| *start);
+        let mut index = self.index.clone();
+        index.push_front((next.metadata()?.ino(), start + self.file.metadata()?.len()));
+        index.truncate(max_files as usize + SPARE_ENTRIES);
+        // The index comes first, so that it lists every file that a reader can open.
+        let lines = index.iter().map(|(inode, at)| format!("{inode} {at}\n"));
+        let temporary = format!(".{name}.index.next");
+        self.create(&temporary)?
+            .write_all(lines.collect::<String>().as_bytes())?;
+        renameat(directory, &temporary, directory, index_name(name))?;
+        for number in (2..max_files).rev() {
+            let (from, to) = (file_name(name, number - 1), file_name(name, number));
+            allow_missing(renameat(directory, from, directory, to))?;
+        }
+        if max_files > 1 {
+            // A link instead of a rename, so that the current file is never missing.
+            let first = file_name(name, 1);
+            allow_missing(unlinkat(directory, &first, AtFlags::empty()))?;
+            allow_missing(linkat(directory, name, directory, &first, AtFlags::empty()))?;
+        }
+        renameat(directory, &next_name, directory, name)?;
+        (self.file, self.index) = (next, index);
+        Ok(())
+    }
+
+    /// Creates a file with the owner and the mode of the current one.
+    fn create(&self, name: &str) -> io::Result<File> {
+        allow_missing(unlinkat(&self.directory, name, AtFlags::empty()))?;
+        let flags =
+            OFlags::WRONLY | OFlags::APPEND | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC;
+        let current = self.file.metadata()?;
+        let mode = Mode::from_raw_mode(current.mode() & 0o666);
+        let file = File::from(openat(&self.directory, name, flags, mode)?);
+        fchown(&file, Some(current.uid()), Some(current.gid()))?;
+        Ok(file)
+    }
+}
+
+fn allow_missing(result: Result<(), Errno>) -> Result<(), Errno> {
+    result.or_else(|error| {
+        if error == Errno::NOENT {
+            Ok(())
+        } else {
+            Err(error)
+        }
+    })
+}
+
+fn file_name(name: &str, number: u32) -> String {
+    match number {
+        0 => name.to_string(),
+        number => format!("{name}.{number}"),
+    }
+}
+
+fn index_name(name: &str) -> String {
+    format!(".{name}.index")
+}
+
+/// One file of a stream, with the offsets of its contents in the whole stream.
+#[derive(Debug)]
+pub struct Segment {
+    pub file: File,
+    pub start: u64,
+    pub end: u64,
+}
+
+/// Finds the file that contains an offset. If that file has been deleted, returns the oldest one;
+/// if the offset has not been written yet, the newest. `open` opens a file beside the stream's.
+pub fn locate(
+    open: impl Fn(&str) -> io::Result<File>,
+    name: &str,
+    offset: u64,
+) -> io::Result<Segment> {
+    let segment = |file: File| -> io::Result<(Segment, bool)> {
+        let metadata = file.metadata()?;
+        if !metadata.is_file() {
+            return Err(io::ErrorKind::IsADirectory.into());
+        }
+        let mut index = String::new();
+        match open(&index_name(name)) {
+            Ok(file) => drop(file.take(INDEX_MAX_BYTES).read_to_string(&mut index)?),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            Err(error) => return Err(error),
+        }
+        let prefix = format!("{} ", metadata.ino());
+        let mut lines = index.lines();
+        let listed: Option<u64> = lines.find_map(|line| line.strip_prefix(&prefix)?.parse().ok());
+        let start = listed.unwrap_or(0);
+        let end = start.saturating_add(metadata.len());
+        Ok((Segment { file, start, end }, listed.is_some()))
+    };
+    let (mut found, _) = segment(open(name)?)?;
+    // A rotation leaves one name unused for a moment. Files only move to higher numbers.
+    let mut missing = 0;
+    for number in 1..LogOptions::MAX_FILES {
+        if found.start <= offset || missing > 1 {
+            break;
+        }
+        match open(&file_name(name, number)) {
+            Ok(file) => {
+                missing = 0;
+                let (older, is_listed) = segment(file)?;
+                if is_listed && older.end <= offset {
+                    break;
+                }
+                if is_listed && older.start < found.start {
+                    found = older;
+                }
+            }
+            Err(error) if error.kind() == io::ErrorKind::NotFound => missing += 1,
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(found)
+}
