@@ -1,46 +1,15 @@
-//! What principals may do on an agent and see of it, by the lists of `--acls` (Mesos:
+//! Applies the ACL file to the objects of an agent: containers, sandboxes and tasks (Mesos:
 //! docs/authorization.md, src/authorizer/local/authorizer.cpp).
 
 use caprock_agent_core::view::{AgentView, ExecutorView, FrameworkView};
-use caprock_http::acl::{Common, Entity, OfUsers};
+use caprock_http::acl::{Action as List, Common};
 use serde::Deserialize;
 
-/// All lists; without any, everything is allowed.
+/// The ACLs of an agent. Without any, everything is allowed.
 #[derive(Debug, Default, Deserialize)]
-#[serde(default)]
+#[serde(transparent)]
 pub struct Acls {
-    #[serde(flatten)]
     pub common: Common,
-    access_sandboxes: Vec<OfUsers>,
-    view_containers: Vec<OfUsers>,
-    launch_nested_containers_as_user: Vec<OfUsers>,
-    launch_nested_containers_under_parent_with_user: Vec<OfUsers>,
-    launch_nested_container_sessions_as_user: Vec<OfUsers>,
-    launch_nested_container_sessions_under_parent_with_user: Vec<OfUsers>,
-    kill_nested_containers: Vec<OfUsers>,
-    wait_nested_containers: Vec<OfUsers>,
-    remove_nested_containers: Vec<OfUsers>,
-    attach_containers_input: Vec<OfUsers>,
-    attach_containers_output: Vec<OfUsers>,
-    launch_standalone_containers: Vec<OfUsers>,
-    kill_standalone_containers: Vec<OfUsers>,
-    wait_standalone_containers: Vec<OfUsers>,
-    remove_standalone_containers: Vec<OfUsers>,
-    view_standalone_containers: Vec<OfUsers>,
-    prune_images: Vec<PruneImages>,
-    mark_resource_providers_gone: Vec<MarkProvidersGone>,
-}
-
-#[derive(Debug, Deserialize)]
-struct PruneImages {
-    principals: Entity,
-    images: Entity,
-}
-
-#[derive(Debug, Deserialize)]
-struct MarkProvidersGone {
-    principals: Entity,
-    resource_providers: Entity,
 }
 
 /// What can be done with a container.
@@ -56,7 +25,34 @@ pub enum Action {
     View,
 }
 
-/// Whose a container is.
+impl Action {
+    fn of_nested(self) -> List {
+        match self {
+            Self::Launch => List::LaunchNestedUnderParent,
+            Self::LaunchSession => List::LaunchSessionsUnderParent,
+            Self::Kill => List::KillNestedContainers,
+            Self::Wait => List::WaitNestedContainers,
+            Self::Remove => List::RemoveNestedContainers,
+            Self::AttachInput => List::AttachContainersInput,
+            Self::AttachOutput => List::AttachContainersOutput,
+            Self::View => List::ViewContainers,
+        }
+    }
+
+    fn of_standalone(self) -> List {
+        match self {
+            Self::Launch | Self::LaunchSession => List::LaunchStandaloneContainers,
+            Self::Kill => List::KillStandaloneContainers,
+            Self::Wait => List::WaitStandaloneContainers,
+            Self::Remove => List::RemoveStandaloneContainers,
+            Self::AttachInput => List::AttachContainersInput,
+            Self::AttachOutput => List::AttachContainersOutput,
+            Self::View => List::ViewStandaloneContainers,
+        }
+    }
+}
+
+/// The owner of a container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Owner<'a> {
     /// The user of the executor that it is, or that it lies below.
@@ -66,29 +62,13 @@ pub enum Owner<'a> {
 }
 
 impl Acls {
-    /// Whether this principal may read the sandbox of an executor that runs as a user; none if
-    /// nobody remembers the user.
+    /// Whether this principal may read the sandbox of a user, or of an unknown user.
     pub fn may_access_sandbox(&self, principal: Option<&str>, user: Option<&str>) -> bool {
-        let acls = &self.access_sandboxes;
-        self.common.decide_user(acls, principal, user)
+        self.common.allows(List::AccessSandboxes, principal, user)
     }
 
-    /// Whether this principal may delete images that nobody uses.
-    pub fn may_prune_images(&self, principal: Option<&str>) -> bool {
-        let pairs = self.prune_images.iter();
-        let pairs = pairs.map(|acl| (&acl.principals, &acl.images));
-        self.common.decide(pairs, principal, None)
-    }
-
-    /// Whether this principal may give up a resource provider.
-    pub fn may_mark_provider_gone(&self, principal: Option<&str>) -> bool {
-        let pairs = self.mark_resource_providers_gone.iter();
-        let pairs = pairs.map(|acl| (&acl.principals, &acl.resource_providers));
-        self.common.decide(pairs, principal, None)
-    }
-
-    /// Whether this principal may do this with a container. `command_user` is whom the command
-    /// of a launch names.
+    /// Whether this principal may do this with a container. `command_user` is the user that the
+    /// command of a launch names.
     pub fn may(
         &self,
         principal: Option<&str>,
@@ -96,41 +76,16 @@ impl Acls {
         owner: Owner<'_>,
         command_user: Option<&str>,
     ) -> bool {
-        let decide = |acls, user| self.common.decide_user(acls, principal, user);
+        let allows = |list, user| self.common.allows(list, principal, user);
         let Owner::Executor(user) = owner else {
-            return decide(self.of_standalone(action), command_user);
+            return allows(action.of_standalone(), command_user);
         };
         let as_user = match action {
-            Action::Launch => &self.launch_nested_containers_as_user,
-            Action::LaunchSession => &self.launch_nested_container_sessions_as_user,
-            _ => return decide(self.of_nested(action), Some(user)),
+            Action::Launch => List::LaunchNestedAsUser,
+            Action::LaunchSession => List::LaunchSessionsAsUser,
+            _ => return allows(action.of_nested(), Some(user)),
         };
-        decide(as_user, command_user.or(Some(user))) && decide(self.of_nested(action), Some(user))
-    }
-
-    fn of_nested(&self, action: Action) -> &[OfUsers] {
-        match action {
-            Action::Launch => &self.launch_nested_containers_under_parent_with_user,
-            Action::LaunchSession => &self.launch_nested_container_sessions_under_parent_with_user,
-            Action::Kill => &self.kill_nested_containers,
-            Action::Wait => &self.wait_nested_containers,
-            Action::Remove => &self.remove_nested_containers,
-            Action::AttachInput => &self.attach_containers_input,
-            Action::AttachOutput => &self.attach_containers_output,
-            Action::View => &self.view_containers,
-        }
-    }
-
-    fn of_standalone(&self, action: Action) -> &[OfUsers] {
-        match action {
-            Action::Launch | Action::LaunchSession => &self.launch_standalone_containers,
-            Action::Kill => &self.kill_standalone_containers,
-            Action::Wait => &self.wait_standalone_containers,
-            Action::Remove => &self.remove_standalone_containers,
-            Action::AttachInput => &self.attach_containers_input,
-            Action::AttachOutput => &self.attach_containers_output,
-            Action::View => &self.view_standalone_containers,
-        }
+        allows(as_user, command_user.or(Some(user))) && allows(action.of_nested(), Some(user))
     }
 
     /// A copy without the frameworks and tasks that are hidden from this principal.

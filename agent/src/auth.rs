@@ -1,23 +1,18 @@
-//! Who asks the agent: operators prove it with a principal and a secret, executors with the
+//! Authenticates the callers of an agent: operators by password or certificate, executors by the
 //! token that they were launched with (Mesos: docs/authentication.md, docs/authorization.md).
+
+use std::net::SocketAddr;
 
 use anyhow::{Context, bail};
 use caprock_http::Reply;
 use caprock_http::credentials::{self, Credentials};
+use caprock_http::policy::{self, Flag, Realm};
 use caprock_http::source;
 use caprock_http::token::{Claims, Key};
 use caprock_tls::{Mode, Peer};
 use http::{Extensions, HeaderMap};
 
 use crate::config::AgentConfig;
-
-/// A group of endpoints for which authentication is switched on or off together.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Realm {
-    ReadOnly,
-    ReadWrite,
-    Executor,
-}
 
 /// Who sends a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -70,8 +65,7 @@ impl ExecutorIdentity {
 #[derive(Debug, Default)]
 pub struct Authenticator {
     credentials: Credentials,
-    read_only: bool,
-    read_write: bool,
+    enabled: Vec<Flag>,
     executors: Option<Key>,
 }
 
@@ -87,23 +81,37 @@ impl Authenticator {
         if config.authenticate_http_executors && key.is_none() {
             bail!("--authenticate-http-executors needs --jwt-secret-key");
         }
-        // Where everybody has to prove who he is, so have operators.
-        let always = config.tls.tls == Mode::Require;
+        let tls = config.tls.tls == Mode::Require;
+        let flags = [
+            (Flag::ReadOnly, tls || config.authenticate_http_readonly),
+            (Flag::ReadWrite, tls || config.authenticate_http_readwrite),
+            (Flag::Executors, config.authenticate_http_executors),
+        ];
+        let enabled = flags.into_iter();
+        let enabled = enabled.filter_map(|(flag, is_set)| is_set.then_some(flag));
         Ok(Self {
             credentials,
-            read_only: always || config.authenticate_http_readonly,
-            read_write: always || config.authenticate_http_readwrite,
+            enabled: enabled.collect(),
             executors: key.filter(|_| config.authenticate_http_executors),
         })
     }
 
-    /// The key of executors' tokens, if they have to prove who they are.
+    /// Warns if anonymous callers can launch containers.
+    pub fn warn_if_open(&self, listen: SocketAddr) {
+        if Realm::ReadWrite.required_by(&self.enabled).is_none() {
+            let fix = "start the agent with --tls require, or with --http-credentials and \
+                       --authenticate-http-readwrite";
+            let as_root = rustix::process::geteuid().is_root();
+            policy::warn_of_anonymous_commands(listen, as_root, fix);
+        }
+    }
+
+    /// The key of executors' tokens, if executors have to authenticate.
     pub fn executor_key(&self) -> Option<&Key> {
         self.executors.as_ref()
     }
 
-    /// Who sends the request. Executors may use the endpoints of operators, too: they launch
-    /// containers there.
+    /// The caller of a request. Executors also use the operator API, to launch nested containers.
     ///
     /// # Errors
     /// The answer 401.
@@ -114,14 +122,12 @@ impl Authenticator {
         extensions: &Extensions,
     ) -> Result<Caller, Box<Reply>> {
         let peer = extensions.get::<Peer>();
-        let (required, name) = match realm {
-            Realm::ReadOnly => (self.read_only, "mesos-agent-readonly"),
-            Realm::ReadWrite => (self.read_write, "mesos-agent-readwrite"),
-            Realm::Executor => (self.executors.is_some(), "mesos-agent-executor"),
+        let name = match realm.required_by(&self.enabled) {
+            None => return Ok(Caller::Operator(None)),
+            Some(Flag::ReadOnly) => "mesos-agent-readonly",
+            Some(Flag::Executors) => "mesos-agent-executor",
+            Some(_) => "mesos-agent-readwrite",
         };
-        if !required {
-            return Ok(Caller::Operator(None));
-        }
         let token = credentials::token(headers, "bearer");
         if let (Some(key), Some(token)) = (&self.executors, token)
             && let Some(identity) = key.verify(token).and_then(ExecutorIdentity::of)
@@ -158,11 +164,11 @@ mod tests {
     }
 
     #[test]
-    fn executors_prove_who_they_are() {
+    fn executors_authenticate_with_their_token() {
         let key = Key::new(b"secret");
         let authenticator = Authenticator {
             executors: Some(key.clone()),
-            read_write: true,
+            enabled: vec![Flag::ReadWrite, Flag::Executors],
             ..Authenticator::default()
         };
         let identity = ExecutorIdentity {
@@ -193,7 +199,7 @@ mod tests {
     fn operators_have_secrets() {
         let authenticator = Authenticator {
             credentials: Credentials::parse("alice wonder").unwrap(),
-            read_only: true,
+            enabled: vec![Flag::ReadOnly],
             ..Authenticator::default()
         };
         let status = |realm, headers: &HeaderMap| {

@@ -114,18 +114,18 @@ pub struct AgentConfig {
     /// File of the principals and secrets of operators
     #[arg(long, value_name = "FILE", help_heading = "Authentication")]
     pub http_credentials: Option<String>,
-    /// Access control lists: a file, or JSON
+    /// ACLs and role bindings, as a file or JSON; see docs/reference/acls.md
     #[arg(long, value_name = "FILE|JSON", help_heading = "Authentication")]
     pub acls: Option<String>,
-    /// Origins whose web pages may read answers in a browser, such as https://ui.example.com, or *
-    /// for all
+    /// Origins whose web pages may use the API, such as https://ui.example.com; * lets every page
+    /// read, but not change anything
     #[arg(long, value_name = "ORIGIN,...", help_heading = "Authentication")]
     pub cors_allow_origin: Option<Cors>,
-    /// Ask for credentials on endpoints that only read
+    /// Require authentication for reading state
     #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1)]
     #[arg(default_missing_value = "true", help_heading = "Authentication")]
     pub authenticate_http_readonly: bool,
-    /// Ask for credentials on endpoints that change something
+    /// Require authentication for changes and for the operator API
     #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1)]
     #[arg(default_missing_value = "true", help_heading = "Authentication")]
     pub authenticate_http_readwrite: bool,

@@ -1,7 +1,7 @@
 //! The agent's one port: the executor API, the operator API, and the endpoints that tools
 //! written for Mesos read.
 //!
-//! Reading order: `route`, `executor`, `operator`, then the `legacy` readers.
+//! Reading order: `table`, `route`, `executor`, `operator`, then the `legacy` readers.
 
 mod access;
 mod byte_range;
@@ -19,6 +19,7 @@ mod route;
 mod sandbox_file;
 mod session;
 mod state;
+pub mod table;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -29,7 +30,7 @@ use caprock_http::{Reply, reply};
 use http::StatusCode;
 
 use crate::acl::Acls;
-use crate::auth::Authenticator;
+use crate::auth::{Authenticator, Caller};
 use crate::config::AgentConfig;
 use crate::containerizer::Containerizer;
 use crate::inbox::Inbox;
@@ -56,6 +57,14 @@ pub struct Context {
 }
 
 impl Context {
+    /// The context for the request of this caller.
+    fn of(&self, caller: &Caller) -> Self {
+        Self {
+            principal: caller.principal().map(str::to_owned),
+            ..self.clone()
+        }
+    }
+
     fn is_recovered(&self) -> bool {
         self.recovered.load(Ordering::Acquire)
     }

@@ -42,6 +42,7 @@ pub mod signals;
 pub mod timers;
 mod volumes;
 
+pub use self::http::table::api_reference;
 pub use caprock_agent_core::config::{ReconfigurationPolicy, Recover};
 pub use config::AgentConfig;
 pub use containerizer::groups::can_limit_containers;

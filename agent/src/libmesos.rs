@@ -33,6 +33,7 @@ async fn connect(context: &Context, pid: &Pid) -> io::Result<Link> {
 
 /// Takes one message.
 pub async fn take(context: Context, letter: Letter) -> Result<(), Box<Reply>> {
+    letter.admit(crate::http::table::MESSAGES)?;
     let call = Box::new(executor::read(&letter.message, &context.config.limits)?);
     validate::executor_call(&call).map_err(reply::bad_request)?;
     if call.r#type() == call::Type::Subscribe {

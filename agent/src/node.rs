@@ -64,6 +64,7 @@ async fn serve(mut config: AgentConfig, mut signals: Signals) -> anyhow::Result<
     core.limits_are_enforced = tools.groups.is_ok();
 
     let authenticator = Authenticator::new(&config)?;
+    authenticator.warn_if_open(config.listen);
     let acls = acl::read(config.acls.as_deref())?;
 
     let (inbox, messages) = Inbox::new();

@@ -3,6 +3,8 @@
 //! Reading order: [`cli`] (every command with its flags), [`cmd`] (a file per command),
 //! [`config_file`], [`output`].
 
+#[cfg(test)]
+mod access_reference;
 mod cli;
 mod cmd;
 mod config_file;
@@ -12,6 +14,7 @@ mod output;
 #[cfg(test)]
 mod reference;
 mod stop;
+mod user;
 
 use std::process::ExitCode;
 

@@ -1,65 +1,135 @@
-//! Who may say what to a master: which roles a certificate has to have for each kind of message.
+//! Applies the access [`table`] to the requests of a master.
 //!
-//! | Message | From |
-//! |---|---|
-//! | the members' own log | masters |
-//! | sessions of agents | agents |
-//! | who leads | everybody in the cluster |
-//! | other commands of the quorum | operators, and masters |
-//! | requests that somebody passes on | masters, gateways |
+//! `listen` calls [`check_peer`] for HTTP and [`check_grpc`] for gRPC. `http::server` applies the
+//! rule of each route, and [`check_call`] that of each call of the operator API.
 
-use caprock_http::accept;
-use caprock_model::AgentId;
-use caprock_proto::caprock::admin::admin_server;
-use caprock_proto::caprock::raft::raft_server;
-use caprock_proto::caprock::session::agent_session_server;
+pub mod gateway;
+mod reference;
+pub mod table;
+
+use caprock_http::{Reply, accept, policy, reply};
+use caprock_model::{AgentId, FrameworkId, roles_of};
+use caprock_proto::mesos::v1::scheduler;
 use caprock_tls::{Identity, NotAllowed, Peer, Role};
-use http::Request;
 use http::request::Parts;
+use http::{Request, StatusCode};
 use tonic::Status;
 
 use crate::context::Master;
 use crate::gateway::headers::{
     self, DRIVER_PROOF, FORWARDED_BY, PRINCIPAL, RESUMES, TERM, VOUCHED_ACCEPT,
 };
+pub use reference::api_reference;
 
-/// What only masters and gateways say, beside the requests that they pass on.
+/// Headers that only masters and gateways add, to the requests that they forward.
 const BETWEEN_MEMBERS: [http::HeaderName; 5] =
     [FORWARDED_BY, DRIVER_PROOF, TERM, RESUMES, PRINCIPAL];
 
-/// Checks that whoever sends a request may say this.
+/// Checks that only masters and gateways forward HTTP requests.
 ///
 /// # Errors
-/// It takes another role.
-pub fn check<B>(request: &Request<B>) -> Result<(), NotAllowed> {
-    let (Some(peer), Some(roles)) = (request.extensions().get::<Peer>(), roles(request)) else {
+/// The sender's certificate has another role, or is missing where TLS is required.
+pub fn check_peer<B>(request: &Request<B>) -> Result<(), NotAllowed> {
+    let headers = request.headers();
+    let mut internal = BETWEEN_MEMBERS.into_iter();
+    let is_forwarded = internal.any(|name| headers.contains_key(name))
+        || accept::content_type(headers) == Some(VOUCHED_ACCEPT);
+    match request.extensions().get::<Peer>() {
+        Some(peer) if is_forwarded => peer.check_role(&[Role::Master, Role::Gateway]),
+        _ => Ok(()),
+    }
+}
+
+/// Applies the table to a gRPC request, and returns the caller's principal.
+///
+/// # Errors
+/// The method is not declared, or the caller may not use it.
+pub fn check_grpc(master: &Master, parts: &Parts) -> Result<Option<String>, Status> {
+    let path = parts.uri.path();
+    let Some(method) = table::GRPC.iter().find(|method| method.path == path) else {
+        return Err(Status::unimplemented(format!("unknown method {path}")));
+    };
+    let peer = parts.extensions.get::<Peer>();
+    let peer = peer.ok_or_else(|| Status::internal("the request has no peer"))?;
+    let deny = |reason: String| {
+        master.tls.note_refusal(peer, &reason);
+        Status::permission_denied(reason)
+    };
+    // Older gateways forward the gRPC requests of their clients under their own certificate.
+    if parts.headers.contains_key(FORWARDED_BY) {
+        return Err(deny("gRPC is not forwarded: connect to a master".into()));
+    }
+    if !method.roles.is_empty() {
+        let checked = peer.check_role(method.roles);
+        checked.map_err(|error| match error {
+            NotAllowed::Nobody { .. } if method.roles.contains(&Role::Operator) => {
+                deny(format!("{error}; run `caprock login` first"))
+            }
+            _ => deny(error.to_string()),
+        })?;
+    }
+    // A master's key can sign any certificate, so ACLs could not restrain it. This is also how an
+    // administrator who is locked out by the ACLs gets back in.
+    if peer.identity().map(Identity::role) == Some(Role::Master) {
+        return Ok(peer.principal());
+    }
+    let principal = master.authenticator.identify(parts);
+    if principal.is_none() && master.authenticator.requires(method.rule.realm) {
+        return Err(Status::unauthenticated(
+            "this command requires authentication: run `caprock login` first",
+        ));
+    }
+    let acls = &master.acls.common;
+    let authorized = method.rule.authorize(acls, principal.as_deref(), path);
+    authorized.map_err(|denied| deny(denied.to_string()))?;
+    Ok(principal)
+}
+
+/// Applies the table to a call of the operator API, and returns the caller's principal.
+///
+/// # Errors
+/// The response 401, 403 or 501.
+pub fn check_call(
+    master: &Master,
+    parts: &Parts,
+    name: &str,
+) -> Result<Option<String>, Box<Reply>> {
+    let rule = policy::rule_of_call(table::CALLS, name)?;
+    rule.check_origin(&parts.extensions)?;
+    let principal = master.authenticator.authenticate(rule.realm, parts)?;
+    rule.authorize(&master.acls.common, principal.as_deref(), name)?;
+    Ok(principal)
+}
+
+/// Checks that UPDATE_FRAMEWORK adds only roles that the framework could have subscribed with.
+///
+/// # Errors
+/// The response 403.
+pub fn check_framework_update(
+    master: &Master,
+    call: &scheduler::Call,
+    caller: Option<&str>,
+) -> Result<(), Box<Reply>> {
+    let (Some(update), Some(id)) = (&call.update_framework, &call.framework_id) else {
         return Ok(());
     };
-    peer.check_role(roles)
-}
-
-/// The roles that a request takes; none if it is for other rules to say.
-fn roles<B>(request: &Request<B>) -> Option<&'static [Role]> {
-    let headers = request.headers();
-    if !accept::is_grpc(headers) {
-        let between_members = BETWEEN_MEMBERS
-            .iter()
-            .any(|name| headers.contains_key(name))
-            || accept::content_type(headers) == Some(VOUCHED_ACCEPT);
-        return between_members.then_some(&[Role::Master, Role::Gateway]);
-    }
-    let mut path = request.uri().path().trim_start_matches('/').split('/');
-    match (path.next()?, path.next()?) {
-        (raft_server::SERVICE_NAME, _) => Some(&[Role::Master]),
-        (agent_session_server::SERVICE_NAME, _) => Some(&[Role::Agent]),
-        (admin_server::SERVICE_NAME, "QuorumStatus" | "WatchLeader") => Some(&Role::ALL),
-        (admin_server::SERVICE_NAME, _) => Some(&[Role::Operator, Role::Master]),
-        _ => None,
+    let registry = master.published.registry();
+    let Some(framework) = registry.framework(&FrameworkId::from(id)) else {
+        return Ok(());
+    };
+    let principal = framework.info.principal.as_deref().or(caller);
+    let mut roles = roles_of(&update.framework_info).into_iter();
+    match roles.find(|role| !master.acls.may_register(principal, role.as_str())) {
+        Some(role) => {
+            let text = format!("Not authorized to use role '{role}'");
+            Err(Box::new(reply::text(StatusCode::FORBIDDEN, text)))
+        }
+        None => Ok(()),
     }
 }
 
-/// The principal that a certificate proves: that of the sender, or of whoever a master or gateway
-/// speaks for.
+/// The principal that a certificate proves: that of the sender, or that of the client for which a
+/// master or gateway forwards the request.
 pub fn certified_principal(parts: &Parts) -> Option<String> {
     let peer = parts.extensions.get::<Peer>()?;
     let role = peer.identity().map(Identity::role);
@@ -70,28 +140,28 @@ pub fn certified_principal(parts: &Parts) -> Option<String> {
     }
 }
 
-/// Checks that the ACLs let an agent in. Its principal is the id in its certificate.
+/// Checks that the ACLs allow an agent to register. Its principal is the ID in its certificate.
 ///
 /// # Errors
-/// They do not.
+/// The ACLs deny it.
 pub fn check_registration(master: &Master, peer: Option<&Peer>) -> Result<(), Status> {
     let principal = peer.and_then(Peer::identity).map(Identity::id);
     if master.acls.may_register_agent(principal) {
         return Ok(());
     }
     let who = principal.unwrap_or("an agent without a certificate");
-    let refused = format!("the list register_agents in --acls of the masters keeps out {who}");
+    let refused = format!("the masters' --acls deny register_agents to {who}");
     if let Some(peer) = peer {
         master.tls.note_refusal(peer, &refused);
     }
     Err(Status::permission_denied(refused))
 }
 
-/// Checks that an agent speaks for itself. Its certificate names the agent or, if it is of a PKI
-/// that knows no agents, the host that it runs on.
+/// Checks that an agent uses its own ID. Its certificate names the agent or, if an external PKI
+/// issued it, the agent's host.
 ///
 /// # Errors
-/// It speaks for another one.
+/// The ID belongs to another agent.
 pub fn check_agent(master: &Master, peer: Option<&Peer>, id: &str) -> Result<(), Status> {
     let shown = peer.and_then(|peer| Some((peer, peer.certificate.as_ref()?, peer.identity()?)));
     let Some((peer, certificate, identity)) = shown else {
@@ -124,8 +194,6 @@ mod tests {
 
     use super::*;
 
-    const GRPC: (&str, &str) = ("content-type", "application/grpc");
-
     fn peer(role: Option<Role>, mode: Mode) -> Peer {
         let own = IpAddr::from([10, 0, 0, 1]);
         let certificate = role.map(|role| {
@@ -150,59 +218,26 @@ mod tests {
         request.extension(peer).body(()).unwrap()
     }
 
-    /// Each kind of message, and who may send it.
-    const KINDS: [(&str, (&str, &str), &[Role]); 9] = [
-        ("/caprock.raft.Raft/Vote", GRPC, &[Role::Master]),
-        ("/caprock.raft.Raft/NoSuchCall", GRPC, &[Role::Master]),
-        ("/caprock.session.AgentSession/Open", GRPC, &[Role::Agent]),
-        (
-            "/caprock.admin.Admin/RemoveMember",
-            GRPC,
-            &[Role::Master, Role::Operator],
-        ),
-        (
-            "/caprock.admin.Admin/SaveSnapshot",
-            GRPC,
-            &[Role::Master, Role::Operator],
-        ),
-        ("/caprock.admin.Admin/WatchLeader", GRPC, &Role::ALL),
-        (
-            "/api/v1/scheduler",
-            ("caprock-resumes", "1"),
-            &[Role::Master, Role::Gateway],
-        ),
-        (
-            "/api/v1/scheduler",
-            ("content-type", VOUCHED_ACCEPT),
-            &[Role::Master, Role::Gateway],
-        ),
-        (
-            "/api/v1",
-            ("caprock-forwarded-by", "x"),
-            &[Role::Master, Role::Gateway],
-        ),
-    ];
-
     #[test]
-    fn each_kind_of_message_takes_its_role() {
-        for (path, header, allowed) in KINDS {
+    fn only_masters_and_gateways_forward_requests() {
+        for header in [
+            ("caprock-resumes", "1"),
+            ("content-type", VOUCHED_ACCEPT),
+            ("caprock-forwarded-by", "x"),
+        ] {
             for mode in [Mode::Allow, Mode::Require] {
+                let passes = |role| check_peer(&request("/api/v1", header, peer(role, mode)));
                 for role in Role::ALL {
-                    let passes = check(&request(path, header, peer(Some(role), mode))).is_ok();
-                    assert_eq!(
-                        passes,
-                        allowed.contains(&role),
-                        "{path} {header:?} from {role}"
-                    );
+                    let forwards = matches!(role, Role::Master | Role::Gateway);
+                    assert_eq!(passes(Some(role)).is_ok(), forwards, "{header:?}, {role}");
                 }
-                let passes = check(&request(path, header, peer(None, mode))).is_ok();
-                assert_eq!(passes, mode == Mode::Allow, "{path} {header:?} from nobody");
+                assert_eq!(passes(None).is_ok(), mode == Mode::Allow, "{header:?}");
             }
         }
     }
 
     #[test]
-    fn only_masters_and_gateways_speak_for_others() {
+    fn only_masters_and_gateways_name_another_principal() {
         let principal = |role, forwarded: bool| {
             let header = match forwarded {
                 true => "caprock-forwarded-by",

@@ -1,101 +1,55 @@
-//! Access control lists of Mesos' local authorizer: who may register frameworks in which
-//! roles, run tasks as whom, see or change what. The first entry that matches decides.
-//! Mesos: src/authorizer/local/authorizer.cpp.
+//! Applies the ACL file to the objects of a master: frameworks, tasks, roles, reservations and
+//! agents (Mesos: src/authorizer/local/authorizer.cpp).
 
 mod agents;
 mod operations;
 mod users;
 
-use caprock_http::acl::{self, BadAcls, Common, Entity, OfRoles, OfUsers};
+use caprock_http::acl::{self, Action, BadAcls, Common};
 use serde::Deserialize;
 
 pub use users::Viewer;
 
-/// All lists; without any, everything is allowed.
+/// The ACLs of a master. Without any, everything is allowed.
 #[derive(Debug, Default, Deserialize)]
-#[serde(default)]
+#[serde(transparent)]
 pub struct Acls {
-    /// What agents have, too.
-    #[serde(flatten)]
     pub common: Common,
-    run_tasks: Vec<OfUsers>,
-    register_frameworks: Vec<RegisterFrameworks>,
-    teardown_frameworks: Vec<TeardownFrameworks>,
-    update_weights: Vec<OfRoles>,
-    get_quotas: Vec<OfRoles>,
-    update_quotas: Vec<OfRoles>,
-    #[serde(flatten)]
-    operations: operations::Lists,
-    #[serde(flatten)]
-    agents: agents::Lists,
-}
-
-#[derive(Debug, Deserialize)]
-struct RegisterFrameworks {
-    principals: Entity,
-    roles: Entity,
-}
-
-#[derive(Debug, Deserialize)]
-struct TeardownFrameworks {
-    principals: Entity,
-    framework_principals: Entity,
 }
 
 impl Acls {
-    /// Reads the lists that the flag names; none without the flag.
+    /// Reads the ACLs that the flag names.
     pub fn new(value: Option<&str>) -> Result<Self, BadAcls> {
         acl::read(value)
     }
 
     /// Whether this principal may subscribe a framework in this role.
     pub fn may_register(&self, principal: Option<&str>, role: &str) -> bool {
-        self.decide(
-            self.register_frameworks
-                .iter()
-                .map(|acl| (&acl.principals, &acl.roles)),
-            principal,
-            Some(role),
-        )
+        self.allows(Action::RegisterFrameworks, principal, Some(role))
     }
 
-    /// Whether this principal may tear down a framework of that one.
-    pub fn may_teardown(&self, principal: Option<&str>, framework: Option<&str>) -> bool {
-        self.decide(
-            self.teardown_frameworks
-                .iter()
-                .map(|acl| (&acl.principals, &acl.framework_principals)),
-            principal,
-            framework,
-        )
+    /// Whether this principal may tear down a framework of the principal `owner`.
+    pub fn may_teardown(&self, principal: Option<&str>, owner: Option<&str>) -> bool {
+        self.allows(Action::TeardownFrameworks, principal, owner)
     }
 
     /// Whether this principal may set the weight of a role.
     pub fn may_update_weight(&self, principal: Option<&str>, role: &str) -> bool {
-        self.decide_role(&self.update_weights, principal, role)
+        self.allows(Action::UpdateWeights, principal, Some(role))
     }
 
     /// Whether this principal may see the quota of a role.
     pub fn may_get_quota(&self, principal: Option<&str>, role: &str) -> bool {
-        self.decide_role(&self.get_quotas, principal, role)
+        self.allows(Action::GetQuotas, principal, Some(role))
     }
 
     /// Whether this principal may set or remove the quota of a role.
     pub fn may_update_quota(&self, principal: Option<&str>, role: &str) -> bool {
-        self.decide_role(&self.update_quotas, principal, role)
+        self.allows(Action::UpdateQuotas, principal, Some(role))
     }
 
-    fn decide_role(&self, acls: &[OfRoles], principal: Option<&str>, role: &str) -> bool {
-        self.common.decide_role(acls, principal, role)
-    }
-
-    fn decide<'a>(
-        &self,
-        acls: impl Iterator<Item = (&'a Entity, &'a Entity)>,
-        subject: Option<&str>,
-        object: Option<&str>,
-    ) -> bool {
-        self.common.decide(acls, subject, object)
+    fn allows(&self, action: Action, principal: Option<&str>, object: Option<&str>) -> bool {
+        self.common.allows(action, principal, object)
     }
 }
 
@@ -127,6 +81,13 @@ mod tests {
         assert!(!acls.may_register(None, "qa"));
         assert!(acls.may_teardown(Some("alice"), Some("bob")));
         assert!(!acls.may_teardown(Some("bob"), Some("bob")));
+    }
+
+    #[test]
+    fn principal_that_may_run_no_framework_may_run_no_job() {
+        let acls = acls();
+        assert!(acls.may_run_job(Some("bob"), "root"));
+        assert!(!acls.may_run_job(Some("eve"), "root"));
     }
 
     #[test]

@@ -1,68 +1,56 @@
-//! HTTP basic authentication against a file of credentials, switched on per realm
-//! (Mesos: docs/authentication.md, src/authentication/http/basic_authenticator_factory.cpp).
+//! Authenticates the callers of a master by password or certificate (Mesos:
+//! docs/authentication.md, src/authentication/http/basic_authenticator_factory.cpp).
 
 use anyhow::Context;
+use caprock_http::Reply;
+use caprock_http::credentials::{self, Credentials};
+use caprock_http::policy::{self, Flag, Realm};
 use caprock_libprocess::cram_md5;
 use caprock_tls::Mode;
 use http::request::Parts;
-
-use caprock_http::Reply;
-use caprock_http::credentials::{self, Credentials};
 
 use crate::access;
 use crate::config::MasterConfig;
 use crate::gateway::headers::DRIVER_PROOF;
 
-/// A group of endpoints for which authentication is switched on or off together.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Realm {
-    /// The scheduler API.
-    Scheduler,
-    /// Endpoints that show the state.
-    ReadOnly,
-    /// Endpoints that change it.
-    ReadWrite,
-}
+/// How to close a cluster that runs commands for anonymous callers.
+pub const FIX: &str = "start the masters with --tls require, or with --credentials, \
+                       --authenticate-http-frameworks and --authenticate-http-readwrite";
 
-impl Realm {
-    /// The name in the challenge.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Scheduler => "mesos-master-scheduler",
-            Self::ReadOnly => "mesos-master-readonly",
-            Self::ReadWrite => "mesos-master-readwrite",
-        }
-    }
-}
-
-/// Checks who sends a request.
+/// Finds the principal of a request.
 #[derive(Debug, Default)]
 pub struct Authenticator {
     credentials: Credentials,
-    scheduler: bool,
-    drivers: bool,
-    read_only: bool,
-    read_write: bool,
+    enabled: Vec<Flag>,
 }
 
 impl Authenticator {
-    /// Reads the credentials that the settings name.
+    /// Reads the credentials that the flags name.
     pub fn new(config: &MasterConfig) -> anyhow::Result<Self> {
-        let on = config.authenticate_http_frameworks
-            || config.authenticate_frameworks
-            || config.authenticate_http_readonly
-            || config.authenticate_http_readwrite;
-        let credentials =
-            Credentials::read(config.credentials.as_deref(), on).context("--credentials")?;
-        // Where everybody has to prove who he is, so have those who speak HTTP.
-        let always = config.tls.tls == Mode::Require;
+        let flags = [
+            (Flag::ReadOnly, config.authenticate_http_readonly),
+            (Flag::ReadWrite, config.authenticate_http_readwrite),
+            (Flag::HttpFrameworks, config.authenticate_http_frameworks),
+            (Flag::Frameworks, config.authenticate_frameworks),
+        ];
+        let needs_passwords = flags.iter().any(|(_, is_set)| *is_set);
+        let credentials = Credentials::read(config.credentials.as_deref(), needs_passwords)
+            .context("--credentials")?;
+        let requires_tls = config.tls.tls == Mode::Require;
+        let enabled = flags.into_iter();
+        let enabled = enabled.filter_map(|(flag, is_set)| (is_set || requires_tls).then_some(flag));
         Ok(Self {
             credentials,
-            drivers: config.authenticate_frameworks,
-            scheduler: always || config.authenticate_http_frameworks,
-            read_only: always || config.authenticate_http_readonly,
-            read_write: always || config.authenticate_http_readwrite,
+            enabled: enabled.collect(),
         })
+    }
+
+    /// Warns if anonymous callers can launch tasks. ACLs do not prevent that, because a framework
+    /// that does not authenticate can claim any principal.
+    pub fn warn_if_open(&self, config: &MasterConfig) {
+        if !self.requires(Realm::Scheduler) {
+            policy::warn_of_anonymous_commands(config.listen, config.root_submissions, FIX);
+        }
     }
 
     /// Whether this is the secret of the principal.
@@ -70,59 +58,67 @@ impl Authenticator {
         self.credentials.has(principal, secret)
     }
 
-    /// The principal of the request, by a certificate or by credentials: none where authentication
-    /// is off.
+    /// Whether the requests of a realm need a principal.
+    pub fn requires(&self, realm: Realm) -> bool {
+        realm.required_by(&self.enabled).is_some()
+    }
+
+    /// The principal that a password or a certificate proves.
+    pub fn identify(&self, parts: &Parts) -> Option<String> {
+        let by_password = self.credentials.principal(&parts.headers);
+        by_password.or_else(|| access::certified_principal(parts))
+    }
+
+    /// The principal of an HTTP request. As in Mesos, there is none if the realm needs none.
     ///
     /// # Errors
-    /// The answer 401 for missing or wrong credentials.
+    /// The response 401 for missing or wrong credentials.
     pub fn authenticate(&self, realm: Realm, parts: &Parts) -> Result<Option<String>, Box<Reply>> {
-        let required = match realm {
-            Realm::Scheduler => self.scheduler,
-            Realm::ReadOnly => self.read_only,
-            Realm::ReadWrite => self.read_write,
-        };
         if let Some(proof) = parts.headers.get(DRIVER_PROOF)
             && realm == Realm::Scheduler
         {
             return self.authenticate_driver(&String::from_utf8_lossy(proof.as_bytes()));
         }
-        if !required {
+        let Some(flag) = realm.required_by(&self.enabled) else {
             return Ok(None);
-        }
-        self.credentials
-            .principal(&parts.headers)
-            .or_else(|| access::certified_principal(parts))
-            .map(Some)
-            .ok_or_else(|| Box::new(unauthorized(realm)))
+        };
+        let principal = self.identify(parts);
+        principal.map(Some).ok_or_else(|| unauthorized(flag))
     }
 
-    /// As in Mesos a wrong secret is refused even where none is asked for. And the older protocol
-    /// must be no way around the credentials of the newer one.
+    /// As in Mesos, a wrong secret is rejected even if none is required.
     fn authenticate_driver(&self, proof: &str) -> Result<Option<String>, Box<Reply>> {
-        let is_required = self.drivers || self.scheduler;
+        let is_required = self.requires(Realm::Driver);
         match cram_md5::principal(&self.credentials, proof) {
             Some(principal) => Ok(Some(principal.to_owned())),
             None if !is_required && (proof.is_empty() || self.credentials.is_empty()) => Ok(None),
-            None => Err(Box::new(unauthorized(Realm::Scheduler))),
+            None => Err(unauthorized(Flag::Frameworks)),
         }
     }
 }
 
-fn unauthorized(realm: Realm) -> Reply {
-    credentials::unauthorized(&format!("Basic realm=\"{}\"", realm.as_str()))
+/// The response 401, with Mesos' name of the realm.
+fn unauthorized(flag: Flag) -> Box<Reply> {
+    let name = match flag {
+        Flag::ReadOnly => "readonly",
+        Flag::ReadWrite => "readwrite",
+        Flag::HttpFrameworks | Flag::Frameworks | Flag::Executors => "scheduler",
+    };
+    let challenge = format!("Basic realm=\"mesos-master-{name}\"");
+    Box::new(credentials::unauthorized(&challenge))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn nobody() -> Parts {
+    fn anonymous() -> Parts {
         http::Request::new(()).into_parts().0
     }
 
     fn authenticator() -> Authenticator {
         Authenticator {
-            scheduler: true,
+            enabled: vec![Flag::HttpFrameworks],
             ..Authenticator::default()
         }
     }
@@ -130,7 +126,7 @@ mod tests {
     #[test]
     fn the_challenge_names_the_realm() {
         let error = authenticator()
-            .authenticate(Realm::Scheduler, &nobody())
+            .authenticate(Realm::Scheduler, &anonymous())
             .unwrap_err();
         assert_eq!(
             error.headers()["www-authenticate"],
@@ -139,13 +135,13 @@ mod tests {
     }
 
     #[test]
-    fn a_realm_that_is_off_asks_nothing() {
-        let passed = authenticator().authenticate(Realm::ReadOnly, &nobody());
+    fn disabled_realm_needs_no_principal() {
+        let passed = authenticator().authenticate(Realm::ReadOnly, &anonymous());
         assert_eq!(passed.map_err(|r| r.status()), Ok(None));
     }
 
     #[test]
-    fn authentication_without_credentials_is_a_mistake() {
+    fn authentication_without_credentials_is_rejected_at_startup() {
         let config = MasterConfig {
             authenticate_http_readonly: true,
             ..MasterConfig::default()

@@ -47,6 +47,7 @@ mod requests;
 pub mod watchdog;
 mod zookeeper;
 
+pub use access::api_reference;
 pub use caprock_http::version::{CAPROCK_VERSION, MESOS_VERSION};
 pub use config::{FollowerMode, MasterConfig, MemberId};
 pub use node::run;

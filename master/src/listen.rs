@@ -1,37 +1,35 @@
-//! What comes in at the one port of a master: gRPC of members, agents and the command line, and
-//! everybody's HTTP.
+//! The one port of a master: gRPC from masters, agents and the CLI, HTTP, and libprocess messages.
 
 use std::sync::Arc;
 
 use caprock_http::accept;
 use caprock_http::limits::Limits;
 use caprock_http::open_files::Rank;
+use caprock_http::reply;
 use caprock_http::server::{AnyBody, Service, any_body};
-use caprock_http::{Reply, reply};
 use caprock_proto::caprock::raft::raft_server;
-use caprock_tls::{NotAllowed, Peer, Role, Tls};
+use caprock_tls::{Peer, Role};
 use http::{Request, Response, StatusCode};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use tokio::runtime::Handle;
-use tonic::Status;
 use tonic::service::Routes;
 use tower::ServiceExt;
 
 use crate::access;
 use crate::audit::Requester;
+use crate::context::Master;
 use crate::gateway::libmesos::Drivers;
 use crate::http::Server;
 
 /// Answers at the port of a master.
 #[derive(Debug)]
 pub struct Port {
-    pub member: u64,
+    pub master: Arc<Master>,
     pub drivers: Arc<Drivers>,
     pub limits: Limits,
     pub http: Server,
     pub grpc: Routes,
-    pub tls: Tls,
     /// The threads of the log, if it has its own.
     pub raft_threads: Option<Handle>,
 }
@@ -60,36 +58,36 @@ impl Service for Port {
     }
 
     async fn answer(&self, request: Request<Incoming>) -> Response<AnyBody> {
-        if let Err(refused) = access::check(&request) {
-            return self.refuse(&request, &refused);
+        if accept::is_grpc(request.headers()) {
+            let response = self.answer_grpc(request).await;
+            return response.map(|body| body.map_err(Into::into).boxed_unsync());
+        }
+        if let Err(refused) = access::check_peer(&request) {
+            if let Some(peer) = request.extensions().get::<Peer>() {
+                self.master.tls.note_refusal(peer, &refused.to_string());
+            }
+            return reply::text(StatusCode::FORBIDDEN, refused.to_string()).map(any_body);
         }
         if caprock_libprocess::is_message(&request) {
             return self.drivers.handle(request).await.map(any_body);
         }
-        let requester = Requester::of(&request, self.member);
-        if !accept::is_grpc(request.headers()) {
-            return requester
-                .scope(self.http.handle(request))
-                .await
-                .map(any_body);
-        }
-        let request = request.map(tonic::body::Body::new);
-        let Ok(response) = requester.scope(self.grpc.clone().oneshot(request)).await;
-        response.map(|body| body.map_err(Into::into).boxed_unsync())
+        let requester = Requester::of(&request, self.master.identity.member_id);
+        let answer = requester.scope(self.http.handle(request));
+        answer.await.map(any_body)
     }
 }
 
 impl Port {
-    fn refuse(&self, request: &Request<Incoming>, refused: &NotAllowed) -> Response<AnyBody> {
-        if let Some(peer) = request.extensions().get::<Peer>() {
-            self.tls.note_refusal(peer, &refused.to_string());
-        }
-        if accept::is_grpc(request.headers()) {
-            let status = Status::permission_denied(refused.to_string());
-            let response = status.into_http::<tonic::body::Body>();
-            return response.map(|body| body.map_err(Into::into).boxed_unsync());
-        }
-        let answer: Reply = reply::text(StatusCode::FORBIDDEN, refused.to_string());
-        answer.map(any_body)
+    async fn answer_grpc(&self, request: Request<Incoming>) -> Response<tonic::body::Body> {
+        let requester = Requester::of(&request, self.master.identity.member_id);
+        let (parts, body) = request.into_parts();
+        let principal = match access::check_grpc(&self.master, &parts) {
+            Ok(principal) => principal,
+            Err(status) => return status.into_http(),
+        };
+        let request = Request::from_parts(parts, tonic::body::Body::new(body));
+        let requester = requester.authenticated_as(principal);
+        let Ok(response) = requester.scope(self.grpc.clone().oneshot(request)).await;
+        response
     }
 }

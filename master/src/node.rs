@@ -115,6 +115,7 @@ async fn run_while_there_is_room(
     let listener = server::bind(config.listen)
         .with_context(|| format!("cannot listen on {}", config.listen))?;
     config.listen = listener.local_addr()?;
+    authenticator.warn_if_open(config);
     let tls = config.tls.start()?;
     let identities = Identities::start(config, tls.clone()).await?;
     let Parts {
@@ -162,11 +163,10 @@ async fn run_while_there_is_room(
     let port = Port {
         drivers,
         limits: master.config.limits.clone(),
-        member: master.identity.member_id,
+        master: Arc::clone(&master),
         http: Server::new(Arc::clone(&master)),
         grpc: routes(&master).prepare(),
         raft_threads: raft_threads.handle(),
-        tls: master.tls.clone(),
     };
     let cors = master.config.cors_allow_origin.clone().unwrap_or_default();
     let (stopping, stop) = oneshot::channel::<()>();

@@ -5,6 +5,8 @@
 //! `CAPROCK_TEST_KEEP` keeps the directories of all clusters, with the logs of their processes.
 
 mod access;
+mod access_objects;
+mod access_table;
 mod agent;
 mod agent_life;
 mod audit;

@@ -1,81 +1,89 @@
-//! Whether the one who asks may do so: executors reach what runs below them and nothing else,
-//! operators what the lists of `--acls` let them (Mesos: docs/authorization.md).
+//! Applies the access table to the requests of an agent. An executor may only use the containers
+//! nested in its own. Operators are subject to `--acls` (Mesos: docs/authorization.md).
 
 use caprock_agent_core::view::{AgentView, ExecutorView};
+use caprock_http::policy::{self, Route};
 use caprock_http::reply;
 use caprock_proto::mesos::v1::agent::Call;
 use caprock_proto::mesos::v1::agent::call::Type;
 use caprock_proto::mesos::v1::{CommandInfo, ContainerId};
 use caprock_tls::{Mode, Peer};
-use http::StatusCode;
+use http::{Extensions, HeaderMap, StatusCode};
 
+use super::table::{CALLS, Endpoint};
 use super::{Context, Refusal, nested};
 use crate::acl::{self, Action, Owner};
 use crate::auth::{Caller, ExecutorIdentity};
 
 /// What a call does with a container.
-struct Deed<'a> {
+struct ContainerUse<'a> {
     action: Action,
     container: &'a ContainerId,
     /// What it launches there.
     command: Option<&'a CommandInfo>,
 }
 
-/// Judges how somebody has come, where TLS is required: executors are on this machine, or have a
-/// token, and need not know TLS; everybody else does.
-pub fn check_peer(peer: Option<&Peer>, route: &str, caller: &Caller) -> Result<(), Refusal> {
+/// Applies the rule of a route, and returns the caller.
+pub fn check_route(
+    context: &Context,
+    route: &Route<Endpoint>,
+    headers: &HeaderMap,
+    extensions: &Extensions,
+) -> Result<Caller, Refusal> {
+    let (rule, authenticator) = (route.rule, &context.authenticator);
+    rule.check_origin(extensions)?;
+    let caller = authenticator.authenticate(rule.realm, headers, extensions)?;
+    check_transport(extensions.get::<Peer>(), route.endpoint, &caller)?;
+    let is_api = matches!(
+        route.endpoint,
+        Endpoint::ExecutorApi | Endpoint::OperatorApi
+    );
+    allow(is_api || matches!(caller, Caller::Operator(_)))?;
+    rule.authorize(&context.acls.common, caller.principal(), route.path)?;
+    Ok(caller)
+}
+
+/// With `--tls require`, only executors may use plaintext: from this machine, or with a token.
+fn check_transport(peer: Option<&Peer>, to: Endpoint, caller: &Caller) -> Result<(), Refusal> {
     let Some(peer) = peer.filter(|peer| peer.mode == Mode::Require) else {
         return Ok(());
     };
-    let refused = match (route, caller) {
-        (_, Caller::Executor(_)) | ("/health" | "/version", _) => return Ok(()),
-        ("/api/v1/executor", _) if peer.is_local => return Ok(()),
-        ("/api/v1/executor", _) => "Executors of other machines need a token",
+    let refused = match (to, caller) {
+        (_, Caller::Executor(_)) | (Endpoint::Health | Endpoint::Version, _) => return Ok(()),
+        (Endpoint::ExecutorApi, _) if peer.is_local => return Ok(()),
+        (Endpoint::ExecutorApi, _) => "Executors on other machines need a token",
         _ if peer.is_encrypted => return Ok(()),
-        _ => "Only executors may speak plain text here: use https://",
+        _ => "Only executors may use plaintext here: use https://",
     };
     Err(reply::text(StatusCode::FORBIDDEN, refused).into())
 }
 
-/// Judges the use of an endpoint; those of the operator API are judged by their calls.
-pub fn check_endpoint(context: &Context, route: &str) -> Result<(), Refusal> {
-    let (acls, principal) = (&context.acls.common, context.principal.as_deref());
-    allow(match route {
-        "/flags" => acls.may_view_flags(principal),
-        "/containerizer/debug"
-        | "/containers"
-        | "/files/debug"
-        | "/logging/toggle"
-        | "/metrics"
-        | "/metrics/snapshot"
-        | "/monitor/statistics" => acls.may_get_endpoint(principal, route),
-        _ => true,
-    })
+/// Applies the rule of a call of the operator API. Returns the context with the caller's principal.
+pub async fn check_call(
+    context: &Context,
+    call: &Call,
+    headers: &HeaderMap,
+    extensions: &Extensions,
+) -> Result<Context, Refusal> {
+    let name = call.r#type().as_str_name();
+    let (rule, authenticator) = (policy::rule_of_call(CALLS, name)?, &context.authenticator);
+    rule.check_origin(extensions)?;
+    let caller = authenticator.authenticate(rule.realm, headers, extensions)?;
+    let context = context.of(&caller);
+    let usage = use_of(call);
+    if let Caller::Executor(identity) = &caller {
+        check_executor(identity, usage.map(|usage| usage.container))?;
+        return Ok(context);
+    }
+    rule.authorize(&context.acls.common, caller.principal(), name)?;
+    if let Some(usage) = usage {
+        let view = context.view().await?;
+        allow(is_allowed(&context, &view, &usage))?;
+    }
+    Ok(context)
 }
 
-/// Judges a call of the operator API. What only reads the state is answered in part instead.
-pub async fn check_call(context: &Context, caller: &Caller, call: &Call) -> Result<(), Refusal> {
-    let deed = deed_of(call);
-    if let Caller::Executor(identity) = caller {
-        return check_executor(identity, deed.map(|deed| deed.container));
-    }
-    let (acls, principal) = (&context.acls.common, context.principal.as_deref());
-    match (call.r#type(), deed) {
-        (Type::GetFlags, _) => allow(acls.may_view_flags(principal)),
-        (Type::SetLoggingLevel, _) => allow(acls.may_set_log_level(principal)),
-        (Type::PruneImages, _) => allow(context.acls.may_prune_images(principal)),
-        (Type::MarkResourceProviderGone, _) => {
-            allow(context.acls.may_mark_provider_gone(principal))
-        }
-        (_, Some(deed)) => {
-            let view = context.view().await?;
-            allow(is_allowed(context, &view, &deed))
-        }
-        (_, None) => Ok(()),
-    }
-}
-
-/// Judges the first record of ATTACH_CONTAINER_INPUT.
+/// Authorizes the first record of ATTACH_CONTAINER_INPUT.
 pub async fn check_input(
     context: &Context,
     caller: &Caller,
@@ -85,12 +93,12 @@ pub async fn check_input(
         (Caller::Executor(identity), _) => check_executor(identity, container),
         (Caller::Operator(_), Some(container)) => {
             let view = context.view().await?;
-            let deed = Deed {
+            let usage = ContainerUse {
                 action: Action::AttachInput,
                 container,
                 command: None,
             };
-            allow(is_allowed(context, &view, &deed))
+            allow(is_allowed(context, &view, &usage))
         }
         (Caller::Operator(_), None) => Ok(()),
     }
@@ -98,15 +106,15 @@ pub async fn check_input(
 
 /// Whether a container may be shown.
 pub fn shows(context: &Context, view: &AgentView, container: &ContainerId) -> bool {
-    let deed = Deed {
+    let usage = ContainerUse {
         action: Action::View,
         container,
         command: None,
     };
-    is_allowed(context, view, &deed)
+    is_allowed(context, view, &usage)
 }
 
-/// Judges a look into the sandbox of an executor; none if nobody remembers it.
+/// Authorizes reading the sandbox of an executor, which the agent may no longer know.
 pub fn check_sandbox(
     context: &Context,
     view: &AgentView,
@@ -117,23 +125,23 @@ pub fn check_sandbox(
     allow(context.acls.may_access_sandbox(principal, user))
 }
 
-fn is_allowed(context: &Context, view: &AgentView, deed: &Deed<'_>) -> bool {
-    let mut top = deed.container;
+fn is_allowed(context: &Context, view: &AgentView, usage: &ContainerUse<'_>) -> bool {
+    let mut top = usage.container;
     while let Some(above) = &top.parent {
         top = above;
     }
     let run = view.executor_of(&top.value.as_str().into());
     let user = run.and_then(|run| acl::user_of(view, run));
     let owner = user.map_or(Owner::Standalone, Owner::Executor);
-    let command_user = deed.command.and_then(|command| command.user.as_deref());
+    let command_user = usage.command.and_then(|command| command.user.as_deref());
     let principal = context.principal.as_deref();
     context
         .acls
-        .may(principal, deed.action, owner, command_user)
+        .may(principal, usage.action, owner, command_user)
 }
 
-/// By the type alone: a call may hold what belongs to others.
-fn deed_of(call: &Call) -> Option<Deed<'_>> {
+/// Reads only the field of the call's type, because a call may also carry the fields of others.
+fn use_of(call: &Call) -> Option<ContainerUse<'_>> {
     let (action, container, command) = match call.r#type() {
         Type::LaunchContainer => {
             let of = call.launch_container.as_ref()?;
@@ -182,7 +190,7 @@ fn deed_of(call: &Call) -> Option<Deed<'_>> {
         }
         _ => return None,
     };
-    Some(Deed {
+    Some(ContainerUse {
         action,
         container,
         command,
@@ -228,7 +236,7 @@ mod tests {
                     {{"value":"n","parent":{{"value":"own"}}}}}}}}"#
             );
             let call = Call::from_json(call.as_bytes()).unwrap();
-            check_executor(&identity, deed_of(&call).map(|deed| deed.container))
+            check_executor(&identity, use_of(&call).map(|usage| usage.container))
         };
         assert!(judge("own").is_ok());
         assert_eq!(judge("other").unwrap_err().status(), StatusCode::FORBIDDEN);

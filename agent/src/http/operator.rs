@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use caprock_agent_core::view::AgentView;
-use caprock_http::{Reply, accept, call, reply, version};
+use caprock_http::{Reply, accept, call, policy, reply, version};
 use caprock_proto::mesos::v1::agent::call::Type;
 use caprock_proto::mesos::v1::agent::response::{self, Type as Answer};
 use caprock_proto::mesos::v1::agent::{Call, Response};
@@ -13,6 +13,7 @@ use caprock_proto::{MediaType, MesosMessage};
 use http::{HeaderMap, Request, StatusCode};
 use hyper::body::Incoming;
 
+use super::table::CALLS;
 use super::{
     Context, Refusal, access, clusterd, containers, files, metrics, nested, output, recovering,
     session,
@@ -35,14 +36,17 @@ async fn respond(
         return Err(recovering().into());
     }
     if accept::content_type(request.headers()) == Some(accept::RECORDIO) {
+        let rule = policy::rule_of_call(CALLS, Type::AttachContainerInput.as_str_name())?;
+        rule.check_origin(request.extensions())?;
         return session::attach_input(context, &caller, request).await;
     }
     refuse_message_type(request.headers())?;
+    let extensions = request.extensions().clone();
     let (headers, call) = call::post::<Call, _>(request, &context.config.limits).await?;
     validate(&call).map_err(|message| {
         reply::bad_request(format!("Failed to validate agent::Call: {message}"))
     })?;
-    access::check_call(context, &caller, &call).await?;
+    let context = &access::check_call(context, &call, &headers, &extensions).await?;
     refuse_message_accept(&headers, call.r#type())?;
     match call.r#type() {
         Type::LaunchNestedContainerSession => session::launch(context, &headers, &call).await,

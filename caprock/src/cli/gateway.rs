@@ -28,8 +28,8 @@ pub struct GatewayFlags {
     /// How long to hold the event stream of a scheduler while there is no leader
     #[arg(long, default_value = "1mins", value_parser = milliseconds, value_name = "DURATION")]
     pub stream_hold: u64,
-    /// Origins whose web pages may read answers in a browser, such as https://ui.example.com, or *
-    /// for all
+    /// Origins whose web pages may use the API, such as https://ui.example.com; * lets every page
+    /// read, but not change anything
     #[arg(long, value_name = "ORIGIN,...")]
     pub cors_allow_origin: Option<Cors>,
     #[command(flatten)]

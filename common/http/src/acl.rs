@@ -1,128 +1,53 @@
-//! Access control lists of Mesos' local authorizer: the rule that decides, and the lists that
-//! masters and agents both have. The first entry that matches decides (Mesos:
-//! src/authorizer/local/authorizer.cpp).
+//! The ACL file of `--acls`, which masters and agents share. Its lists follow Mesos' local
+//! authorizer: the first matching entry decides (Mesos: src/authorizer/local/authorizer.cpp).
+
+mod action;
+mod roles;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
 
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use serde_json::{Map, Value};
 
 use crate::source;
+pub use action::Action;
+use roles::Binding;
+pub use roles::reference;
 
-/// What Mesos' lists are called. Masters and agents share one file, and each reads its own.
-const NAMES: &[&str] = &[
-    "access_mesos_logs",
-    "access_sandboxes",
-    "attach_containers_input",
-    "attach_containers_output",
+/// Mesos' lists for features that Caprock does not have. They are accepted without a warning.
+const IGNORED: [&str; 7] = [
     "create_block_disks",
     "create_mount_disks",
-    "create_volumes",
-    "deactivate_agents",
     "destroy_block_disks",
     "destroy_mount_disks",
     "destroy_raw_disks",
-    "destroy_volumes",
-    "drain_agents",
-    "get_endpoints",
-    "get_maintenance_schedules",
-    "get_maintenance_statuses",
-    "get_quotas",
-    "kill_nested_containers",
-    "kill_standalone_containers",
-    "launch_nested_container_sessions_as_user",
-    "launch_nested_container_sessions_under_parent_with_user",
-    "launch_nested_containers_as_user",
-    "launch_nested_containers_under_parent_with_user",
-    "launch_standalone_containers",
-    "mark_agents_gone",
-    "mark_resource_providers_gone",
     "modify_resource_provider_configs",
-    "permissive",
-    "prune_images",
-    "reactivate_agents",
-    "register_agents",
-    "register_frameworks",
-    "remove_nested_containers",
-    "remove_standalone_containers",
-    "reserve_resources",
-    "resize_volumes",
-    "run_tasks",
-    "set_log_level",
-    "start_maintenances",
-    "stop_maintenances",
-    "teardown_frameworks",
-    "unreserve_resources",
-    "update_maintenance_schedules",
-    "update_quotas",
-    "update_weights",
-    "view_containers",
-    "view_executors",
-    "view_flags",
-    "view_frameworks",
     "view_resource_providers",
-    "view_roles",
-    "view_standalone_containers",
-    "view_tasks",
-    "wait_nested_containers",
-    "wait_standalone_containers",
 ];
 
-/// The lists that masters and agents both have; without any, everything is allowed.
+/// The parsed ACL file. An empty one allows everything.
 #[derive(Debug, Default, Deserialize)]
-#[serde(default)]
+#[serde(try_from = "Map<String, Value>")]
 pub struct Common {
     permissive: Option<bool>,
-    get_endpoints: Vec<GetEndpoint>,
-    view_flags: Vec<ViewFlags>,
-    set_log_level: Vec<SetLogLevel>,
-    access_mesos_logs: Vec<AccessLogs>,
-    view_roles: Vec<OfRoles>,
-    view_frameworks: Vec<OfUsers>,
-    view_tasks: Vec<OfUsers>,
-    view_executors: Vec<OfUsers>,
+    /// Contains no empty list.
+    lists: BTreeMap<Action, Vec<Entry>>,
+    bindings: Vec<Binding>,
 }
 
-#[derive(Debug, Deserialize)]
-struct GetEndpoint {
+#[derive(Debug)]
+struct Entry {
     principals: Entity,
-    paths: Entity,
-}
-
-#[derive(Debug, Deserialize)]
-struct ViewFlags {
-    principals: Entity,
-    flags: Entity,
-}
-
-#[derive(Debug, Deserialize)]
-struct SetLogLevel {
-    principals: Entity,
-    level: Entity,
-}
-
-#[derive(Debug, Deserialize)]
-struct AccessLogs {
-    principals: Entity,
-    logs: Entity,
-}
-
-/// An entry about roles.
-#[derive(Debug, Deserialize)]
-pub struct OfRoles {
-    principals: Entity,
-    roles: Entity,
-}
-
-/// An entry about users of the agents' machines.
-#[derive(Debug, Deserialize)]
-pub struct OfUsers {
-    principals: Entity,
-    users: Entity,
+    objects: Entity,
 }
 
 /// One side of an entry.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
-pub struct Entity {
+struct Entity {
     r#type: EntityType,
     values: Vec<String>,
 }
@@ -141,13 +66,13 @@ enum EntityType {
 pub enum BadAcls {
     #[error("cannot read --acls: {0}")]
     Unreadable(#[from] std::io::Error),
-    #[error("--acls are not usable: {0}")]
+    #[error("invalid --acls: {0}")]
     Json(#[from] serde_json::Error),
-    #[error("--acls are not usable: they are empty; write {{}} for no rules")]
+    #[error("invalid --acls: the file is empty; write {{}} for no rules")]
     Empty,
 }
 
-/// Reads the lists that the flag names; none without the flag.
+/// Reads the ACLs that the flag names. Without the flag there are none.
 pub fn read<T: DeserializeOwned + Default>(flag: Option<&str>) -> Result<T, BadAcls> {
     let Some(value) = flag else {
         return Ok(T::default());
@@ -157,141 +82,212 @@ pub fn read<T: DeserializeOwned + Default>(flag: Option<&str>) -> Result<T, BadA
         return Err(BadAcls::Empty);
     }
     for name in unknown(&text)? {
-        tracing::warn!(
-            name,
-            "--acls have a list that Mesos does not know: it guards nothing"
-        );
+        tracing::warn!(name, "ignoring an unknown action in --acls");
     }
     Ok(serde_json::from_str(&text)?)
 }
 
-/// The names in a file that are none of Mesos' lists: a slip of the pen would open in silence what
-/// the list was to close.
+/// The unknown keys of a file. A misspelled action would silently allow what it should deny.
 fn unknown(text: &str) -> serde_json::Result<Vec<String>> {
-    let lists: serde_json::Map<String, serde_json::Value> = serde_json::from_str(text)?;
-    let names = lists.into_iter().map(|(name, _)| name);
-    Ok(names
-        .filter(|name| !NAMES.contains(&name.as_str()))
-        .collect())
+    let file: Map<String, Value> = serde_json::from_str(text)?;
+    let is_known = |key: &str| {
+        matches!(key, "permissive" | "role_bindings")
+            || IGNORED.contains(&key)
+            || Action::ALL.iter().any(|action| action.name() == key)
+    };
+    let keys = file.into_iter().map(|(key, _)| key);
+    Ok(keys.filter(|key| !is_known(key)).collect())
+}
+
+/// Removes and parses one field of a JSON object.
+fn take<T: DeserializeOwned>(
+    object: &mut Map<String, Value>,
+    key: &str,
+) -> Result<Option<T>, String> {
+    let value = object.remove(key).unwrap_or_default();
+    serde_json::from_value(value).map_err(|error| format!("{key}: {error}"))
+}
+
+impl TryFrom<Map<String, Value>> for Common {
+    type Error = String;
+
+    fn try_from(mut file: Map<String, Value>) -> Result<Self, String> {
+        let mut lists = BTreeMap::new();
+        for &action in Action::ALL {
+            let entries: Option<Vec<Map<String, Value>>> = take(&mut file, action.name())?;
+            let entries = entries.into_iter().flatten().zip(1..);
+            let entries = entries.map(|(entry, number): (_, usize)| {
+                Entry::parse(action, entry)
+                    .map_err(|error| format!("{action}, entry {number}: {error}"))
+            });
+            let entries = entries.collect::<Result<Vec<_>, _>>()?;
+            if !entries.is_empty() {
+                lists.insert(action, entries);
+            }
+        }
+        let bindings: Vec<Binding> = take(&mut file, "role_bindings")?.unwrap_or_default();
+        bindings.iter().try_for_each(Binding::validate)?;
+        Ok(Self {
+            permissive: take(&mut file, "permissive")?,
+            lists,
+            bindings,
+        })
+    }
+}
+
+impl Entry {
+    fn parse(action: Action, mut entry: Map<String, Value>) -> Result<Self, String> {
+        let mut side = |key: &str| -> Result<Entity, String> {
+            take(&mut entry, key)?.ok_or_else(|| format!("missing field `{key}`"))
+        };
+        let principals = side("principals")?;
+        let objects = match action.objects() {
+            Some(key) => side(key)?,
+            None => Entity {
+                r#type: EntityType::Any,
+                values: Vec::new(),
+            },
+        };
+        // An object on such an entry would look like a restriction and have no effect.
+        if let (None, Some(key)) = (action.objects(), entry.keys().next()) {
+            return Err(format!("unknown field `{key}`, expected only `principals`"));
+        }
+        Ok(Self {
+            principals,
+            objects,
+        })
+    }
 }
 
 impl Common {
-    /// Whether this principal may use an endpoint that is guarded by its path.
-    pub fn may_get_endpoint(&self, principal: Option<&str>, path: &str) -> bool {
-        let acls = self.get_endpoints.iter();
-        let pairs = acls.map(|acl| (&acl.principals, &acl.paths));
-        self.decide(pairs, principal, Some(path))
+    /// Whether a principal may perform an action on an object. `None` is the anonymous principal,
+    /// or an object that only the types `ANY` and `NONE` match.
+    pub fn allows(&self, action: Action, principal: Option<&str>, object: Option<&str>) -> bool {
+        let is_granted = |principal: &str| {
+            let mut bindings = self.bindings.iter();
+            bindings.any(|binding| binding.allows(action, principal, object))
+        };
+        if principal.is_some_and(is_granted) {
+            return true;
+        }
+        let matching = self.list(action).iter().find(|entry| {
+            entry.principals.matches(principal, false) && entry.objects.matches(object, true)
+        });
+        match matching {
+            Some(entry) => entry.principals.allows(principal) && entry.objects.allows(object),
+            None if action.objects().is_some() => self.is_permissive(),
+            None => self.allows_unlisted_administration(action, principal),
+        }
+    }
+
+    /// Decides on an administrative action that no entry matches. Mesos has no such actions, so
+    /// its files do not mention them: their administrators must keep working, while restricted
+    /// principals must not get around their restrictions with a token or a snapshot.
+    fn allows_unlisted_administration(&self, action: Action, principal: Option<&str>) -> bool {
+        if self.mentions(action) {
+            return false;
+        }
+        let is_harmless = match action {
+            Action::ManageTokens => false,
+            Action::SaveSnapshots => self.may_view_everything(principal),
+            _ => self.is_permissive(),
+        };
+        is_harmless || self.is_unrestricted(principal)
+    }
+
+    /// Whether the principal may run and see tasks as every user, and no list denies it anything.
+    fn is_unrestricted(&self, principal: Option<&str>) -> bool {
+        let listed = self.lists.keys().copied();
+        let mut actions = listed.chain([Action::RunTasks, Action::ViewTasks]);
+        actions.all(|action| action == Action::RegisterAgents || self.allows_all(action, principal))
+    }
+
+    /// Whether the principal may perform the action on every object.
+    pub fn allows_all(&self, action: Action, principal: Option<&str>) -> bool {
+        self.objects(action)
+            .all(|object| self.allows(action, principal, object))
+    }
+
+    /// Whether the action's list lets the principal perform it on at least one object.
+    pub fn allows_some(&self, action: Action, principal: Option<&str>) -> bool {
+        self.objects(action)
+            .any(|object| self.allows(action, principal, object))
+    }
+
+    /// Whether the file has entries for the action.
+    pub fn has_list(&self, action: Action) -> bool {
+        self.lists.contains_key(&action)
+    }
+
+    /// Whether the file says who may perform the action, by a list or by roles.
+    pub fn mentions(&self, action: Action) -> bool {
+        self.has_list(action) || !self.bindings.is_empty()
+    }
+
+    /// Every object that the action's list names, and `None` for all others.
+    fn objects(&self, action: Action) -> impl Iterator<Item = Option<&str>> {
+        let named = self.list(action).iter();
+        let named = named.flat_map(|entry| &entry.objects.values);
+        std::iter::once(None).chain(named.map(|name| Some(name.as_str())))
+    }
+
+    fn list(&self, action: Action) -> &[Entry] {
+        self.lists.get(&action).map_or(&[], Vec::as_slice)
+    }
+
+    fn is_permissive(&self) -> bool {
+        self.permissive.unwrap_or(self.bindings.is_empty())
     }
 
     /// Whether this principal may see the flags.
     pub fn may_view_flags(&self, principal: Option<&str>) -> bool {
-        let acls = self.view_flags.iter();
-        let pairs = acls.map(|acl| (&acl.principals, &acl.flags));
-        self.decide(pairs, principal, None)
-    }
-
-    /// Whether this principal may raise the verbosity of the log.
-    pub fn may_set_log_level(&self, principal: Option<&str>) -> bool {
-        let acls = self.set_log_level.iter();
-        let pairs = acls.map(|acl| (&acl.principals, &acl.level));
-        self.decide(pairs, principal, None)
-    }
-
-    /// Whether this principal may see a role, its weight and what is reserved or allocated.
-    pub fn may_view_role(&self, principal: Option<&str>, role: &str) -> bool {
-        self.decide_role(&self.view_roles, principal, role)
-    }
-
-    /// Whether this principal may see the frameworks of a user.
-    pub fn may_view_framework(&self, principal: Option<&str>, user: &str) -> bool {
-        self.decide_user(&self.view_frameworks, principal, Some(user))
-    }
-
-    /// Whether this principal may see what tasks run as a user.
-    pub fn may_view_task(&self, principal: Option<&str>, user: &str) -> bool {
-        self.decide_user(&self.view_tasks, principal, Some(user))
-    }
-
-    /// Whether this principal may see what executors run as a user.
-    pub fn may_view_executor(&self, principal: Option<&str>, user: &str) -> bool {
-        self.decide_user(&self.view_executors, principal, Some(user))
-    }
-
-    /// Whether everybody may see all frameworks, tasks and executors.
-    pub fn hides_nothing(&self) -> bool {
-        let lists = [
-            &self.view_frameworks,
-            &self.view_tasks,
-            &self.view_executors,
-        ];
-        self.permissive.unwrap_or(true) && lists.iter().all(|list| list.is_empty())
-    }
-
-    /// Whether no role, framework or task is hidden from this principal.
-    pub fn may_view_everything(&self, principal: Option<&str>) -> bool {
-        let roles = self
-            .view_roles
-            .iter()
-            .map(|acl| (&acl.principals, &acl.roles));
-        let users = self.view_frameworks.iter().chain(&self.view_tasks);
-        // An entry that hides single names says nothing about "any".
-        let named_users = users
-            .flat_map(|acl| &acl.users.values)
-            .map(|user| Some(user.as_str()));
-        let mut named_roles = self.view_roles.iter().flat_map(|acl| &acl.roles.values);
-        self.decide(roles, principal, None)
-            && named_roles.all(|role| self.may_view_role(principal, role))
-            && named_users.chain([None]).all(|user| {
-                self.decide_user(&self.view_frameworks, principal, user)
-                    && self.decide_user(&self.view_tasks, principal, user)
-            })
+        self.allows(Action::ViewFlags, principal, None)
     }
 
     /// Whether this principal may read the log of this process.
     pub fn may_read_log(&self, principal: Option<&str>) -> bool {
-        let acls = self.access_mesos_logs.iter();
-        self.decide(
-            acls.map(|acl| (&acl.principals, &acl.logs)),
-            principal,
-            None,
-        )
+        self.allows(Action::AccessMesosLogs, principal, None)
     }
 
-    /// Decides about a role.
-    pub fn decide_role(&self, acls: &[OfRoles], principal: Option<&str>, role: &str) -> bool {
-        let pairs = acls.iter().map(|acl| (&acl.principals, &acl.roles));
-        self.decide(pairs, principal, Some(role))
+    /// Whether this principal may see a role, its weight and its resources.
+    pub fn may_view_role(&self, principal: Option<&str>, role: &str) -> bool {
+        self.allows(Action::ViewRoles, principal, Some(role))
     }
 
-    /// Decides about a user; none stands for any.
-    pub fn decide_user(
-        &self,
-        acls: &[OfUsers],
-        principal: Option<&str>,
-        user: Option<&str>,
-    ) -> bool {
-        let pairs = acls.iter().map(|acl| (&acl.principals, &acl.users));
-        self.decide(pairs, principal, user)
+    /// Whether this principal may see the frameworks of a user.
+    pub fn may_view_framework(&self, principal: Option<&str>, user: &str) -> bool {
+        self.allows(Action::ViewFrameworks, principal, Some(user))
     }
 
-    /// Decides by the first pair of principals and objects that matches.
-    pub fn decide<'a>(
-        &self,
-        acls: impl Iterator<Item = (&'a Entity, &'a Entity)>,
-        subject: Option<&str>,
-        object: Option<&str>,
-    ) -> bool {
-        for (subjects, objects) in acls {
-            if subjects.matches(subject, false) && objects.matches(object, true) {
-                return subjects.allows(subject) && objects.allows(object);
-            }
-        }
-        self.permissive.unwrap_or(true)
+    /// Whether this principal may see the tasks of a user.
+    pub fn may_view_task(&self, principal: Option<&str>, user: &str) -> bool {
+        self.allows(Action::ViewTasks, principal, Some(user))
+    }
+
+    /// Whether this principal may see the executors of a user.
+    pub fn may_view_executor(&self, principal: Option<&str>, user: &str) -> bool {
+        self.allows(Action::ViewExecutors, principal, Some(user))
+    }
+
+    /// Whether every principal may see all frameworks, tasks and executors.
+    pub fn hides_nothing(&self) -> bool {
+        let actions = [
+            Action::ViewFrameworks,
+            Action::ViewTasks,
+            Action::ViewExecutors,
+        ];
+        self.is_permissive() && !actions.into_iter().any(|action| self.has_list(action))
+    }
+
+    /// Whether no role, framework or task is hidden from this principal.
+    pub fn may_view_everything(&self, principal: Option<&str>) -> bool {
+        [Action::ViewRoles, Action::ViewFrameworks, Action::ViewTasks]
+            .into_iter()
+            .all(|action| self.allows_all(action, principal))
     }
 }
 
 impl Entity {
-    /// A request without a value stands for any: only ANY and NONE say something about it.
     fn matches(&self, wanted: Option<&str>, hierarchical: bool) -> bool {
         match (self.r#type, wanted) {
             (EntityType::Any | EntityType::None, _) => true,
@@ -315,50 +311,4 @@ fn is_below(role: &str, ancestor: Option<&str>) -> bool {
     ancestor
         .and_then(|ancestor| role.strip_prefix(ancestor))
         .is_some_and(|rest| rest.starts_with('/'))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn each_list_guards_its_own() {
-        let acls: Common = serde_json::from_str(
-            r#"{"get_endpoints":[
-                {"principals":{"values":["a"]},"paths":{"values":["/metrics/snapshot"]}},
-                {"principals":{"type":"ANY"},"paths":{"type":"NONE"}}],
-            "view_flags":[{"principals":{"type":"ANY"},"flags":{"type":"NONE"}}],
-            "set_log_level":[{"principals":{"values":["a"]},"level":{"type":"ANY"}},
-                {"principals":{"type":"ANY"},"level":{"type":"NONE"}}]}"#,
-        )
-        .unwrap();
-        assert!(acls.may_get_endpoint(Some("a"), "/metrics/snapshot"));
-        assert!(!acls.may_get_endpoint(Some("a"), "/files/debug"));
-        assert!(!acls.may_get_endpoint(None, "/metrics/snapshot"));
-        assert!(!acls.may_view_flags(Some("a")));
-        assert!(acls.may_set_log_level(Some("a")));
-        assert!(!acls.may_set_log_level(Some("b")));
-    }
-
-    #[test]
-    fn a_slip_in_the_name_of_a_list_is_noticed() {
-        let text = r#"{"permissive":false,"run_task":[],"run_tasks":[],"view_roles":[]}"#;
-        assert_eq!(unknown(text).unwrap(), ["run_task"]);
-        assert!(matches!(
-            read::<Common>(Some("/dev/null")),
-            Err(BadAcls::Empty)
-        ));
-    }
-
-    #[test]
-    fn without_lists_nothing_is_hidden() {
-        let hides_nothing = |json: &str| {
-            let acls: Common = serde_json::from_str(json).unwrap();
-            acls.hides_nothing()
-        };
-        assert!(hides_nothing("{}"));
-        assert!(!hides_nothing(r#"{"permissive":false}"#));
-        let some = r#"{"view_tasks":[{"principals":{"type":"ANY"},"users":{"type":"NONE"}}]}"#;
-        assert!(!hides_nothing(some));
-    }
 }

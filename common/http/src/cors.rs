@@ -1,12 +1,13 @@
-//! Letting pages of other origins read the answers: browsers keep them from scripts unless the
-//! server agrees (Fetch standard, "CORS protocol"). Programs other than browsers do not ask.
+//! Requests from web pages of other origins. Browsers hide the responses from such pages unless the
+//! server agrees (Fetch standard, "CORS protocol"), but they still send forms and simple requests,
+//! with any saved password. So the server has to reject changes itself.
 
 use std::str::FromStr;
 
 use http::header::{
     ACCESS_CONTROL_ALLOW_CREDENTIALS, ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS,
     ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_EXPOSE_HEADERS, ACCESS_CONTROL_MAX_AGE,
-    ACCESS_CONTROL_REQUEST_HEADERS, ACCESS_CONTROL_REQUEST_METHOD, HeaderValue, ORIGIN, VARY,
+    ACCESS_CONTROL_REQUEST_HEADERS, ACCESS_CONTROL_REQUEST_METHOD, HOST, HeaderValue, ORIGIN, VARY,
 };
 use http::{HeaderMap, Method, Request, StatusCode, Uri};
 
@@ -20,8 +21,42 @@ const EXPOSED: &str = "Mesos-Stream-Id, Message-Content-Type, Location, Allow, R
                        Content-Disposition, WWW-Authenticate, \
                        Caprock-Applied-Index, Caprock-Age-Ms";
 
-/// Whose pages may read the answers: `*`, or `https://ui.example.com,http://localhost:8080`. By
-/// default nobody's.
+const SEC_FETCH_SITE: &str = "sec-fetch-site";
+
+/// Marks a request from a page that only `*` allows. Its row in the access table must be a read.
+#[derive(Debug, Clone, Copy)]
+pub struct ReadOnlyOrigin;
+
+/// The response to a change that a page of a foreign origin requests.
+pub fn foreign_origin() -> Reply {
+    let text = "Cross-origin request rejected: a web page of another origin may not change \
+                anything. To trust the page, name its origin in --cors-allow-origin";
+    reply::text(StatusCode::FORBIDDEN, text)
+}
+
+/// Whether a browser sends the request for a page of another origin. Other clients send neither
+/// header. `Sec-Fetch-Site` takes precedence because reverse proxies often rewrite `Host`.
+fn is_cross_origin<B>(request: &Request<B>) -> bool {
+    let headers = request.headers();
+    if let Some(site) = headers.get(SEC_FETCH_SITE) {
+        return site != "same-origin" && site != "none";
+    }
+    let Some(origin) = headers.get(ORIGIN) else {
+        return false;
+    };
+    let host = headers.get(HOST).and_then(|host| host.to_str().ok());
+    let host = host.or_else(|| Some(request.uri().authority()?.as_str()));
+    let origin = origin.to_str().ok().and_then(|it| it.split_once("://"));
+    let (Some(host), Some((scheme, origin))) = (host, origin) else {
+        return true;
+    };
+    let default_port = if scheme == "https" { ":443" } else { ":80" };
+    let host = host.strip_suffix(default_port).unwrap_or(host);
+    !host.eq_ignore_ascii_case(origin)
+}
+
+/// The trusted origins, such as `https://ui.example.com,http://localhost:8080`. `*` lets every page
+/// read. By default there are none.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Cors {
     origins: Vec<String>,
@@ -59,13 +94,37 @@ impl Cors {
         (!self.is_empty()).then(|| self.origins.join(","))
     }
 
-    /// Whether nobody's pages may.
+    /// Whether no origin is trusted.
     pub(crate) fn is_empty(&self) -> bool {
         self.origins.is_empty()
     }
 
-    /// Answers the question that a browser asks before a request, if it is one. It comes without
-    /// any credentials.
+    /// Rejects a request with an unsafe method from a page of an untrusted origin.
+    ///
+    /// # Errors
+    /// The response 403.
+    pub fn admit<B>(&self, request: &mut Request<B>) -> Result<(), Box<Reply>> {
+        if request.method().is_safe() {
+            return Ok(());
+        }
+        if is_cross_origin(request) {
+            match self.allowed(request.headers()) {
+                Some(allowed) if allowed != "*" => {}
+                // The operator API also reads with POST, so the access table has to decide.
+                Some(_) if !crate::accept::is_grpc(request.headers()) => {
+                    request.extensions_mut().insert(ReadOnlyOrigin);
+                    return Ok(());
+                }
+                _ => return Err(Box::new(foreign_origin())),
+            }
+        }
+        // The leader has another `Host`, and must not judge a forwarded request again.
+        request.headers_mut().remove(ORIGIN);
+        request.headers_mut().remove(SEC_FETCH_SITE);
+        Ok(())
+    }
+
+    /// Answers a preflight request, which comes without credentials.
     pub fn preflight<B>(&self, request: &Request<B>) -> Option<Reply> {
         let asked = request.headers();
         let is_question = request.method() == Method::OPTIONS
@@ -152,8 +211,45 @@ mod tests {
         assert!(!answer.contains_key(ACCESS_CONTROL_ALLOW_CREDENTIALS));
     }
 
+    /// `None` if a POST is rejected, else whether it may only read.
+    fn admitted(cors: &Cors, headers: &[(&str, &str)]) -> Option<bool> {
+        let mut request = Request::post("/jobs").header(HOST, "m1:5050");
+        for (name, value) in headers {
+            request = request.header(*name, *value);
+        }
+        let mut request = request.body(()).unwrap();
+        cors.admit(&mut request).ok()?;
+        Some(request.extensions().get::<ReadOnlyOrigin>().is_some())
+    }
+
     #[test]
-    fn browsers_ask_first() {
+    fn changes_from_foreign_origins_are_rejected() {
+        let none = Cors::default();
+        for own in [
+            &[][..],
+            &[("origin", "http://M1:5050")],
+            &[("origin", UI), (SEC_FETCH_SITE, "same-origin")],
+            &[(SEC_FETCH_SITE, "none")],
+        ] {
+            assert_eq!(admitted(&none, own), Some(false), "{own:?}");
+        }
+        for foreign in [
+            &[("origin", UI)][..],
+            &[("origin", "null")],
+            &[("origin", "http://m1:31000")],
+            &[("origin", "http://m1:5050.example.com")],
+            &[(SEC_FETCH_SITE, "cross-site")],
+            &[("origin", "http://m1:5050"), (SEC_FETCH_SITE, "same-site")],
+        ] {
+            assert_eq!(admitted(&none, foreign), None, "{foreign:?}");
+        }
+        let page = [("origin", UI), (SEC_FETCH_SITE, "cross-site")];
+        assert_eq!(admitted(&UI.parse().unwrap(), &page), Some(false));
+        assert_eq!(admitted(&"*".parse().unwrap(), &page), Some(true));
+    }
+
+    #[test]
+    fn preflight_is_answered_for_trusted_origins() {
         let cors: Cors = UI.parse().unwrap();
         let question = |origin: &str| {
             Request::options("/api/v1")

@@ -29,12 +29,12 @@ impl std::fmt::Debug for Credentials {
 #[derive(Debug, thiserror::Error)]
 pub enum BadCredentials {
     /// Requests have to be authenticated, but the flag is not there.
-    #[error("authentication is switched on, but none are given")]
+    #[error("authentication is enabled, but no credentials are given")]
     Missing,
-    /// With such a list nobody could ever prove who they are.
+    /// No caller could authenticate with this list.
     #[error(
-        "authentication is switched on, but they name nobody: write a line 'principal secret' \
-         for each who may log in"
+        "authentication is enabled, but the list has no principal with a secret: add a line \
+         'principal secret' for each user"
     )]
     Empty,
     /// The file cannot be read as text.
@@ -61,7 +61,7 @@ struct Credential {
 }
 
 impl Credentials {
-    /// Reads the list that a flag names; where it is `required`, somebody has to be in it.
+    /// Reads the list that a flag names; if it is `required`, it must not be empty.
     pub fn read(flag: Option<&str>, required: bool) -> Result<Self, BadCredentials> {
         let credentials = match flag {
             Some(value) => Self::parse(&source::read(value)?)?,
@@ -86,7 +86,7 @@ impl Credentials {
         Ok(Self { secrets })
     }
 
-    /// Who sends a request, if its secret is right.
+    /// The principal of a request, if its secret is correct.
     pub fn principal(&self, headers: &HeaderMap) -> Option<String> {
         let token = token(headers, "basic")?;
         let decoded = String::from_utf8(STANDARD.decode(token).ok()?).ok()?;
@@ -94,7 +94,7 @@ impl Credentials {
         self.has(principal, secret).then(|| principal.to_owned())
     }
 
-    /// Whether nobody is in the list.
+    /// Whether the list has no principal.
     pub fn is_empty(&self) -> bool {
         self.secrets.is_empty()
     }
@@ -111,9 +111,17 @@ impl Credentials {
     }
 }
 
+/// Skips entries without a secret, which would otherwise accept an empty password.
 fn by_principal(credentials: Vec<Credential>) -> BTreeMap<String, String> {
-    let pairs = credentials.into_iter();
-    pairs.map(|c| (c.principal, c.secret)).collect()
+    let mut secrets = BTreeMap::new();
+    for Credential { principal, secret } in credentials {
+        if secret.is_empty() {
+            tracing::warn!(principal, "ignoring a credential without a secret");
+        } else {
+            secrets.insert(principal, secret);
+        }
+    }
+    secrets
 }
 
 fn by_line(text: &str) -> Result<BTreeMap<String, String>, BadCredentials> {
@@ -147,7 +155,7 @@ pub fn unauthorized(challenge: &str) -> Reply {
     reply
 }
 
-/// Compares in a time that does not tell where the first difference is.
+/// Compares in constant time.
 pub fn same(expected: &[u8], given: &[u8]) -> bool {
     let difference = expected
         .iter()
@@ -198,7 +206,15 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_list_locks_nobody_out_in_silence() {
+    fn entry_without_a_secret_accepts_no_password() {
+        let json = r#"[{"principal":"alice"},{"principal":"bob","secret":""}]"#;
+        let credentials = Credentials::parse(json).unwrap();
+        assert!(!credentials.has("alice", "") && !credentials.has("bob", ""));
+        assert_eq!(credentials.secret("alice"), None);
+    }
+
+    #[test]
+    fn empty_list_is_rejected_when_authentication_is_enabled() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("credentials");
         let flag = path.to_str();

@@ -10,9 +10,10 @@
 //! ```
 //!
 //! Reading order: [`server`] with [`limits`], [`open_files`] and [`cors`]; [`path`], [`accept`],
-//! [`body`], [`call`], [`reply`], [`stream`]. [`credentials`] and [`token`] say who asks, [`acl`]
-//! what they may do, and [`source`] reads the files of both. [`clock`], [`version`], [`host`],
-//! [`metrics`], [`own_log`] and [`logging_level`] are about the process itself.
+//! [`body`], [`call`], [`reply`], [`stream`]. [`credentials`] and [`token`] authenticate callers,
+//! [`acl`] authorizes them, [`policy`] ties both to routes, and [`source`] reads their files.
+//! [`clock`], [`version`], [`host`], [`metrics`], [`own_log`] and [`logging_level`] are about the
+//! process itself.
 
 pub mod accept;
 pub mod acl;
@@ -29,6 +30,7 @@ pub mod metrics;
 pub mod open_files;
 pub mod own_log;
 pub mod path;
+pub mod policy;
 pub mod query;
 pub mod reply;
 pub mod server;

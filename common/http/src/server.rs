@@ -293,7 +293,11 @@ impl<S: Service> Connections<S> {
         }
     }
 
-    async fn answer(&self, request: Request<Incoming>, probation: &Probation) -> Response<AnyBody> {
+    async fn answer(
+        &self,
+        mut request: Request<Incoming>,
+        probation: &Probation,
+    ) -> Response<AnyBody> {
         if !probation.passes(|| self.service.rank(&request)) {
             return probation::refuse(request, probation.refusal())
                 .await
@@ -304,7 +308,10 @@ impl<S: Service> Connections<S> {
             return reply.map(any_body);
         }
         let asked = (!self.cors.is_empty()).then(|| request.headers().clone());
-        let mut answer = self.service.answer(request).await;
+        let mut answer = match self.cors.admit(&mut request) {
+            Ok(()) => self.service.answer(request).await,
+            Err(rejected) => (*rejected).map(any_body),
+        };
         if let Some(asked) = asked {
             self.cors.mark(&asked, answer.headers_mut());
         }

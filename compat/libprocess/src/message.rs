@@ -1,7 +1,9 @@
 //! One message, and how it arrives: as a POST that names its sender, and whose answer nobody reads.
 
 use bytes::Bytes;
+use caprock_http::cors::{ReadOnlyOrigin, foreign_origin};
 use caprock_http::limits::Limits;
+use caprock_http::policy::Call;
 use caprock_http::{Reply, body, call, reply};
 use caprock_proto::{MediaType, MesosMessage};
 use http::header::{HeaderName, USER_AGENT};
@@ -33,6 +35,11 @@ impl Message {
         call::decode(MediaType::Protobuf, &self.body, limits)
     }
 
+    fn is_declared(&self, table: &[Call]) -> bool {
+        let name = self.name.trim_start_matches("mesos.internal.");
+        table.iter().any(|row| row.name == name)
+    }
+
     pub(crate) fn unknown(&self) -> Box<Reply> {
         let text = format!(
             "{} is not known: libmesos has to be 0.24 or newer",
@@ -49,6 +56,22 @@ pub struct Letter {
     pub message: Message,
     /// The request that brought it.
     pub parts: Parts,
+}
+
+impl Letter {
+    /// Applies the messages of an access table.
+    ///
+    /// # Errors
+    /// The message is not declared, or a web page sent it.
+    pub fn admit(&self, table: &[Call]) -> Result<(), Box<Reply>> {
+        if self.parts.extensions.get::<ReadOnlyOrigin>().is_some() {
+            return Err(Box::new(foreign_origin()));
+        }
+        match self.message.is_declared(table) {
+            true => Ok(()),
+            false => Err(self.message.unknown()),
+        }
+    }
 }
 
 fn sender(headers: &HeaderMap) -> Option<&str> {

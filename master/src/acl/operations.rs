@@ -1,34 +1,11 @@
-//! Who may reserve whose resources, and make or destroy volumes.
+//! Authorizes reservations and persistent volumes.
 
+use caprock_http::acl::Action;
 use caprock_proto::mesos::v1::Resource;
 use caprock_proto::mesos::v1::offer::Operation;
 use caprock_proto::mesos::v1::offer::operation::Type;
-use serde::Deserialize;
 
-use super::{Acls, Entity, OfRoles};
-
-/// The lists of this family.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub(super) struct Lists {
-    reserve_resources: Vec<OfRoles>,
-    unreserve_resources: Vec<Unreserve>,
-    create_volumes: Vec<OfRoles>,
-    destroy_volumes: Vec<Destroy>,
-    resize_volumes: Vec<OfRoles>,
-}
-
-#[derive(Debug, Deserialize)]
-struct Unreserve {
-    principals: Entity,
-    reserver_principals: Entity,
-}
-
-#[derive(Debug, Deserialize)]
-struct Destroy {
-    principals: Entity,
-    creator_principals: Entity,
-}
+use super::Acls;
 
 /// What one principal may do.
 #[derive(Debug, Clone, Copy)]
@@ -67,47 +44,37 @@ fn creator_of(resource: &Resource) -> Option<&str> {
 }
 
 impl Operations<'_> {
-    fn lists(&self) -> &Lists {
-        &self.acls.operations
+    fn allows(&self, action: Action, object: Option<&str>) -> bool {
+        self.acls.allows(action, self.principal, object)
     }
 
-    /// Whether all of these may be reserved, to the roles that they name.
+    /// Whether all of these may be reserved for the roles that they name.
     pub fn may_reserve(&self, resources: &[Resource]) -> bool {
-        let acls = &self.lists().reserve_resources;
-        let may = |role: &str| self.acls.decide_role(acls, self.principal, role);
-        resources.iter().all(|resource| may(role_of(resource)))
+        let mut roles = resources.iter().map(role_of);
+        roles.all(|role| self.allows(Action::ReserveResources, Some(role)))
     }
 
-    /// Whether the reservations of all of these may be undone.
+    /// Whether the reservations of all of these may be removed.
     pub fn may_unreserve(&self, resources: &[Resource]) -> bool {
-        resources.iter().all(|resource| {
-            let acls = self.lists().unreserve_resources.iter();
-            let pairs = acls.map(|acl| (&acl.principals, &acl.reserver_principals));
-            self.acls
-                .decide(pairs, self.principal, reserver_of(resource))
-        })
+        let mut reservers = resources.iter().map(reserver_of);
+        reservers.all(|reserver| self.allows(Action::UnreserveResources, reserver))
     }
 
-    /// Whether all of these volumes may be made.
+    /// Whether all of these volumes may be created.
     pub fn may_create(&self, volumes: &[Resource]) -> bool {
-        let acls = &self.lists().create_volumes;
-        let may = |role: &str| self.acls.decide_role(acls, self.principal, role);
-        volumes.iter().all(|volume| may(role_of(volume)))
+        let mut roles = volumes.iter().map(role_of);
+        roles.all(|role| self.allows(Action::CreateVolumes, Some(role)))
     }
 
     /// Whether all of these volumes may be destroyed.
     pub fn may_destroy(&self, volumes: &[Resource]) -> bool {
-        volumes.iter().all(|volume| {
-            let acls = self.lists().destroy_volumes.iter();
-            let pairs = acls.map(|acl| (&acl.principals, &acl.creator_principals));
-            self.acls.decide(pairs, self.principal, creator_of(volume))
-        })
+        let mut creators = volumes.iter().map(creator_of);
+        creators.all(|creator| self.allows(Action::DestroyVolumes, creator))
     }
 
-    /// Whether the volume may become larger or smaller.
+    /// Whether the volume may grow or shrink.
     pub fn may_resize(&self, volume: &Resource) -> bool {
-        let acls = &self.lists().resize_volumes;
-        self.acls.decide_role(acls, self.principal, role_of(volume))
+        self.allows(Action::ResizeVolumes, Some(role_of(volume)))
     }
 
     /// Why the operation of an ACCEPT is not allowed, if so. Launches are not judged here.

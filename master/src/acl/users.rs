@@ -1,9 +1,9 @@
-//! Who may run tasks as which user of the agents' machines, and who may see what such users
-//! run.
+//! Authorizes running tasks as a user, and seeing what a user runs.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use caprock_http::acl::Action;
 use caprock_model::TaskId;
 use caprock_proto::mesos::v1::offer::Operation;
 use caprock_proto::mesos::v1::{ExecutorInfo, TaskInfo};
@@ -27,8 +27,7 @@ impl Acls {
         let grouped = groups.flat_map(|group| &group.task_group.tasks);
         let denied = alone.chain(grouped).filter_map(|task| {
             let user = user_of(task).unwrap_or(framework_user);
-            let common = &self.common;
-            let allowed = common.decide_user(&self.run_tasks, principal, Some(user));
+            let allowed = self.allows(Action::RunTasks, principal, Some(user));
             let id = &task.task_id;
             let text = format!(
                 "Task '{}' is not authorized to launch as user '{user}'",
@@ -39,10 +38,13 @@ impl Acls {
         denied.collect()
     }
 
-    /// Whether this principal may run tasks as that user.
-    pub fn may_run_as(&self, principal: Option<&str>, user: &str) -> bool {
-        let common = &self.common;
-        common.decide_user(&self.run_tasks, principal, Some(user))
+    /// Whether this principal may run and change the jobs of a user. A file without `run_tasks`
+    /// may rely on `register_frameworks` to keep a principal from running anything.
+    pub fn may_run_job(&self, principal: Option<&str>, user: &str) -> bool {
+        let acls = &self.common;
+        acls.allows(Action::RunTasks, principal, Some(user))
+            && (acls.mentions(Action::RunTasks)
+                || acls.allows_some(Action::RegisterFrameworks, principal))
     }
 
     /// What this principal may see; none: everything.

@@ -40,10 +40,9 @@ impl From<&AuditRecord> for Shown {
 
 /// Answers one request.
 pub fn handle(master: &Master, principal: Option<&str>, parts: &Parts) -> Reply {
-    let acls = &master.acls.common;
-    if !(acls.may_get_endpoint(principal, "/audit") && acls.may_view_everything(principal)) {
-        let text = "The audit trail is for principals whom --acls let get /audit, and view all \
-                    roles, frameworks and tasks";
+    if !master.acls.common.may_view_everything(principal) {
+        let text = "The audit trail requires that --acls allow viewing every role, framework and \
+                    task";
         return reply::text(StatusCode::FORBIDDEN, text);
     }
     let is_wanted = match filter(parts.uri.query().unwrap_or_default()) {

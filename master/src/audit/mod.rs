@@ -62,6 +62,14 @@ impl Requester {
         }
     }
 
+    /// Names the sender by the principal that it authenticated as, if any.
+    pub fn authenticated_as(mut self, principal: Option<String>) -> Self {
+        if let Some(principal) = principal {
+            self.certified = principal;
+        }
+        self
+    }
+
     /// Answers a request of this sender.
     pub fn scope<F: Future>(self, answer: F) -> impl Future<Output = F::Output> {
         CURRENT.scope(Arc::new(self), answer)

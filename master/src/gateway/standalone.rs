@@ -28,8 +28,8 @@ use tonic::transport;
 use super::libmesos::{self, Drivers};
 use super::{Gateway, GatewaySettings, LeaderAddress};
 use crate::http::route::{self, Endpoint};
-use crate::identities;
 use crate::zookeeper::ZooKeeperFlags;
+use crate::{access, identities};
 
 /// Wait before a master that cannot be reached is asked again.
 const RETRY: Duration = Duration::from_millis(200);
@@ -106,8 +106,10 @@ impl Service {
         if caprock_libprocess::is_message(&request) {
             return self.drivers.handle(request).await;
         }
+        if let Err(rejected) = access::gateway::admit(&request) {
+            return *rejected;
+        }
         let (parts, body) = request.into_parts();
-        // A path that means nothing here may mean something to a newer leader.
         let endpoint = route::find(parts.uri.path()).map(|route| route.endpoint);
         // Its own health, not that of the cluster.
         if endpoint == Ok(Endpoint::Health) {
@@ -171,6 +173,10 @@ async fn run_until(config: GatewayConfig, shutdown: BoxFuture<'_, ()>) -> anyhow
     let (drivers, _sessions) = Drivers::start(gateway.clone(), folder, advertised)?;
     let own = advertised.unwrap_or(listener.local_addr()?);
     let _announcement = config.zookeeper.start(own, false, leadership)?;
+    tokio::spawn(access::gateway::warn_if_open(
+        gateway.clone(),
+        config.listen,
+    ));
     let service = Service { gateway, drivers };
     tracing::info!(listen = %config.listen, masters = ?config.masters, "gateway started");
     let cors = config.cors_allow_origin;

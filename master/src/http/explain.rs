@@ -1,6 +1,5 @@
-//! `GET /explain` and `POST /simulate`: why things are allocated as they are, and what would
-//! be if something were different. Nothing is changed. The leader's loop only takes the
-//! picture; the cycles over it run on a thread of their own.
+//! `GET /explain` and `POST /simulate`: why resources are allocated as they are, and how a change
+//! would affect that. The leader's loop only copies its state. Another thread allocates.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,13 +10,14 @@ use caprock_explain::simulate::Start;
 use caprock_explain::{Answer, ClusterView, Question, explain, explain_task, simulate};
 use caprock_http::{Reply, query, reply};
 use caprock_leader::task_facts;
-use caprock_model::{Role, TaskId};
-use caprock_registry::Registry;
+use caprock_model::{FrameworkId, Role, TaskId};
+use caprock_registry::{Framework, Registry};
 use http::StatusCode;
 use http::request::Parts;
 use serde::{Deserialize, Serialize};
 
 use super::route::Endpoint;
+use crate::acl::{Acls, Viewer};
 use crate::context::Master;
 use crate::driver::NO_LEADER;
 
@@ -48,10 +48,16 @@ pub(super) async fn handle(
     let (master, headers) = (Arc::clone(master), parts.headers.clone());
     let parameters = query::parse(parts.uri.query().unwrap_or_default());
     let built = tokio::task::spawn_blocking(move || {
-        let may_see = |role: &str| master.acls.common.may_view_role(principal.as_deref(), role);
+        let registry = master.published.registry();
+        let visible = Visible {
+            viewer: master.acls.viewer(principal.as_deref()),
+            acls: &master.acls,
+            principal: principal.as_deref(),
+            registry: &registry,
+        };
         let text = match endpoint {
-            Endpoint::Simulate => experiment(&cluster, &body, may_see),
-            _ => question(&cluster, &master.published.registry(), &parameters, may_see),
+            Endpoint::Simulate => experiment(&cluster, &body, &visible),
+            _ => question(&cluster, &parameters, &visible),
         };
         match text {
             Ok(text) => reply::json(&headers, None, text),
@@ -66,11 +72,50 @@ pub(super) async fn handle(
 
 type Built = Result<String, Box<Reply>>;
 
+/// What the ACLs let the caller see.
+struct Visible<'a> {
+    acls: &'a Acls,
+    principal: Option<&'a str>,
+    viewer: Option<Viewer>,
+    registry: &'a Registry,
+}
+
+impl Visible<'_> {
+    fn role(&self, role: &str) -> bool {
+        self.acls.common.may_view_role(self.principal, role)
+    }
+
+    fn known_framework(&self, id: &FrameworkId) -> Option<&Arc<Framework>> {
+        let active = self.registry.framework(id);
+        active.or_else(|| self.registry.completed_framework(id))
+    }
+
+    fn framework(&self, id: &str) -> bool {
+        self.viewer.as_ref().is_none_or(|viewer| {
+            let framework = self.known_framework(&FrameworkId::from(id));
+            framework.is_some_and(|framework| viewer.sees_framework(framework))
+        })
+    }
+
+    /// The task's own user decides, because all jobs share one framework.
+    fn task(&self, framework: &FrameworkId, id: &TaskId) -> bool {
+        let Some(viewer) = &self.viewer else {
+            return true;
+        };
+        self.known_framework(framework).is_some_and(|framework| {
+            let completed = || framework.completed_tasks.iter().find(|task| task.id == *id);
+            let task = framework.task(id);
+            let task = task.or_else(|| framework.unreachable_tasks.get(id));
+            task.or_else(completed)
+                .is_some_and(|task| viewer.sees_task(framework, task))
+        })
+    }
+}
+
 fn question(
     cluster: &ClusterView,
-    registry: &Registry,
     parameters: &BTreeMap<String, String>,
-    may_see: impl Fn(&str) -> bool,
+    visible: &Visible<'_>,
 ) -> Built {
     let asked = |kind| parameters.get(kind).map(String::as_str);
     let none = |kind: &str, name: &str| {
@@ -78,10 +123,11 @@ fn question(
         Box::new(reply::text(StatusCode::NOT_FOUND, text))
     };
     let mut answer = if let Some(name) = asked("task") {
-        task(cluster, registry, name, asked("framework"))?
+        task(cluster, visible, name, asked("framework"))?
     } else if let Some(name) = asked("framework") {
         let id = cluster
             .framework_named(name)
+            .filter(|id| visible.framework(id.as_str()))
             .ok_or_else(|| none("framework", name))?;
         explain(cluster, &Question::Framework(id)).ok_or_else(|| none("framework", name))?
     } else if let Some(name) = asked("agent") {
@@ -95,17 +141,19 @@ fn question(
         let text = "Expecting one of the query parameters 'framework', 'role', 'agent', 'task'";
         return Err(Box::new(reply::bad_request(text)));
     };
-    hide(&mut answer, &may_see)?;
+    hide(&mut answer, visible)?;
     Ok(json(&answer))
 }
 
 fn task(
     cluster: &ClusterView,
-    registry: &Registry,
+    visible: &Visible<'_>,
     name: &str,
     framework: Option<&str>,
 ) -> Result<Answer, Box<Reply>> {
-    let found = task_facts(registry, &TaskId::from(name), framework);
+    let id = TaskId::from(name);
+    let mut found = task_facts(visible.registry, &id, framework);
+    found.retain(|facts| visible.task(&facts.framework, &id));
     match &found[..] {
         [facts] => Ok(explain_task(cluster, facts)),
         [] => {
@@ -126,35 +174,41 @@ fn task(
     }
 }
 
-/// Leaves out what is about roles that the principal may not see.
-fn hide(answer: &mut Answer, may_see: &impl Fn(&str) -> bool) -> Result<(), Box<Reply>> {
+/// Omits the roles and frameworks that the caller may not see.
+fn hide(answer: &mut Answer, visible: &Visible<'_>) -> Result<(), Box<Reply>> {
     let refused = || Err(Box::new(reply::status_line(StatusCode::FORBIDDEN)));
     match answer {
-        Answer::Role(answer) if !may_see(&answer.role) => return refused(),
-        Answer::Task(answer) if !may_see(&answer.role) => return refused(),
-        Answer::Role(_) => {}
-        Answer::Task(answer) => {
-            let framework = answer.framework.as_mut();
-            framework
-                .into_iter()
-                .for_each(|framework| hide_roles(framework, may_see));
+        Answer::Role(answer) if !visible.role(&answer.role) => return refused(),
+        Answer::Task(answer) if !visible.role(&answer.role) => return refused(),
+        Answer::Role(answer) => {
+            let frameworks = &mut answer.frameworks;
+            frameworks.retain(|line| visible.framework(&line.framework_id));
         }
-        Answer::Framework(answer) => hide_roles(answer, may_see),
+        Answer::Task(answer) => {
+            let framework = &mut answer.framework;
+            framework.take_if(|framework| !visible.framework(&framework.framework_id));
+            if let Some(framework) = framework {
+                hide_roles(framework, visible);
+            }
+        }
+        Answer::Framework(answer) => hide_roles(answer, visible),
         Answer::Agent(answer) => {
-            answer.offers.retain(|line| may_see(&line.role));
-            answer.candidates.retain(|line| may_see(&line.role));
+            let shows = |role: &str, id: &str| visible.role(role) && visible.framework(id);
+            let (offers, candidates) = (&mut answer.offers, &mut answer.candidates);
+            offers.retain(|line| shows(&line.role, &line.framework_id));
+            candidates.retain(|line| shows(&line.role, &line.framework_id));
         }
     }
     Ok(())
 }
 
-fn hide_roles(answer: &mut FrameworkAnswer, may_see: &impl Fn(&str) -> bool) {
-    answer.roles.retain(|line| may_see(&line.role));
-    answer.offers.retain(|line| may_see(&line.role));
-    answer.refusals.retain(|line| may_see(&line.role));
+fn hide_roles(answer: &mut FrameworkAnswer, visible: &Visible<'_>) {
+    answer.roles.retain(|line| visible.role(&line.role));
+    answer.offers.retain(|line| visible.role(&line.role));
+    answer.refusals.retain(|line| visible.role(&line.role));
 }
 
-fn experiment(cluster: &ClusterView, body: &Bytes, may_see: impl Fn(&str) -> bool) -> Built {
+fn experiment(cluster: &ClusterView, body: &Bytes, visible: &Visible<'_>) -> Built {
     let bad = |text: String| Box::new(reply::bad_request(text));
     let wanted: Experiment = match body.is_empty() {
         true => Experiment::default(),
@@ -166,7 +220,8 @@ fn experiment(cluster: &ClusterView, body: &Bytes, may_see: impl Fn(&str) -> boo
         forget_refusals: wanted.forget_refusals,
     };
     let mut simulation = simulate(cluster, &wanted.set, start).map_err(bad)?;
-    simulation.shares.retain(|line| may_see(&line.role));
+    let shares = &mut simulation.shares;
+    shares.retain(|line| visible.role(&line.role) && visible.framework(&line.framework_id));
     Ok(json(&simulation))
 }
 

@@ -1,15 +1,16 @@
-//! Which endpoint a path means, and what holds for it before its handler runs
-//! (Mesos: src/master/master.cpp, the routes of `Master::initialize`).
+//! Finds the row of the access table for a request path (Mesos: src/master/master.cpp, the routes
+//! of `Master::initialize`).
 
 use caprock_http::path::{self, BadPath};
-use http::Method;
+use caprock_http::{Reply, policy, reply};
+use http::StatusCode;
 
-use crate::auth::Realm;
+use crate::access::table::ROUTES;
 
 /// libprocess' name of the master, which may precede each path.
 const ACTOR: &str = "master";
 
-/// Every endpoint of a master.
+/// The handlers of a master.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Endpoint {
     SchedulerApi,
@@ -51,160 +52,8 @@ pub enum Endpoint {
     Audit,
 }
 
-/// An endpoint and its rules.
-#[derive(Debug, Clone, Copy)]
-pub struct Route {
-    pub path: &'static str,
-    pub endpoint: Endpoint,
-    /// Who has to prove who they are; none: everybody may ask.
-    pub realm: Option<Realm>,
-    /// Only the leader answers.
-    pub leader_only: bool,
-    /// Empty: any method.
-    pub methods: &'static [Method],
-}
-
-const POST: &[Method] = &[Method::POST];
-const GET: &[Method] = &[Method::GET];
-const GET_PUT: &[Method] = &[Method::GET, Method::PUT];
-const GET_POST: &[Method] = &[Method::GET, Method::POST];
-const GET_POST_DELETE: &[Method] = &[Method::GET, Method::POST, Method::DELETE];
-const ANY: &[Method] = &[];
-
-const fn leader(
-    path: &'static str,
-    endpoint: Endpoint,
-    realm: Realm,
-    methods: &'static [Method],
-) -> Route {
-    Route {
-        path,
-        endpoint,
-        realm: Some(realm),
-        leader_only: true,
-        methods,
-    }
-}
-
-const fn local(
-    path: &'static str,
-    endpoint: Endpoint,
-    realm: Option<Realm>,
-    methods: &'static [Method],
-) -> Route {
-    Route {
-        path,
-        endpoint,
-        realm,
-        leader_only: false,
-        methods,
-    }
-}
-
-const ROUTES: &[Route] = &[
-    leader(
-        "/api/v1/scheduler",
-        Endpoint::SchedulerApi,
-        Realm::Scheduler,
-        POST,
-    ),
-    leader("/api/v1", Endpoint::OperatorApi, Realm::ReadWrite, POST),
-    local("/health", Endpoint::Health, None, ANY),
-    local("/version", Endpoint::Version, None, GET),
-    local("/redirect", Endpoint::Redirect, None, ANY),
-    local("/flags", Endpoint::Flags, Some(Realm::ReadOnly), GET),
-    local(
-        "/metrics/snapshot",
-        Endpoint::MetricsSnapshot,
-        Some(Realm::ReadOnly),
-        ANY,
-    ),
-    local("/metrics", Endpoint::Metrics, Some(Realm::ReadOnly), GET),
-    leader("/state", Endpoint::State, Realm::ReadOnly, ANY),
-    leader(
-        "/state-summary",
-        Endpoint::StateSummary,
-        Realm::ReadOnly,
-        ANY,
-    ),
-    leader("/slaves", Endpoint::Slaves, Realm::ReadOnly, ANY),
-    leader("/frameworks", Endpoint::Frameworks, Realm::ReadOnly, ANY),
-    leader("/tasks", Endpoint::Tasks, Realm::ReadOnly, ANY),
-    leader("/roles", Endpoint::Roles, Realm::ReadOnly, ANY),
-    leader("/audit", Endpoint::Audit, Realm::ReadOnly, GET),
-    leader("/explain", Endpoint::Explain, Realm::ReadOnly, GET),
-    leader("/simulate", Endpoint::Simulate, Realm::ReadOnly, POST),
-    leader("/weights", Endpoint::Weights, Realm::ReadWrite, GET_PUT),
-    leader("/quota", Endpoint::Quota, Realm::ReadWrite, GET_POST_DELETE),
-    leader("/teardown", Endpoint::Teardown, Realm::ReadWrite, POST),
-    leader("/jobs", Endpoint::Jobs, Realm::ReadWrite, GET_POST_DELETE),
-    leader("/job-queue", Endpoint::JobQueue, Realm::ReadWrite, GET_PUT),
-    leader(
-        "/maintenance/schedule",
-        Endpoint::MaintenanceSchedule,
-        Realm::ReadWrite,
-        GET_POST,
-    ),
-    leader(
-        "/maintenance/status",
-        Endpoint::MaintenanceStatus,
-        Realm::ReadOnly,
-        ANY,
-    ),
-    leader(
-        "/machine/down",
-        Endpoint::MachineDown,
-        Realm::ReadWrite,
-        POST,
-    ),
-    leader("/machine/up", Endpoint::MachineUp, Realm::ReadWrite, POST),
-    leader("/reserve", Endpoint::Reserve, Realm::ReadWrite, POST),
-    leader("/unreserve", Endpoint::Unreserve, Realm::ReadWrite, POST),
-    leader(
-        "/create-volumes",
-        Endpoint::CreateVolumes,
-        Realm::ReadWrite,
-        POST,
-    ),
-    leader(
-        "/destroy-volumes",
-        Endpoint::DestroyVolumes,
-        Realm::ReadWrite,
-        POST,
-    ),
-    local("/system/stats.json", Endpoint::SystemStats, None, ANY),
-    local(
-        "/logging/toggle",
-        Endpoint::LoggingToggle,
-        Some(Realm::ReadWrite),
-        POST,
-    ),
-    local(
-        "/files/browse",
-        Endpoint::FilesBrowse,
-        Some(Realm::ReadOnly),
-        GET,
-    ),
-    local(
-        "/files/download",
-        Endpoint::FilesDownload,
-        Some(Realm::ReadOnly),
-        GET,
-    ),
-    local(
-        "/files/read",
-        Endpoint::FilesRead,
-        Some(Realm::ReadOnly),
-        GET,
-    ),
-    local(
-        "/files/debug",
-        Endpoint::FilesDebug,
-        Some(Realm::ReadOnly),
-        GET,
-    ),
-    local("/", Endpoint::Ui, None, GET),
-];
+/// A row of the access table.
+pub type Route = policy::Route<Endpoint>;
 
 /// Why a path means no endpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -215,14 +64,22 @@ pub enum NoRoute {
     Unknown,
 }
 
-/// Finds the endpoint of a path: the longest registered one that the path continues.
+impl From<NoRoute> for Box<Reply> {
+    fn from(no_route: NoRoute) -> Self {
+        Box::new(match no_route {
+            NoRoute::Relative => reply::bad_request("Request URL path must start with '/'"),
+            NoRoute::Unknown => reply::status_line(StatusCode::NOT_FOUND),
+        })
+    }
+}
+
+/// Finds the first row of the longest declared path that the request path starts with.
 pub fn find(request_path: &str) -> Result<&'static Route, NoRoute> {
     let normal = path::normalize(request_path, ACTOR).map_err(|bad| match bad {
         BadPath::Relative => NoRoute::Relative,
         BadPath::Upwards => NoRoute::Unknown,
     })?;
-    let registered = |prefix: &str| ROUTES.iter().find(|route| route.path == prefix);
-    let found = path::prefixes(&normal).find_map(registered);
+    let found = policy::find(ROUTES, &normal);
     // Mesos: src/master/http.cpp `redirect` refuses what is below /redirect.
     let refused = |route: &&Route| route.endpoint == Endpoint::Redirect && normal != route.path;
     found

@@ -22,6 +22,7 @@ use prost::Message;
 
 use super::answer;
 use super::event_body::EventBody;
+use crate::access;
 use crate::context::Master;
 use crate::driver::{Answer, EventStream};
 use crate::gateway::headers::{
@@ -130,6 +131,7 @@ async fn pass_to_leader(
         master.requests.received(metric);
     }
     master.count_call(&call);
+    access::check_framework_update(master, &call, caller.principal.as_deref())?;
     deny(master, &call, &mut caller);
     if let Some(pipeline) = pipeline
         && matches!(

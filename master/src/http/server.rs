@@ -1,17 +1,18 @@
-//! One HTTP request from end to end: route, authentication, leadership, method, handler.
+//! One HTTP request from end to end: route, authentication, leadership, method, ACL, handler.
 //! The order is Mesos', since clients and tests look at the first error.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use caprock_http::server::Pipeline;
-use caprock_http::{Reply, body, reply};
+use caprock_http::{Reply, body, policy};
 use http::request::Parts;
-use http::{HeaderMap, HeaderValue, Method, Request, StatusCode};
+use http::{HeaderMap, HeaderValue, Method, Request};
 
 use super::leadership::{self, Decision};
-use super::route::{self, Endpoint, NoRoute, Route};
+use super::route::{self, Endpoint, Route};
 use super::{explain, legacy, operator, scheduler};
+use crate::access::table::ROUTES;
 use crate::context::Master;
 use crate::gateway::FORWARDED_BY;
 use crate::{audit, jobs};
@@ -58,17 +59,19 @@ impl Server {
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
         let master = &self.master;
-        let route = find(&parts)?;
+        let first = route::find(parts.uri.path())?;
+        let of_method = policy::for_method(ROUTES, first.path, &parts.method);
+        let route = of_method.as_ref().map_or(first, |route| *route);
+        route.rule.check_origin(&parts.extensions)?;
         // The scheduler API knows which of its calls have to wait.
         if let Some(pipeline) = parts.extensions.get::<Pipeline>()
             && route.endpoint != Endpoint::SchedulerApi
         {
             pipeline.settled().await;
         }
-        let principal = match route.realm {
-            Some(realm) => master.authenticator.authenticate(realm, &parts)?,
-            None => None,
-        };
+        let principal = master
+            .authenticator
+            .authenticate(route.rule.realm, &parts)?;
         if route.leader_only && !wants_local_copy(&parts) {
             let path = parts.uri.path_and_query().map_or("/", |path| path.as_str());
             let held = route.endpoint == Endpoint::SchedulerApi
@@ -84,7 +87,11 @@ impl Server {
                 Decision::Reply(answer) => return Ok(*answer),
             }
         }
-        check_method(route, &parts.method)?;
+        let route = of_method?;
+        let acls = &master.acls.common;
+        route
+            .rule
+            .authorize(acls, principal.as_deref(), route.path)?;
         self.dispatch(route, principal, &parts, body).await
     }
 
@@ -121,9 +128,7 @@ impl Server {
         let limits = &master.config.limits;
         Ok(match route.endpoint {
             Endpoint::SchedulerApi => scheduler::handle(master, principal, parts, body).await,
-            Endpoint::OperatorApi => {
-                operator::handle(master, principal, &parts.headers, body).await
-            }
+            Endpoint::OperatorApi => operator::handle(master, parts, body).await,
             Endpoint::Audit => audit::http::handle(master, principal.as_deref(), parts),
             endpoint @ (Endpoint::Explain | Endpoint::Simulate) => {
                 let body = body::read(&parts.headers, body, limits).await?;
@@ -139,28 +144,6 @@ impl Server {
             }
         })
     }
-}
-
-fn find(parts: &Parts) -> Result<&'static Route, Box<Reply>> {
-    route::find(parts.uri.path()).map_err(|no_route| {
-        Box::new(match no_route {
-            NoRoute::Relative => reply::bad_request("Request URL path must start with '/'"),
-            NoRoute::Unknown => reply::status_line(StatusCode::NOT_FOUND),
-        })
-    })
-}
-
-fn check_method(route: &Route, method: &Method) -> Result<(), Box<Reply>> {
-    // hyper answers HEAD as GET without its body.
-    let asked = if method == Method::HEAD {
-        &Method::GET
-    } else {
-        method
-    };
-    if route.methods.is_empty() || route.methods.contains(asked) {
-        return Ok(());
-    }
-    Err(Box::new(reply::method_not_allowed(route.methods, method)))
 }
 
 fn wants_local_copy(parts: &Parts) -> bool {
@@ -179,16 +162,9 @@ pub(super) fn mark_state(reply: &mut Reply, applied_index: u64, age_ms: u64) {
 mod tests {
     use super::*;
 
-    #[tokio::test]
-    async fn methods_and_paths_are_refused_in_mesos_words() {
+    #[test]
+    fn local_copy_is_requested_by_a_query_parameter() {
         let parts = |uri: &str| Request::get(uri).body(()).unwrap().into_parts().0;
-        let not_found = find(&parts("http://x/no")).unwrap_err();
-        assert_eq!(not_found.status(), StatusCode::NOT_FOUND);
-        assert_eq!(reply::into_text(*not_found).await, "404 Not Found.");
-        let route = find(&parts("http://x/api/v1")).unwrap();
-        let refused = check_method(route, &Method::GET).unwrap_err();
-        assert_eq!(refused.headers()["allow"], "POST");
-        assert!(check_method(route, &Method::POST).is_ok());
         assert!(wants_local_copy(&parts("http://x/state?local")));
         assert!(!wants_local_copy(&parts("http://x/state")));
     }

@@ -21,6 +21,7 @@ use percent_encoding::percent_decode_str;
 use serde::Serialize;
 use serde_json::Value;
 
+use super::access::{Forbidden, JobAccess};
 use crate::audit::{Kind, Requester};
 use crate::context::Master;
 use crate::gateway::headers::idempotency_key;
@@ -103,16 +104,20 @@ impl Request<'_> {
                 .unwrap_or_default()
                 .to_owned(),
         };
+        let access = self.access();
         let ids = self
             .change(
-                move |jobs, now| jobs.submit(now, submission),
+                move |jobs, now| {
+                    access.check_replacements(jobs, &submission.specs)?;
+                    Ok::<_, Forbidden>(jobs.submit(now, submission))
+                },
                 |ids| {
-                    let ids: Vec<String> =
-                        ids.as_ref().ok()?.iter().map(ToString::to_string).collect();
+                    let ids = ids.as_ref().ok()?.as_ref().ok()?;
+                    let ids: Vec<String> = ids.iter().map(ToString::to_string).collect();
                     Some(format!("submitted {}", ids.join(", ")))
                 },
             )
-            .await?;
+            .await??;
         let ids = ids.map_err(|refusal| refused(&refusal))?;
         Ok(self.json(&serde_json::json!({ "ids": ids })))
     }
@@ -185,17 +190,12 @@ impl Request<'_> {
         }
     }
 
+    fn access(&self) -> JobAccess {
+        JobAccess::new(self.master, self.principal.clone())
+    }
+
     fn check_user(&self, user: &str) -> Result<(), Box<Reply>> {
-        if user == "root" && !self.master.config.root_submissions {
-            let text = "User 'root' is not allowed to run jobs without --root-submissions set";
-            return Err(Box::new(reply::text(StatusCode::FORBIDDEN, text)));
-        }
-        let principal = self.principal.as_deref();
-        if self.master.acls.may_run_as(principal, user) {
-            return Ok(());
-        }
-        let text = format!("Not authorized to run jobs as user '{user}'");
-        Err(Box::new(reply::text(StatusCode::FORBIDDEN, text)))
+        Ok(self.access().check_user(user)?)
     }
 
     fn may_see(&self, user: &str) -> bool {

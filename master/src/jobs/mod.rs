@@ -8,6 +8,7 @@
 //!                             └──── events ◄─────────────────┘
 //! ```
 
+mod access;
 pub(crate) mod http;
 mod registry;
 mod session;

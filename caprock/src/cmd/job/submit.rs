@@ -20,7 +20,7 @@ struct Submitted {
 }
 
 pub fn run(flags: &SubmitFlags) -> anyhow::Result<ExitCode> {
-    let user = flags.user.clone().unwrap_or_else(yourself);
+    let user = flags.user.clone().unwrap_or_else(crate::user::current);
     let specs = match &flags.command {
         Some(command) => {
             let spec = from_flags(flags, command, &user)?;
@@ -64,17 +64,6 @@ pub fn run(flags: &SubmitFlags) -> anyhow::Result<ExitCode> {
     }
     let jobs: Vec<String> = ids.iter().map(u64::to_string).collect();
     wait::until_over(&jobs, None, &flags.query.target, |_| Ok(()))
-}
-
-/// Jobs run as whoever submits them.
-fn yourself() -> String {
-    let named = ["USER", "LOGNAME"]
-        .into_iter()
-        .filter_map(|name| std::env::var(name).ok());
-    named
-        .into_iter()
-        .find(|name| !name.is_empty())
-        .unwrap_or_else(|| "root".to_owned())
 }
 
 /// Flags have no dots and underscores.

@@ -420,7 +420,6 @@ fn reason_of(status: &TaskStatus) -> String {
 }
 
 fn info(flags: &RunFlags) -> FrameworkInfo {
-    let user = flags.user.clone().or_else(|| std::env::var("USER").ok());
     let kinds = [
         capability::Type::MultiRole,
         capability::Type::PartitionAware,
@@ -429,7 +428,7 @@ fn info(flags: &RunFlags) -> FrameworkInfo {
         r#type: Some(kind as i32),
     };
     FrameworkInfo {
-        user: user.unwrap_or_else(|| "root".to_owned()),
+        user: flags.user.clone().unwrap_or_else(crate::user::current),
         name: flags.name.clone(),
         roles: vec![flags.role.clone()],
         failover_timeout: Some(FAILOVER_TIMEOUT_SECONDS),

@@ -150,6 +150,12 @@ impl Jobs {
         Ok(found)
     }
 
+    /// The user of the service or scheduled job that submitting this spec would replace.
+    pub fn user_of_replaced(&self, spec: &Spec) -> Option<&str> {
+        let id = self.replaced(spec).ok()??;
+        Some(&self.jobs.get(&id)?.spec.user)
+    }
+
     /// The service or scheduled job that this one takes the place of.
     fn replaced(&self, spec: &Spec) -> Result<Option<JobId>, Refusal> {
         let standing = |job: &&Job| {

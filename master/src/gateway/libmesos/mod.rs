@@ -98,6 +98,7 @@ impl Drivers {
     }
 
     async fn take(self: Arc<Self>, letter: Letter) -> Result<(), Box<Reply>> {
+        letter.admit(crate::access::table::MESSAGES)?;
         let said = scheduler::read(&letter.message, &self.gateway.settings.limits)?;
         let extensions = &letter.parts.extensions;
         let (Some(peer), Some(Dialled(dialled))) = (extensions.get::<Peer>(), extensions.get())

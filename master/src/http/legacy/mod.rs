@@ -49,9 +49,6 @@ pub async fn handle(
         Ok(asker) => asker,
         Err(refused) => return *refused,
     };
-    if !may_use(master, endpoint, principal.as_deref()) {
-        return reply::empty(StatusCode::FORBIDDEN);
-    }
     match endpoint {
         Endpoint::Health => reply::empty(StatusCode::OK),
         Endpoint::Redirect => local::redirect(master),
@@ -97,19 +94,6 @@ pub async fn handle(
         | Endpoint::Jobs
         | Endpoint::JobQueue => reply::status_line(StatusCode::NOT_FOUND),
     }
-}
-
-/// Whether the principal may use an endpoint of this process.
-fn may_use(master: &Master, endpoint: Endpoint, principal: Option<&str>) -> bool {
-    let path = match endpoint {
-        Endpoint::Flags => return master.acls.common.may_view_flags(principal),
-        Endpoint::MetricsSnapshot => "/metrics/snapshot",
-        Endpoint::Metrics => "/metrics",
-        Endpoint::LoggingToggle => "/logging/toggle",
-        Endpoint::FilesDebug => "/files/debug",
-        _ => return true,
-    };
-    master.acls.common.may_get_endpoint(principal, path)
 }
 
 fn json(parts: &Parts, parameters: &Parameters, value: &Value) -> Reply {

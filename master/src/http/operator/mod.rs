@@ -19,12 +19,13 @@ use std::sync::Arc;
 use caprock_http::{Reply, call as request_call, reply};
 use caprock_proto::MediaType;
 use caprock_proto::mesos::v1::master::{Call, Response, call, response};
+use http::request::Parts;
 use http::{HeaderMap, StatusCode};
 
 use crate::acl::Viewer;
 use crate::context::Master;
 use crate::gateway::headers::idempotency_key;
-use crate::reads;
+use crate::{access, reads};
 use asker::Asker;
 
 /// What a handler needs beside the call.
@@ -51,17 +52,12 @@ impl Context<'_> {
 }
 
 /// Answers one request.
-pub async fn handle<B>(
-    master: &Arc<Master>,
-    principal: Option<String>,
-    headers: &HeaderMap,
-    body: B,
-) -> Reply
+pub async fn handle<B>(master: &Arc<Master>, parts: &Parts, body: B) -> Reply
 where
     B: http_body::Body<Data = bytes::Bytes>,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
-    let limits = &master.config.limits;
+    let (headers, limits) = (&parts.headers, &master.config.limits);
     let call = match request_call::read::<Call, _>(headers, body, limits).await {
         Ok(call) => call,
         Err(refused) => return *refused,
@@ -71,6 +67,10 @@ where
     }
     let media = match request_call::answer_media(headers) {
         Ok(media) => media,
+        Err(refused) => return *refused,
+    };
+    let principal = match access::check_call(master, parts, call.r#type().as_str_name()) {
+        Ok(principal) => principal,
         Err(refused) => return *refused,
     };
     let key = match idempotency_key(headers) {

@@ -18,14 +18,6 @@ pub(super) fn health(context: &Context<'_>) -> Reply {
 }
 
 pub(super) fn flags(context: &Context<'_>) -> Reply {
-    if !context
-        .master
-        .acls
-        .common
-        .may_view_flags(context.principal.as_deref())
-    {
-        return reply::empty(StatusCode::FORBIDDEN);
-    }
     let flags = context.master.config.flags().into_iter();
     let mut shown = of_type(response::Type::GetFlags);
     let flags = flags
@@ -75,14 +67,6 @@ pub(super) fn set_logging_level(
     context: &Context<'_>,
     call: Option<call::SetLoggingLevel>,
 ) -> Reply {
-    if !context
-        .master
-        .acls
-        .common
-        .may_set_log_level(context.principal.as_deref())
-    {
-        return reply::empty(StatusCode::FORBIDDEN);
-    }
     let Some(call::SetLoggingLevel { level, duration }) = call else {
         return reply::bad_request("Expecting 'set_logging_level' to be present");
     };
@@ -97,10 +81,6 @@ pub(super) fn set_logging_level(
 }
 
 pub(super) fn read_log(context: &Context<'_>, wanted: call::ReadLog) -> Reply {
-    let acls = &context.master.acls.common;
-    if !acls.may_read_log(context.principal.as_deref()) {
-        return reply::empty(StatusCode::FORBIDDEN);
-    }
     let (size, data) = own_log::read(wanted.offset(), wanted.length);
     let mut log = of_type(response::Type::ReadLog);
     log.read_log = Some(response::ReadFile { size, data });

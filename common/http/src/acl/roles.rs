@@ -1,0 +1,87 @@
+//! The built-in roles `viewer`, `submitter` and `admin`, which `role_bindings` gives to principals.
+
+use serde::Deserialize;
+
+use super::action::{Action, Grant};
+
+/// The paths of `get_endpoints` that every role may read.
+const MONITORING_PATHS: [&str; 4] = [
+    "/metrics",
+    "/metrics/snapshot",
+    "/containers",
+    "/monitor/statistics",
+];
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Role {
+    Viewer,
+    Submitter,
+    Admin,
+}
+
+/// Gives one role to some principals.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Binding {
+    role: Role,
+    principals: Vec<String>,
+    /// The operating system users of a submitter. By default, the user named like the principal.
+    users: Option<Vec<String>>,
+}
+
+impl Binding {
+    /// Rejects a binding that looks narrower than it is.
+    pub(super) fn validate(&self) -> Result<(), String> {
+        match (self.role, &self.users) {
+            (Role::Viewer | Role::Admin, Some(_)) => {
+                Err("role_bindings: only the role 'submitter' takes 'users'".to_owned())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether this binding allows the action.
+    pub(super) fn allows(&self, action: Action, principal: &str, object: Option<&str>) -> bool {
+        if !self.principals.iter().any(|bound| bound == principal) {
+            return false;
+        }
+        let is_own_user = |user: &str| match &self.users {
+            Some(users) => users.iter().any(|own| own == user),
+            None => user == principal,
+        };
+        match (self.role, action.grant()) {
+            (Role::Admin, _)
+            | (_, Grant::Everyone)
+            | (Role::Viewer, Grant::ViewOwn)
+            | (Role::Submitter, Grant::Submitter) => true,
+            (_, Grant::Monitoring) => object.is_some_and(|path| MONITORING_PATHS.contains(&path)),
+            (Role::Submitter, Grant::ViewOwn | Grant::OwnUsers) => object.is_some_and(is_own_user),
+            (Role::Submitter, Grant::OwnPrincipal) => object == Some(principal),
+            (Role::Viewer, _) | (Role::Submitter, Grant::Admin) => false,
+        }
+    }
+}
+
+/// The Markdown table of all actions and of what each role may do.
+pub fn reference() -> String {
+    let mut text = "| Action | Objects | Allows | `viewer` | `submitter` |\n".to_owned();
+    text.push_str("|---|---|---|---|---|\n");
+    for action in Action::ALL {
+        let (viewer, submitter) = match action.grant() {
+            Grant::Everyone => ("all", "all"),
+            Grant::Monitoring => ("monitoring", "monitoring"),
+            Grant::ViewOwn => ("all", "own"),
+            Grant::OwnUsers | Grant::OwnPrincipal => ("no", "own"),
+            Grant::Submitter => ("no", "all"),
+            Grant::Admin => ("no", "no"),
+        };
+        let objects = action.objects();
+        let objects = objects.map_or_else(|| "none".to_owned(), |field| format!("`{field}`"));
+        let summary = action.summary();
+        let row = format!("| `{action}` | {objects} | {summary} | {viewer} | {submitter} |\n");
+        text.push_str(&row);
+    }
+    let paths = MONITORING_PATHS.join("`, `");
+    format!("{text}\nThe monitoring paths are `{paths}`.\n")
+}

@@ -1,0 +1,150 @@
+//! Decisions of ACL files: lists, roles and the administrative actions.
+
+use serde_json::json;
+
+use super::*;
+
+const ADMINISTRATION: [Action; 5] = [
+    Action::ManageTokens,
+    Action::SaveSnapshots,
+    Action::ManageCertificates,
+    Action::ManageMembers,
+    Action::UpdateJobQueue,
+];
+
+fn acls(file: Value) -> Common {
+    serde_json::from_value(file).unwrap()
+}
+
+/// A list that allows one principal everything and denies all others.
+fn only(principal: &str, objects: &str) -> Value {
+    json!([
+        {"principals": {"values": [principal]}, objects: {"type": "ANY"}},
+        {"principals": {"type": "ANY"}, objects: {"type": "NONE"}},
+    ])
+}
+
+fn administration(acls: &Common, principal: &str) -> [bool; 5] {
+    ADMINISTRATION.map(|action| acls.allows(action, Some(principal), None))
+}
+
+#[test]
+fn first_matching_entry_decides() {
+    let acls = acls(json!({"get_endpoints": [
+        {"principals": {"values": ["a"]}, "paths": {"values": ["/metrics"]}},
+        {"principals": {"type": "ANY"}, "paths": {"type": "NONE"}},
+    ]}));
+    assert!(acls.allows(Action::GetEndpoints, Some("a"), Some("/metrics")));
+    assert!(!acls.allows(Action::GetEndpoints, Some("a"), Some("/files/debug")));
+    assert!(!acls.allows(Action::GetEndpoints, None, Some("/metrics")));
+    assert!(acls.allows(Action::SetLogLevel, None, None));
+    assert!(acls.allows_some(Action::GetEndpoints, Some("a")));
+    assert!(!acls.allows_all(Action::GetEndpoints, Some("a")));
+}
+
+#[test]
+fn misspelled_action_is_reported() {
+    let text = r#"{"permissive":false,"run_task":[],"run_tasks":[],"role_bindings":[]}"#;
+    assert_eq!(unknown(text).unwrap(), ["run_task"]);
+    let empty = read::<Common>(Some("/dev/null"));
+    assert!(matches!(empty, Err(BadAcls::Empty)));
+}
+
+#[test]
+fn invalid_entries_name_their_place() {
+    let any = json!({"type": "ANY"});
+    for (file, expected) in [
+        (
+            json!({"run_tasks": [{"principals": any}]}),
+            "run_tasks, entry 1: missing field `users`",
+        ),
+        (
+            json!({"manage_tokens": [{"principals": any, "roles": any}]}),
+            "manage_tokens, entry 1: unknown field `roles`",
+        ),
+        (
+            json!({"role_bindings": [{"role": "root", "principals": []}]}),
+            "role_bindings: unknown variant `root`",
+        ),
+        (
+            json!({"role_bindings": [{"role": "viewer", "principals": [], "users": []}]}),
+            "only the role 'submitter'",
+        ),
+    ] {
+        let error = serde_json::from_value::<Common>(file).unwrap_err();
+        assert!(error.to_string().contains(expected), "{error}");
+    }
+}
+
+#[test]
+fn empty_file_hides_nothing_and_allows_everything() {
+    let empty = acls(json!({}));
+    assert!(empty.hides_nothing());
+    assert!(Action::ALL.iter().all(|it| empty.allows(*it, None, None)));
+    assert!(!acls(json!({"permissive": false})).hides_nothing());
+    assert!(!acls(json!({"view_tasks": only("a", "users")})).hides_nothing());
+}
+
+#[test]
+fn restricted_principal_cannot_escape_through_tokens_or_snapshots() {
+    let quotas = acls(json!({"update_quotas": only("op", "roles")}));
+    assert_eq!(administration(&quotas, "op"), [true; 5]);
+    let allowed = administration(&quotas, "intern");
+    assert_eq!(allowed, [false, true, true, true, true]);
+
+    let tasks = acls(json!({"view_tasks": only("op", "users")}));
+    let allowed = administration(&tasks, "intern");
+    assert_eq!(allowed, [false, false, true, true, true]);
+
+    let all = only("op", "users");
+    let strict = acls(json!({"permissive": false, "run_tasks": all, "view_tasks": all}));
+    assert_eq!(administration(&strict, "op"), [true; 5]);
+    assert_eq!(administration(&strict, "intern"), [false; 5]);
+    let closed = acls(json!({"permissive": false}));
+    assert_eq!(administration(&closed, "op"), [false; 5]);
+}
+
+#[test]
+fn administrative_list_denies_everyone_it_does_not_name() {
+    let acls = acls(json!({"manage_members": [{"principals": {"values": ["op"]}}]}));
+    assert!(acls.allows(Action::ManageMembers, Some("op"), None));
+    assert!(!acls.allows(Action::ManageMembers, Some("intern"), None));
+    assert!(!acls.allows(Action::ManageTokens, Some("intern"), None));
+}
+
+#[test]
+fn roles_grant_their_actions_and_nothing_else() {
+    let acls = acls(json!({"role_bindings": [
+        {"role": "admin", "principals": ["root"]},
+        {"role": "viewer", "principals": ["eve"]},
+        {"role": "submitter", "principals": ["ann"]},
+        {"role": "submitter", "principals": ["ci"], "users": ["deploy"]},
+    ]}));
+    let may = |principal, action, object| acls.allows(action, Some(principal), Some(object));
+    for &action in Action::ALL {
+        assert!(may("root", action, "x"), "{action}");
+        assert!(!may("guest", action, "guest"), "{action}");
+        assert!(!acls.allows(action, None, None), "{action}");
+        let reads = action.name().starts_with("view_") || action.name().starts_with("get_");
+        assert_eq!(may("eve", action, "/metrics"), reads, "{action}");
+    }
+    assert!(!may("eve", Action::GetEndpoints, "/logging/toggle"));
+    for action in [Action::RunTasks, Action::ViewTasks, Action::AccessSandboxes] {
+        assert!(may("ann", action, "ann") && may("ci", action, "deploy"));
+        assert!(!may("ann", action, "root") && !may("ci", action, "ci"));
+    }
+    assert!(may("ci", Action::TeardownFrameworks, "ci"));
+    assert!(!may("ci", Action::TeardownFrameworks, "ann"));
+    assert_eq!(administration(&acls, "ann"), [false; 5]);
+    assert_eq!(administration(&acls, "eve"), [false; 5]);
+}
+
+#[test]
+fn role_applies_despite_a_catch_all_entry() {
+    let acls = acls(json!({
+        "run_tasks": only("marathon", "users"),
+        "role_bindings": [{"role": "admin", "principals": ["op"]}],
+    }));
+    assert!(acls.allows(Action::RunTasks, Some("op"), Some("root")));
+    assert!(acls.allows(Action::RunTasks, Some("marathon"), Some("root")));
+}

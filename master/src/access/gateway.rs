@@ -1,0 +1,55 @@
+//! Applies the access table at a gateway. The leader authenticates and authorizes each forwarded
+//! request, so a gateway only has to keep out what the leader would attribute to the gateway.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use bytes::Bytes;
+use caprock_http::{Reply, accept, policy, reply};
+use http::{Method, Request, StatusCode, Uri};
+
+use super::table::ROUTES;
+use crate::auth;
+use crate::gateway::Gateway;
+use crate::http::route;
+
+/// Delay before the leader is asked again whether it requires authentication.
+const PROBE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Rejects a request that a gateway neither answers nor forwards.
+///
+/// # Errors
+/// The response for gRPC, for undeclared paths, and for changes by a page that may only read.
+pub fn admit<B>(request: &Request<B>) -> Result<(), Box<Reply>> {
+    if accept::is_grpc(request.headers()) {
+        let text = "a gateway serves no gRPC: connect to a master";
+        let response = tonic::Status::permission_denied(text).into_http::<()>();
+        let body = reply::empty(StatusCode::OK).into_body();
+        return Err(Box::new(response.map(|()| body)));
+    }
+    let first = route::find(request.uri().path())?;
+    // The leader answers other methods, including the preflight requests of browsers.
+    let route = policy::for_method(ROUTES, first.path, request.method()).unwrap_or(first);
+    route.rule.check_origin(request.extensions())
+}
+
+/// Warns if other machines can launch tasks anonymously through this gateway. Only the leader knows
+/// that: it authenticates a call before it rejects the call as empty.
+pub async fn warn_if_open(gateway: Gateway, listen: SocketAddr) {
+    if listen.ip().to_canonical().is_loopback() {
+        return;
+    }
+    loop {
+        let (mut parts, ()) = Request::new(()).into_parts();
+        parts.method = Method::POST;
+        parts.uri = Uri::from_static("/api/v1/scheduler");
+        let answer = Box::pin(gateway.forward_scheduler(parts, Bytes::new())).await;
+        match answer.status() {
+            StatusCode::UNAUTHORIZED => return,
+            StatusCode::BAD_REQUEST | StatusCode::UNSUPPORTED_MEDIA_TYPE => {
+                return policy::warn_of_anonymous_commands(listen, true, auth::FIX);
+            }
+            _ => tokio::time::sleep(PROBE_INTERVAL).await,
+        }
+    }
+}

@@ -1,0 +1,206 @@
+//! Everything that a master serves, and who may call it. Anything that is not here is rejected.
+//!
+//! To add a route, add its row and its arm in `http::server`. Then regenerate the reference with
+//! `CAPROCK_WRITE_DOCS=1 cargo test -p caprock reference`. The end-to-end test `access_table`
+//! sends every row of that page to real processes; a `PerObject` row needs a sample request there.
+
+use caprock_http::acl::Action::*;
+use caprock_http::policy::Acl::{Filter, Open, Path, PerCall, PerObject, Require};
+use caprock_http::policy::Realm::{
+    Driver, Identity, Jobs, Public, Query, ReadOnly, ReadWrite, Scheduler,
+};
+use caprock_http::policy::{
+    ANY, Acl, Call, DELETE, GET, Grpc, POST, PUT, call, grpc, leader, local,
+};
+use caprock_tls::Role;
+
+use crate::http::route::{Endpoint as E, Route};
+
+const STATE: Acl = Filter(&[ViewFrameworks, ViewTasks, ViewExecutors]);
+const FRAMEWORK: Acl = PerObject(&[
+    RegisterFrameworks,
+    RunTasks,
+    ReserveResources,
+    UnreserveResources,
+    CreateVolumes,
+    DestroyVolumes,
+    ResizeVolumes,
+]);
+
+/// HTTP routes. A request with an undeclared method is authenticated by the first row of its path.
+#[rustfmt::skip]
+pub const ROUTES: &[Route] = &[
+    local(GET, "/", E::Ui, Public, Open, "Web page. It loads its data from the other routes"),
+    local(ANY, "/health", E::Health, Public, Open, "200 while the process is running"),
+    local(GET, "/version", E::Version, Public, Open, "Versions of Caprock and the Mesos API"),
+    local(ANY, "/redirect", E::Redirect, Public, Open, "307 to the leader"),
+    local(ANY, "/system/stats.json", E::SystemStats, Public, Open, "Load and memory of the host"),
+    local(GET, "/flags", E::Flags, ReadOnly, Require(ViewFlags), "Flags of this master"),
+    local(GET, "/metrics", E::Metrics, ReadOnly, Path, "Metrics for Prometheus"),
+    local(ANY, "/metrics/snapshot", E::MetricsSnapshot, ReadOnly, Path, "Metrics in JSON"),
+    local(POST, "/logging/toggle", E::LoggingToggle, ReadWrite, Path,
+        "Raise the log level temporarily"),
+    local(GET, "/files/browse", E::FilesBrowse, ReadOnly, Open, "404: a master serves no files"),
+    local(GET, "/files/download", E::FilesDownload, ReadOnly, Open,
+        "404: a master serves no files"),
+    local(GET, "/files/read", E::FilesRead, ReadOnly, Open, "404: a master serves no files"),
+    local(GET, "/files/debug", E::FilesDebug, ReadOnly, Path, "Empty list of served files"),
+
+    leader(POST, "/api/v1/scheduler", E::SchedulerApi, Scheduler, FRAMEWORK, "Scheduler API"),
+    leader(POST, "/api/v1", E::OperatorApi, ReadWrite, PerCall, "Operator API"),
+
+    leader(GET, "/jobs", E::Jobs, Query, Filter(&[ViewTasks]), "List jobs"),
+    leader(POST, "/jobs", E::Jobs, Jobs, PerObject(&[RunTasks]),
+        "Submit jobs. Replacing a job also needs the action for that job's user"),
+    leader(GET, "/jobs/{job}", E::Jobs, Query, PerObject(&[ViewTasks]), "Show a job"),
+    leader(DELETE, "/jobs/{job}", E::Jobs, Jobs, PerObject(&[RunTasks]), "Cancel a job"),
+    leader(GET, "/job-queue", E::JobQueue, Query, Open, "Policy and length of the job queue"),
+    leader(PUT, "/job-queue", E::JobQueue, Jobs, Require(UpdateJobQueue),
+        "Set the policy of the job queue"),
+
+    leader(ANY, "/state", E::State, ReadOnly,
+        Filter(&[ViewFrameworks, ViewTasks, ViewExecutors, ViewFlags]), "State of the cluster"),
+    leader(ANY, "/state-summary", E::StateSummary, ReadOnly, STATE, "Summary of the state"),
+    leader(ANY, "/slaves", E::Slaves, ReadOnly, Open, "Agents"),
+    leader(ANY, "/frameworks", E::Frameworks, ReadOnly, STATE, "Frameworks"),
+    leader(ANY, "/tasks", E::Tasks, ReadOnly, Filter(&[ViewFrameworks, ViewTasks]), "Tasks"),
+    leader(ANY, "/roles", E::Roles, ReadOnly, Filter(&[ViewRoles]), "Roles"),
+    leader(GET, "/audit", E::Audit, ReadOnly, Path,
+        "Audit trail. The caller must also see every role, framework and task"),
+    leader(GET, "/explain", E::Explain, ReadOnly, Filter(&[ViewRoles, ViewFrameworks, ViewTasks]),
+        "Explain an allocation"),
+    leader(POST, "/simulate", E::Simulate, ReadOnly, Filter(&[ViewRoles, ViewFrameworks]),
+        "Simulate an allocation"),
+
+    leader(GET, "/weights", E::Weights, Query, Filter(&[ViewRoles]), "Weights of roles"),
+    leader(PUT, "/weights", E::Weights, ReadWrite, PerObject(&[UpdateWeights]), "Set weights"),
+    leader(GET, "/quota", E::Quota, Query, Filter(&[GetQuotas]), "Quotas of roles"),
+    leader(POST, "/quota", E::Quota, ReadWrite, PerObject(&[UpdateQuotas]), "Set a quota"),
+    leader(DELETE, "/quota", E::Quota, ReadWrite, PerObject(&[UpdateQuotas]),
+        "Remove the quota of the role that follows in the path"),
+    leader(POST, "/teardown", E::Teardown, ReadWrite, PerObject(&[TeardownFrameworks]),
+        "Remove a framework"),
+    leader(POST, "/reserve", E::Reserve, ReadWrite, PerObject(&[ReserveResources]),
+        "Reserve resources"),
+    leader(POST, "/unreserve", E::Unreserve, ReadWrite, PerObject(&[UnreserveResources]),
+        "Remove a reservation"),
+    leader(POST, "/create-volumes", E::CreateVolumes, ReadWrite, PerObject(&[CreateVolumes]),
+        "Create persistent volumes"),
+    leader(POST, "/destroy-volumes", E::DestroyVolumes, ReadWrite, PerObject(&[DestroyVolumes]),
+        "Destroy persistent volumes"),
+
+    leader(GET, "/maintenance/schedule", E::MaintenanceSchedule, Query,
+        Filter(&[GetMaintenanceSchedules]), "Maintenance schedule"),
+    leader(POST, "/maintenance/schedule", E::MaintenanceSchedule, ReadWrite,
+        Require(UpdateMaintenanceSchedules), "Replace the maintenance schedule"),
+    leader(ANY, "/maintenance/status", E::MaintenanceStatus, ReadOnly,
+        Filter(&[GetMaintenanceStatuses]), "Machines that are draining or down"),
+    leader(POST, "/machine/down", E::MachineDown, ReadWrite, Require(StartMaintenances),
+        "Start maintenance"),
+    leader(POST, "/machine/up", E::MachineUp, ReadWrite, Require(StopMaintenances),
+        "End maintenance"),
+];
+
+/// Calls of the operator API.
+#[rustfmt::skip]
+pub const CALLS: &[Call] = &[
+    call("GET_HEALTH", Query, Open),
+    call("GET_VERSION", Query, Open),
+    call("GET_MASTER", Query, Open),
+    call("GET_FLAGS", Query, Require(ViewFlags)),
+    call("GET_METRICS", Query, Open),
+    call("GET_LOGGING_LEVEL", Query, Open),
+    call("SET_LOGGING_LEVEL", ReadWrite, Require(SetLogLevel)),
+    call("READ_LOG", Query, Require(AccessMesosLogs)),
+    call("LIST_FILES", Query, Open),
+    call("READ_FILE", Query, Open),
+    call("GET_STATE", Query, STATE),
+    call("SUBSCRIBE", Query, STATE),
+    call("GET_AGENTS", Query, Open),
+    call("GET_FRAMEWORKS", Query, Filter(&[ViewFrameworks])),
+    call("GET_EXECUTORS", Query, Filter(&[ViewFrameworks, ViewExecutors])),
+    call("GET_TASKS", Query, Filter(&[ViewFrameworks, ViewTasks])),
+    call("GET_OPERATIONS", Query, Filter(&[ViewRoles])),
+    call("GET_ROLES", Query, Filter(&[ViewRoles])),
+    call("GET_WEIGHTS", Query, Filter(&[ViewRoles])),
+    call("UPDATE_WEIGHTS", ReadWrite, PerObject(&[UpdateWeights])),
+    call("GET_QUOTA", Query, Filter(&[GetQuotas])),
+    call("UPDATE_QUOTA", ReadWrite, PerObject(&[UpdateQuotas])),
+    call("SET_QUOTA", ReadWrite, PerObject(&[UpdateQuotas])),
+    call("REMOVE_QUOTA", ReadWrite, PerObject(&[UpdateQuotas])),
+    call("TEARDOWN", ReadWrite, PerObject(&[TeardownFrameworks])),
+    call("RESERVE_RESOURCES", ReadWrite, PerObject(&[ReserveResources, UnreserveResources])),
+    call("UNRESERVE_RESOURCES", ReadWrite, PerObject(&[UnreserveResources])),
+    call("CREATE_VOLUMES", ReadWrite, PerObject(&[CreateVolumes])),
+    call("DESTROY_VOLUMES", ReadWrite, PerObject(&[DestroyVolumes])),
+    call("GROW_VOLUME", ReadWrite, PerObject(&[ResizeVolumes])),
+    call("SHRINK_VOLUME", ReadWrite, PerObject(&[ResizeVolumes])),
+    call("GET_MAINTENANCE_SCHEDULE", Query, Filter(&[GetMaintenanceSchedules])),
+    call("GET_MAINTENANCE_STATUS", Query, Filter(&[GetMaintenanceStatuses])),
+    call("UPDATE_MAINTENANCE_SCHEDULE", ReadWrite, Require(UpdateMaintenanceSchedules)),
+    call("START_MAINTENANCE", ReadWrite, Require(StartMaintenances)),
+    call("STOP_MAINTENANCE", ReadWrite, Require(StopMaintenances)),
+    call("DRAIN_AGENT", ReadWrite, PerObject(&[DrainAgents, MarkAgentsGone])),
+    call("DEACTIVATE_AGENT", ReadWrite, Require(DeactivateAgents)),
+    call("REACTIVATE_AGENT", ReadWrite, Require(ReactivateAgents)),
+    call("MARK_AGENT_GONE", ReadWrite, Require(MarkAgentsGone)),
+];
+
+const ANYONE: &[Role] = &[];
+const CLUSTER: &[Role] = &Role::ALL;
+const MASTERS: &[Role] = &[Role::Master];
+const AGENTS: &[Role] = &[Role::Agent];
+const OPERATORS: &[Role] = &[Role::Operator, Role::Master];
+
+/// gRPC methods.
+#[rustfmt::skip]
+pub const GRPC: &[Grpc] = &[
+    grpc("/caprock.raft.Raft/Append", MASTERS, Public, Open),
+    grpc("/caprock.raft.Raft/Vote", MASTERS, Public, Open),
+    grpc("/caprock.raft.Raft/PreVote", MASTERS, Public, Open),
+    grpc("/caprock.raft.Raft/InstallSnapshot", MASTERS, Public, Open),
+    grpc("/caprock.raft.Raft/TransferLeader", MASTERS, Public, Open),
+    grpc("/caprock.raft.Raft/Presence", MASTERS, Public, Open),
+    grpc("/caprock.raft.Raft/Identify", MASTERS, Public, Open),
+    grpc("/caprock.raft.Raft/Join", MASTERS, Public, Open),
+
+    grpc("/caprock.session.AgentSession/Open", AGENTS, Public, PerObject(&[RegisterAgents])),
+
+    grpc("/caprock.admin.Admin/QuorumStatus", CLUSTER, Public, Open),
+    grpc("/caprock.admin.Admin/WatchLeader", CLUSTER, Public, Open),
+    grpc("/caprock.admin.Admin/Digest", OPERATORS, Public, Open),
+    grpc("/caprock.admin.Admin/TransferLeader", OPERATORS, ReadWrite, Require(ManageMembers)),
+    grpc("/caprock.admin.Admin/AddMember", OPERATORS, ReadWrite, Require(ManageMembers)),
+    grpc("/caprock.admin.Admin/PromoteMember", OPERATORS, ReadWrite, Require(ManageMembers)),
+    grpc("/caprock.admin.Admin/RemoveMember", OPERATORS, ReadWrite, Require(ManageMembers)),
+    grpc("/caprock.admin.Admin/SaveSnapshot", OPERATORS, Query, Require(SaveSnapshots)),
+
+    // Join and Renew check the token, password or certificate that they exchange.
+    grpc("/caprock.identity.Identities/Trust", ANYONE, Public, Open),
+    grpc("/caprock.identity.Identities/Join", ANYONE, Public, Open),
+    grpc("/caprock.identity.Identities/Renew", ANYONE, Public, Open),
+    grpc("/caprock.identity.Identities/UnlockKey", MASTERS, Public, Open),
+    grpc("/caprock.identity.Identities/CreateToken", OPERATORS, Identity, Require(ManageTokens)),
+    grpc("/caprock.identity.Identities/ListTokens", OPERATORS, Identity, Require(ManageTokens)),
+    grpc("/caprock.identity.Identities/RevokeToken", OPERATORS, Identity, Require(ManageTokens)),
+    grpc("/caprock.identity.Identities/ListCertificates", OPERATORS, Identity,
+        Require(ManageCertificates)),
+    grpc("/caprock.identity.Identities/RevokeCertificates", OPERATORS, Identity,
+        Require(ManageCertificates)),
+    grpc("/caprock.identity.Identities/RotateAuthority", OPERATORS, Identity,
+        Require(ManageCertificates)),
+];
+
+/// Messages of libmesos' scheduler driver. They become calls of the scheduler API, where the leader
+/// checks the driver's proof and the ACLs.
+pub const MESSAGES: &[Call] = &[
+    call("AuthenticateMessage", Public, Open),
+    call("AuthenticationStartMessage", Public, Open),
+    call("AuthenticationStepMessage", Public, Open),
+    call("mesos.scheduler.Call", Driver, FRAMEWORK),
+    call("DeactivateFrameworkMessage", Driver, Open),
+];
+
+/// The routes that a gateway answers itself. It forwards the other [`ROUTES`] to the leader,
+/// translates the [`MESSAGES`], and serves no gRPC.
+pub const GATEWAY_ROUTES: &[E] = &[E::Health];
