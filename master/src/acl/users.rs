@@ -24,16 +24,25 @@ impl Acls {
             .iter()
             .flat_map(|operation| &operation.launch_group);
         let alone = launches.flat_map(|launch| &launch.task_infos);
-        let grouped = groups.flat_map(|group| &group.task_group.tasks);
-        let denied = alone.chain(grouped).filter_map(|task| {
-            let user = user_of(task).unwrap_or(framework_user);
-            let allowed = self.allows(Action::RunTasks, principal, Some(user));
+        let alone = alone.map(|task| (task, task.executor.as_ref()));
+        let grouped = groups.flat_map(|group| {
+            let tasks = group.task_group.tasks.iter();
+            tasks.map(move |task| (task, Some(&group.executor)))
+        });
+        let denied = alone.chain(grouped).filter_map(|(task, executor)| {
+            let inherited = executor.and_then(executor_user).unwrap_or(framework_user);
+            // A custom executor runs its own command, whichever user its tasks name.
+            let is_custom = executor.is_some_and(|executor| executor.command.is_some());
+            let user = [user_of(task).unwrap_or(inherited)]
+                .into_iter()
+                .chain(is_custom.then_some(inherited))
+                .find(|user| !self.may_run_as(principal, user))?;
             let id = &task.task_id;
             let text = format!(
                 "Task '{}' is not authorized to launch as user '{user}'",
                 id.value
             );
-            (!allowed).then(|| (TaskId::from(id), text))
+            Some((TaskId::from(id), text))
         });
         denied.collect()
     }
@@ -42,9 +51,15 @@ impl Acls {
     /// may rely on `register_frameworks` to keep a principal from running anything.
     pub fn may_run_job(&self, principal: Option<&str>, user: &str) -> bool {
         let acls = &self.common;
-        acls.allows(Action::RunTasks, principal, Some(user))
+        self.may_run_as(principal, user)
             && (acls.mentions(Action::RunTasks)
                 || acls.allows_some(Action::RegisterFrameworks, principal))
+    }
+
+    /// Agents also accept a user ID, so `0` must not get around an entry for `root`.
+    fn may_run_as(&self, principal: Option<&str>, user: &str) -> bool {
+        let allows = |user: &str| self.allows(Action::RunTasks, principal, Some(user));
+        allows(user) && (user != "0" || allows("root"))
     }
 
     /// What this principal may see; none: everything.
@@ -145,6 +160,41 @@ mod tests {
             assert_eq!(denied("dev", r#","user":"nobody""#), 0);
             assert_eq!(denied("dev", r#","user":"root""#), 1);
         }
+    }
+
+    #[test]
+    fn executor_of_a_task_group_needs_an_allowed_user_too() {
+        let acls = acls(r#"{"role_bindings":[{"role":"submitter","principals":["ann"]}]}"#);
+        for (framework, executor, task, is_allowed) in [
+            ("ann", Some("root"), None, false),
+            ("ann", Some("root"), Some("ann"), false),
+            ("root", None, Some("ann"), false),
+            ("root", Some("ann"), None, true),
+            ("ann", None, None, true),
+        ] {
+            let command = |user: Option<&str>| match user {
+                Some(user) => format!(r#"{{"value":"true","user":"{user}"}}"#),
+                None => r#"{"value":"true"}"#.to_owned(),
+            };
+            let (executor, task) = (command(executor), command(task));
+            let json = format!(
+                r#"{{"type":"LAUNCH_GROUP","launch_group":{{
+                "executor":{{"executor_id":{{"value":"e"}},"command":{executor}}},
+                "task_group":{{"tasks":[{{"name":"t","task_id":{{"value":"t"}},
+                "agent_id":{{"value":"a"}},"command":{task}}}]}}}}}}"#
+            );
+            let operations = [Operation::from_json(json.as_bytes()).unwrap()];
+            let denied = acls.denied_tasks(Some("ann"), framework, &operations);
+            assert_eq!(denied.is_empty(), is_allowed, "{framework}: {json}");
+        }
+    }
+
+    #[test]
+    fn user_id_zero_counts_as_root() {
+        let acls =
+            acls(r#"{"run_tasks":[{"principals":{"type":"NONE"},"users":{"values":["root"]}}]}"#);
+        assert!(acls.may_run_job(None, "nobody"));
+        assert!(!acls.may_run_job(None, "0"));
     }
 
     #[test]

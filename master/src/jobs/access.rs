@@ -46,7 +46,7 @@ impl JobAccess {
 
     /// Checks that the caller may run and change the jobs of this user.
     pub fn check_user(&self, user: &str) -> Result<(), Forbidden> {
-        if user == "root" && !self.root_submissions {
+        if matches!(user, "root" | "0") && !self.root_submissions {
             return Err(Forbidden::Root);
         }
         match self.acls.may_run_job(self.principal.as_deref(), user) {
