@@ -22,7 +22,7 @@ impl LeaderState {
         self.agents.recover(cx.registry);
         self.arm_reregistration(cx);
         if !faults::is(Fault::ForgetDrains) {
-            self.drains.recover(cx.registry);
+            self.drains.recover(cx.registry, cx.now);
         }
         self.windows.clear_machines();
         self.look_at_machines(cx);

@@ -60,6 +60,8 @@ pub(crate) struct LeaderState {
     /// Frameworks whose removal may or may not be in the log.
     pub doubtful_removals: BTreeSet<FrameworkId>,
     pub drains: Drains,
+    /// See [`LeaderView::silent_agents`].
+    pub silent_agents: rpds::RedBlackTreeMapSync<caprock_model::AgentId, Millis>,
     /// What frameworks know of the maintenance schedule.
     pub windows: Windows,
     pub inverse: InverseOffers,
@@ -94,6 +96,7 @@ impl LeaderState {
             disconnecting: BTreeSet::new(),
             doubtful_removals: BTreeSet::new(),
             drains: Drains::default(),
+            silent_agents: rpds::RedBlackTreeMapSync::new_sync(),
             windows: Windows::default(),
             inverse: InverseOffers::default(),
             removal_limit: RemovalLimit::default(),
@@ -109,6 +112,7 @@ impl LeaderState {
             offers: self.offers.view().clone(),
             connected_frameworks: self.sessions.connected().clone(),
             connected_agents: self.agents.connected().clone(),
+            silent_agents: self.silent_agents.clone(),
             attached_at: self.agents.attached_at().clone(),
             inverse_offers: self.inverse.view().clone(),
             inverse_answers: self.inverse.answers().clone(),

@@ -24,6 +24,8 @@ pub struct LeaderView {
     pub connected_frameworks: RedBlackTreeMapSync<FrameworkId, ()>,
     /// Agents with an attached session.
     pub connected_agents: RedBlackTreeMapSync<AgentId, ()>,
+    /// Agents that have missed a ping, with the time of the first one that they missed.
+    pub silent_agents: RedBlackTreeMapSync<AgentId, Millis>,
     /// When each agent attached last in this leadership, also if its session has ended since.
     pub attached_at: RedBlackTreeMapSync<AgentId, Millis>,
     /// Outstanding inverse offers.

@@ -1,18 +1,28 @@
 //! Drains of agents: DRAINING until the agent has no task and no operation, then DRAINED,
 //! then gone if that was wanted (Mesos: Master::checkAndTransitionDrainingAgent). The log has
 //! all of it, so that the next leader goes on where this one stops.
+//!
+//! While an agent runs instances of `caprock job` services, the order to kill its tasks is
+//! postponed, so that the job runner can start replacements first.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use caprock_model::AgentId;
+use caprock_model::{AgentId, DurationMs, Millis};
 use caprock_proto::caprock::registry::{FinishDrain, entry::Command};
 use caprock_registry::{Agent, Registry};
 
 use crate::agents::Presence;
 use crate::agents::removal_reason::RemovalReason;
 use crate::context::StepContext;
+use crate::orders;
 use crate::proposals::{Pending, Verdict};
 use crate::state::LeaderState;
+
+/// How long services have to move. `max_grace_period` only limits the time from SIGTERM to SIGKILL.
+const SERVICE_MOVE_TIMEOUT: DurationMs = DurationMs::from_secs(5 * 60);
+/// The job runner's framework IDs start with this, and its service instances have this label.
+const JOBS_FRAMEWORK: &str = "caprock-jobs-";
+const SERVICE_LABEL: &str = "caprock_job_version";
 
 /// Agents whose drain has something to wait for.
 #[derive(Debug, Default)]
@@ -20,17 +30,45 @@ pub(crate) struct Drains {
     watched: BTreeSet<AgentId>,
     /// Agents whose DRAINED is on its way through the log.
     finishing: BTreeSet<AgentId>,
+    /// Agents that have not been ordered to drain yet, with the latest time for that order.
+    postponed: BTreeMap<AgentId, Millis>,
 }
 
 impl Drains {
-    pub fn recover(&mut self, registry: &Registry) {
-        let draining = registry.agents().filter(|agent| agent.drain.is_some());
-        self.watched = draining.map(|agent| agent.id.clone()).collect();
+    pub fn recover(&mut self, registry: &Registry, now: Millis) {
+        for agent in registry.agents().filter(|agent| agent.drain.is_some()) {
+            self.watch(registry, &agent.id, now);
+        }
     }
 
-    pub fn watch(&mut self, agent: &AgentId) {
-        self.watched.insert(agent.clone());
+    /// Starts to follow a drain. Repeating it with a grace period of zero ends the postponement.
+    pub fn watch(&mut self, registry: &Registry, id: &AgentId, now: Millis) {
+        let is_repeated = !self.watched.insert(id.clone());
+        let Some(agent) = registry.agent(id) else {
+            return;
+        };
+        let grace = agent.drain.and_then(|drain| drain.max_grace_period());
+        if is_repeated && grace == Some(DurationMs::ZERO) {
+            self.postponed.remove(id);
+        } else if !is_repeated && runs_services(registry, agent) {
+            let deadline = now + SERVICE_MOVE_TIMEOUT;
+            self.postponed.insert(id.clone(), deadline);
+        }
     }
+
+    pub fn is_postponed(&self, agent: &AgentId) -> bool {
+        self.postponed.contains_key(agent)
+    }
+}
+
+fn runs_services(registry: &Registry, agent: &Agent) -> bool {
+    let tasks = agent.tasks.iter();
+    let tasks = tasks.filter(|(framework, _)| framework.as_str().starts_with(JOBS_FRAMEWORK));
+    let tasks = tasks.filter_map(|(framework, task)| registry.task(framework, task));
+    tasks.filter(|task| !task.has_ended()).any(|task| {
+        let labels = task.info.without_resources().labels.unwrap_or_default();
+        labels.labels.iter().any(|label| label.key == SERVICE_LABEL)
+    })
 }
 
 impl LeaderState {
@@ -40,6 +78,7 @@ impl LeaderState {
             return;
         }
         for id in self.drains.watched.clone() {
+            self.order_postponed_drain(cx, &id);
             let agent = cx.registry.agent(&id);
             match agent.and_then(|agent| Some((agent, agent.drain?))) {
                 Some((_, drain)) if drain.finished && drain.marks_gone() => {
@@ -51,6 +90,23 @@ impl LeaderState {
                 }
             }
         }
+    }
+
+    fn order_postponed_drain(&mut self, cx: &mut StepContext<'_>, id: &AgentId) {
+        let Some(deadline) = self.drains.postponed.get(id).copied() else {
+            return;
+        };
+        let agent = cx.registry.agent(id);
+        if let Some((agent, drain)) = agent.and_then(|agent| Some((agent, agent.drain?))) {
+            if runs_services(cx.registry, agent) {
+                if cx.now < deadline {
+                    return;
+                }
+                cx.warn(format!("Services did not leave agent {id} in time"));
+            }
+            orders::drain(cx, &self.agents, id, &drain);
+        }
+        self.drains.postponed.remove(id);
     }
 
     /// Only attached agents are drained: others may run tasks that the log does not know.

@@ -57,6 +57,7 @@ impl LeaderState {
             && !faults::is(Fault::IgnorePongs)
         {
             pings.answer();
+            self.silent_agents.remove_mut(agent);
         }
     }
 
@@ -67,11 +68,17 @@ impl LeaderState {
         // With a short `agent_ping_timeout` the last agents would never have their turn.
         self.send_first_pings(cx, usize::MAX);
         let mut lost = Vec::new();
+        let was_silent = std::mem::take(&mut self.silent_agents);
         for (agent, presence, pings) in self.agents.all_pings_mut() {
             if presence == Presence::Recovered {
                 continue;
             }
             let (sequence, misses) = pings.next_ping();
+            if misses > 0 {
+                let pinged_at = cx.now - cx.config.agent_ping_timeout;
+                let since = was_silent.get(agent).copied().unwrap_or(pinged_at);
+                self.silent_agents.insert_mut(agent.clone(), since);
+            }
             if misses >= max_misses {
                 lost.push(agent.clone());
             } else if let Presence::Attached(_) = presence {

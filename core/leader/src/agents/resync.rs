@@ -111,6 +111,7 @@ impl LeaderState {
         if let Some(peer) = self.agents.peer_mut(agent) {
             peer.pings = Pings::default();
         }
+        self.silent_agents.remove_mut(agent);
         let known = cx.registry.agent(agent);
         if let Some(known) = known
             && !is_repeated
@@ -124,6 +125,7 @@ impl LeaderState {
             ping_timeout_ms: u32::try_from(cx.config.agent_ping_timeout.0).unwrap_or(u32::MAX),
             max_ping_timeouts: cx.config.max_agent_ping_timeouts,
             drain: known
+                .filter(|agent| !self.drains.is_postponed(&agent.id))
                 .and_then(|agent| agent.drain)
                 .map(|d| orders::drain_order(&d)),
         };

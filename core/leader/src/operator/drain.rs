@@ -179,9 +179,9 @@ impl LeaderState {
             Kind::Drain => {
                 self.offer_handler().rescind_of_agent(cx, id);
                 cx.info(format!("Agent {id} is being drained"));
-                self.drains.watch(id);
+                self.drains.watch(cx.registry, id, cx.now);
                 let drain = cx.registry.agent(id).and_then(|agent| agent.drain);
-                if let Some(drain) = drain {
+                if let Some(drain) = drain.filter(|_| !self.drains.is_postponed(id)) {
                     orders::drain(cx, &self.agents, id, &drain);
                 }
             }
