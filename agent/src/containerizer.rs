@@ -23,6 +23,7 @@ mod exits;
 mod fetch;
 mod gpus;
 pub mod groups;
+mod home;
 mod image_collector;
 pub mod inside;
 pub mod isolation;

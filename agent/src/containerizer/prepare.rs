@@ -74,6 +74,7 @@ impl Containerizer {
             launch_info
                 .environment
                 .extend(super::gpus::environment(&gpus));
+            super::home::add(&mut launch_info.environment, account, &sandbox.path);
         }
         let (stdout, stderr) = sandbox.open_outputs(account).map_err(no_sandbox)?;
         Ok(Prepared {
