@@ -100,6 +100,19 @@ groups:
             quota, a full cluster, offers that it holds, or its own refusals.
           runbook_url: https://github.com/caprock/caprock/blob/main/docs/troubleshooting.md#:~:text=Who%20gets%20what%2C%20and%20why.
 
+      - alert: CaprockJobRunnerDown
+        expr: >-
+          increase(caprock_jobs_runner_crashes_total[10m]) > 0 or caprock_jobs_runner_disabled > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: The job runner of {{ $labels.instance }} has crashed or is disabled
+          description: >-
+            Running tasks continue, but while the runner is down no job starts and no failed
+            service instance is replaced. The leader's log has the error.
+          runbook_url: https://github.com/caprock/caprock/blob/main/docs/jobs.md#if-the-job-runner-crashes
+
       - alert: CaprockSandboxDiskFull
         # How long sandboxes of ended tasks are kept shrinks as the disk fills, and is 0 when less
         # than --gc-disk-headroom (a tenth) is free.

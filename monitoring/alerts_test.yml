@@ -41,6 +41,28 @@ tests:
               ALERTS{alertname="CaprockNoLeader", alertstate="firing", cluster="x", severity="critical"}
             value: 1
 
+  - name: one job runner crashes once, one is disabled, and one is healthy
+    interval: 1m
+    input_series:
+      - {series: 'caprock_jobs_runner_crashes_total{instance="a"}', values: '0x4 1x30'}
+      - {series: 'caprock_jobs_runner_disabled{instance="b"}', values: '0x4 1x5 0x25'}
+      - {series: 'caprock_jobs_runner_crashes_total{instance="c"}', values: '0x35'}
+      - {series: 'caprock_jobs_runner_disabled{instance="c"}', values: '0x35'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertname="CaprockJobRunnerDown"}', eval_time: 4m, exp_samples: []}
+      - expr: ALERTS{alertname="CaprockJobRunnerDown", alertstate="firing"}
+        eval_time: 8m
+        exp_samples:
+          - labels: >-
+              ALERTS{alertname="CaprockJobRunnerDown", alertstate="firing", instance="a",
+              severity="critical"}
+            value: 1
+          - labels: >-
+              ALERTS{alertname="CaprockJobRunnerDown", alertstate="firing", instance="b",
+              severity="critical"}
+            value: 1
+      - {expr: 'ALERTS{alertname="CaprockJobRunnerDown"}', eval_time: 20m, exp_samples: []}
+
   - name: no master answers
     interval: 15s
     input_series:

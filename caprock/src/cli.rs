@@ -27,7 +27,7 @@ pub use gateway::GatewayFlags;
 pub use identity::{
     CertCommand, CertFlags, CreateTokenFlags, LoginFlags, TokenCommand, TokenFlags,
 };
-pub use job::{JobCommand, JobFlags, LogsFlags, Policy, SubmitFlags};
+pub use job::{JobCommand, JobFlags, JobTarget, LogsFlags, Policy, SubmitFlags};
 pub use master::MasterFlags;
 pub use quorum::{AddFlags, QuorumCommand, QuorumFlags, RecoverFlags};
 pub use snapshot::{RestoreFlags, SaveFlags, SnapshotCommand, SnapshotFlags};

@@ -172,6 +172,10 @@ pub struct MasterConfig {
     /// Let frameworks run tasks as root
     #[arg(long, default_value_t = true, action = ArgAction::Set, help_heading = "Offers")]
     pub root_submissions: bool,
+    /// Run the jobs and services of `caprock job`. If false, running tasks are left alone and jobs
+    /// can only be listed and cancelled
+    #[arg(long, default_value_t = true, action = ArgAction::Set, help_heading = "Offers")]
+    pub job_runner: bool,
 
     /// Shortest time for frameworks to subscribe again after a change of leader, whatever their
     /// failover_timeout
@@ -410,6 +414,7 @@ impl MasterConfig {
                 self.authenticate_frameworks.to_string(),
             ),
             ("root_submissions", self.root_submissions.to_string()),
+            ("job_runner", self.job_runner.to_string()),
             (
                 "publish_per_framework_metrics",
                 self.publish_per_framework_metrics.to_string(),

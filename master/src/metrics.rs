@@ -139,6 +139,7 @@ fn counters(master: &Master) -> Values {
     let (transfers, stays) = (master.health.transfers(), master.health.stays());
     values.set("caprock/hygiene/transfers", transfers as f64);
     values.set("caprock/hygiene/stays", stays as f64);
+    master.jobs.counters(&mut values);
     for (class, count) in master.requests.by_class() {
         values.set(format!("caprock/http/responses_{class}xx"), count as f64);
     }

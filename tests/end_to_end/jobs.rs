@@ -11,7 +11,7 @@ use serde_json::Value;
 use crate::cli::{caprock, stderr};
 
 /// Runs `caprock job ...` on the cluster; it has to succeed.
-fn job(cluster: &Cluster, arguments: &[&str]) -> Value {
+pub fn job(cluster: &Cluster, arguments: &[&str]) -> Value {
     let output = try_job(cluster, arguments);
     assert!(
         output.status.success(),
@@ -21,7 +21,7 @@ fn job(cluster: &Cluster, arguments: &[&str]) -> Value {
     serde_json::from_slice(&output.stdout).unwrap_or(Value::Null)
 }
 
-fn try_job(cluster: &Cluster, arguments: &[&str]) -> Output {
+pub fn try_job(cluster: &Cluster, arguments: &[&str]) -> Output {
     let masters = format!("--masters={}", cluster.addresses());
     // A busy machine takes its time to elect a leader.
     let mut all = vec!["job"];
@@ -245,7 +245,7 @@ async fn mistakes_in_jobs_name_the_line_or_the_flag() -> Result<()> {
             "write five fields",
         ),
         (
-            &["submit", "--command=x", "--service", "--wait"],
+            &["submit", "--command=x", "--schedule=@daily", "--wait"],
             "--wait is for batch jobs",
         ),
         (&["status", "17"], "there is no job '17'"),
@@ -269,7 +269,7 @@ async fn mistakes_in_jobs_name_the_line_or_the_flag() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_service_is_updated_and_a_bad_update_is_taken_back() -> Result<()> {
+async fn a_service_is_updated_and_a_bad_update_is_rolled_back() -> Result<()> {
     let mut cluster = Cluster::start(3, 1).await?;
     let submit = |cluster: &Cluster, command: &str| {
         let command = format!("--command={command}");
@@ -288,9 +288,9 @@ async fn a_service_is_updated_and_a_bad_update_is_taken_back() -> Result<()> {
         eventually("the update to be over", async || {
             let detail = job(cluster, &["status", "web"]);
             let runs = detail["runs"].as_array().expect("its instances");
-            let well = runs.iter().all(|run| run["healthy"] == true);
+            let healthy = runs.iter().all(|run| run["healthy"] == true);
             let said = detail["reason"].as_str().unwrap_or_default();
-            let is_so = well && said.contains(reason) && !said.contains("being updated");
+            let is_so = healthy && said.contains(reason) && !said.contains("rolling update");
             (is_so && detail["spec"]["command"] == command)
                 .then_some(())
                 .ok_or(detail)
@@ -304,7 +304,7 @@ async fn a_service_is_updated_and_a_bad_update_is_taken_back() -> Result<()> {
     cluster.kill_leader().await;
     settled(&cluster, "exec sleep 2000", "").await;
     submit(&cluster, "exit 3");
-    settled(&cluster, "exec sleep 2000", "taken back").await;
+    settled(&cluster, "exec sleep 2000", "rolled back").await;
     Ok(())
 }
 

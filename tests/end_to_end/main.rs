@@ -27,6 +27,7 @@ mod http;
 mod identities;
 mod input;
 mod java;
+mod job_services;
 mod jobs;
 mod launch;
 mod leader_health;

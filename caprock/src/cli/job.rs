@@ -1,4 +1,4 @@
-//! `caprock job`: the framework that comes with Caprock.
+//! `caprock job`: the built-in runner for batch jobs and services.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -17,64 +17,107 @@ pub struct JobFlags {
 }
 
 const HELP: &str = "\
-A batch job waits in the queue until an agent has room for it, runs, and ends:
+A batch job waits in the queue until an agent has the resources for it:
   caprock job submit --command 'python train.py' --cpus 2 --mem 4GB
   caprock job wait 17 && caprock job logs 17
 
-A service is kept running; submitted again, it is updated:
+A service is kept running. Submitting it again starts a rolling update:
   caprock job submit --service --name web --count 3 --ports 1 --health-http / \\
     --command 'python3 -m http.server $PORT0'
 
-Jobs are called by their number, or by their name: then the newest one is meant. The queue is in
-the cluster's log: it goes on when masters die.";
+Refer to a job by its ID or its name. A name means the newest job with that name. The queue is
+replicated and survives the failure of a master.";
 
 #[derive(Debug, Subcommand)]
 pub enum JobCommand {
     /// Submit jobs from files, or one with flags
     Submit(Box<SubmitFlags>),
-    /// List the jobs that are not over
+    /// List unfinished jobs
     List {
-        /// Also those that are over
+        /// Include finished jobs
         #[arg(long)]
         all: bool,
         #[command(flatten)]
         query: QueryFlags,
     },
-    /// Show one job with its tasks, and why it waits or has failed
+    /// Show a job, its tasks, and why it is waiting or has failed
     Status {
-        /// Its number or name
+        /// Job ID or name
         job: String,
         #[command(flatten)]
         query: QueryFlags,
     },
-    /// Print what the tasks of a job have written
+    /// Print the output of a job's tasks
     Logs(LogsFlags),
-    /// Cancel jobs: what waits never starts, what runs is killed
+    /// Cancel jobs and kill their tasks
     Cancel {
-        /// Their numbers or names
+        /// Job IDs or names
         #[arg(required = true)]
         jobs: Vec<String>,
         #[command(flatten)]
         query: QueryFlags,
     },
-    /// Wait until jobs are over; exits with 0 if all of them have succeeded
+    /// Wait for batch jobs to finish and services to roll out; exit with 0 if all succeed
     Wait {
-        /// Their numbers or names
+        /// Job IDs or names
         #[arg(required = true)]
         jobs: Vec<String>,
-        /// Give up after this time, with exit status 124; the jobs go on
+        /// Exit with status 124 after this time; the jobs keep running
         #[arg(long, value_parser = duration, value_name = "DURATION")]
         deadline: Option<Duration>,
         #[command(flatten)]
         query: QueryFlags,
     },
+    /// Set the number of instances of a service
+    Scale {
+        #[command(flatten)]
+        target: JobTarget,
+        /// Number of instances; 0 stops the service and keeps its definition
+        count: u32,
+        /// Wait until all instances are healthy
+        #[arg(long)]
+        wait: bool,
+    },
+    /// Replace all instances of a service in a rolling update
+    Restart {
+        #[command(flatten)]
+        target: JobTarget,
+        /// Wait until all instances are replaced
+        #[arg(long)]
+        wait: bool,
+    },
+    /// List the recent versions of a service
+    History(JobTarget),
+    /// Return a service to an earlier version
+    Rollback {
+        #[command(flatten)]
+        target: JobTarget,
+        /// Version to return to; defaults to the last one that was fully deployed
+        #[arg(long, value_name = "VERSION")]
+        to: Option<u32>,
+        /// Wait until all instances are replaced
+        #[arg(long)]
+        wait: bool,
+    },
+    /// Start a run of a scheduled job now
+    Run {
+        #[command(flatten)]
+        target: JobTarget,
+        /// Wait for the run to finish; exit with 0 if it succeeds
+        #[arg(long)]
+        wait: bool,
+    },
+    /// Stop a scheduled job from starting runs
+    Pause(JobTarget),
+    /// Resume a paused schedule; missed runs are not started
+    Resume(JobTarget),
     /// Show the policy of the queue, or change it
     #[command(after_help = POLICY_HELP)]
     Policy {
-        /// Which of the waiting jobs is next
+        /// Order of the queue
         #[arg(value_enum)]
         order: Option<Policy>,
-        /// Start jobs further behind if that does not delay the first one
+        /// Start later jobs early if that does not delay the first waiting job
         #[arg(long, value_name = "on|off", value_parser = on_or_off)]
         backfill: Option<bool>,
         #[command(flatten)]
@@ -82,9 +125,17 @@ pub enum JobCommand {
     },
 }
 
+#[derive(Debug, Args)]
+pub struct JobTarget {
+    /// Job ID or name
+    pub job: String,
+    #[command(flatten)]
+    pub query: QueryFlags,
+}
+
 const POLICY_HELP: &str = "\
-Whatever the policy, jobs with a higher --priority are first. How long a job will take is what its
---duration says, else what former jobs of its name took, else its --time-limit.
+Jobs with a higher --priority go first under every policy. The expected duration of a job is its
+--duration, else the mean of earlier jobs with its name, else its --time-limit.
   caprock job policy sjf --backfill on";
 
 /// Orders of the queue.
@@ -115,13 +166,13 @@ pub struct SubmitFlags {
     /// Shell command to run
     #[arg(long)]
     pub command: Option<String>,
-    /// Name by which it can be called; by default the first word of the command
+    /// Job name; defaults to the first word of the command
     #[arg(long, requires = "command")]
     pub name: Option<String>,
     /// Container image to run it in, such as debian:13
     #[arg(long, requires = "command")]
     pub image: Option<String>,
-    /// User to run as; by default yourself
+    /// User to run as; defaults to the current user
     #[arg(long)]
     pub user: Option<String>,
     /// CPUs of each task
@@ -136,64 +187,70 @@ pub struct SubmitFlags {
     /// GPUs of each task
     #[arg(long, requires = "command")]
     pub gpus: Option<u32>,
-    /// How many ports each task gets, as $PORT0, $PORT1
+    /// Number of ports for each task, available as $PORT0, $PORT1
     #[arg(long, requires = "command")]
     pub ports: Option<u32>,
-    /// How many tasks: each finds its place in $CAPROCK_JOB_INDEX, from 0 on
+    /// Number of tasks; each has its index in $CAPROCK_JOB_INDEX, starting at 0
     #[arg(long, requires = "command")]
     pub count: Option<u32>,
-    /// How often a task that failed is tried again
+    /// Number of retries for a failed task
     #[arg(long, requires = "command")]
     pub retries: Option<u32>,
-    /// Wait before that; twice as long each time
+    /// Delay before the first retry; doubles with each failure
     #[arg(long, requires = "command", value_parser = Span::parse, value_name = "DURATION")]
     pub backoff: Option<Span>,
-    /// A task that runs longer has failed
+    /// Maximum run time of a task
     #[arg(long, requires = "command", value_parser = Span::parse, value_name = "DURATION")]
     pub time_limit: Option<Span>,
-    /// How long a task is expected to run, for the order of the queue
+    /// Expected run time of a task, used to order the queue
     #[arg(long, requires = "command", value_parser = Span::parse, value_name = "DURATION")]
     pub duration: Option<Span>,
-    /// A job that has to succeed before; JOB:any has only to end; may be repeated
+    /// Job that must succeed first, or with JOB:any just finish; repeatable
     #[arg(long, requires = "command", value_name = "JOB")]
     pub after: Vec<String>,
-    /// Start it again and again, as in a crontab: '0 3 * * *' is 03:00 every day
+    /// Cron schedule: '0 3 * * *' is 03:00 every day
     #[arg(long, requires = "command", value_name = "CRON")]
     pub schedule: Option<String>,
     /// Time zone of the schedule, such as Europe/Berlin
     #[arg(long, requires = "schedule", value_name = "ZONE")]
     pub time_zone: Option<String>,
-    /// Start it at its times even if the one before still runs
+    /// Start scheduled runs even if the previous run has not finished
     #[arg(long, requires = "schedule")]
     pub overlap: bool,
-    /// A variable of the command's environment; may be repeated
+    /// Environment variable; repeatable
     #[arg(long = "env", requires = "command", value_name = "NAME=VALUE")]
     pub environment: Vec<String>,
-    /// A file or archive to fetch into the sandbox first; may be repeated
+    /// File or archive to download into the sandbox; repeatable
     #[arg(long, requires = "command", value_name = "URI")]
     pub fetch: Vec<String>,
-    /// Jobs with a higher one are first
+    /// Priority; higher values go first
     #[arg(long, requires = "command", allow_negative_numbers = true)]
     pub priority: Option<i32>,
-    /// A label; may be repeated
+    /// Maximum number of tasks that run concurrently
+    #[arg(long, requires = "command", value_name = "N")]
+    pub max_running: Option<u32>,
+    /// Condition on agents, such as 'rack == r1' or 'hostname != db-*'; repeatable
+    #[arg(long = "constraint", requires = "command", value_name = "CONDITION")]
+    pub constraints: Vec<String>,
+    /// Label; repeatable
     #[arg(long = "label", requires = "command", value_name = "NAME=VALUE")]
     pub labels: Vec<String>,
-    /// Keep it running; submitted again under its name, it is updated
+    /// Run as a service; submitting the same name again starts a rolling update
     #[arg(long, requires = "command")]
     pub service: bool,
     /// An instance is healthy if this path answers on its first port
     #[arg(long, requires = "service", value_name = "PATH")]
     pub health_http: Option<String>,
-    /// An instance is healthy if its first port takes connections
+    /// An instance is healthy if its first port accepts connections
     #[arg(long, requires = "service")]
     pub health_tcp: bool,
     /// An instance is healthy if this command succeeds
     #[arg(long, requires = "service", value_name = "COMMAND")]
     pub health_command: Option<String>,
-    /// Submit nothing: print the jobs in JSON, as they would be submitted
+    /// Print the parsed jobs as JSON instead of submitting them
     #[arg(long, conflicts_with = "wait")]
     pub dry_run: bool,
-    /// Wait until it is over; exits with 0 if it has succeeded
+    /// Wait for batch jobs to finish and services to roll out; exit with 0 if all succeed
     #[arg(long)]
     pub wait: bool,
     #[command(flatten)]
@@ -208,12 +265,12 @@ In a file the fields have the names of the flags, with underscores:
   mem: 4GB
   retries: 3
   after: [download]
-Several jobs are a list, or documents with '---' between them; all of them are taken or none.
-docs/jobs.md has every field.";
+Write several jobs as a list, or separate them with '---'. They are accepted or rejected together.
+docs/jobs.md describes every field.";
 
 #[derive(Debug, Args)]
 pub struct LogsFlags {
-    /// Its number or name
+    /// Job ID or name
     pub job: String,
     /// Go on until the job is over
     #[arg(short, long)]
@@ -229,6 +286,6 @@ fn on_or_off(text: &str) -> Result<bool, String> {
     match text {
         "on" | "true" | "yes" => Ok(true),
         "off" | "false" | "no" => Ok(false),
-        _ => Err("it is on or off".to_owned()),
+        _ => Err("expected on or off".to_owned()),
     }
 }

@@ -1,6 +1,8 @@
-//! `caprock job`: submits jobs to the framework that runs in the leading master, and looks at them.
+//! `caprock job`: the client of the job runner in the leading master.
 
+mod action;
 mod file;
+mod history;
 mod list;
 mod logs;
 mod policy;
@@ -18,21 +20,54 @@ use http::Method;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use serde_json::json;
 
 use crate::block_on;
-use crate::cli::{JobCommand, JobFlags, QueryFlags, Target};
+use crate::cli::{JobCommand, JobFlags, JobTarget, QueryFlags, Target};
 use crate::output::{self, Format};
 
-/// Whoever waits for a job waits for a new leader, too.
+/// The timeout of commands that wait, which is long enough for a failover.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 pub fn run(flags: &JobFlags) -> anyhow::Result<ExitCode> {
+    let act = |target: &JobTarget, name, body, outcome: &str, wait| {
+        let action = action::Action {
+            job: &target.job,
+            name,
+            body,
+            outcome: outcome.to_owned(),
+            wait,
+        };
+        action::run(&action, &target.query)
+    };
     match &flags.command {
         JobCommand::Submit(flags) => submit::run(flags),
         JobCommand::List { all, query } => list::run(*all, query),
         JobCommand::Status { job, query } => status::run(job, query),
         JobCommand::Logs(flags) => logs::run(flags),
         JobCommand::Cancel { jobs, query } => cancel(jobs, query),
+        JobCommand::History(target) => history::run(&target.job, &target.query),
+        JobCommand::Scale {
+            target,
+            count,
+            wait,
+        } => {
+            let outcome = format!("scaling to {count}");
+            act(target, "scale", json!({ "count": count }), &outcome, *wait)
+        }
+        JobCommand::Restart { target, wait } => {
+            act(target, "restart", json!({}), "restarting", *wait)
+        }
+        JobCommand::Rollback { target, to, wait } => act(
+            target,
+            "rollback",
+            json!({ "version": to }),
+            "rolling back",
+            *wait,
+        ),
+        JobCommand::Run { target, wait } => act(target, "run", json!({}), "submitted", *wait),
+        JobCommand::Pause(target) => act(target, "pause", json!({}), "paused", false),
+        JobCommand::Resume(target) => act(target, "resume", json!({}), "resumed", false),
         JobCommand::Wait {
             jobs,
             deadline,

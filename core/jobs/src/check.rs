@@ -1,10 +1,14 @@
 //! Whether a job can be what it is asked to be. Each problem names its field, so that tools can
 //! point at the line.
 
+use std::collections::BTreeSet;
+
 use caprock_model::DurationMs;
 
+use crate::constraint::Constraint;
 use crate::cron::Timetable;
-use crate::spec::{Health, Span, Spec};
+use crate::spec::{Health, Service, Span, Spec};
+use crate::task::port_variable;
 
 /// Tasks of one job at most.
 pub const COUNT_MAX: u32 = 10_000;
@@ -33,7 +37,12 @@ fn problem(field: &'static str, text: impl Into<String>) -> Result<(), Problem> 
 /// The first problem.
 pub fn check(spec: &Spec) -> Result<(), Problem> {
     check_name(&spec.name)?;
-    if spec.command.trim().is_empty() {
+    let uses_entrypoint = spec.command.is_empty() && spec.image.is_some();
+    if !spec.args.is_empty() && !uses_entrypoint {
+        let text = "they are passed to the entrypoint of an image: set 'image' and omit 'command'";
+        return problem("args", text);
+    }
+    if spec.command.trim().is_empty() && !uses_entrypoint {
         return problem("command", "it is empty: write what a shell is to run");
     }
     if spec.user.is_empty() {
@@ -43,8 +52,11 @@ pub fn check(spec: &Spec) -> Result<(), Problem> {
         );
     }
     check_resources(spec)?;
-    if !(1..=COUNT_MAX).contains(&spec.count) {
-        let text = format!("{} is not between 1 and {COUNT_MAX}", spec.count);
+    check_named_ports(spec)?;
+    check_placement(spec)?;
+    let least = u32::from(spec.service.is_none());
+    if !(least..=COUNT_MAX).contains(&spec.count) {
+        let text = format!("{} is not between {least} and {COUNT_MAX}", spec.count);
         return problem("count", text);
     }
     check_environment(spec)?;
@@ -103,8 +115,59 @@ fn check_resources(spec: &Spec) -> Result<(), Problem> {
             );
         }
     }
-    if spec.ports > PORTS_MAX {
-        return problem("ports", format!("{} are more than {PORTS_MAX}", spec.ports));
+    let ports = spec.port_count();
+    if ports > PORTS_MAX.into() {
+        return problem("ports", format!("{ports} are more than {PORTS_MAX}"));
+    }
+    Ok(())
+}
+
+fn check_named_ports(spec: &Spec) -> Result<(), Problem> {
+    let (mut variables, mut numbers) = (BTreeSet::new(), BTreeSet::new());
+    for (name, port) in &spec.named_ports {
+        let fits = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_');
+        let variable = port_variable(name);
+        let text = if name.is_empty() || !name.chars().all(fits) {
+            format!("invalid port name '{name}': use letters, digits, '-' and '_'")
+        } else if !variables.insert(variable.clone()) {
+            format!("two ports would set ${variable}: rename one of them")
+        } else if let Some(number) = port.fixed().filter(|number| !numbers.insert(*number)) {
+            format!("port {number} has two names: remove one of them")
+        } else {
+            continue;
+        };
+        return problem("named_ports", text);
+    }
+    Ok(())
+}
+
+fn check_placement(spec: &Spec) -> Result<(), Problem> {
+    for text in &spec.constraints {
+        if let Err(error) = Constraint::parse(text) {
+            return problem("constraints", error.to_string());
+        }
+    }
+    if spec
+        .spread
+        .as_ref()
+        .is_some_and(|name| name.trim().is_empty())
+    {
+        return problem(
+            "spread",
+            "it is empty: name an agent attribute, such as 'rack'",
+        );
+    }
+    if spec.every_agent && spec.service.is_none() {
+        return problem("every_agent", "it applies to services: add 'service: {}'");
+    }
+    if spec.every_agent && spec.count != 1 {
+        return problem(
+            "count",
+            "'every_agent' sets the number of instances: remove it",
+        );
+    }
+    if spec.max_running > 0 && spec.service.is_some() {
+        return problem("max_running", "it applies to batch jobs: use 'count'");
     }
     Ok(())
 }
@@ -166,6 +229,19 @@ fn check_service(spec: &Spec) -> Result<(), Problem> {
             "an update has to replace one instance at least",
         );
     }
+    let minimum = service
+        .min_healthy_time
+        .unwrap_or(Service::MIN_HEALTHY_TIME);
+    let deadline = service
+        .progress_deadline
+        .unwrap_or(Service::PROGRESS_DEADLINE);
+    if deadline <= minimum {
+        let text = format!(
+            "{} is not longer than min_healthy_time ({}), so every update would be rolled back",
+            deadline.0, minimum.0
+        );
+        return problem("service.progress_deadline", text);
+    }
     match &service.health {
         Some(health) => check_health(spec, health),
         None => Ok(()),
@@ -177,7 +253,13 @@ fn check_health(spec: &Spec, health: &Health) -> Result<(), Problem> {
     if kinds.iter().filter(|given| **given).count() != 1 {
         return problem("service.health", "give one of 'http', 'tcp' and 'command'");
     }
-    if health.command.is_none() && spec.ports == 0 {
+    if let Some(name) = &health.port
+        && !spec.named_ports.contains_key(name)
+    {
+        let text = format!("there is no port '{name}': add it to 'named_ports'");
+        return problem("service.health.port", text);
+    }
+    if health.command.is_none() && spec.port_count() == 0 {
         let text =
             "there is no port to ask: set 'ports' to 1, and let the service listen on $PORT0";
         return problem("service.health", text);
@@ -201,7 +283,7 @@ fn check_health(spec: &Spec, health: &Health) -> Result<(), Problem> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::spec::{Megabytes, Service};
+    use crate::spec::Megabytes;
 
     type Change = fn(&mut Spec);
 

@@ -1,33 +1,33 @@
-//! A job and its runs: what is kept of them in the log, and what only while a task lives.
+//! The in-memory state of a job and its runs. `record` defines which parts are stored.
 //!
 //! ```text
 //!   job:   Blocked ──► Active ──► Succeeded, Failed
 //!                        └──► Cancelling ──► Cancelled
-//!   run:   waits ──► live task ──► outcome
-//!            └─── tried again ◄┘
+//!   run:   queued ──► live task ──► outcome
+//!            └───── retry ◄┘
 //! ```
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use caprock_model::{DurationMs, Millis};
+use caprock_model::{DurationMs, Millis, Quantities};
 use caprock_proto::mesos::v1::TaskState;
 use serde::{Deserialize, Serialize};
 
 use crate::spec::Spec;
 
-/// Number of a job, from 1 on; never used again.
+/// The ID of a job. IDs start at 1 and are never reused.
 pub type JobId = u64;
 
-/// Place of a run in its job, from 0 on.
+/// The position of a run in its job, starting at 0.
 pub type Index = u32;
 
-/// How far a job is.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
+/// The lifecycle phase of a job.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Phase {
-    /// Waits for other jobs.
+    /// Waiting for its dependencies.
     Blocked,
-    /// Waits for room, runs, or starts others by its schedule.
+    /// Queued, running, or starting other jobs on a schedule.
     #[default]
     Active,
     /// Its tasks are being killed.
@@ -38,7 +38,7 @@ pub enum Phase {
 }
 
 impl Phase {
-    /// Whether nothing will change any more.
+    /// Whether the phase is terminal.
     pub fn is_over(self) -> bool {
         match self {
             Self::Blocked | Self::Active | Self::Cancelling => false,
@@ -47,67 +47,138 @@ impl Phase {
     }
 }
 
-/// Another job that has to end before.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Awaited {
+/// A job that has to finish first.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Dependency {
     pub job: JobId,
-    /// However it ends.
-    #[serde(default)]
+    /// Any terminal phase satisfies the dependency, not only success.
     pub any: bool,
 }
 
-/// A version of a service that was well.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Former {
+/// One version of a service.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Version {
+    pub spec: Arc<Spec>,
+    pub created_at: Millis,
+    /// All instances were healthy on this version at some point.
+    pub deployed: bool,
+    /// Why it was rolled back automatically; empty otherwise.
+    pub failure: String,
+}
+
+/// The version that a failed rolling update returns to.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Fallback {
     pub spec: Arc<Spec>,
     pub version: u32,
 }
 
-/// A job. All of it is in the log, but for its runs, which have records of their own.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// What a scheduled job remembers about its runs.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ScheduleLog {
+    pub paused: bool,
+    /// Total number of skipped runs.
+    pub skipped: u64,
+    /// Why the most recent run was skipped; empty if it started.
+    pub skip_reason: String,
+    /// Number of consecutive failed runs.
+    pub failed: u64,
+    /// The ID and the reason of the last failed run.
+    pub failure: String,
+}
+
+/// The progress of a service towards having all instances healthy. Each leader measures it again.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Progress {
+    /// When `ready` last grew; none while all instances are ready.
+    pub since: Option<Millis>,
+    pub ready: usize,
+    /// The progress deadline has passed.
+    pub stalled: bool,
+    /// When the rollout has to be evaluated again.
+    pub wake_at: Option<Millis>,
+}
+
+/// A batch job, a service or a schedule.
+#[derive(Clone, Debug, PartialEq)]
 pub struct Job {
     pub id: JobId,
     pub spec: Arc<Spec>,
     pub submitted_at: Millis,
     pub phase: Phase,
-    /// Who submitted it, where that is known.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// The authenticated submitter, if any.
     pub principal: Option<String>,
-    /// The same for every attempt to submit it.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
+    /// The idempotency key of the last submission.
     pub key: String,
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub after: Vec<Awaited>,
-    /// The scheduled job that started it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// The idempotency key of the last [`crate::Action`].
+    pub action_key: String,
+    pub after: Vec<Dependency>,
+    /// The schedule that started this job.
     pub started_by: Option<JobId>,
-    /// The last time of its schedule that was dealt with.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// The last scheduled time that was handled.
     pub scheduled_to: Option<Millis>,
-    /// Of a service: which of its versions is to run, ...
-    #[serde(default)]
+    pub schedule: ScheduleLog,
+    /// The version of a service that should be running.
     pub version: u32,
-    /// ... and how many there were.
-    #[serde(default)]
+    /// The highest version number that was assigned.
     pub versions: u32,
-    /// What it did before an update that is not complete yet.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub former: Option<Former>,
-    /// Why the last update was taken back; empty if it was not.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
+    /// Set while a rolling update is in progress.
+    pub fallback: Option<Fallback>,
+    /// An update that waits for the jobs in `after`.
+    pub pending: Option<Arc<Spec>>,
+    /// Why the last update failed; empty otherwise.
     pub update_failed: String,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// The highest task number of any removed run. New runs count from here to keep IDs unique.
+    pub number_floor: u32,
+    /// With `every_agent`: the agent of each run. An empty string marks an unused run.
+    pub pins: Vec<String>,
     pub ended_at: Option<Millis>,
-    /// Why it failed, or was cancelled.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
+    /// Why the job failed.
     pub reason: String,
-    /// By index; a scheduled job has none.
-    #[serde(skip)]
+    /// By index. A schedule has no runs of its own.
     pub runs: Vec<Run>,
+    /// The most recent versions of a service.
+    pub history: BTreeMap<u32, Version>,
+
+    /// The unfinished jobs of `after`, each with its `any` flag.
+    pub blockers: BTreeMap<JobId, bool>,
+    pub next_start: Option<Millis>,
+    pub progress: Progress,
 }
 
 impl Job {
-    /// Whether it never ends by itself.
+    /// An active job that has no ID and no runs yet.
+    pub fn new(spec: Arc<Spec>, now: Millis) -> Self {
+        Self {
+            id: 0,
+            submitted_at: now,
+            phase: Phase::Active,
+            principal: None,
+            key: String::new(),
+            action_key: String::new(),
+            after: Vec::new(),
+            started_by: None,
+            scheduled_to: spec.schedule.is_some().then_some(now),
+            schedule: ScheduleLog::default(),
+            version: 1,
+            versions: 1,
+            fallback: None,
+            pending: None,
+            update_failed: String::new(),
+            number_floor: 0,
+            pins: Vec::new(),
+            ended_at: None,
+            reason: String::new(),
+            runs: Vec::new(),
+            history: BTreeMap::new(),
+            blockers: BTreeMap::new(),
+            next_start: None,
+            progress: Progress::default(),
+            spec,
+        }
+    }
+
+    /// Whether its tasks are restarted until it is cancelled.
     pub fn is_service(&self) -> bool {
         self.spec.service.is_some()
     }
@@ -117,60 +188,82 @@ impl Job {
         self.spec.schedule.is_some()
     }
 
-    /// How many runs it has.
+    /// Whether it is a service or a schedule that a submission with the same name updates.
+    pub fn is_updatable(&self) -> bool {
+        (self.is_service() || self.is_scheduled())
+            && matches!(self.phase, Phase::Active | Phase::Blocked)
+    }
+
+    /// The number of runs that it should have.
     pub fn width(&self) -> usize {
-        match self.is_scheduled() {
-            true => 0,
-            false => self.spec.count as usize,
+        match (self.is_scheduled(), self.spec.every_agent) {
+            (true, _) => 0,
+            (_, true) => self.pins.len(),
+            _ => self.spec.count as usize,
         }
     }
 
-    /// Every task that is not known to have ended.
+    /// The runs with their indexes, except the unused runs of an `every_agent` service.
+    pub fn used_runs(&self) -> impl Iterator<Item = (Index, &Run)> {
+        let runs = (0..).zip(&self.runs);
+        runs.filter(|(index, _): &(Index, &Run)| {
+            let pin = self.pins.get(*index as usize);
+            pin.is_none_or(|agent| !agent.is_empty())
+        })
+    }
+
+    /// Every task that is not known to be terminal.
     pub fn live(&self) -> impl Iterator<Item = &Live> {
         self.runs.iter().flat_map(Run::tasks)
     }
 }
 
-/// How a run ended for good.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
+/// The final result of a run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
     Succeeded,
     Failed,
     Cancelled,
 }
 
-/// One of the tasks that a job consists of, through all attempts.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+/// One element of an array job or one instance of a service, across all its attempts.
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Run {
-    /// The highest number of a task whose end is recorded.
-    #[serde(default)]
+    /// The highest number of a task that is recorded as terminal.
     pub ended: u32,
-    #[serde(default)]
     pub failures: u32,
-    /// The next attempt waits until then.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// The earliest time for the next attempt.
     pub not_before: Option<Millis>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub outcome: Option<Outcome>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last: Option<Ended>,
-    #[serde(skip)]
+    /// A few attempts before `last`, oldest first.
+    pub earlier: Vec<Ended>,
+    /// Agents on which recent attempts failed, oldest first.
+    pub failed_on: Vec<String>,
+
     pub live: Option<Live>,
-    /// What the live task, or the next one, replaces: it goes on until that one is well.
-    #[serde(skip)]
-    pub former: Option<Live>,
+    /// The instance that keeps serving until its replacement is healthy.
+    pub previous: Option<Live>,
+    /// Tasks that were killed and are not terminal yet.
+    pub stopping: Vec<Live>,
+    /// When the queued run was first matched against offers.
+    pub considered_at: Option<Millis>,
 }
 
 impl Run {
-    /// The tasks that are not known to have ended.
+    /// The tasks that are not known to be terminal.
     pub fn tasks(&self) -> impl Iterator<Item = &Live> {
-        self.live.iter().chain(&self.former)
+        self.live.iter().chain(&self.previous).chain(&self.stopping)
     }
 
-    /// The clock of the leader before may have been ahead by any time: a pause that it began is no
-    /// longer from now on than it was as a whole.
-    pub fn wait_anew(&mut self, now: Millis) {
+    pub(crate) fn tasks_mut(&mut self) -> impl Iterator<Item = &mut Live> {
+        let serving = self.live.iter_mut().chain(&mut self.previous);
+        serving.chain(&mut self.stopping)
+    }
+
+    /// Limits the remaining backoff to its full length, because the clock of the previous leader
+    /// may have been ahead by any amount.
+    pub fn limit_backoff(&mut self, now: Millis) {
         if let (Some(at), Some(last)) = (self.not_before, &self.last) {
             self.not_before = Some(at.min(now + (at - last.ended_at)));
         }
@@ -179,30 +272,29 @@ impl Run {
     /// The number of the next task.
     pub fn next_number(&self) -> u32 {
         let live = self.tasks().map(|live| live.number).max();
-        self.ended.max(live.unwrap_or_default()) + 1
+        self.ended.max(live.unwrap_or_default()).saturating_add(1)
     }
 
-    /// Whether a task could be started for it now.
-    pub fn is_ready(&self, now: Millis) -> bool {
-        self.outcome.is_none() && self.live.is_none() && self.not_before.is_none_or(|at| at <= now)
+    /// Whether it runs this version and has been healthy for the minimum time.
+    pub fn is_ready(&self, version: u32) -> bool {
+        let live = self.live.as_ref();
+        live.is_some_and(|live| live.stable && live.version == version)
     }
 }
 
-/// The last task of a run that ended, for those who look for its output.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+/// A terminal task, kept so that users can find its output.
+#[derive(Clone, Debug, PartialEq)]
 pub struct Ended {
     pub task: String,
     pub agent: Agent,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started_at: Option<Millis>,
     pub ended_at: Millis,
-    /// As in `TASK_FAILED`.
+    /// For example `TASK_FAILED`.
     pub state: String,
-    #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
 }
 
-/// Where a task is.
+/// The agent of a task.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Agent {
     pub id: String,
@@ -213,37 +305,61 @@ pub struct Agent {
 /// Why a task is being killed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Killed {
-    /// Its job was cancelled.
     Cancelled,
-    /// Another takes its place.
     Replaced,
 }
 
-/// A task that is not known to have ended.
+/// A task that is not known to be terminal.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Live {
     pub number: u32,
     pub task: String,
     pub agent: Agent,
-    /// Of the agent, in the order of `$PORT0`, `$PORT1`.
+    /// Includes the number of ports.
+    pub resources: Quantities,
+    /// In the order of `$PORT0`, `$PORT1`.
     pub ports: Vec<u64>,
+    pub named_ports: BTreeMap<String, u64>,
     pub state: TaskState,
     pub launched_at: Millis,
     pub running_since: Option<Millis>,
-    /// What the health checks say, if there are any.
+    /// Whether the task has a health check.
+    pub checked: bool,
+    /// The last result of that check.
     pub healthy: Option<bool>,
+    pub healthy_since: Option<Millis>,
+    /// It has been healthy for the service's `min_healthy_time`.
+    pub stable: bool,
     pub unreachable_since: Option<Millis>,
+    /// When the leader lost contact with its agent, which precedes `unreachable_since`.
+    pub silent_since: Option<Millis>,
+    /// Its agent is being drained.
+    pub draining: bool,
     pub killed: Option<Killed>,
     /// The version of the service that it runs.
     pub version: u32,
-    /// It was launched under this leader, by whose clock alone its time can be told.
+    /// This leader launched it, so one clock has measured its whole duration.
     pub seen_whole: bool,
 }
 
 impl Live {
-    /// How long it has run.
+    /// How long it has been running.
     pub fn ran_for(&self, now: Millis) -> DurationMs {
         let since = self.running_since;
         since.map_or(DurationMs::ZERO, |since| now.since(since))
+    }
+
+    /// Since when nothing is known about it.
+    pub fn lost_since(&self) -> Option<Millis> {
+        let times = self.silent_since.into_iter().chain(self.unreachable_since);
+        times.min()
+    }
+
+    /// Whether it is running on a reachable agent and passes its health check, if it has one.
+    pub fn is_healthy(&self) -> bool {
+        self.state == TaskState::TaskRunning
+            && self.killed.is_none()
+            && self.lost_since().is_none()
+            && (!self.checked || self.healthy == Some(true))
     }
 }

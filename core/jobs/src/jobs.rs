@@ -1,225 +1,184 @@
-//! All jobs, and what follows from each input. The files below hold one family of inputs each.
+//! The state machine of the job runner. Each submodule handles one kind of input or decision.
 
+mod actions;
+mod agents;
 mod end;
-mod look;
+mod explain;
 mod offers;
 mod phases;
-mod services;
+mod placement;
+mod reconcile;
+mod restore;
+mod rollout;
+mod schedules;
+mod status;
 mod submit;
-mod updates;
+mod versions;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
-use caprock_model::{DurationMs, Millis, Quantities};
+use caprock_model::{DurationMs, Millis};
 use caprock_proto::mesos::v1::scheduler::{Call, call};
-use serde::{Deserialize, Serialize};
 
-use crate::job::{Index, Job, JobId, Run};
+use crate::cluster::{Host, Quota};
+use crate::job::{Index, Job, JobId, Phase, Run};
 use crate::queue::Rules;
+use crate::record::{Key, Stored};
 
-pub use look::KnownTask;
+pub use actions::Action;
+pub(crate) use explain::Explainer;
+pub use reconcile::KnownTask;
+pub use restore::RestoreError;
+pub(crate) use rollout::FAILURES_MAX;
 pub use submit::{Refusal, Submission};
 
-/// How many finished jobs are kept, and how many runs they may have together.
+/// Limits on unfinished jobs and their runs. Every master keeps them in memory.
+const JOBS_MAX: usize = 10_000;
+const RUNS_MAX: usize = 100_000;
+/// Limits on the history of finished jobs.
 const FINISHED_JOBS_MAX: usize = 1_000;
 const FINISHED_RUNS_MAX: usize = 20_000;
-/// Jobs of whose names the durations are remembered.
+/// Maximum number of job names with a remembered duration.
 const LEARNT_MAX: usize = 1_000;
 
 /// A record for the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
     pub key: String,
-    /// JSON; empty: the record is removed.
+    /// JSON. An empty value deletes the record.
     pub value: Vec<u8>,
 }
 
-/// What a step leads to: the records are written first, all or none, then the calls are made.
+/// The result of a step. The caller writes the records atomically, then makes the calls.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Effects {
     pub records: Vec<Record>,
     pub calls: Vec<Call>,
 }
 
-/// A record that cannot be read.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the record '{key}' of a job cannot be read: {reason}")]
-pub struct RestoreError {
-    key: String,
-    reason: String,
+/// State that belongs to no single job.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Common {
+    pub rules: Rules,
+    /// The highest job ID that was assigned.
+    pub last_id: JobId,
+    /// How often an operator has torn the framework down. A removed ID cannot be used again.
+    pub removed_frameworks: u32,
 }
 
-/// What belongs to no single job.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-struct Common {
-    #[serde(default)]
-    rules: Rules,
-    /// The highest number that a job was given.
-    #[serde(default)]
-    last_id: JobId,
-    /// How many frameworks were removed by an operator: each one takes its id with it.
-    #[serde(default)]
-    removed_frameworks: u32,
+/// The mean duration of earlier runs of jobs with one name.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Learnt {
+    pub runs: u32,
+    pub mean: DurationMs,
+    pub at: Millis,
 }
 
-/// What former runs of jobs with some name took.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-struct Learnt {
-    runs: u32,
-    mean: DurationMs,
-    at: Millis,
-}
-
-/// A record by what it is of.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Key {
-    Common,
-    Job(JobId),
-    Run(JobId, Index),
-    Learnt(String),
-}
-
-impl Key {
-    fn text(&self) -> String {
-        match self {
-            Self::Common => "common".to_owned(),
-            Self::Job(id) => format!("job/{id}"),
-            Self::Run(id, index) => format!("run/{id}/{index}"),
-            Self::Learnt(name) => format!("learnt/{name}"),
-        }
-    }
-
-    fn read(text: &str) -> Option<Self> {
-        let mut parts = text.split('/');
-        let key = match (parts.next()?, parts.next(), parts.next()) {
-            ("common", None, None) => Self::Common,
-            ("job", Some(id), None) => Self::Job(id.parse().ok()?),
-            ("run", Some(id), Some(index)) => Self::Run(id.parse().ok()?, index.parse().ok()?),
-            ("learnt", Some(name), None) => Self::Learnt(name.to_owned()),
-            _ => return None,
-        };
-        Some(key)
-    }
-}
-
-/// The state of the framework.
+/// The state of the job runner.
 #[derive(Clone, Debug, Default)]
 pub struct Jobs {
     common: Common,
     pub(crate) jobs: BTreeMap<JobId, Job>,
     learnt: BTreeMap<String, Learnt>,
-    /// What each agent has, by its id; told by the shell.
-    agents: BTreeMap<String, Quantities>,
 
-    /// Runs that could start now ...
+    /// Agents by ID.
+    hosts: BTreeMap<String, Host>,
+    /// False until the caller has described the agents.
+    hosts_known: bool,
+    /// The state of an agent or the reachability of a task changed since the last tick.
+    hosts_changed: bool,
+    quota: Quota,
+
+    // Indexes over `jobs`, so that no step has to scan all jobs for each job that it touches.
+    names: BTreeMap<String, BTreeSet<JobId>>,
+    /// The last service or schedule of each name.
+    updatable: BTreeMap<String, JobId>,
+    /// Unfinished services.
+    services: BTreeSet<JobId>,
+    /// Pairs of an unfinished job and a job that waits for it.
+    dependents: BTreeSet<(JobId, JobId)>,
+    /// Pairs of a schedule and an unfinished job that it started.
+    children: BTreeSet<(JobId, JobId)>,
+    finished: BTreeSet<(Option<Millis>, JobId)>,
+    finished_runs: usize,
+    unfinished_runs: usize,
+    /// Runs that can start now.
     ready: BTreeSet<(JobId, Index)>,
-    /// ... and those that wait before they are tried again.
+    /// Runs that wait for the end of a backoff.
     delayed: BTreeSet<(Millis, JobId, Index)>,
-    /// Runs with a task.
+    /// Runs that have a live task.
     live: BTreeSet<(JobId, Index)>,
-    /// When scheduled jobs start next.
+    /// The next start of each schedule.
     starts: BTreeSet<(Millis, JobId)>,
+    /// When each service has to be evaluated again.
+    rollouts: BTreeSet<(Millis, JobId)>,
+    /// When the next task reaches its `lost_after`.
+    next_lost: Option<Millis>,
 
-    /// What has changed since the last [`Effects`].
+    /// Records that changed since the last [`Effects`].
     changed: BTreeSet<Key>,
     calls: Vec<Call>,
-    /// Something could start that could not before: what was refused is wanted again.
+    /// A run became ready, so declined offers are needed again.
     revive: bool,
     suppressed: bool,
-    /// Why it gets no offers at all; empty if it does.
-    pub(crate) trouble: String,
+    /// Why the runner receives no offers; empty if it does.
+    trouble: String,
+    /// Set by [`Jobs::restore_disabled`]: the jobs whose records cannot be read, with those keys.
+    disabled: Option<BTreeMap<JobId, Vec<Key>>>,
+    /// Some master only knows schema 1.
+    older_masters: bool,
 }
 
 impl Jobs {
-    /// The state that the log holds. What lives is found out by [`Jobs::look`].
-    ///
-    /// # Errors
-    /// A record is broken.
-    pub fn restore<'a>(
-        now: Millis,
-        records: impl IntoIterator<Item = (&'a str, &'a [u8])>,
-    ) -> Result<Self, RestoreError> {
-        let mut jobs = Self::default();
-        let mut runs = Vec::new();
-        for (text, value) in records {
-            let broken = |reason: serde_json::Error| RestoreError {
-                key: text.to_owned(),
-                reason: reason.to_string(),
-            };
-            // A newer version may keep more. It stays where it is.
-            let Some(key) = Key::read(text) else {
-                continue;
-            };
-            match key {
-                Key::Common => jobs.common = serde_json::from_slice(value).map_err(broken)?,
-                Key::Job(id) => {
-                    let mut job: Job = serde_json::from_slice(value).map_err(broken)?;
-                    job.runs = vec![Run::default(); job.width()];
-                    jobs.jobs.insert(id, job);
-                }
-                Key::Run(id, index) => {
-                    let mut run: Run = serde_json::from_slice(value).map_err(broken)?;
-                    run.wait_anew(now);
-                    runs.push((id, index, run));
-                }
-                Key::Learnt(name) => {
-                    let learnt = serde_json::from_slice(value).map_err(broken)?;
-                    jobs.learnt.insert(name, learnt);
-                }
-            }
-        }
-        for (id, index, run) in runs {
-            if let Some(place) = jobs.run_mut(id, index) {
-                *place = run;
-            }
-        }
-        jobs.enqueue_all();
-        Ok(jobs)
-    }
-
-    /// Whether there is anything to do: then the framework has to be subscribed.
+    /// Whether there is work that needs a subscription.
     pub fn is_busy(&self) -> bool {
-        let idle = |job: &Job| job.phase.is_over() || job.is_scheduled();
-        !self.live.is_empty() || !self.jobs.values().all(idle)
+        let is_idle =
+            |job: &Job| job.phase.is_over() || (job.is_scheduled() && job.phase == Phase::Active);
+        !self.live.is_empty() || !self.ready.is_empty() || !self.jobs.values().all(is_idle)
     }
 
-    /// How many tasks wait for room or another attempt, and how many run.
+    /// The numbers of waiting and of running tasks.
     pub fn load(&self) -> (usize, usize) {
         let waiting = self.ready.len() + self.delayed.len();
         (waiting, self.live.len())
     }
 
-    /// The id of the framework.
+    /// The framework ID of the runner.
     pub fn framework_id(&self) -> String {
         format!("caprock-jobs-{}", self.common.removed_frameworks + 1)
     }
 
-    /// The framework has subscribed: it gets offers, and looks at its tasks next.
+    /// Notes a new subscription. The caller has to call [`Jobs::reconcile`] next.
     pub fn subscribed(&mut self) {
         (self.suppressed, self.revive) = (false, false);
         self.trouble.clear();
         self.calls.clear();
     }
 
-    /// The framework cannot subscribe, for this reason.
+    /// Notes why the runner cannot launch tasks, for the status of waiting jobs.
     pub fn set_trouble(&mut self, reason: String) {
         self.trouble = reason;
     }
 
-    /// The framework was removed, and its tasks with it: it goes on as another one.
+    /// While a master of an older release can become the leader, requests that it would
+    /// misinterpret are rejected.
+    pub fn set_older_masters(&mut self, present: bool) {
+        self.older_masters = present;
+    }
+
+    /// Continues under a new framework ID after the framework and its tasks were removed.
     pub fn framework_removed(&mut self, now: Millis) {
         self.common.removed_frameworks += 1;
         self.changed.insert(Key::Common);
-        self.look(now, Vec::new());
+        self.reconcile(now, Vec::new());
     }
 
-    /// What each agent has in all, by its id.
-    pub fn set_agents(&mut self, agents: BTreeMap<String, Quantities>) {
-        self.agents = agents;
-    }
-
-    /// Does what is due by now.
+    /// Performs everything that is due.
     pub fn tick(&mut self, now: Millis) {
+        if self.disabled.is_some() {
+            return;
+        }
         while let Some((at, id, index)) = self.delayed.first().copied()
             && at <= now
         {
@@ -227,19 +186,26 @@ impl Jobs {
             self.make_ready(id, index);
         }
         self.start_scheduled(now);
-        self.give_up_unreachable(now);
-        self.roll_services(now);
+        if self.hosts_changed || self.next_lost.is_some_and(|at| at <= now) {
+            self.review_agents(now);
+        }
+        self.advance_rollouts(now);
     }
 
-    /// When [`Jobs::tick`] has something to do next.
+    /// When [`Jobs::tick`] has to be called next.
     pub fn next_tick(&self, now: Millis) -> Option<Millis> {
-        let retry = self.delayed.first().map(|(at, ..)| *at);
-        let start = self.starts.first().map(|(at, _)| *at);
-        let times = [retry, start, self.next_given_up(), self.next_roll(now)];
-        times.into_iter().flatten().min()
+        let times = [
+            self.delayed.first().map(|(at, ..)| *at),
+            self.starts.first().map(|(at, _)| *at),
+            self.rollouts.first().map(|(at, _)| now.max(*at)),
+            self.next_lost,
+            self.hosts_changed.then_some(now),
+        ];
+        let next = times.into_iter().flatten().min();
+        next.filter(|_| self.disabled.is_none())
     }
 
-    /// What is to be done now, in order. The state counts on it that it is.
+    /// Returns the pending effects. The state assumes that the caller applies them in order.
     pub fn take_effects(&mut self) -> Effects {
         let records = std::mem::take(&mut self.changed);
         let records = records.into_iter().map(|key| self.record(&key)).collect();
@@ -257,13 +223,19 @@ impl Jobs {
 
     fn record(&self, key: &Key) -> Record {
         let value = match key {
-            Key::Common => json(&self.common),
-            Key::Job(id) => self.jobs.get(id).map(json).unwrap_or_default(),
-            Key::Run(id, index) => self.run(*id, *index).map(json).unwrap_or_default(),
-            Key::Learnt(name) => self.learnt.get(name).map(json).unwrap_or_default(),
+            Key::Common => Some(self.common.encode()),
+            Key::Job(id) => self.jobs.get(id).map(Stored::encode),
+            Key::Run(id, index) => self.run(*id, *index).map(Stored::encode),
+            Key::Version(id, number) => {
+                let version = self.jobs.get(id).and_then(|job| job.history.get(number));
+                version.map(Stored::encode)
+            }
+            Key::Learnt(name) => self.learnt.get(name).map(Stored::encode),
         };
-        let key = key.text();
-        Record { key, value }
+        Record {
+            key: key.text(),
+            value: value.unwrap_or_default(),
+        }
     }
 
     fn call(&self, kind: call::Type) -> Call {
@@ -282,24 +254,36 @@ impl Jobs {
         self.jobs.get_mut(&id)?.runs.get_mut(index as usize)
     }
 
-    /// Notes all runs that wait.
-    fn enqueue_all(&mut self) {
-        let active = self.jobs.values().filter(|job| !job.phase.is_over());
-        let ids: Vec<JobId> = active.map(|job| job.id).collect();
-        for id in ids {
-            self.enqueue(id);
-            self.plan_start(id);
-        }
+    /// The indexes of a job's runs.
+    fn indexes(&self, id: JobId) -> std::ops::Range<Index> {
+        let width = self.jobs.get(&id).map_or(0, |job| job.runs.len());
+        0..Index::try_from(width).unwrap_or(Index::MAX)
     }
 
-    /// Notes the runs of a job that wait, if it is its turn.
+    /// Adds a job to `jobs` and to the indexes that do not depend on other jobs.
+    fn insert(&mut self, job: Job) {
+        let (id, name) = (job.id, &job.spec.name);
+        self.names.entry(name.clone()).or_default().insert(id);
+        if job.is_updatable() {
+            self.updatable.insert(name.clone(), id);
+        }
+        if job.phase.is_over() {
+            self.finished.insert((job.ended_at, id));
+            self.finished_runs += job.runs.len();
+        } else {
+            self.unfinished_runs += job.runs.len();
+            self.services.extend(job.is_service().then_some(id));
+            self.children
+                .extend(job.started_by.map(|parent| (parent, id)));
+        }
+        self.jobs.insert(id, job);
+    }
+
+    /// Queues the runs of an active job that have no task.
     fn enqueue(&mut self, id: JobId) {
-        let Some(job) = self.jobs.get(&id) else {
+        let Some(job) = self.jobs.get(&id).filter(|job| job.phase == Phase::Active) else {
             return;
         };
-        if job.phase != crate::Phase::Active {
-            return;
-        }
         for (index, run) in (0..).zip(&job.runs) {
             if run.outcome.is_some() || run.live.is_some() {
                 continue;
@@ -321,7 +305,7 @@ impl Jobs {
         self.revive = true;
     }
 
-    /// Takes a run out of the queue.
+    /// Removes a run from the queue.
     fn dequeue(&mut self, id: JobId, index: Index) {
         self.ready.remove(&(id, index));
         if let Some(at) = self.run(id, index).and_then(|run| run.not_before) {
@@ -330,8 +314,15 @@ impl Jobs {
     }
 }
 
-fn json(value: &impl Serialize) -> Vec<u8> {
-    serde_json::to_vec(value).expect("records are plain data with text as keys")
+/// Selects one job's entries in a set of runs.
+fn runs_of(id: JobId) -> RangeInclusive<(JobId, Index)> {
+    (id, 0)..=(id, Index::MAX)
+}
+
+/// The jobs that a set of pairs links to `id`.
+fn linked(pairs: &BTreeSet<(JobId, JobId)>, id: JobId) -> impl Iterator<Item = JobId> {
+    let pairs = pairs.range((id, 0)..=(id, JobId::MAX));
+    pairs.map(|(_, other)| *other)
 }
 
 #[cfg(test)]

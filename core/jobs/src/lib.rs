@@ -1,8 +1,8 @@
-//! The framework behind `caprock job`: a queue of batch jobs, and services that are kept running.
+//! The job runner behind `caprock job`: a queue for batch jobs, and a supervisor for services.
 //!
-//! It is a scheduler like any other, and pure: time, offers and statuses are inputs, and each step
-//! leaves [`Effects`]: records for the replicated log, then calls to the master. The shell that
-//! runs it is `master/src/jobs`.
+//! It is an ordinary Mesos scheduler written as a pure state machine. Time, offers and status
+//! updates are inputs, and each step produces [`Effects`]: records for the replicated log, then
+//! calls to the master. `master/src/jobs` runs it in the leader.
 //!
 //! ```text
 //!   submit, cancel ──┐                 ┌──► records ──► the log, on all members
@@ -10,22 +10,25 @@
 //!   time ────────────┘   jobs, runs    └──► calls, once the records are written
 //! ```
 //!
-//! What has to survive a leader is written before anything is done with it, and nothing is written
-//! twice: that a task was launched is in the log anyway. The next leader reads the records and asks
-//! the registry which tasks there are ([`Jobs::look`]). The end of a task is acknowledged only when
-//! its record is written, so it is in one of the two at every moment.
+//! State that must survive a failover is written before the runner acts on it. Launches are not
+//! recorded here, because the registry already has them: a new leader reads the records and then
+//! adopts the registry's tasks ([`Jobs::reconcile`]). A terminal status is acknowledged only after
+//! its record is written, so every task is always in the registry or in a record.
 //!
-//! Reading order: [`spec`] and `check` (what users ask for), [`job`] (what becomes of it),
-//! [`queue`] (who is next, and where there is room), `jobs` (the state) with the files below it,
-//! [`view`] (what users see). [`simulation`] runs the same queue over a workload, to compare its
-//! policies.
+//! Reading order: [`spec`] and `check` (what users submit), [`job`] (its state), `record` (the
+//! stored format), [`queue`] (order and placement), `jobs` (the state machine), [`view`] (API
+//! responses). [`simulation`] replays a workload through the queue to compare its policies.
 
 mod check;
+pub mod cluster;
+mod constraint;
 mod cron;
 mod fields;
 pub mod job;
 mod jobs;
+mod options;
 pub mod queue;
+mod record;
 pub mod simulation;
 pub mod spec;
 mod task;
@@ -33,6 +36,6 @@ pub mod view;
 
 pub use check::{Problem, check};
 pub use job::{JobId, Phase};
-pub use jobs::{Effects, Jobs, KnownTask, Record, Refusal, RestoreError, Submission};
+pub use jobs::{Action, Effects, Jobs, KnownTask, Record, Refusal, RestoreError, Submission};
 pub use queue::{Order, Rules};
 pub use spec::{Spec, read};

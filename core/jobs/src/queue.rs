@@ -1,15 +1,12 @@
-//! Who is next, and where there is room. The same code decides in a cluster and in simulations.
+//! The order of the queue and the choice of agents. Clusters and simulations share this code.
 //!
-//! Runs that wait are put in order by priority, then by the policy:
+//! Queued runs are sorted by priority, then services before batch jobs, then by policy: first come,
+//! first served (FCFS) or shortest job first (SJF). They are placed in that order.
 //!
-//! | | |
-//! |---|---|
-//! | FCFS | first come, first served |
-//! | SJF | shortest job first |
-//!
-//! Then they get room in that order. The first one without room holds up all behind it, as they
-//! would take away what it waits for. With backfill the ones behind it may start if that does not
-//! delay it: they end before there is room for it, or take what it does not need (EASY backfill).
+//! A batch job that has to wait for other batch tasks to finish blocks the batch jobs behind it,
+//! which would otherwise take the resources that it waits for. With backfill they may start if that
+//! does not delay it (EASY backfill). A run that would not fit even then blocks nothing, and
+//! nothing blocks a service.
 
 use std::cmp::Reverse;
 
@@ -17,6 +14,9 @@ use caprock_model::{DurationMs, Millis, Quantities};
 use serde::{Deserialize, Serialize};
 
 use crate::job::{Index, JobId};
+
+/// Maximum number of rejected runs that are kept to reject larger runs without a search.
+const REJECTED_MAX: usize = 64;
 
 /// The order of the queue among runs of the same priority.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,50 +38,125 @@ pub struct Rules {
     pub backfill: bool,
 }
 
-/// A run that waits for room.
-#[derive(Clone, Debug, PartialEq)]
+/// A queued run.
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Item {
     pub job: JobId,
     pub index: Index,
     pub priority: i32,
-    /// How long it will take, as far as anybody knows.
+    /// The expected duration, if it is known.
     pub expected: Option<DurationMs>,
+    /// Includes the number of ports.
     pub demand: Quantities,
-    pub ports: u32,
-    /// Of a service: it goes ahead of batch jobs, to the agent with the most room.
     pub service: bool,
+    /// It replaces an instance that is still running.
+    pub replacement: bool,
+    /// [`Placement::allows`] may exclude agents that other runs can use.
+    pub constrained: bool,
+    /// The only node that it can run on.
+    pub only: Option<usize>,
 }
 
 /// An agent, as the queue sees it.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Node {
-    /// What is offered, or was when it was seen last.
+    /// The offered resources.
     pub free: Quantities,
-    pub ports: u64,
-    /// Whether tasks can be started on it now.
+    /// Resources that are unused but not offered.
+    pub withheld: Quantities,
     pub offered: bool,
-    /// All that it has.
     pub total: Quantities,
-    /// What becomes free, and when.
+    /// What will be free when all batch tasks have finished.
+    pub attainable: Quantities,
+    /// When resources are expected to become free.
     pub ends: Vec<(Millis, Quantities)>,
 }
 
+/// How undesirable a node is for a run. Earlier fields weigh more.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Penalty {
+    /// Higher the more recently the run failed there.
+    pub failed: usize,
+    /// Tasks of the job on agents with the same value of the `spread` attribute.
+    pub same_attribute: u32,
+    /// Tasks of the job on this agent.
+    pub same_agent: u32,
+}
+
+/// When a run fits into the quota.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum QuotaFit {
+    Now,
+    /// After batch tasks have finished.
+    Later,
+    Never,
+}
+
+/// Placement rules other than free resources. The defaults impose none.
+pub trait Placement {
+    /// Whether the run may use the node.
+    fn allows(&self, _item: &Item, _node: usize) -> bool {
+        true
+    }
+
+    /// The node with the lowest penalty is chosen.
+    fn penalty(&self, _item: &Item, _node: usize) -> Penalty {
+        Penalty::default()
+    }
+
+    /// Whether the run may still wait for an offer from a node with a lower penalty.
+    fn may_wait(&self, _item: &Item) -> bool {
+        false
+    }
+
+    /// When the run fits into the quota.
+    fn quota(&self, _item: &Item) -> QuotaFit {
+        QuotaFit::Now
+    }
+
+    /// Records a placement.
+    fn placed(&mut self, _item: &Item, _node: usize) {}
+}
+
+/// No placement rules.
+#[derive(Clone, Copy, Debug)]
+pub struct Anywhere;
+
+impl Placement for Anywhere {}
+
 impl Node {
     fn has_room(&self, item: &Item) -> bool {
-        self.offered && self.ports >= u64::from(item.ports) && self.free.contains(&item.demand)
+        self.offered && self.free.contains(&item.demand)
+    }
+
+    /// Whether the run would fit if all unused resources were offered.
+    fn has_unused(&self, item: &Item) -> bool {
+        let mut demand = item.demand.iter();
+        demand.all(|(name, amount)| self.free.of(name) + self.withheld.of(name) >= amount)
+    }
+
+    /// The used share of its most used resource.
+    fn load(&self) -> f64 {
+        let shares = self.total.iter().map(|(name, total)| {
+            let unused = self.free.of(name) + self.withheld.of(name);
+            total.minus_clamped(unused).share_of(total)
+        });
+        shares.fold(0.0, f64::max)
     }
 
     fn place(&mut self, item: &Item, now: Millis) {
         self.free -= &item.demand;
-        self.ports -= u64::from(item.ports);
+        if item.service {
+            self.attainable -= &item.demand;
+        }
         if let Some(expected) = item.expected {
             self.ends.push((now + expected, item.demand.clone()));
         }
     }
 
-    /// When there will be room for it, and what will be left then.
+    /// When the run will fit, and what will be left then.
     fn room_at(&self, item: &Item, now: Millis) -> Option<(Millis, Quantities)> {
-        let mut free = self.free.clone();
+        let mut free = self.free.clone() + &self.withheld;
         let mut ends: Vec<_> = self.ends.iter().collect();
         ends.sort_by_key(|(at, _)| *at);
         let mut time = now;
@@ -95,8 +170,8 @@ impl Node {
     }
 }
 
-/// Puts the runs in the order in which they get room. `typical` stands for what is not known. Who
-/// came first is told by the numbers of the jobs: the clocks of leaders differ.
+/// Sorts runs into the order in which they are placed. `typical` stands in for unknown durations.
+/// Job IDs decide which run came first, because the clocks of leaders differ.
 pub fn sort(order: Order, typical: DurationMs, items: &mut [Item]) {
     items.sort_by_cached_key(|item| {
         let length = match order {
@@ -108,41 +183,39 @@ pub fn sort(order: Order, typical: DurationMs, items: &mut [Item]) {
     });
 }
 
-/// Room that is kept for the first run that has none.
+/// Resources that backfill keeps for the first run that has to wait.
 struct Reservation {
     node: usize,
-    /// When it gets it; never, if that cannot be foreseen.
+    /// When the run is expected to start, if that can be predicted.
     at: Option<Millis>,
-    /// What it leaves to others.
+    /// What it leaves to other runs.
     spare: Quantities,
 }
 
 impl Reservation {
-    /// For an item that some node could hold when it is empty.
-    fn new(item: &Item, nodes: &[Node], now: Millis) -> Self {
-        let able = nodes.iter().enumerate();
-        let able = able.filter(|(_, node)| node.total.contains(&item.demand));
-        let foreseen = able.clone().filter_map(|(place, node)| {
-            let (at, spare) = node.room_at(item, now)?;
-            Some((at, place, spare))
+    /// Reserves the candidate that will be free first, or else the least loaded one.
+    fn new(item: &Item, nodes: &[Node], candidates: &[usize], now: Millis) -> Self {
+        let predicted = candidates.iter().filter_map(|node| {
+            let (at, spare) = nodes[*node].room_at(item, now)?;
+            Some((at, *node, spare))
         });
-        if let Some((at, node, spare)) = foreseen.min_by_key(|(at, place, _)| (*at, *place)) {
+        if let Some((at, node, spare)) = predicted.min_by_key(|(at, node, _)| (*at, *node)) {
             let at = Some(at);
             return Self { node, at, spare };
         }
-        // Others use it, or nobody knows for how long: one agent is kept free for it.
-        let emptiest = able.max_by(|(_, one), (_, other)| {
-            let share = |node: &Node| node.free.dominant_share(&node.total);
-            share(one).total_cmp(&share(other))
-        });
+        let by_load = |one: &usize, other: &usize| {
+            let (one, other) = (nodes[*one].load(), nodes[*other].load());
+            one.total_cmp(&other)
+        };
+        let emptiest = candidates.iter().copied().min_by(by_load);
         Self {
-            node: emptiest.map_or(usize::MAX, |(place, _)| place),
+            node: emptiest.unwrap_or(usize::MAX),
             at: None,
             spare: Quantities::new(),
         }
     }
 
-    /// Whether this item may start there without delaying the one that waits.
+    /// Whether a run can start on a node without delaying the one that waits.
     fn allows(&self, item: &Item, node: usize, now: Millis) -> bool {
         let ends = item.expected.map(|expected| now + expected);
         let in_time = matches!((ends, self.at), (Some(ends), Some(at)) if ends <= at);
@@ -158,63 +231,134 @@ impl Reservation {
     }
 }
 
-/// Gives room to the items, which are in order. Returns the places of item and node of each start.
-pub fn plan(rules: Rules, now: Millis, items: &[Item], nodes: &mut [Node]) -> Vec<(usize, usize)> {
+/// Places sorted items. Returns the positions of the item and the node of each launch.
+pub fn plan(
+    rules: Rules,
+    now: Millis,
+    items: &[Item],
+    nodes: &mut [Node],
+    placement: &mut impl Placement,
+) -> Vec<(usize, usize)> {
     let mut starts = Vec::new();
     let mut reservation: Option<Reservation> = None;
-    // Of an array thousands may wait that are all alike: one of them is enough to know.
-    let mut refused: Vec<&Item> = Vec::new();
-    for (place, item) in items.iter().enumerate() {
-        let is_larger = |small: &&Item| {
-            item.ports >= small.ports
-                && item.demand.contains(&small.demand)
-                && item.expected.unwrap_or(DurationMs(i64::MAX))
-                    >= small.expected.unwrap_or(DurationMs(i64::MAX))
-        };
-        if refused.iter().any(is_larger) {
+    // Offered nodes that batch jobs may still use.
+    let mut open: Vec<usize> = (0..nodes.len()).filter(|at| nodes[*at].offered).collect();
+    let offered = open.clone();
+    let mut rejected: Vec<&Item> = Vec::new();
+    let mut rejected_job = None;
+    for (position, item) in items.iter().enumerate() {
+        if (!item.service && open.is_empty())
+            || (rejected_job == Some(item.job) && item.only.is_none())
+            || rejected.iter().any(|other| is_harder(item, other))
+        {
             continue;
         }
-        let allowed = |node: usize| match &reservation {
-            Some(reservation) => reservation.allows(item, node, now),
-            None => true,
+        let usable = match (&item.only, item.service) {
+            (Some(_), _) => item.only.as_slice(),
+            (None, true) => offered.as_slice(),
+            (None, false) => open.as_slice(),
         };
-        if let Some(node) = choose(item, nodes, allowed) {
+        let fitting = usable.iter().copied().filter(|node| {
+            let reserved = reservation.as_ref().filter(|_| !item.service);
+            nodes[*node].has_room(item)
+                && placement.allows(item, *node)
+                && reserved.is_none_or(|reserved| reserved.allows(item, *node, now))
+        });
+        if let Some((penalty, node)) = choose(item, nodes, fitting, placement) {
+            if prefers_another(item, nodes, penalty, placement) {
+                continue;
+            }
             nodes[node].place(item, now);
+            placement.placed(item, node);
             if let Some(reservation) = &mut reservation {
                 reservation.note(item, node, now);
             }
-            starts.push((place, node));
+            starts.push((position, node));
             continue;
         }
-        refused.push(item);
-        // What no agent can hold waits for another agent, and holds up nobody.
-        if !is_possible(item, nodes) || reservation.is_some() {
+        rejected_job = Some(item.job);
+        if !item.constrained && rejected.len() < REJECTED_MAX {
+            rejected.push(item);
+        }
+        if item.replacement || (reservation.is_some() && !item.service) {
             continue;
         }
-        if !rules.backfill {
-            break;
+        let awaited = awaited_nodes(item, nodes, placement);
+        if awaited.is_empty() {
+            continue;
         }
-        reservation = Some(Reservation::new(item, nodes, now));
+        if item.service {
+            let kept = Reservation::new(item, nodes, &awaited, now).node;
+            open.retain(|node| *node != kept);
+        } else if rules.backfill {
+            reservation = Some(Reservation::new(item, nodes, &awaited, now));
+        } else if item.constrained {
+            open.retain(|node| awaited.binary_search(node).is_err());
+        } else {
+            open.clear();
+        }
     }
     starts
 }
 
-/// Whether some agent could hold it if that had nothing else to do.
-pub fn is_possible(item: &Item, nodes: &[Node]) -> bool {
-    nodes.iter().any(|node| node.total.contains(&item.demand))
+/// Whether `item` cannot start wherever the unconstrained run `other` could not.
+fn is_harder(item: &Item, other: &Item) -> bool {
+    let duration = |item: &Item| item.expected.unwrap_or(DurationMs(i64::MAX));
+    item.demand.contains(&other.demand)
+        && (other.service || (!item.service && duration(item) >= duration(other)))
 }
 
-/// The fullest agent with room for a batch job, so that large jobs find room elsewhere; the
-/// emptiest one for an instance of a service, so that its instances are not all on one.
-fn choose(item: &Item, nodes: &[Node], allowed: impl Fn(usize) -> bool) -> Option<usize> {
-    let fitting = nodes.iter().enumerate();
-    let fitting = fitting.filter(|(place, node)| node.has_room(item) && allowed(*place));
-    let share = |node: &Node| node.free.dominant_share(&node.total);
-    let chosen = match item.service {
-        true => fitting.max_by(|(_, one), (_, other)| share(one).total_cmp(&share(other))),
-        false => fitting.min_by(|(_, one), (_, other)| share(one).total_cmp(&share(other))),
+/// The nodes on which a run will fit once batch tasks have finished. Empty if that is not what
+/// the run waits for, in which case holding back other runs would not help it.
+fn awaited_nodes(item: &Item, nodes: &[Node], placement: &impl Placement) -> Vec<usize> {
+    let range = item.only.map_or(0..nodes.len(), |node| node..node + 1);
+    let awaited = range.filter(|node| nodes[*node].attainable.contains(&item.demand));
+    let awaited: Vec<usize> = awaited.filter(|at| placement.allows(item, *at)).collect();
+    match placement.quota(item) {
+        QuotaFit::Never => Vec::new(),
+        QuotaFit::Now if awaited.iter().any(|node| nodes[*node].has_unused(item)) => Vec::new(),
+        QuotaFit::Now | QuotaFit::Later => awaited,
+    }
+}
+
+/// Among the nodes with the lowest penalty, a service gets the least loaded one. A batch job gets
+/// the most loaded one, which keeps other agents free for large jobs.
+fn choose(
+    item: &Item,
+    nodes: &[Node],
+    fitting: impl Iterator<Item = usize>,
+    placement: &impl Placement,
+) -> Option<(Penalty, usize)> {
+    let sign = if item.service { 1.0 } else { -1.0 };
+    let rank = |node: usize| {
+        (
+            placement.penalty(item, node),
+            sign * nodes[node].load(),
+            node,
+        )
     };
-    chosen.map(|(place, _)| place)
+    let ranked = fitting.map(rank);
+    let best = ranked.min_by(|one, other| one.0.cmp(&other.0).then(one.1.total_cmp(&other.1)));
+    best.map(|(penalty, _, node)| (penalty, node))
+}
+
+/// Whether a node with a lower penalty has room that is likely to be offered soon.
+fn prefers_another(
+    item: &Item,
+    nodes: &[Node],
+    penalty: Penalty,
+    placement: &impl Placement,
+) -> bool {
+    let is_better = |(at, node): (usize, &Node)| {
+        !node.has_room(item)
+            && node.has_unused(item)
+            && placement.allows(item, at)
+            && placement.penalty(item, at) < penalty
+    };
+    penalty != Penalty::default()
+        && item.only.is_none()
+        && placement.may_wait(item)
+        && nodes.iter().enumerate().any(is_better)
 }
 
 #[cfg(test)]
@@ -234,8 +378,7 @@ mod tests {
             priority: 0,
             expected: (seconds > 0).then(|| DurationMs::from_secs(seconds)),
             demand: quantities(cpus),
-            ports: 0,
-            service: false,
+            ..Item::default()
         }
     }
 
@@ -243,7 +386,8 @@ mod tests {
         let end = |(seconds, cpus): &(i64, u32)| (Millis(seconds * 1000), quantities(*cpus));
         Node {
             free: quantities(free),
-            ports: 0,
+            withheld: Quantities::new(),
+            attainable: quantities(total),
             offered: true,
             total: quantities(total),
             ends: ends.iter().map(end).collect(),
@@ -252,7 +396,7 @@ mod tests {
 
     fn started(rules: Rules, mut items: Vec<Item>, nodes: &mut [Node]) -> Vec<JobId> {
         sort(rules.order, DurationMs::from_secs(60), &mut items);
-        let starts = plan(rules, Millis(0), &items, nodes);
+        let starts = plan(rules, Millis(0), &items, nodes, &mut Anywhere);
         starts
             .into_iter()
             .map(|(place, _)| items[place].job)
@@ -284,20 +428,20 @@ mod tests {
     }
 
     #[test]
-    fn the_first_without_room_holds_up_the_others() {
+    fn first_waiting_job_blocks_the_jobs_behind_it() {
         let items = vec![item(1, 2, 0), item(2, 4, 0), item(3, 1, 0)];
         let mut nodes = [node(3, 4, &[(50, 1)])];
         assert_eq!(started(FCFS, items, &mut nodes), [1]);
     }
 
     #[test]
-    fn what_no_agent_can_hold_holds_up_nobody() {
+    fn job_too_large_for_every_agent_blocks_nothing() {
         let items = vec![item(1, 64, 0), item(2, 1, 0)];
         assert_eq!(started(FCFS, items, &mut [node(4, 4, &[])]), [2]);
     }
 
     #[test]
-    fn backfill_starts_what_delays_nobody() {
+    fn backfill_starts_jobs_that_cause_no_delay() {
         let rules = Rules {
             order: Order::Fcfs,
             backfill: true,
@@ -306,11 +450,11 @@ mod tests {
         let items = vec![item(1, 4, 0), item(2, 1, 50), item(3, 1, 51), item(4, 1, 0)];
         let mut nodes = [node(3, 4, &[(50, 1)])];
         assert_eq!(started(rules, items, &mut nodes), [2]);
-        // It needs 3 of 4: one is to spare for ever.
+        // It needs 3 of 4: one CPU is always spare.
         let items = vec![item(1, 3, 0), item(2, 1, 0), item(3, 1, 0)];
         let mut nodes = [node(2, 4, &[(50, 2)])];
         assert_eq!(started(rules, items, &mut nodes), [2]);
-        // Others use the agent: nobody knows when it is free, and it is kept.
+        // The end of the running task is unknown, so the agent stays reserved.
         let items = vec![item(1, 4, 0), item(2, 1, 1)];
         assert_eq!(
             started(rules, items.clone(), &mut [node(3, 4, &[])]),
@@ -321,19 +465,18 @@ mod tests {
     }
 
     #[test]
-    fn services_go_ahead_and_apart() {
+    fn services_go_first_and_to_the_least_loaded_agent() {
         let mut items = vec![item(1, 1, 0), item(2, 1, 0), item(3, 1, 0)];
         (items[1].service, items[2].service) = (true, true);
         sort(Order::Fcfs, DurationMs::ZERO, &mut items);
         let mut nodes = [node(4, 4, &[]), node(4, 4, &[])];
-        let starts = plan(FCFS, Millis(0), &items, &mut nodes);
+        let starts = plan(FCFS, Millis(0), &items, &mut nodes, &mut Anywhere);
         assert_eq!(items[0].job, 2);
         assert_ne!(starts[0].1, starts[1].1);
     }
 
     proptest! {
-        /// Whatever waits and whatever is free, nobody gets more than there is, and backfill does
-        /// not start anything later that would start without it.
+        /// No agent is overcommitted, and backfill only adds launches.
         #[test]
         fn no_agent_is_overfull_and_backfill_only_adds(
             wanted in prop::collection::vec((1u32..6, 0i64..40, 0i32..3), 1..30),
@@ -353,7 +496,8 @@ mod tests {
                 let mut used = vec![0; nodes.len()];
                 let mut items = items.clone();
                 sort(order, DurationMs::from_secs(20), &mut items);
-                let starts = plan(Rules { order, backfill }, Millis(0), &items, &mut nodes);
+                let rules = Rules { order, backfill };
+                let starts = plan(rules, Millis(0), &items, &mut nodes, &mut Anywhere);
                 for (place, node) in &starts {
                     let cpus = items[*place].demand.get("cpus").to_f64();
                     used[*node] += cpus as u32;

@@ -1,11 +1,11 @@
-//! A queue over a workload, in no time: how long jobs wait under each policy.
+//! Replays a workload through the queue to measure how long jobs wait under each policy.
 
 use std::collections::BTreeSet;
 
 use caprock_model::{DurationMs, Millis, Quantities};
 
 use crate::job::JobId;
-use crate::queue::{Item, Node, Rules, plan, sort};
+use crate::queue::{Anywhere, Item, Node, Rules, plan, sort};
 
 /// A job of the workload.
 #[derive(Clone, Debug)]
@@ -13,7 +13,7 @@ pub struct Work {
     pub submitted: Millis,
     /// How long it runs.
     pub takes: DurationMs,
-    /// How long its user said that it would run.
+    /// The duration that its user declared.
     pub declared: Option<DurationMs>,
     pub demand: Quantities,
 }
@@ -28,7 +28,7 @@ pub struct Report {
 }
 
 /// Runs the workload, in the order of its submissions, on these agents. A job that runs longer than
-/// was declared goes on.
+/// declared is not killed.
 pub fn run(rules: Rules, agents: &[Quantities], workload: &[Work]) -> Report {
     let start = workload.first().map_or(Millis(0), |work| work.submitted);
     let mut report = Report {
@@ -61,14 +61,14 @@ pub fn run(rules: Rules, agents: &[Quantities], workload: &[Work]) -> Report {
             node.ends.clear();
         }
         for (_, node, place) in &running {
-            // What should have ended long ago may end any moment.
+            // An overdue job may finish at any moment.
             let at = expected[*place].max(now);
             nodes[*node]
                 .ends
                 .push((at, workload[*place].demand.clone()));
         }
         sort(rules.order, DurationMs::ZERO, &mut waiting);
-        let starts = plan(rules, now, &waiting, &mut nodes);
+        let starts = plan(rules, now, &waiting, &mut nodes, &mut Anywhere);
         let mut started = BTreeSet::new();
         for (item, node) in starts {
             let place = usize::try_from(waiting[item].job).unwrap_or(usize::MAX);
@@ -90,6 +90,7 @@ fn empty(total: &Quantities) -> Node {
     Node {
         free: total.clone(),
         total: total.clone(),
+        attainable: total.clone(),
         offered: true,
         ..Node::default()
     }
@@ -102,8 +103,7 @@ fn item(place: usize, work: &Work) -> Item {
         priority: 0,
         expected: work.declared,
         demand: work.demand.clone(),
-        ports: 0,
-        service: false,
+        ..Item::default()
     }
 }
 

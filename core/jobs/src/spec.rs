@@ -6,13 +6,15 @@ use serde::de::Deserializer;
 
 use crate::fields::number;
 pub use crate::fields::{Megabytes, Span};
+pub use crate::options::{Fetch, Port};
 
 /// A job as it is submitted.
 #[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
 pub struct Spec {
     /// By which it can be called instead of by its number.
     pub name: String,
-    /// For a shell.
+    /// A shell command. If it is empty, the entrypoint of the image runs.
+    #[serde(default)]
     pub command: String,
     /// Name of a container image, as `docker pull` takes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -46,7 +48,7 @@ pub struct Spec {
     pub env: BTreeMap<String, String>,
     /// URIs that are fetched into the sandbox first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub fetch: Vec<String>,
+    pub fetch: Vec<Fetch>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
     /// Higher ones are first.
@@ -90,6 +92,34 @@ pub struct Spec {
     /// It never ends: its tasks are replaced when they do.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub service: Option<Service>,
+    /// Arguments for the entrypoint of the image.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub args: Vec<String>,
+    /// Additional ports, available as `$PORT_NAME`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub named_ports: BTreeMap<String, Port>,
+    /// The time between SIGTERM and SIGKILL when a task is stopped.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub stop_grace: Option<Span>,
+    /// Maximum number of tasks of an array that run concurrently; 0 for no limit.
+    #[serde(
+        default,
+        skip_serializing_if = "is_default",
+        deserialize_with = "number"
+    )]
+    pub max_running: u32,
+    /// Conditions that an agent has to meet, such as `rack == r1`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub constraints: Vec<String>,
+    /// The agent attribute over whose values the tasks are distributed evenly.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub spread: Option<String>,
+    /// No agent runs more than one task of the job.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub one_per_agent: bool,
+    /// The service runs one instance on every agent that meets the constraints.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub every_agent: bool,
 }
 
 /// What a service has beside a batch job.
@@ -105,6 +135,12 @@ pub struct Service {
     /// healthy: it needs no room for both, and has a gap.
     #[serde(default, skip_serializing_if = "is_default")]
     pub stop_first: bool,
+    /// How long a new instance has to stay healthy before it replaces an old one.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub min_healthy_time: Option<Span>,
+    /// An update is rolled back if no further instance becomes ready for this long.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub progress_deadline: Option<Span>,
 }
 
 /// How an agent finds out whether an instance is well. One of `http`, `tcp` and `command`.
@@ -129,6 +165,16 @@ pub struct Health {
     /// After so many failures in a row the instance is replaced.
     #[serde(default = "default_failures", deserialize_with = "number")]
     pub failures: u32,
+    /// The named port to check instead of the first port.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub port: Option<String>,
+}
+
+impl Service {
+    /// The default of `min_healthy_time`.
+    pub const MIN_HEALTHY_TIME: Span = Span::secs(10);
+    /// The default of `progress_deadline`.
+    pub const PROGRESS_DEADLINE: Span = Span::secs(10 * 60);
 }
 
 impl Default for Service {
@@ -137,6 +183,8 @@ impl Default for Service {
             health: None,
             parallel: one(),
             stop_first: false,
+            min_healthy_time: None,
+            progress_deadline: None,
         }
     }
 }
@@ -151,6 +199,7 @@ impl Default for Health {
             timeout: default_timeout(),
             grace: default_grace(),
             failures: default_failures(),
+            port: None,
         }
     }
 }
@@ -183,7 +232,67 @@ impl Spec {
             time_zone: None,
             overlap: false,
             service: None,
+            args: Vec::new(),
+            named_ports: BTreeMap::new(),
+            stop_grace: None,
+            max_running: 0,
+            constraints: Vec::new(),
+            spread: None,
+            one_per_agent: false,
+            every_agent: false,
         }
+    }
+
+    /// The number of ports of each task, named or not.
+    pub(crate) fn port_count(&self) -> u64 {
+        u64::from(self.ports) + self.named_ports.len() as u64
+    }
+
+    pub(crate) fn with_count(&self, count: u32) -> Self {
+        Self {
+            count,
+            ..self.clone()
+        }
+    }
+
+    /// Whether instances that run `self` can stay when the service changes to `other`.
+    pub(crate) fn has_same_tasks(&self, other: &Self) -> bool {
+        let health = |spec: &Self| spec.service.clone().and_then(|service| service.health);
+        let adjusted = Self {
+            count: other.count,
+            priority: other.priority,
+            backoff: other.backoff,
+            duration: other.duration,
+            lost_after: other.lost_after,
+            after: other.after.clone(),
+            spread: other.spread.clone(),
+            service: other.service.clone(),
+            ..self.clone()
+        };
+        adjusted == *other && health(self) == health(other)
+    }
+
+    /// A field in use that schema 1 of the job records lacks, so an older leader would ignore it.
+    pub(crate) fn newer_field(&self) -> Option<&'static str> {
+        let service = self.service.clone().unwrap_or_default();
+        let fields = [
+            ("image without command", self.command.is_empty()),
+            ("count: 0", self.count == 0),
+            ("executable", self.fetch.iter().any(|one| one.executable)),
+            ("named_ports", !self.named_ports.is_empty()),
+            ("stop_grace", self.stop_grace.is_some()),
+            ("max_running", self.max_running > 0),
+            ("constraints", !self.constraints.is_empty()),
+            ("spread", self.spread.is_some()),
+            ("one_per_agent", self.one_per_agent),
+            ("every_agent", self.every_agent),
+            ("min_healthy_time", service.min_healthy_time.is_some()),
+            ("progress_deadline", service.progress_deadline.is_some()),
+        ];
+        fields
+            .into_iter()
+            .find(|(_, used)| *used)
+            .map(|(name, _)| name)
     }
 }
 
@@ -195,11 +304,15 @@ impl Spec {
 /// A field is missing, or holds something else than it should.
 pub fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<(Spec, Vec<String>), D::Error> {
     let mut unknown = Vec::new();
-    let spec = serde_ignored::deserialize(deserializer, |path| unknown.push(path.to_string()))?;
+    let spec: Spec =
+        serde_ignored::deserialize(deserializer, |path| unknown.push(path.to_string()))?;
+    if spec.command.is_empty() && spec.image.is_none() && unknown.is_empty() {
+        return Err(serde::de::Error::missing_field("command"));
+    }
     Ok((spec, unknown))
 }
 
-const FIELDS: [&str; 24] = [
+const FIELDS: [&str; 32] = [
     "name",
     "command",
     "image",
@@ -224,10 +337,24 @@ const FIELDS: [&str; 24] = [
     "time_zone",
     "overlap",
     "service",
+    "args",
+    "named_ports",
+    "stop_grace",
+    "max_running",
+    "constraints",
+    "spread",
+    "one_per_agent",
+    "every_agent",
 ];
-const SERVICE_FIELDS: [&str; 3] = ["health", "parallel", "stop_first"];
-const HEALTH_FIELDS: [&str; 7] = [
-    "http", "tcp", "command", "interval", "timeout", "grace", "failures",
+const SERVICE_FIELDS: [&str; 5] = [
+    "health",
+    "parallel",
+    "stop_first",
+    "min_healthy_time",
+    "progress_deadline",
+];
+const HEALTH_FIELDS: [&str; 8] = [
+    "http", "tcp", "command", "interval", "timeout", "grace", "failures", "port",
 ];
 
 /// What the user may have meant by a field that no job has.
@@ -321,9 +448,13 @@ mod tests {
         (spec.lost_after, spec.backoff) = (Some(Span::secs(1)), Some(Span::secs(1)));
         spec.env.insert("A".to_owned(), String::new());
         spec.labels.insert("a".to_owned(), String::new());
-        (spec.fetch, spec.after) = (vec![String::new()], vec![String::new()]);
+        (spec.fetch, spec.after) = (vec![Fetch::default()], vec![String::new()]);
         (spec.schedule, spec.time_zone) = (Some(String::new()), Some(String::new()));
         spec.overlap = true;
+        (spec.args, spec.constraints) = (vec![String::new()], vec![String::new()]);
+        spec.named_ports.insert("a".to_owned(), Port::Auto);
+        (spec.stop_grace, spec.spread) = (Some(Span::secs(1)), Some(String::new()));
+        (spec.max_running, spec.one_per_agent, spec.every_agent) = (1, true, true);
         spec.service = Some(Service {
             health: Some(Health {
                 http: Some(String::new()),
@@ -333,9 +464,12 @@ mod tests {
                 timeout: Span::secs(1),
                 grace: Span::secs(1),
                 failures: 1,
+                port: Some(String::new()),
             }),
             parallel: 1,
             stop_first: true,
+            min_healthy_time: Some(Span::secs(1)),
+            progress_deadline: Some(Span::secs(1)),
         });
         let json = serde_json::to_value(&spec).unwrap();
         let names = |value: &serde_json::Value| -> Vec<String> {

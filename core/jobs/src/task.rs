@@ -1,21 +1,26 @@
-//! The task of a run: its id, its description, and its share of an offer.
+//! The Mesos task of a run: its ID, its description, and its share of an offer.
 
 use std::collections::BTreeMap;
 
 use caprock_model::task::container_of;
-use caprock_model::{AgentId, Amount, Name, Quantities, Ranges, Resources, Scalar};
+use caprock_model::{AgentId, Amount, Millis, Name, Quantities, Ranges, Resources, Scalar};
 use caprock_proto::mesos::v1::health_check::{self, HttpCheckInfo, TcpCheckInfo};
 use caprock_proto::mesos::v1::{
-    CommandInfo, Environment, HealthCheck, Label, Labels, TaskInfo, command_info, environment,
+    CommandInfo, DiscoveryInfo, Environment, HealthCheck, KillPolicy, Label, Labels, Port, Ports,
+    TaskInfo, TaskState, command_info, discovery_info, environment,
 };
 
-use crate::job::{Index, Job, JobId};
-use crate::spec::{Health, Spec};
+use crate::job::{Agent, Index, Job, JobId, Live};
+use crate::spec::{Fetch, Health, Spec};
 
-/// Label of the version of a service that a task runs.
+/// The label with the version of a service's task. The leader also recognizes service instances
+/// by it when it drains an agent.
 const VERSION: &str = "caprock_job_version";
 
-/// What the id of a task says.
+/// The ports of a task in the order of `$PORT0`, `$PORT1`, with their names.
+type AssignedPorts = Vec<(Option<String>, u64)>;
+
+/// The parts of a task ID.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Place {
     pub job: JobId,
@@ -28,7 +33,7 @@ pub(crate) fn id(name: &str, place: &Place) -> String {
     format!("{name}.{}.{}.{}", place.job, place.index, place.number)
 }
 
-/// Reads the id of a task; none if this framework has not made it.
+/// Parses a task ID. Returns none if the runner did not create it.
 pub(crate) fn place(id: &str) -> Option<Place> {
     let mut parts = id.rsplitn(4, '.');
     let number = parts.next()?.parse().ok()?;
@@ -39,15 +44,26 @@ pub(crate) fn place(id: &str) -> Option<Place> {
 }
 
 /// The version of the service that a task runs; 0 for others.
-pub(crate) fn version(info: &TaskInfo) -> u32 {
+fn version(info: &TaskInfo) -> u32 {
     let labels = info.labels.iter().flat_map(|labels| &labels.labels);
     let mut versions = labels.filter(|label| label.key == VERSION);
     let version = versions.next().and_then(|label| label.value.as_deref());
     version.and_then(|text| text.parse().ok()).unwrap_or(0)
 }
 
-/// The scalars that a task needs.
+/// The resources that a task needs, including the number of its ports.
 pub(crate) fn demand(spec: &Spec) -> Quantities {
+    let mut demand = scalars(spec);
+    demand.put("ports".into(), Scalar::from_f64(spec.port_count() as f64));
+    demand
+}
+
+pub(crate) fn fixed_ports(spec: &Spec) -> Ranges {
+    let numbers = spec.named_ports.values().filter_map(|port| port.fixed());
+    Ranges::new(numbers.map(|number| (number.into(), number.into())))
+}
+
+fn scalars(spec: &Spec) -> Quantities {
     let amounts = [
         ("cpus", spec.cpus),
         ("mem", spec.mem.0),
@@ -58,16 +74,16 @@ pub(crate) fn demand(spec: &Spec) -> Quantities {
     amounts.into_iter().collect()
 }
 
-/// What of an offer can be divided among tasks: no volumes, no whole disks.
+/// The part of an offer that can be divided among tasks: no volumes and no whole disks.
 pub(crate) fn divisible(offered: &Resources) -> Resources {
     offered.filter(|entry| !entry.is_indivisible() && !entry.is_shared())
 }
 
-/// Takes what a task needs out of what is free: reserved resources first, as others cannot use
-/// them. None, and nothing is taken, if there is too little.
-pub(crate) fn take(free: &mut Resources, demand: &Quantities, ports: u32) -> Option<Resources> {
+/// Takes a task's resources out of `free`, or nothing if they do not fit. Reserved resources are
+/// used first, because other roles cannot use them.
+pub(crate) fn take(free: &mut Resources, spec: &Spec) -> Option<Resources> {
     let mut taken = Resources::new();
-    for (name, amount) in demand.iter() {
+    for (name, amount) in scalars(spec).iter() {
         let mut missing = amount;
         let (reserved, others): (Vec<_>, Vec<_>) = free
             .iter()
@@ -82,22 +98,23 @@ pub(crate) fn take(free: &mut Resources, demand: &Quantities, ports: u32) -> Opt
             return None;
         }
     }
-    let mut missing = u64::from(ports);
+    let (offered, fixed) = (free.ports(), fixed_ports(spec));
+    let automatic = spec.port_count().saturating_sub(fixed.count());
+    let ports = first(&offered.minus(&fixed), automatic).union(&fixed);
+    if !offered.contains(&ports) || ports.count() < spec.port_count() {
+        return None;
+    }
     for entry in free.iter().filter(|entry| entry.name().as_str() == "ports") {
         if let Amount::Ranges(ranges) = entry.amount() {
-            let part = first(ranges, missing);
-            missing -= part.count();
+            let part = ranges.minus(&ranges.minus(&ports));
             taken.insert(&entry.with_amount(Amount::Ranges(part)));
         }
-    }
-    if missing > 0 {
-        return None;
     }
     *free -= &taken;
     Some(taken)
 }
 
-/// The first so many numbers.
+/// The lowest `count` numbers.
 fn first(ranges: &Ranges, mut count: u64) -> Ranges {
     let mut parts = Vec::new();
     for (begin, end) in ranges.iter() {
@@ -111,21 +128,65 @@ fn first(ranges: &Ranges, mut count: u64) -> Ranges {
     Ranges::new(parts)
 }
 
-/// The ports of a task, in the order of `$PORT0`, `$PORT1`.
-pub(crate) fn ports(resources: &Resources) -> Vec<u64> {
-    let ports = resources.ports();
+fn port_numbers(ports: &Ranges) -> Vec<u64> {
     ports.iter().flat_map(|(begin, end)| begin..=end).collect()
 }
 
-/// Describes the task that a run is to have on an agent.
+/// Orders a task's ports: the unnamed ones first, then the named ones by name.
+fn assign_ports(spec: &Spec, resources: &Resources) -> AssignedPorts {
+    let mut automatic = port_numbers(&resources.ports().minus(&fixed_ports(spec))).into_iter();
+    let unnamed = automatic.by_ref().take(spec.ports as usize);
+    let mut ports: AssignedPorts = unnamed.map(|number| (None, number)).collect();
+    for (name, port) in &spec.named_ports {
+        let number = port.fixed().map(u64::from).or_else(|| automatic.next());
+        ports.extend(number.map(|number| (Some(name.clone()), number)));
+    }
+    ports
+}
+
+/// The state of a task that has just been launched.
+pub(crate) fn live(info: &TaskInfo, place: &Place, agent: Agent, now: Millis) -> Live {
+    // The resources came from an offer, or the master has validated them.
+    let resources = Resources::from_protos(&info.resources).unwrap_or_default();
+    let published = info.discovery.as_ref().and_then(|info| info.ports.as_ref());
+    let published = published.map_or(&[][..], |ports| &ports.ports);
+    let named = |port: &Port| Some((port.name.clone()?, u64::from(port.number)));
+    Live {
+        number: place.number,
+        task: info.task_id.value.clone(),
+        agent,
+        ports: match published {
+            [] => port_numbers(&resources.ports()),
+            ports => ports.iter().map(|port| port.number.into()).collect(),
+        },
+        named_ports: published.iter().filter_map(named).collect(),
+        resources: resources.counts(),
+        state: TaskState::TaskStaging,
+        launched_at: now,
+        running_since: None,
+        checked: info.health_check.is_some(),
+        healthy: None,
+        healthy_since: None,
+        stable: false,
+        unreachable_since: None,
+        silent_since: None,
+        draining: false,
+        killed: None,
+        version: version(info),
+        seen_whole: true,
+    }
+}
+
+/// Describes the task of a run on an agent.
 pub(crate) fn info(job: &Job, place: &Place, agent: &AgentId, resources: &Resources) -> TaskInfo {
     let spec = &*job.spec;
-    let ports = ports(resources);
+    let ports = assign_ports(spec, resources);
     let label = |(key, value): (&String, &String)| Label {
         key: key.clone(),
         value: Some(value.clone()),
     };
-    let mut labels: Vec<Label> = spec.labels.iter().map(label).collect();
+    let labels = spec.labels.iter().filter(|(key, _)| *key != VERSION);
+    let mut labels: Vec<Label> = labels.map(label).collect();
     if job.is_service() {
         labels.push(label((&VERSION.to_owned(), &job.version.to_string())));
     }
@@ -143,21 +204,54 @@ pub(crate) fn info(job: &Job, place: &Place, agent: &AgentId, resources: &Resour
         health_check: health.map(|health| health_check(spec, health, &ports)),
         labels: (!labels.is_empty()).then_some(Labels { labels }),
         max_completion_time: spec.time_limit.map(|limit| limit.0.to_proto()),
+        kill_policy: spec.stop_grace.map(|grace| KillPolicy {
+            grace_period: Some(grace.0.to_proto()),
+        }),
+        discovery: (!spec.named_ports.is_empty()).then(|| discovery(spec, &ports)),
         ..TaskInfo::default()
     }
 }
 
-/// The user's variables come last, so that they win.
-fn command(spec: &Spec, place: &Place, ports: &[u64]) -> CommandInfo {
+/// Publishes the names of the ports, for service discovery and for the next leader.
+fn discovery(spec: &Spec, ports: &AssignedPorts) -> DiscoveryInfo {
+    let port = |(name, number): &(Option<String>, u64)| Port {
+        number: u32::try_from(*number).unwrap_or_default(),
+        name: name.clone(),
+        protocol: Some("tcp".to_owned()),
+        ..Port::default()
+    };
+    let ports = ports.iter().map(port).collect();
+    DiscoveryInfo {
+        visibility: discovery_info::Visibility::Cluster as i32,
+        name: Some(spec.name.clone()),
+        ports: Some(Ports { ports }),
+        ..DiscoveryInfo::default()
+    }
+}
+
+/// The environment variable of a named port.
+pub(crate) fn port_variable(name: &str) -> String {
+    format!("PORT_{}", name.to_ascii_uppercase().replace('-', "_"))
+}
+
+/// The job's own `env` overrides the variables that are set here.
+fn command(spec: &Spec, place: &Place, ports: &AssignedPorts) -> CommandInfo {
     let mut variables: BTreeMap<String, String> = BTreeMap::new();
     let own = [
         ("CAPROCK_JOB_ID", place.job.to_string()),
         ("CAPROCK_JOB_NAME", spec.name.clone()),
         ("CAPROCK_JOB_INDEX", place.index.to_string()),
         ("CAPROCK_JOB_COUNT", spec.count.to_string()),
+        // The agent adds HOME, because only it knows the user's home directory.
+        ("USER", spec.user.clone()),
+        ("LOGNAME", spec.user.clone()),
     ];
     variables.extend(own.map(|(name, value)| (name.to_owned(), value)));
-    for (number, port) in ports.iter().enumerate() {
+    for (number, (name, port)) in ports.iter().enumerate() {
+        variables.extend(
+            name.as_ref()
+                .map(|name| (port_variable(name), port.to_string())),
+        );
         variables.insert(format!("PORT{number}"), port.to_string());
     }
     variables.extend(spec.env.clone());
@@ -166,23 +260,28 @@ fn command(spec: &Spec, place: &Place, ports: &[u64]) -> CommandInfo {
         value: Some(value),
         ..environment::Variable::default()
     };
-    let uri = |value: &String| command_info::Uri {
-        value: value.clone(),
+    let uri = |fetch: &Fetch| command_info::Uri {
+        value: fetch.uri.clone(),
+        executable: fetch.executable.then_some(true),
         ..command_info::Uri::default()
     };
+    let uses_entrypoint = spec.command.is_empty();
     CommandInfo {
-        value: Some(spec.command.clone()),
+        value: (!uses_entrypoint).then(|| spec.command.clone()),
+        shell: uses_entrypoint.then_some(false),
+        arguments: spec.args.clone(),
         user: Some(spec.user.clone()).filter(|user| !user.is_empty()),
         environment: Some(Environment {
             variables: variables.into_iter().map(variable).collect(),
         }),
         uris: spec.fetch.iter().map(uri).collect(),
-        ..CommandInfo::default()
     }
 }
 
-fn health_check(spec: &Spec, health: &Health, ports: &[u64]) -> HealthCheck {
-    let port = ports.first().and_then(|port| u32::try_from(*port).ok());
+fn health_check(spec: &Spec, health: &Health, ports: &AssignedPorts) -> HealthCheck {
+    let mut ports = ports.iter();
+    let port = ports.find(|(name, _)| health.port.is_none() || *name == health.port);
+    let port = port.and_then(|(_, number)| u32::try_from(*number).ok());
     let port = port.unwrap_or_default();
     let http = health.http.as_ref().map(|path| HttpCheckInfo {
         port,
@@ -221,7 +320,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_are_read_again() {
+    fn task_ids_round_trip() {
         let one = Place {
             job: 17,
             index: 3,
@@ -235,16 +334,19 @@ mod tests {
     }
 
     #[test]
-    fn takes_what_is_reserved_first_and_all_or_nothing() {
+    fn reserved_resources_are_taken_first_and_atomically() {
         let text = "cpus(jobs):1;cpus:4;mem:100;ports:[10-11,20-29]";
         let mut free = Resources::parse(text, "*").unwrap();
-        let demand = Quantities::parse("cpus:2;mem:50").unwrap();
-        let taken = take(&mut free, &demand, 3).unwrap();
+        let mut spec = Spec::new("a", "true");
+        (spec.cpus, spec.mem.0, spec.ports) = (2.0, 50.0, 3);
+        let taken = take(&mut free, &spec).unwrap();
         let expected = Resources::parse("cpus(jobs):1;cpus:1;mem:50;ports:[10-11,20-20]", "*");
         assert_eq!(taken, expected.unwrap());
         let left = free.clone();
-        assert!(take(&mut free, &Quantities::parse("cpus:1;mem:51").unwrap(), 0).is_none());
-        assert!(take(&mut free, &demand, 10).is_none());
+        spec.mem.0 = 51.0;
+        assert!(take(&mut free, &spec).is_none());
+        (spec.mem.0, spec.ports) = (50.0, 10);
+        assert!(take(&mut free, &spec).is_none());
         assert_eq!(free, left);
     }
 }

@@ -1,27 +1,30 @@
-//! What users see of jobs: the answers of `GET /jobs`, which the tools read.
+//! The responses of `GET /jobs`. They are a public API: fields may be added but not changed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use caprock_model::{DurationMs, Millis};
 use caprock_proto::mesos::v1::TaskState;
 use serde::{Deserialize, Serialize};
 
-use crate::job::{Agent, Index, Job, JobId, Live, Outcome, Phase, Run};
-use crate::jobs::{Jobs, Refusal};
+use crate::job::{Agent, Ended, Index, Job, JobId, Live, Outcome, Phase, Run, Version};
+use crate::jobs::{Explainer, FAILURES_MAX, Jobs, Refusal};
 use crate::queue::Rules;
 use crate::spec::Spec;
 
-/// How a job stands, in one word.
+/// How many upcoming start times of a schedule are shown.
+const NEXT_STARTS: usize = 3;
+
+/// The state of a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum State {
-    /// Waits for other jobs.
+    /// Waiting for its dependencies.
     Blocked,
-    /// Waits for room, or for another attempt.
+    /// Waiting for resources or for a retry.
     Queued,
-    /// Some of it runs.
+    /// At least one task is running, or a service is scaled to zero.
     Running,
-    /// Starts others at its times.
+    /// Starts other jobs on a schedule.
     Scheduled,
     Cancelling,
     Succeeded,
@@ -30,7 +33,7 @@ pub enum State {
 }
 
 impl State {
-    /// Whether nothing will change any more.
+    /// Whether the state is terminal.
     pub fn is_over(self) -> bool {
         matches!(self, Self::Succeeded | Self::Failed | Self::Cancelled)
     }
@@ -49,9 +52,9 @@ pub struct Summary {
     pub submitted_at: Millis,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended_at: Option<Millis>,
-    /// How many of its tasks wait, run, and have ended.
+    /// The number of its tasks in each state.
     pub tasks: Counts,
-    /// Why it waits, has failed, or was cancelled.
+    /// Why it is waiting or has failed, or what else needs attention.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
     /// When a scheduled job starts next.
@@ -63,7 +66,7 @@ pub struct Summary {
     pub labels: BTreeMap<String, String>,
 }
 
-/// The tasks of a job by how they stand.
+/// The number of tasks in each state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Counts {
     pub waiting: usize,
@@ -73,36 +76,103 @@ pub struct Counts {
     pub cancelled: usize,
 }
 
-/// One job with all that is known of it.
+/// One job with its tasks.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Detail {
     #[serde(flatten)]
     pub summary: Summary,
-    /// For the paths of its sandboxes.
+    /// Needed to locate the sandboxes.
     pub framework_id: String,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub after: Vec<JobId>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub principal: Option<String>,
-    /// How long one of its tasks will take, as far as anybody knows.
+    /// The expected duration of one task.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expected_ms: Option<DurationMs>,
     pub version: u32,
     pub spec: Spec,
     pub runs: Vec<Task>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rollout: Option<Rollout>,
+    /// The recent versions of a service, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub history: Vec<VersionSummary>,
+    /// The state of this schedule, or of the schedule that started this job.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub schedule: Option<Schedule>,
 }
 
-/// One of its tasks: the live one, or the last one that ended.
+/// How far a service is from running its latest submission.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Rollout {
+    pub state: RolloutState,
+    /// Instances that run the current version and have been healthy for the minimum time.
+    pub ready: usize,
+    pub desired: usize,
+}
+
+/// The state of a [`Rollout`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum RolloutState {
+    /// Waiting for dependencies.
+    Blocked,
+    Progressing,
+    Complete,
+    /// The update was rolled back or never started, or instances do not become healthy.
+    Failed,
+}
+
+/// One version of a service.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct VersionSummary {
+    pub version: u32,
+    pub created_at: Millis,
+    /// `current`, `deployed`, `rolled back`, or `superseded` before it was complete.
+    pub state: String,
+    /// The names of the fields that differ from the version before.
+    pub changes: Vec<String>,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub failure: String,
+}
+
+/// The state of a schedule.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Schedule {
+    pub id: JobId,
+    pub paused: bool,
+    pub next_starts: Vec<Millis>,
+    /// Total number of skipped runs.
+    pub skipped: u64,
+    /// Number of consecutive failed runs.
+    pub failed: u64,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub reason: String,
+}
+
+/// A finished attempt of a run.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Attempt {
+    pub id: String,
+    pub agent: Agent,
+    pub ended_at: Millis,
+    /// For example `TASK_FAILED`.
+    pub state: String,
+    pub message: String,
+}
+
+/// A run, shown as its live task or else its last one.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Task {
     pub index: Index,
-    /// `waiting`, a state as in `TASK_RUNNING`, or how it ended.
+    /// `waiting`, `starting`, `running`, `stopping`, `unreachable`, or the outcome.
     pub state: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub agent: Option<Agent>,
-    /// Of the agent, as in `$PORT0`, `$PORT1`, while it lives.
+    /// The ports of a live task, in the order of `$PORT0`, `$PORT1`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ports: Vec<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -112,11 +182,22 @@ pub struct Task {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub healthy: Option<bool>,
     pub failures: u32,
-    /// When it is tried again.
+    /// The time of the next retry.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next_try: Option<Millis>,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub message: String,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub named_ports: BTreeMap<String, u64>,
+    /// The version of the service that a live task runs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<u32>,
+    /// The instance that keeps serving until this one is healthy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replaces: Option<Box<Task>>,
+    /// The most recent attempts before this one, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub attempts: Vec<Attempt>,
 }
 
 /// The queue as a whole.
@@ -129,32 +210,39 @@ pub struct Queue {
 }
 
 impl Jobs {
-    /// The jobs by number; those that are over only if they are asked for.
+    /// Lists the jobs by ID. Finished jobs are included if `all` is set.
     pub fn list(&self, all: bool) -> Vec<Summary> {
         let jobs = self.jobs.values().filter(|job| all || !job.phase.is_over());
-        jobs.map(|job| self.summary(job)).collect()
+        let explainer = Explainer::new(self);
+        jobs.map(|job| summary(job, &explainer)).collect()
     }
 
     /// One job.
     ///
     /// # Errors
-    /// There is none of this name or number.
+    /// There is no such job.
     pub fn detail(&self, text: &str) -> Result<Detail, Refusal> {
         let id = self.find(text)?;
         let job = self.jobs.get(&id);
         let job = job.ok_or_else(|| Refusal::Unknown(text.to_owned()))?;
         Ok(Detail {
-            summary: self.summary(job),
+            summary: summary(job, &Explainer::new(self)),
             framework_id: self.framework_id(),
-            after: job.after.iter().map(|awaited| awaited.job).collect(),
+            after: job.after.iter().map(|dependency| dependency.job).collect(),
             principal: job.principal.clone(),
             expected_ms: self.expected(id).filter(|_| !job.is_service()),
             version: job.version,
             spec: (*job.spec).clone(),
-            runs: (0..)
-                .zip(&job.runs)
+            runs: job
+                .used_runs()
                 .map(|(index, run)| task(index, run))
                 .collect(),
+            rollout: job.is_service().then(|| rollout(job)),
+            history: history(job),
+            schedule: self
+                .jobs
+                .get(&job.started_by.unwrap_or(id))
+                .and_then(schedule),
         })
     }
 
@@ -173,80 +261,183 @@ impl Jobs {
             running: all.running,
         }
     }
+}
 
-    fn summary(&self, job: &Job) -> Summary {
-        let tasks = counts(job);
-        let state = match job.phase {
-            Phase::Blocked => State::Blocked,
-            Phase::Active if job.is_scheduled() => State::Scheduled,
-            Phase::Active if tasks.running > 0 => State::Running,
-            Phase::Active => State::Queued,
-            Phase::Cancelling => State::Cancelling,
-            Phase::Succeeded => State::Succeeded,
-            Phase::Failed => State::Failed,
-            Phase::Cancelled => State::Cancelled,
+fn summary(job: &Job, explainer: &Explainer<'_>) -> Summary {
+    let tasks = counts(job);
+    let state = match job.phase {
+        Phase::Blocked => State::Blocked,
+        Phase::Active if job.is_scheduled() => State::Scheduled,
+        Phase::Active if tasks.running > 0 || tasks.waiting == 0 => State::Running,
+        Phase::Active => State::Queued,
+        Phase::Cancelling => State::Cancelling,
+        Phase::Succeeded => State::Succeeded,
+        Phase::Failed => State::Failed,
+        Phase::Cancelled => State::Cancelled,
+    };
+    let kind = match (job.is_service(), job.is_scheduled()) {
+        (true, _) => "service",
+        (_, true) => "scheduled",
+        _ => "batch",
+    };
+    Summary {
+        id: job.id,
+        name: job.spec.name.clone(),
+        kind: kind.to_owned(),
+        state,
+        user: job.spec.user.clone(),
+        priority: job.spec.priority,
+        submitted_at: job.submitted_at,
+        ended_at: job.ended_at,
+        reason: reason(job, explainer),
+        tasks,
+        next_start: job.next_start,
+        started_by: job.started_by,
+        labels: job.spec.labels.clone(),
+    }
+}
+
+fn reason(job: &Job, explainer: &Explainer<'_>) -> String {
+    if job.phase.is_over() {
+        return job.reason.clone();
+    }
+    if let Some(trouble) = explainer.trouble() {
+        return trouble;
+    }
+    let blockers = || {
+        let ids: Vec<String> = job.blockers.keys().map(JobId::to_string).collect();
+        format!("waiting for job {}", ids.join(", "))
+    };
+    match job.phase {
+        Phase::Blocked => return blockers(),
+        Phase::Active if job.is_scheduled() => return schedule_reason(job),
+        Phase::Active => {}
+        _ => return String::new(),
+    }
+    let mut parts = Vec::new();
+    if job.pending.is_some() {
+        parts.push(format!("the update is {}", blockers()));
+    }
+    if !job.update_failed.is_empty() {
+        parts.push(job.update_failed.clone());
+    }
+    if job.fallback.is_some() {
+        let Rollout { ready, desired, .. } = rollout(job);
+        parts.push(format!(
+            "rolling update: {ready} of {desired} instances ready"
+        ));
+    } else if job.progress.stalled {
+        parts.push("instances did not become healthy within the progress deadline".to_owned());
+    } else if job.is_service() && job.used_runs().next().is_none() {
+        parts.push(match job.spec.every_agent {
+            true => "no active agent matches the constraints".to_owned(),
+            false => "scaled to zero".to_owned(),
+        });
+    }
+    if job.is_service() && job.live().any(|live| live.draining) {
+        parts.push("moving instances off a draining agent".to_owned());
+    }
+    parts.extend(explainer.why_waiting(job).or_else(|| retry_reason(job)));
+    parts.join("; ")
+}
+
+fn retry_reason(job: &Job) -> Option<String> {
+    let is_delayed = |run: &&Run| run.not_before.is_some() && run.live.is_none();
+    let last = job.runs.iter().rfind(is_delayed)?.last.as_ref()?;
+    Some(match last.message.is_empty() {
+        true => format!("retrying after {}", last.state),
+        false => format!("retrying after: {}", last.message),
+    })
+}
+
+fn schedule_reason(job: &Job) -> String {
+    let log = &job.schedule;
+    let mut parts = Vec::new();
+    if log.paused {
+        parts.push("paused".to_owned());
+    }
+    if !log.skip_reason.is_empty() {
+        parts.push(format!("skipped the last run: {}", log.skip_reason));
+    }
+    match log.failed {
+        0 => {}
+        1 => parts.push(format!("the last run failed ({})", log.failure)),
+        count => parts.push(format!("the last {count} runs failed ({})", log.failure)),
+    }
+    parts.join("; ")
+}
+
+fn schedule(job: &Job) -> Option<Schedule> {
+    job.is_scheduled().then(|| Schedule {
+        id: job.id,
+        paused: job.schedule.paused,
+        next_starts: job.next_starts(NEXT_STARTS),
+        skipped: job.schedule.skipped,
+        failed: job.schedule.failed,
+        reason: schedule_reason(job),
+    })
+}
+
+fn rollout(job: &Job) -> Rollout {
+    let runs = || job.used_runs().map(|(_, run)| run);
+    let ready = runs().filter(|run| run.is_ready(job.version)).count();
+    let desired = runs().count();
+    let keeps_failing = |run: &Run| {
+        run.failures >= FAILURES_MAX && !run.live.as_ref().is_some_and(Live::is_healthy)
+    };
+    let is_replacing = job.fallback.is_some() || runs().any(|run| run.tasks().count() > 1);
+    let state = if job.phase == Phase::Blocked || job.pending.is_some() {
+        RolloutState::Blocked
+    } else if job.phase != Phase::Active || !job.update_failed.is_empty() {
+        RolloutState::Failed
+    } else if ready == desired && !is_replacing {
+        RolloutState::Complete
+    } else if job.progress.stalled || runs().any(keeps_failing) {
+        RolloutState::Failed
+    } else {
+        RolloutState::Progressing
+    };
+    Rollout {
+        state,
+        ready,
+        desired,
+    }
+}
+
+fn history(job: &Job) -> Vec<VersionSummary> {
+    let before = std::iter::once(None).chain(job.history.values().map(Some));
+    let summary = |((number, version), before): ((&u32, &Version), Option<&Version>)| {
+        let state = match (*number == job.version, version.failure.is_empty()) {
+            (true, _) => "current",
+            (_, false) => "rolled back",
+            _ if version.deployed => "deployed",
+            _ => "superseded",
         };
-        Summary {
-            id: job.id,
-            name: job.spec.name.clone(),
-            kind: match (job.is_service(), job.is_scheduled()) {
-                (true, _) => "service",
-                (_, true) => "scheduled",
-                _ => "batch",
-            }
-            .to_owned(),
-            state,
-            user: job.spec.user.clone(),
-            priority: job.spec.priority,
-            submitted_at: job.submitted_at,
-            ended_at: job.ended_at,
-            reason: self.reason(job, state, tasks),
-            tasks,
-            next_start: self.next_start_of(job.id),
-            started_by: job.started_by,
-            labels: job.spec.labels.clone(),
+        let changes = before.map(|before| changed_fields(&before.spec, &version.spec));
+        VersionSummary {
+            version: *number,
+            created_at: version.created_at,
+            state: state.to_owned(),
+            changes: changes.unwrap_or_default(),
+            failure: version.failure.clone(),
         }
-    }
+    };
+    job.history.iter().zip(before).map(summary).collect()
+}
 
-    fn reason(&self, job: &Job, state: State, tasks: Counts) -> String {
-        if !job.reason.is_empty() {
-            return job.reason.clone();
-        }
-        if !job.update_failed.is_empty() {
-            return job.update_failed.clone();
-        }
-        if let Some(former) = &job.former {
-            let new = job.live().filter(|live| live.version != former.version);
-            let (new, all) = (new.count(), job.runs.len());
-            return format!("is being updated: {new} of {all} are new");
-        }
-        if state == State::Blocked {
-            let jobs = job.after.iter().filter(|awaited| {
-                let other = self.jobs.get(&awaited.job);
-                other.is_some_and(|other| !other.phase.is_over())
-            });
-            let jobs: Vec<String> = jobs.map(|awaited| awaited.job.to_string()).collect();
-            return format!("waits for job {}", jobs.join(", "));
-        }
-        if tasks.waiting == 0 || state.is_over() {
-            return String::new();
-        }
-        if let Some(why) = self.why_waiting(job) {
-            return why;
-        }
-        let last = job.runs.iter().filter(|run| run.not_before.is_some());
-        let last = last.filter_map(|run| run.last.as_ref()).next_back();
-        let room = || "waits for room".to_owned();
-        last.map_or_else(room, |last| match last.message.is_empty() {
-            true => format!("tried again after {}", last.state),
-            false => format!("tried again after: {}", last.message),
-        })
-    }
+/// Lists names only, because values such as `env` may hold secrets.
+fn changed_fields(old: &Spec, new: &Spec) -> Vec<String> {
+    let (old, new) = (serde_json::json!(old), serde_json::json!(new));
+    let objects = [&old, &new].into_iter().filter_map(|spec| spec.as_object());
+    let names = objects.flat_map(|fields| fields.keys());
+    let changed = names.filter(|name| old.get(name.as_str()) != new.get(name.as_str()));
+    let changed: BTreeSet<&String> = changed.collect();
+    changed.into_iter().cloned().collect()
 }
 
 fn counts(job: &Job) -> Counts {
     let mut counts = Counts::default();
-    for run in &job.runs {
+    for (_, run) in job.used_runs() {
         let place = match run.outcome {
             Some(Outcome::Succeeded) => &mut counts.succeeded,
             Some(Outcome::Failed) => &mut counts.failed,
@@ -272,17 +463,36 @@ fn task(index: Index, run: &Run) -> Task {
         failures: run.failures,
         next_try: run.not_before.filter(|_| run.live.is_none()),
         message: String::new(),
+        named_ports: BTreeMap::new(),
+        version: None,
+        replaces: None,
+        attempts: Vec::new(),
     };
-    if let Some(live) = run.live.as_ref().or(run.former.as_ref()) {
+    let attempt = |ended: &Ended| Attempt {
+        id: ended.task.clone(),
+        agent: ended.agent.clone(),
+        ended_at: ended.ended_at,
+        state: ended.state.clone(),
+        message: ended.message.clone(),
+    };
+    let show = |live: &Live| Task {
+        state: state_name(live).to_owned(),
+        id: Some(live.task.clone()),
+        agent: Some(live.agent.clone()),
+        ports: live.ports.clone(),
+        named_ports: live.named_ports.clone(),
+        version: Some(live.version).filter(|version| *version > 0),
+        started_at: live.running_since,
+        healthy: live.healthy.filter(|_| live.lost_since().is_none()),
+        ..empty.clone()
+    };
+    if let Some(live) = run.tasks().next() {
+        let replaced = run.previous.as_ref().filter(|_| run.live.is_some());
         return Task {
-            state: name(live.state).to_owned(),
-            id: Some(live.task.clone()),
-            agent: Some(live.agent.clone()),
-            ports: live.ports.clone(),
-            started_at: live.running_since,
-            healthy: live.healthy,
             message: last_message(run, live),
-            ..empty
+            replaces: replaced.map(|previous| Box::new(show(previous))),
+            attempts: run.earlier.iter().chain(&run.last).map(attempt).collect(),
+            ..show(live)
         };
     }
     let outcome = run.outcome.map(|outcome| match outcome {
@@ -300,22 +510,25 @@ fn task(index: Index, run: &Run) -> Task {
             started_at: last.started_at,
             ended_at: Some(last.ended_at),
             message: last.message.clone(),
+            attempts: run.earlier.iter().map(attempt).collect(),
             ..empty
         },
     }
 }
 
-/// What went wrong with the attempt before the live one.
+/// Why the attempt before the live one failed.
 fn last_message(run: &Run, live: &Live) -> String {
     let before = run.last.as_ref().filter(|_| run.failures > 0);
     match before {
-        Some(last) if live.number > 1 => format!("before: {}", last.message),
+        Some(last) if live.number > 1 => format!("previous attempt: {}", last.message),
         _ => String::new(),
     }
 }
 
-fn name(state: TaskState) -> &'static str {
-    match state {
+fn state_name(live: &Live) -> &'static str {
+    match live.state {
+        _ if live.lost_since().is_some() => "unreachable",
+        _ if live.killed.is_some() => "stopping",
         TaskState::TaskStaging | TaskState::TaskStarting => "starting",
         TaskState::TaskRunning => "running",
         TaskState::TaskKilling => "stopping",

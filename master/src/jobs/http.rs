@@ -5,6 +5,7 @@
 //! | `GET /jobs`, `GET /jobs?all` | jobs that are not over, or all |
 //! | `GET /jobs/JOB` | one by number or name, with its tasks |
 //! | `POST /jobs` | submits one job, or a list of them: all or none |
+//! | `POST /jobs/JOB/ACTION` | scales, restarts, rolls back, runs, pauses or resumes it |
 //! | `DELETE /jobs/JOB` | cancels it |
 //! | `GET /job-queue`, `PUT /job-queue` | the policy of the queue |
 
@@ -13,7 +14,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use caprock_http::{Reply, path, query, reply};
 use caprock_jobs::spec::say_unknown;
-use caprock_jobs::{Refusal, Rules, Spec, Submission, read};
+use caprock_jobs::{Action, JobId, Refusal, Rules, Spec, Submission, read};
 use caprock_registry::JOBS_REVISION;
 use http::request::Parts;
 use http::{Method, StatusCode};
@@ -66,6 +67,7 @@ impl Request<'_> {
         let name = job_of(self.parts.uri.path());
         match (&self.parts.method, name) {
             (&Method::POST, None) => self.submit(body).await,
+            (&Method::POST, Some(path)) if path.contains('/') => self.act(&path, body).await,
             (&Method::DELETE, Some(name)) => self.cancel(name).await,
             (&Method::GET | &Method::HEAD, Some(name)) => self.show(name).await,
             (&Method::GET | &Method::HEAD, None) => self.list().await,
@@ -123,20 +125,46 @@ impl Request<'_> {
     }
 
     async fn cancel(&self, name: String) -> Answered {
-        let looked_up = name.clone();
-        let detail = self.ask(move |jobs, _| jobs.detail(&looked_up)).await?;
-        let detail = detail.map_err(|refusal| refused(&refusal))?;
-        self.check_user(&detail.summary.user)?;
-        // By its number: meanwhile another one may have got its name.
-        let id = detail.summary.id.to_string();
-        let cancelled = self
+        let by_name = name.parse::<JobId>().is_err();
+        let id = self.job_to_change(name, None).await?;
+        let cancel = move |jobs: &mut caprock_jobs::Jobs, now| jobs.cancel_id(now, id, by_name);
+        self.change(cancel, move |()| Some(format!("cancelled {id}")))
+            .await?;
+        Ok(self.json(&serde_json::json!({ "id": id })))
+    }
+
+    async fn act(&self, path: &str, body: &Bytes) -> Answered {
+        let (name, action) = path.rsplit_once('/').unwrap_or_default();
+        let action = super::actions::parse(action, body).map_err(|error| bad(error.to_string()))?;
+        let key = idempotency_key(&self.parts.headers)?;
+        let key = key.unwrap_or_default().to_owned();
+        let id = self.job_to_change(name.to_owned(), Some(action)).await?;
+        let affected = self
             .change(
-                move |jobs, now| jobs.cancel(now, &id),
-                |id| Some(format!("cancelled {}", id.as_ref().ok()?)),
+                move |jobs, now| jobs.act(now, id, action, &key),
+                move |done| done.is_ok().then(|| super::actions::describe(action, id)),
             )
             .await?;
-        let id = cancelled.map_err(|refusal| refused(&refusal))?;
-        Ok(self.json(&serde_json::json!({ "id": id })))
+        let affected = affected.map_err(|refusal| refused(&refusal))?;
+        Ok(self.json(&serde_json::json!({ "id": affected })))
+    }
+
+    /// Finds a job and checks that the caller may change it. The change then uses the ID, because
+    /// another job may take the name in the meantime.
+    async fn job_to_change(
+        &self,
+        name: String,
+        action: Option<Action>,
+    ) -> Result<JobId, Box<Reply>> {
+        let found = self.ask(move |jobs, _| {
+            let id = jobs.find_to_cancel(&name);
+            id.map(|id| (id, jobs.users_of(id, action)))
+        });
+        let (id, users) = found.await?.map_err(|refusal| refused(&refusal))?;
+        for user in &users {
+            self.check_user(user)?;
+        }
+        Ok(id)
     }
 
     async fn queue(&self, body: &Bytes) -> Answered {
@@ -217,7 +245,7 @@ fn bad(text: impl Into<String>) -> Box<Reply> {
 fn refused(refusal: &Refusal) -> Box<Reply> {
     let status = match refusal {
         Refusal::Unknown(_) => StatusCode::NOT_FOUND,
-        Refusal::OtherKind(_) | Refusal::Full { .. } => StatusCode::CONFLICT,
+        Refusal::Conflict(_) | Refusal::Full { .. } => StatusCode::CONFLICT,
         Refusal::Invalid { .. } | Refusal::UnknownAwaited { .. } => StatusCode::BAD_REQUEST,
     };
     Box::new(reply::text(status, refusal.to_string()))

@@ -1,6 +1,8 @@
-//! The framework behind `caprock job`. It runs in the member that leads, and speaks to the leader's
-//! loop as any scheduler does, only without a socket. `caprock-jobs` decides; what it has to know
-//! after a change of leader is in the log.
+//! Runs the job runner (`caprock-jobs`) in the leader. It talks to the driver like any scheduler,
+//! but without a socket, and keeps its state in the Raft log.
+//!
+//! A panic or a corrupt record stops only the runner. Until its next restart, and permanently with
+//! `--job-runner=false`, a disabled session lets operators list jobs and cancel the offending one.
 //!
 //! ```text
 //!   http ──► JobsHandle ──► session ── Jobs ──► records ──► raft-store
@@ -9,12 +11,14 @@
 //! ```
 
 mod access;
+mod actions;
 pub(crate) mod http;
 mod registry;
 mod session;
 
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use caprock_http::metrics::Values;
@@ -22,37 +26,42 @@ use caprock_jobs::Jobs;
 use caprock_model::Millis;
 use caprock_proto::caprock::registry::AuditRecord;
 use caprock_raft_store::Leadership;
+use futures::FutureExt;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::context::Master;
-use session::{Failure, Session};
+use session::{Failure, Mode, Session};
 
-/// Requests that wait; further ones wait before the queue.
+/// Capacity of the request channel.
 const QUEUE: usize = 256;
-/// Before a leader tries again what has just failed.
+/// The delay before the runner restarts after a failed write.
 const PAUSE: Duration = Duration::from_millis(500);
+/// How long the runner stays disabled after a panic or a corrupt record.
+const CRASH_PAUSE: Duration = Duration::from_secs(10);
 
-/// Something to be done with the jobs, and how to answer it once that is in the log.
+/// A request. Its answer is sent after its changes are in the log.
 type Work = Box<dyn FnOnce(&mut Jobs, Millis) -> Answer + Send>;
 
 struct Answer {
-    /// Goes into the log with what has changed.
+    /// Written to the log together with the changes.
     audit: Option<AuditRecord>,
     send: Box<dyn FnOnce() + Send>,
 }
 
-/// Speaks to the framework from the tasks of HTTP requests.
+/// Sends requests from HTTP handlers to the runner.
 #[derive(Clone)]
 pub struct JobsHandle {
     work: mpsc::Sender<Work>,
     load: Arc<Load>,
 }
 
-/// Tasks of jobs, for the metrics; none where this member does not lead.
+/// The runner's metrics. The gauges are zero on followers.
 #[derive(Debug, Default)]
 struct Load {
     waiting: AtomicUsize,
     running: AtomicUsize,
+    disabled: AtomicBool,
+    crashes: AtomicUsize,
 }
 
 impl Load {
@@ -78,24 +87,35 @@ impl std::fmt::Debug for Requests {
 }
 
 impl JobsHandle {
-    /// A handle, and what the framework is run with.
+    /// Creates a handle and the receiver to pass to [`run`].
     pub fn new() -> (Self, Requests) {
         let (work, requests) = mpsc::channel(QUEUE);
         let load = Arc::default();
         (Self { work, load }, Requests(requests))
     }
 
-    /// Adds what the queue has to do.
+    /// Adds the runner's gauges.
     pub fn gauges(&self, values: &mut Values) {
-        let Load { waiting, running } = &*self.load;
+        let (waiting, running) = (&self.load.waiting, &self.load.running);
+        let disabled = self.load.disabled.load(Ordering::Relaxed);
+        values.set(
+            "caprock/jobs/runner_disabled",
+            f64::from(u8::from(disabled)),
+        );
         for (name, count) in [("waiting", waiting), ("running", running)] {
             let count = count.load(Ordering::Relaxed) as f64;
             values.set(format!("caprock/jobs/tasks_{name}"), count);
         }
     }
 
-    /// Does something with the jobs. The result is returned when what changed is in the log; None
-    /// if this member does not lead, or the log did not take it.
+    /// Adds the runner's counters.
+    pub fn counters(&self, values: &mut Values) {
+        let crashes = self.load.crashes.load(Ordering::Relaxed);
+        values.set("caprock/jobs/runner_crashes", crashes as f64);
+    }
+
+    /// Runs `work` on the jobs and returns its result after the changes are in the log. Returns
+    /// none if this member is not the leader, the write failed, or the runner crashed.
     pub async fn ask<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut Jobs, Millis) -> T + Send + 'static,
@@ -107,7 +127,7 @@ impl JobsHandle {
             let audit = audit(&done);
             let send = Box::new(move || {
                 if sender.send(done).is_err() {
-                    tracing::debug!("the client left before its answer");
+                    tracing::debug!("job client disconnected before the response");
                 }
             });
             Answer { audit, send }
@@ -117,11 +137,11 @@ impl JobsHandle {
     }
 }
 
-/// Runs the framework whenever this member leads, until it stops.
+/// Runs the job runner whenever this member is the leader, until the member stops.
 pub async fn run(master: Arc<Master>, requests: Requests) {
     let mut requests = requests.0;
     let mut leadership = master.store.leadership();
-    let mut last_failure = None;
+    let mut last_failure: Option<Failure> = None;
     loop {
         let now = leadership.borrow_and_update().clone();
         let (term, serial) = match now {
@@ -131,7 +151,7 @@ pub async fn run(master: Arc<Master>, requests: Requests) {
             | Leadership::Following(_)
             | Leadership::Preparing
             | Leadership::Ready { .. } => {
-                // Requests that came too late for a leadership end without an answer.
+                // Requests that arrive after the loss of leadership are dropped.
                 tokio::select! {
                     changed = leadership.changed() => if changed.is_err() { return },
                     late = requests.recv() => if late.is_none() { return },
@@ -140,19 +160,57 @@ pub async fn run(master: Arc<Master>, requests: Requests) {
             }
         };
         let after = last_failure.take();
-        let session = Session::new(&master, term, serial, after.as_ref()).await;
-        let ended = match session {
-            Ok(mut session) => session.run(&mut leadership, &mut requests).await,
-            Err(failure) => Err(failure),
+        let mode = match &after {
+            _ if !master.config.job_runner => Mode::Disabled,
+            Some(failure) if failure.is_crash() => Mode::Crashed(CRASH_PAUSE),
+            _ => Mode::Enabled,
         };
-        master.jobs.load.set((0, 0));
-        if let Err(failure) = ended {
-            match &failure {
-                Failure::Broken(error) => tracing::error!(%error, "the queue of jobs stands still"),
-                _ => tracing::info!(%failure, "the queue of jobs begins anew"),
+        let load = &master.jobs.load;
+        let disabled = mode != Mode::Enabled;
+        load.disabled.store(disabled, Ordering::Relaxed);
+        let ended = contain_panics(async {
+            let mut session = Session::new(&master, (term, serial), mode, after.as_ref()).await?;
+            session.run(&mut leadership, &mut requests).await
+        });
+        let ended = ended.await;
+        load.set((0, 0));
+        load.disabled.store(false, Ordering::Relaxed);
+        if let Err(error) = ended {
+            if error.is_crash() {
+                load.crashes.fetch_add(1, Ordering::Relaxed);
+                tracing::error!(%error, "job runner crashed; running tasks are not affected");
+            } else {
+                tracing::info!(%error, "restarting the job runner");
             }
-            last_failure = Some(failure);
+            last_failure = Some(error);
             tokio::time::sleep(PAUSE).await;
         }
+    }
+}
+
+/// Turns a panic into a failure. This is sound because the session is dropped with its state, and
+/// the next one starts from the log.
+async fn contain_panics(session: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
+    let caught = AssertUnwindSafe(session).catch_unwind().await;
+    caught.unwrap_or_else(|panic| {
+        let text = panic.downcast_ref::<String>().map(String::as_str);
+        let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
+        Err(Failure::Panic(text.unwrap_or("no message").to_owned()))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn panic_in_a_session_becomes_a_crash_with_its_message() {
+        let session = async {
+            tokio::task::yield_now().await;
+            panic!("job {} is bad", 7);
+        };
+        let failure = contain_panics(session).await.unwrap_err();
+        assert!(failure.is_crash());
+        assert_eq!(failure.to_string(), "panic: job 7 is bad");
     }
 }

@@ -1,17 +1,19 @@
-//! What the registry knows of the framework's tasks and of the agents.
+//! Describes the runner's tasks, the agents and the quota from the registry.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use caprock_jobs::KnownTask;
-use caprock_jobs::job::Agent;
+use caprock_jobs::cluster::{self, Host, HostState, Quota};
+use caprock_jobs::{Jobs, KnownTask};
+use caprock_leader::LeaderView;
+use caprock_model::role::is_within;
 use caprock_model::task::is_terminal;
-use caprock_model::{FrameworkId, Millis, Quantities};
+use caprock_model::{AgentId, FrameworkId, Millis, Quantities, Resources, Role};
 use caprock_proto::mesos::v1::{TaskState, TaskStatus};
-use caprock_registry::{Registry, Task};
+use caprock_registry::{Agent, Registry, Task};
 
-/// Every task of the framework that is not forgotten. One whose end is still on its way counts as
-/// alive: the framework hears of it.
+/// All tasks of the framework that the registry remembers. A task whose terminal status has not
+/// been forwarded yet counts as live, because the runner will still receive that status.
 pub(super) fn tasks_of(registry: &Registry, framework: &FrameworkId) -> Vec<KnownTask> {
     let Some(framework) = registry.framework(framework) else {
         return Vec::new();
@@ -20,14 +22,13 @@ pub(super) fn tasks_of(registry: &Registry, framework: &FrameworkId) -> Vec<Know
         let agent = registry.agent(&task.agent_id);
         let is = |state| move |status: &&Arc<TaskStatus>| status.state() == state;
         let running = task.statuses.iter().find(is(TaskState::TaskRunning));
-        // Of each state the last status is kept, and health checks bring new ones that say RUNNING.
-        // A command is STARTING when its process is there.
+        // Health checks overwrite the RUNNING status, so STARTING has the better start time.
         let starting = task.statuses.iter().find(is(TaskState::TaskStarting));
         let since = running.and_then(|running| starting.unwrap_or(running).timestamp);
         let last = task.statuses.last();
         KnownTask {
             info: Arc::new(task.info.whole()),
-            agent: Agent {
+            agent: caprock_jobs::job::Agent {
                 id: task.agent_id.to_string(),
                 address: agent.map_or_else(String::new, |agent| agent.address.to_string()),
             },
@@ -40,7 +41,12 @@ pub(super) fn tasks_of(registry: &Registry, framework: &FrameworkId) -> Vec<Know
             healthy: last.and_then(|last| last.healthy),
         }
     };
-    let live = framework.tasks.values().map(|task| known(task, task.state));
+    let live = framework.tasks.values().map(|task| {
+        match task.kill.is_some() && !is_terminal(task.state) {
+            true => known(task, TaskState::TaskKilling),
+            false => known(task, task.state),
+        }
+    });
     let unreachable = framework.unreachable_tasks.values();
     let unreachable = unreachable.map(|task| known(task, TaskState::TaskUnreachable));
     let completed = framework.completed_tasks.iter();
@@ -49,12 +55,95 @@ pub(super) fn tasks_of(registry: &Registry, framework: &FrameworkId) -> Vec<Know
     live.chain(unreachable).chain(completed).collect()
 }
 
-/// What frameworks of this role could have of each agent that takes tasks.
-pub(super) fn agents(registry: &Registry, role: &str) -> BTreeMap<String, Quantities> {
-    let agents = registry.agents();
-    let usable = agents.filter(|agent| agent.is_reachable() && !agent.deactivated);
-    let total = |resources: &caprock_model::Resources| resources.available_to(role).quantities();
-    usable
-        .map(|agent| (agent.id.to_string(), total(&agent.total)))
-        .collect()
+/// Remembers what the runner was told about each agent, so that only changes are described again.
+#[derive(Default)]
+pub(super) struct AgentTracker {
+    known: BTreeMap<AgentId, (Arc<Agent>, Option<Millis>)>,
+}
+
+impl AgentTracker {
+    /// Passes the changed agents and the quota of `role` to the runner.
+    pub fn refresh(
+        &mut self,
+        jobs: &mut Jobs,
+        (registry, view): (&Registry, &LeaderView),
+        role: &str,
+        now: Millis,
+    ) {
+        let framework = FrameworkId::from(jobs.framework_id());
+        let mut changes = Vec::new();
+        for agent in registry.agents() {
+            let known = self.known.get(&agent.id);
+            let silent_since = silent_since(agent, view, now)
+                .map(|since| known.and_then(|(_, known)| *known).unwrap_or(since));
+            if known.is_some_and(|(old, since)| Arc::ptr_eq(old, agent) && *since == silent_since) {
+                continue;
+            }
+            let host = host(agent, &framework, role, silent_since);
+            changes.push((agent.id.to_string(), Some(host)));
+            let entry = (Arc::clone(agent), silent_since);
+            self.known.insert(agent.id.clone(), entry);
+        }
+        if self.known.len() > registry.agents().len() {
+            self.known.retain(|id, _| {
+                let exists = registry.agent(id).is_some();
+                changes.extend((!exists).then(|| (id.to_string(), None)));
+                exists
+            });
+        }
+        jobs.update_hosts(changes);
+        jobs.set_quota(quota(registry, &framework, role));
+    }
+}
+
+/// When contact with an agent was lost, or `now` if the leader does not know the time.
+fn silent_since(agent: &Agent, view: &LeaderView, now: Millis) -> Option<Millis> {
+    // When many agents are missing, the fault is probably the network's. The leader then marks
+    // none of them unreachable, and their tasks must not be replaced either.
+    if view.mass_loss.is_some() && agent.is_reachable() {
+        return None;
+    }
+    match agent.is_reachable() && view.connected_agents.contains_key(&agent.id) {
+        true => view.silent_agents.get(&agent.id).copied(),
+        false => Some(now),
+    }
+}
+
+fn host(agent: &Agent, framework: &FrameworkId, role: &str, silent_since: Option<Millis>) -> Host {
+    let total = agent.total.available_to(role);
+    let others = agent.used_by.iter().filter(|(id, _)| *id != framework);
+    let foreign: Resources = others.map(|(_, used)| used).sum();
+    let foreign = foreign.unallocated().available_to(role);
+    Host {
+        total: total.counts(),
+        foreign: foreign.counts(),
+        ports: total.ports().minus(&foreign.ports()),
+        attributes: cluster::attributes(&agent.info.hostname, &agent.info.attributes),
+        state: match (agent.drain.is_some(), agent.may_be_offered()) {
+            (true, _) => HostState::Draining,
+            (_, false) => HostState::Inactive,
+            (_, true) => HostState::Active,
+        },
+        silent_since,
+    }
+}
+
+fn quota(registry: &Registry, framework: &FrameworkId, role: &str) -> Quota {
+    let role = Role::from(role);
+    let Some(quota) = registry.quota(&role) else {
+        return Quota::default();
+    };
+    let mut foreign = Quantities::new();
+    for other in registry.frameworks().filter(|other| other.id != *framework) {
+        for (charged_to, amounts) in &other.charged {
+            if is_within(charged_to, &role) {
+                foreign += amounts;
+            }
+        }
+    }
+    Quota {
+        role: role.to_string(),
+        limits: quota.limits.clone(),
+        foreign,
+    }
 }

@@ -1,5 +1,5 @@
-//! The framework during one leadership: requests and events go in, records are written, calls are
-//! made, one step after the other.
+//! The job runner during one term as leader. Each step takes requests and events, writes records,
+//! and then makes calls.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -18,42 +18,73 @@ use caprock_registry::Outcome;
 use futures::future::join_all;
 use tokio::sync::{mpsc, watch};
 
-use super::{Answer, Work, registry};
+use super::registry::{self, AgentTracker};
+use super::{Answer, Work};
 use crate::context::Master;
 use crate::driver::{Answer as CallAnswer, EventStream};
 
-/// Inputs of one kind that are taken in one step.
+/// Maximum number of inputs of one kind in one step.
 const BATCH: usize = 512;
-/// How often the runs are compared with the tasks that the registry has.
-const LOOK: Duration = Duration::from_secs(60);
-/// How long the framework stays away before it tries again to subscribe.
+/// How often the runs are reconciled with the registry's tasks.
+const RECONCILE_INTERVAL: Duration = Duration::from_secs(60);
+/// How often agents are checked for drains and lost contact, which produce no scheduler event.
+const AGENT_INTERVAL: Duration = Duration::from_secs(1);
+/// The delay after a failed subscription.
 const SUBSCRIBE_PAUSE: Duration = Duration::from_secs(5);
-/// The next leader subscribes at once: only a cluster that stands still so long loses its tasks.
+/// A new leader subscribes immediately, so this only expires if the runner stays disabled.
 const FAILOVER_TIMEOUT_SECONDS: f64 = 7.0 * 24.0 * 3600.0;
-/// Its role, with which operators can set its quota and its weight.
+/// The runner's role, for quota and weights.
 pub(super) const ROLE: &str = "jobs";
+/// The registry revision from which members know schema 2 of the job records.
+const SCHEMA_2_REVISION: u32 = 5;
 
-/// Why a session ended although this member may still lead.
+const DISABLED: &str = "the job runner is disabled, so jobs can only be listed and cancelled: \
+                        restart the masters without --job-runner=false";
+const CRASHED: &str = "the job runner has crashed and will restart in a few seconds; until then \
+                       jobs can only be listed and cancelled: see the leader's log";
+
+/// Why a session ended although this member may still be the leader.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Failure {
     #[error("{0}")]
-    Broken(#[from] RestoreError),
-    #[error("the log did not take a change: {0}")]
+    Corrupt(#[from] RestoreError),
+    #[error("panic: {0}")]
+    Panic(String),
+    #[error("the log rejected a write: {0}")]
     NotWritten(String),
-    /// It may be written later on.
-    #[error("nobody knows whether a change is in the log: {0}")]
+    /// The write may still be committed.
+    #[error("the outcome of a write is unknown: {0}")]
     Unknown(String),
 }
 
-/// The framework while this member leads.
+impl Failure {
+    /// Whether an immediate restart would probably fail in the same way.
+    pub fn is_crash(&self) -> bool {
+        matches!(self, Self::Corrupt(_) | Self::Panic(_))
+    }
+}
+
+/// Whether a session runs jobs, or only lists and cancels them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Mode {
+    Enabled,
+    Disabled,
+    /// Disabled for this long.
+    Crashed(Duration),
+}
+
+/// The job runner while this member is the leader.
 pub(super) struct Session<'a> {
     master: &'a Arc<Master>,
     term: u64,
     serial: u64,
+    mode: Mode,
     jobs: Jobs,
+    agents: AgentTracker,
     stream: Option<EventStream>,
     subscribe_at: Instant,
-    look_at: Instant,
+    reconcile_at: Instant,
+    refresh_at: Instant,
 }
 
 enum Wakeup {
@@ -67,50 +98,62 @@ enum Wakeup {
 impl<'a> Session<'a> {
     pub async fn new(
         master: &'a Arc<Master>,
-        term: u64,
-        serial: u64,
+        (term, serial): (u64, u64),
+        mode: Mode,
         after: Option<&Failure>,
     ) -> Result<Self, Failure> {
         if matches!(after, Some(Failure::Unknown(_))) {
-            // What this leadership wrote before is applied before this, or never.
+            // An earlier write of this term is applied before this one, or never.
             write(master, term, Vec::new(), Vec::new()).await?;
         }
         let registry = master.published.registry_to_keep();
         let records = registry.job_records();
-        let jobs = Jobs::restore(clock::now(), records.map(|(key, value)| (key, &value[..])))?;
+        let (now, records) = (clock::now(), records.map(|(key, value)| (key, &value[..])));
+        let jobs = match mode {
+            Mode::Enabled => Jobs::restore(now, records)?,
+            Mode::Disabled => Jobs::restore_disabled(now, records, DISABLED.to_owned()),
+            Mode::Crashed(_) => Jobs::restore_disabled(now, records, CRASHED.to_owned()),
+        };
         Ok(Self {
             master,
             term,
             serial,
+            mode,
             jobs,
+            agents: AgentTracker::default(),
             stream: None,
             subscribe_at: Instant::now(),
-            look_at: Instant::now(),
+            reconcile_at: Instant::now(),
+            refresh_at: Instant::now(),
         })
     }
 
-    /// Runs until this leadership is over.
+    /// Runs until this member stops being the leader, or the pause after a crash is over.
     pub async fn run(
         &mut self,
         leadership: &mut watch::Receiver<Leadership>,
         requests: &mut mpsc::Receiver<Work>,
     ) -> Result<(), Failure> {
         let own = Some((self.term, self.serial));
+        let started = Instant::now();
         while leadership.borrow().own() == own {
+            if matches!(self.mode, Mode::Crashed(pause) if started.elapsed() >= pause) {
+                break;
+            }
             if self.stream.is_none() && self.wants_stream() && Instant::now() >= self.subscribe_at {
                 self.subscribe().await;
             }
             let wakeup = self.wait(leadership, requests).await;
             let now = clock::now();
             let mut answers = Vec::new();
+            if matches!(wakeup, Wakeup::Work(_)) || Instant::now() >= self.refresh_at {
+                self.refresh(now);
+            }
             match wakeup {
                 Wakeup::Stop => return Ok(()),
                 Wakeup::Leadership => continue,
                 Wakeup::Time => {}
-                Wakeup::Work(work) => {
-                    self.see_agents();
-                    answers.push(work(&mut self.jobs, now));
-                }
+                Wakeup::Work(work) => answers.push(work(&mut self.jobs, now)),
                 Wakeup::Event(event) => self.event(now, event.as_deref()),
             }
             for _ in 0..BATCH {
@@ -123,17 +166,20 @@ impl<'a> Session<'a> {
                 self.event(now, Some(&event));
             }
             self.jobs.tick(now);
-            self.carry_out(answers).await?;
-            if self.stream.is_some() && Instant::now() >= self.look_at {
-                self.look(now);
-                self.carry_out(Vec::new()).await?;
+            self.apply_effects(answers).await?;
+            if self.stream.is_some() && Instant::now() >= self.reconcile_at {
+                self.reconcile(now);
+                self.apply_effects(Vec::new()).await?;
             }
         }
         Ok(())
     }
 
-    /// Whether there is something to do, or a framework that would else count as disconnected.
+    /// Whether there is work, or a framework that would otherwise count as disconnected.
     fn wants_stream(&self) -> bool {
+        if self.mode != Mode::Enabled {
+            return false;
+        }
         let id = FrameworkId::from(self.jobs.framework_id());
         self.jobs.is_busy() || self.master.published.registry().framework(&id).is_some()
     }
@@ -149,12 +195,12 @@ impl<'a> Session<'a> {
             Duration::from_millis(ms)
         });
         let next = match &self.stream {
-            Some(_) => self.look_at,
+            Some(_) => self.reconcile_at.min(self.refresh_at),
             None if self.wants_stream() => self.subscribe_at,
-            None => Instant::now() + LOOK,
+            None => Instant::now() + AGENT_INTERVAL,
         };
         let next = next.saturating_duration_since(Instant::now());
-        let sleep = tick.unwrap_or(LOOK).min(next);
+        let sleep = tick.map_or(next, |tick| tick.min(next));
         let event = async {
             match &mut self.stream {
                 Some(stream) => stream.events.recv().await,
@@ -181,7 +227,7 @@ impl<'a> Session<'a> {
         self.master.count_event(&framework, event);
         match event.r#type() {
             event::Type::Offers => {
-                self.see_agents();
+                self.refresh(now);
                 let offers = event.offers.as_ref().map(|offers| offers.offers.clone());
                 self.jobs.offers(now, offers.unwrap_or_default());
             }
@@ -192,17 +238,17 @@ impl<'a> Session<'a> {
             }
             event::Type::Error => {
                 let text = event.error.as_ref().map(|error| error.message.as_str());
-                tracing::warn!(error = text, "the stream of the framework of jobs ends");
+                tracing::warn!(error = text, "job runner lost its subscription");
                 self.stream = None;
             }
-            // Offers are answered at once, so that there is nothing to rescind; what else there is
-            // tells nothing that statuses do not tell.
+            // Offers are answered immediately, so none needs to be rescinded. Status updates cover
+            // the remaining events.
             _ => {}
         }
     }
 
-    /// Writes what has changed, answers the requests, and makes the calls, in this order.
-    async fn carry_out(&mut self, answers: Vec<Answer>) -> Result<(), Failure> {
+    /// Writes the changed records, answers the requests, and makes the calls, in this order.
+    async fn apply_effects(&mut self, answers: Vec<Answer>) -> Result<(), Failure> {
         self.master.jobs.load.set(self.jobs.load());
         let effects = self.jobs.take_effects();
         if !effects.records.is_empty() {
@@ -216,7 +262,7 @@ impl<'a> Session<'a> {
             (answer.send)();
         }
         let Some(stream_id) = self.stream.as_ref().map(|stream| stream.stream_id.clone()) else {
-            // What is not said now follows from a look at the tasks after the next subscription.
+            // Reconciliation after the next subscription repeats the calls that matter.
             return Ok(());
         };
         let (driver, term) = (&self.master.driver, self.term);
@@ -230,15 +276,11 @@ impl<'a> Session<'a> {
             self.master.count_call(&call);
             async move { (kind, driver.call(caller, call).await) }
         });
-        // They arrive in this order, and are answered when the log has them.
+        // The calls arrive in this order and are answered once they are committed.
         for (kind, answer) in join_all(calls).await {
             if !matches!(answer, CallAnswer::Reply(Reply::Accepted | Reply::Ok)) {
-                tracing::info!(
-                    ?kind,
-                    ?answer,
-                    "a call of the framework of jobs was refused"
-                );
-                self.look_at = Instant::now();
+                tracing::info!(?kind, ?answer, "job runner call was rejected");
+                self.reconcile_at = Instant::now();
             }
         }
         Ok(())
@@ -263,12 +305,12 @@ impl<'a> Session<'a> {
             CallAnswer::Stream(stream) if stream.error.is_none() => {
                 self.stream = Some(stream);
                 self.jobs.subscribed();
-                return self.look(clock::now());
+                return self.reconcile(clock::now());
             }
             CallAnswer::Stream(stream)
                 if stream.error == Some(SubscribeError::FrameworkRemoved) =>
             {
-                tracing::info!("the framework of jobs was removed, and begins as another one");
+                tracing::info!("job runner framework was removed; subscribing with a new ID");
                 return self.jobs.framework_removed(clock::now());
             }
             CallAnswer::Stream(mut stream) => match stream.events.recv().await {
@@ -280,9 +322,9 @@ impl<'a> Session<'a> {
         };
         self.subscribe_at = Instant::now() + SUBSCRIBE_PAUSE;
         if let Some(text) = trouble {
-            tracing::warn!(error = text, "the framework of jobs cannot subscribe");
+            tracing::warn!(error = text, "job runner cannot subscribe");
             self.jobs
-                .set_trouble(format!("the framework of jobs gets no offers: {text}"));
+                .set_trouble(format!("the job runner cannot subscribe: {text}"));
         }
     }
 
@@ -298,7 +340,7 @@ impl<'a> Session<'a> {
             r#type: Some(kind as i32),
         };
         FrameworkInfo {
-            // Each job says itself who runs it.
+            // Each task sets its own user.
             user: match config.root_submissions {
                 true => "root",
                 false => "nobody",
@@ -314,25 +356,31 @@ impl<'a> Session<'a> {
         }
     }
 
-    fn see_agents(&mut self) {
-        let registry = self.master.published.registry();
-        let agents = registry::agents(&registry, role(self.master));
-        self.jobs.set_agents(agents);
+    /// Tells the runner about changed agents, the quota, and the releases of the other masters.
+    fn refresh(&mut self, now: Millis) {
+        self.refresh_at = Instant::now() + AGENT_INTERVAL;
+        let (master, jobs) = (self.master, &mut self.jobs);
+        jobs.set_older_masters(master.store.common_revision() < SCHEMA_2_REVISION);
+        // Without a subscription the runner launches nothing and has no tasks to watch.
+        if self.stream.is_some() {
+            let (registry, view) = (master.published.registry_to_keep(), master.published.view());
+            let cluster = (&*registry, &*view);
+            self.agents.refresh(jobs, cluster, role(master), now);
+        }
     }
 
-    /// Compares the runs with the tasks that there are. All calls were answered, so no launch is
-    /// under way.
-    fn look(&mut self, now: Millis) {
-        self.look_at = Instant::now() + LOOK;
+    /// All calls have been answered at this point, so no launch is in flight.
+    fn reconcile(&mut self, now: Millis) {
+        self.reconcile_at = Instant::now() + RECONCILE_INTERVAL;
+        self.refresh(now);
         let registry = self.master.published.registry_to_keep();
         let framework = FrameworkId::from(self.jobs.framework_id());
         let tasks = registry::tasks_of(&registry, &framework);
-        self.jobs.look(now, tasks);
-        self.see_agents();
+        self.jobs.reconcile(now, tasks);
     }
 }
 
-/// The role of the framework; that of everybody where `--roles` does not have its own.
+/// The runner's role, or `*` if `--roles` does not allow it.
 fn role(master: &Master) -> &'static str {
     let roles = master.config.roles.as_ref();
     match roles.is_none_or(|roles| roles.iter().any(|role| role == ROLE)) {
@@ -341,7 +389,7 @@ fn role(master: &Master) -> &'static str {
     }
 }
 
-/// Writes records to the log, in this very leadership or not at all.
+/// Writes records to the log, in this term or not at all.
 async fn write(
     master: &Master,
     term: u64,

@@ -32,9 +32,10 @@ impl Row for JobRow {
                 job.submitted_at.0.saturating_mul(1_000_000),
                 output::now_ms(),
             ),
-            match job.next_start {
-                Some(next) => format!("next at {}", output::utc(next.0)),
-                None => first_paragraph(&job.reason).to_owned(),
+            match (job.next_start, first_paragraph(&job.reason)) {
+                (Some(next), "") => format!("next at {}", output::utc(next.0)),
+                (Some(next), reason) => format!("next at {}; {reason}", output::utc(next.0)),
+                (None, reason) => reason.to_owned(),
             },
         ]
     }
@@ -50,7 +51,7 @@ pub fn run(all: bool, flags: &QueryFlags) -> anyhow::Result<ExitCode> {
     let rows: Vec<JobRow> = jobs.into_iter().map(JobRow).collect();
     let what = match all {
         true => "jobs",
-        false => "jobs that wait or run; --all shows those that are over",
+        false => "unfinished jobs; --all also shows finished ones",
     };
     output::print(flags.output, &rows, what)?;
     Ok(ExitCode::SUCCESS)

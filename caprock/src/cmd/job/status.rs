@@ -29,10 +29,14 @@ impl Row for TaskRow {
             Some(false) => " (unhealthy)",
             None => "",
         };
-        let ports: Vec<String> = task.ports.iter().map(u64::to_string).collect();
+        let port = |number: &u64| match task.named_ports.iter().find(|(_, n)| *n == number) {
+            Some((name, _)) => format!("{name}={number}"),
+            None => number.to_string(),
+        };
+        let ports: Vec<String> = task.ports.iter().map(port).collect();
         let message = first_paragraph(&task.message);
         let message = match task.next_try {
-            Some(next) => format!("next try at {}; {message}", output::utc(next.0)),
+            Some(next) => format!("next retry at {}; {message}", output::utc(next.0)),
             None => message.to_owned(),
         };
         vec![
@@ -55,7 +59,14 @@ pub fn run(job: &str, flags: &QueryFlags) -> anyhow::Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     }
     output::print(Format::Table, &facts(&detail), "facts")?;
-    let rows: Vec<TaskRow> = detail.runs.into_iter().map(TaskRow).collect();
+    let mut rows = Vec::new();
+    for mut task in detail.runs {
+        let replaced = task.replaces.take().map(|old| Task {
+            message: "being replaced".to_owned(),
+            ..*old
+        });
+        rows.extend([task].into_iter().chain(replaced).map(TaskRow));
+    }
     if !rows.is_empty() {
         output::write_out(b"\n")?;
         output::print(Format::Table, &rows, "tasks")?;
@@ -76,13 +87,38 @@ fn facts(detail: &Detail) -> Vec<Fact> {
     if let Some(next) = job.next_start {
         facts.push(Fact::new("next start", &output::utc(next.0)));
     }
+    if let Some(schedule) = &detail.schedule {
+        if schedule.id != job.id {
+            facts.push(Fact::new("schedule", &format!("job {}", schedule.id)));
+            if let Some(next) = schedule.next_starts.first() {
+                facts.push(Fact::new("next start", &output::utc(next.0)));
+            }
+            if !schedule.reason.is_empty() {
+                facts.push(Fact::new(
+                    "schedule status",
+                    first_paragraph(&schedule.reason),
+                ));
+            }
+        }
+        if schedule.skipped > 0 {
+            facts.push(Fact::new("skipped runs", &schedule.skipped));
+        }
+    }
+    if let Some(rollout) = &detail.rollout {
+        let (ready, desired) = (rollout.ready, rollout.desired);
+        facts.push(Fact::new("version", &detail.version));
+        facts.push(Fact::new("ready", &format!("{ready} of {desired}")));
+    }
     let tasks = list::tasks(&job.tasks);
     if !tasks.is_empty() {
         facts.push(Fact::new("tasks", &tasks));
     }
     let (cpus, mem) = (output::number(spec.cpus), output::number(spec.mem.0));
+    facts.extend(spec.image.as_ref().map(|image| Fact::new("image", image)));
+    if !spec.command.is_empty() {
+        facts.push(Fact::new("command", &spec.command));
+    }
     facts.extend([
-        Fact::new("command", &spec.command),
         Fact::new("user", &job.user),
         Fact::new("each task", &format!("{cpus} CPUs, {mem} MB")),
         Fact::new("submitted", &output::utc(job.submitted_at.0)),

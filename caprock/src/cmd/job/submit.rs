@@ -41,10 +41,10 @@ pub fn run(flags: &SubmitFlags) -> anyhow::Result<ExitCode> {
         output::print_one(&specs)?;
         return Ok(ExitCode::SUCCESS);
     }
-    let endless = |spec: &&Spec| spec.service.is_some() || spec.schedule.is_some();
-    if let Some(spec) = specs.iter().find(endless).filter(|_| flags.wait) {
+    let is_schedule = |spec: &&Spec| spec.schedule.is_some();
+    if let Some(spec) = specs.iter().find(is_schedule).filter(|_| flags.wait) {
         bail!(
-            "--wait is for batch jobs: {} never ends by itself. Nothing was submitted",
+            "--wait is for batch jobs and services, and '{}' is a schedule. Nothing was submitted",
             spec.name
         );
     }
@@ -54,9 +54,12 @@ pub fn run(flags: &SubmitFlags) -> anyhow::Result<ExitCode> {
     match flags.query.output {
         Format::Json => output::print_one(&ids)?,
         Format::Table => {
-            let lines = ids.iter().zip(&specs);
-            let lines = lines.map(|(id, spec)| format!("job {id} ({})\n", spec.name));
-            output::write_out(lines.collect::<String>().as_bytes())?;
+            for (id, spec) in ids.iter().zip(&specs) {
+                output::write_out(format!("job {id} ({})\n", spec.name).as_bytes())?;
+                if spec.schedule.is_some() {
+                    report_next_runs(&client, *id)?;
+                }
+            }
         }
     }
     if !flags.wait {
@@ -66,8 +69,29 @@ pub fn run(flags: &SubmitFlags) -> anyhow::Result<ExitCode> {
     wait::until_over(&jobs, None, &flags.query.target, |_| Ok(()))
 }
 
-/// Flags have no dots and underscores.
+/// Shows how the cron expression was understood. It goes to stderr because scripts parse stdout.
+fn report_next_runs(client: &Client, id: u64) -> anyhow::Result<()> {
+    // The job is submitted at this point, so a failed query must not fail the command.
+    match block_on(client.detail(&id.to_string()))?.map(|detail| detail.schedule) {
+        Ok(Some(schedule)) if schedule.paused => {
+            eprintln!("the schedule is paused: 'caprock job resume {id}' resumes it");
+        }
+        Ok(Some(schedule)) if schedule.next_starts.is_empty() => {
+            eprintln!("warning: the schedule has no future run");
+        }
+        Ok(Some(schedule)) => {
+            let times = schedule.next_starts.iter().map(|at| output::utc(at.0));
+            eprintln!("next runs: {}", times.collect::<Vec<_>>().join(", "));
+        }
+        Ok(None) => {}
+        Err(error) => eprintln!("cannot show the next runs: {error}"),
+    }
+    Ok(())
+}
+
+/// The flag that corresponds to a field.
 fn flag_of(field: &str) -> String {
+    let field = field.replace("constraints", "constraint");
     field.replace("service.", "").replace(['.', '_'], "-")
 }
 
@@ -90,7 +114,9 @@ fn from_flags(flags: &SubmitFlags, command: &str, user: &str) -> anyhow::Result<
     spec.schedule.clone_from(&flags.schedule);
     spec.time_zone.clone_from(&flags.time_zone);
     spec.overlap = flags.overlap;
-    spec.fetch.clone_from(&flags.fetch);
+    put(&mut spec.max_running, flags.max_running);
+    spec.constraints.clone_from(&flags.constraints);
+    spec.fetch = flags.fetch.iter().cloned().map(Into::into).collect();
     spec.env = pairs("--env", &flags.environment)?;
     spec.labels = pairs("--label", &flags.labels)?;
     spec.service = flags.service.then(|| service(flags));
@@ -118,7 +144,7 @@ fn service(flags: &SubmitFlags) -> Service {
     }
 }
 
-/// The program that a command begins with, as far as it can be a name.
+/// Derives a job name from the first word of a command.
 fn name_of(command: &str) -> String {
     let program = command.split_whitespace().next().unwrap_or_default();
     let program = program.rsplit('/').next().unwrap_or_default();

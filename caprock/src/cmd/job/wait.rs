@@ -1,18 +1,18 @@
-//! `caprock job wait`
+//! `caprock job wait`: waits for batch jobs to finish and for services to be rolled out.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use caprock_jobs::view::{Detail, State, Summary};
+use caprock_jobs::view::{Detail, RolloutState, State, Summary};
 
 use super::{Client, list};
 use crate::block_on;
 use crate::cli::{QueryFlags, Target};
 use crate::output::{self, Format, first_paragraph};
 
-const PAUSE: Duration = Duration::from_millis(500);
-/// Exit status when the deadline passed before the end.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The exit status when the deadline passes first.
 const TIMED_OUT: u8 = 124;
 
 pub fn run(
@@ -26,7 +26,7 @@ pub fn run(
     })
 }
 
-/// Waits for all of them, says on stderr how each one ended, and hands them over.
+/// Waits for all jobs, reports each result on stderr, and passes the results to `show`.
 pub fn until_over(
     jobs: &[String],
     deadline: Option<Duration>,
@@ -34,7 +34,7 @@ pub fn until_over(
     show: impl FnOnce(Vec<Summary>) -> anyhow::Result<()>,
 ) -> anyhow::Result<ExitCode> {
     let client = Client::patient(target);
-    let over = block_on(async {
+    let results = block_on(async {
         match deadline {
             Some(deadline) => tokio::time::timeout(deadline, follow(&client, jobs))
                 .await
@@ -42,60 +42,69 @@ pub fn until_over(
             None => Some(follow(&client, jobs).await),
         }
     })?;
-    let Some(over) = over.transpose()? else {
-        eprintln!("caprock: not over within the --deadline; the jobs go on");
+    let Some(results) = results.transpose()? else {
+        eprintln!("caprock: the --deadline has passed; the jobs keep running");
         return Ok(ExitCode::from(TIMED_OUT));
     };
-    let good = over.iter().all(|job| job.state == State::Succeeded);
-    show(over)?;
-    Ok(match good {
+    let succeeded = results.iter().all(|(_, succeeded)| *succeeded);
+    show(results.into_iter().map(|(job, _)| job).collect())?;
+    Ok(match succeeded {
         true => ExitCode::SUCCESS,
         false => ExitCode::FAILURE,
     })
 }
 
-async fn follow(client: &Client, jobs: &[String]) -> anyhow::Result<Vec<Summary>> {
-    // By number from the first answer on: a newer job may get the name.
+/// Whether the job succeeded, and the word for its result; none while there is no result.
+fn result(detail: &Detail) -> anyhow::Result<Option<(bool, &'static str)>> {
+    let Summary {
+        id, name, state, ..
+    } = &detail.summary;
+    if state.is_over() {
+        return Ok(Some((*state == State::Succeeded, list::word(*state))));
+    }
+    match (detail.rollout.as_ref(), detail.summary.kind.as_str()) {
+        (Some(rollout), _) => Ok(match rollout.state {
+            RolloutState::Complete => Some((true, "is ready")),
+            RolloutState::Failed => Some((false, "failed to roll out")),
+            RolloutState::Blocked | RolloutState::Progressing => None,
+        }),
+        (None, "batch") => Ok(None),
+        (None, "service") => anyhow::bail!(
+            "cannot wait for service {id} ({name}): the leader runs an older release that does \
+             not report rollouts"
+        ),
+        (None, _) => anyhow::bail!(
+            "job {id} ({name}) is a schedule and never finishes: wait for one of its runs"
+        ),
+    }
+}
+
+async fn follow(client: &Client, jobs: &[String]) -> anyhow::Result<Vec<(Summary, bool)>> {
     let mut open: BTreeMap<usize, String> = jobs.iter().cloned().enumerate().collect();
-    let mut over = BTreeMap::new();
-    // Why they wait: people want to know when it is not their turn.
-    let mut told: BTreeMap<usize, String> = BTreeMap::new();
+    let mut results = BTreeMap::new();
+    let mut reported: BTreeMap<usize, String> = BTreeMap::new();
     while !open.is_empty() {
-        for (place, job) in open.clone() {
-            let Detail { summary, .. } = client.detail(&job).await?;
-            if !summary.state.is_over() {
-                anyhow::ensure!(
-                    summary.kind == "batch",
-                    "job {} ({}) is {} and never over by itself",
-                    summary.id,
-                    summary.name,
-                    match summary.kind.as_str() {
-                        "service" => "a service",
-                        _ => "scheduled",
-                    }
-                );
-                open.insert(place, summary.id.to_string());
-                let reason = first_paragraph(&summary.reason);
-                if !reason.is_empty()
-                    && told.insert(place, reason.to_owned()).as_deref() != Some(reason)
-                {
-                    let (id, name) = (summary.id, &summary.name);
-                    eprintln!("job {id} ({name}) waits: {}", output::visible(reason));
-                }
+        for (position, job) in open.clone() {
+            let detail = client.detail(&job).await?;
+            let (id, name) = (detail.summary.id, &detail.summary.name);
+            let reason = output::visible(first_paragraph(&detail.summary.reason)).into_owned();
+            if let Some((succeeded, word)) = result(&detail)? {
+                let separator = if reason.is_empty() { "" } else { ": " };
+                eprintln!("job {id} ({name}) {word}{separator}{reason}");
+                open.remove(&position);
+                results.insert(position, (detail.summary, succeeded));
                 continue;
             }
-            let (id, name, reason) = (summary.id, &summary.name, &summary.reason);
-            let reason = match reason.is_empty() {
-                true => String::new(),
-                false => format!(": {}", output::visible(first_paragraph(reason))),
-            };
-            eprintln!("job {id} ({name}) {}{reason}", list::word(summary.state));
-            open.remove(&place);
-            over.insert(place, summary);
+            // Use the ID from now on, because a newer job may take the name.
+            open.insert(position, id.to_string());
+            if !reason.is_empty() && reported.get(&position) != Some(&reason) {
+                eprintln!("job {id} ({name}): {reason}");
+                reported.insert(position, reason);
+            }
         }
         if !open.is_empty() {
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
-    Ok(over.into_values().collect())
+    Ok(results.into_values().collect())
 }

@@ -1,23 +1,26 @@
-//! What follows when the task of a run has ended: success, another attempt, or failure for good.
+//! Decides what follows when the task of a run is terminal: success, a retry, or failure.
 
 use caprock_model::{DurationMs, Millis};
 use caprock_proto::mesos::v1::TaskState;
 
-use super::{Jobs, Key, LEARNT_MAX, Learnt};
+use super::{Jobs, LEARNT_MAX, Learnt};
 use crate::job::{Ended, Index, JobId, Killed, Live, Outcome, Phase};
+use crate::record::Key;
 
-/// So long a batch job waits before it is tried again, if it does not say it, and never longer.
+/// The default and the maximum delay before a batch task is retried.
 const BACKOFF: DurationMs = DurationMs::from_secs(10);
 const BACKOFF_MAX: DurationMs = DurationMs::from_secs(3600);
 /// The same for a service.
 const SERVICE_BACKOFF: DurationMs = DurationMs::from_secs(1);
 const SERVICE_BACKOFF_MAX: DurationMs = DurationMs::from_secs(5 * 60);
-/// After what was nobody's fault.
+/// The delay after a task was lost through no fault of its own.
 const PAUSE: DurationMs = DurationMs::from_secs(1);
-/// An instance that ran for so long had begun well: its failures are counted anew.
+/// The failure count of an instance is reset after it has run this long.
 const STEADY: DurationMs = DurationMs::from_secs(60);
-/// So many runs count for what is learnt; older ones fade.
+/// The window of the moving average of durations.
 const RUNS_LEARNT: u32 = 10;
+/// How many attempts before the last one, and how many agents of failed attempts, a run keeps.
+const ATTEMPTS_KEPT: usize = 5;
 
 /// How a task ended.
 #[derive(Clone, Debug)]
@@ -40,6 +43,7 @@ impl Jobs {
             return;
         };
         let (phase, is_service, retries) = (job.phase, job.is_service(), job.spec.retries);
+        let is_outdated = is_service && task.version != job.version;
         let usual = match is_service {
             true => SERVICE_BACKOFF,
             false => BACKOFF,
@@ -49,7 +53,7 @@ impl Jobs {
             return;
         };
         run.ended = run.ended.max(task.number);
-        run.last = Some(Ended {
+        let before = run.last.replace(Ended {
             task: task.task.clone(),
             agent: task.agent.clone(),
             started_at: task.running_since,
@@ -57,26 +61,33 @@ impl Jobs {
             state: end.state.as_str_name().to_owned(),
             message: end.message.clone(),
         });
+        if let Some(before) = before {
+            push_bounded(&mut run.earlier, before);
+        }
         self.changed.insert(Key::Run(id, index));
-        // Losses and kills that nobody here asked for, as in a drain, are not its fault.
+        // A task that was lost, or killed by a drain, has not failed.
         let failed = match end.state {
+            _ if is_outdated || (is_service && task.killed.is_some()) => false,
             TaskState::TaskFailed | TaskState::TaskError => true,
             TaskState::TaskFinished => is_service,
-            // Its agent has killed it for that.
+            // The agent killed it because of its health check.
             TaskState::TaskKilled => task.killed.is_none() && task.healthy == Some(false),
             _ => false,
         };
         if failed {
             if is_service && task.ran_for(now) >= STEADY {
                 run.failures = 0;
+                run.failed_on.clear();
             }
             run.failures = run.failures.saturating_add(1);
+            run.failed_on.retain(|agent| *agent != task.agent.id);
+            push_bounded(&mut run.failed_on, task.agent.id.clone());
         }
         let outcome = match end.state {
             TaskState::TaskFinished if !is_service => Some(Outcome::Succeeded),
             _ if phase == Phase::Cancelling => Some(Outcome::Cancelled),
             _ if is_service => None,
-            // It cannot be launched at all: another attempt would end the same way.
+            // The task is invalid, so a retry would fail in the same way.
             TaskState::TaskError => Some(Outcome::Failed),
             TaskState::TaskFailed if run.failures > retries => Some(Outcome::Failed),
             _ => None,
@@ -101,7 +112,7 @@ impl Jobs {
         self.wait_until(id, index, now + pause, now);
     }
 
-    /// Lets a run wait until it is tried again.
+    /// Queues a run for a launch at the given time.
     pub(super) fn wait_until(&mut self, id: JobId, index: Index, at: Millis, now: Millis) {
         let Some(run) = self.run_mut(id, index) else {
             return;
@@ -141,8 +152,7 @@ impl Jobs {
         }
     }
 
-    /// How long a run of a job will take: as declared, or as former ones of its name did, or no
-    /// longer than it may.
+    /// The expected duration of a run: the declared one, else the measured one, else its limit.
     pub(crate) fn expected(&self, id: JobId) -> Option<DurationMs> {
         let spec = &self.jobs.get(&id)?.spec;
         let learnt = self.learnt.get(&spec.name).map(|learnt| learnt.mean);
@@ -151,7 +161,7 @@ impl Jobs {
         declared.or(learnt).or(limit)
     }
 
-    /// Stands for what is not known: the mean of what is.
+    /// The mean of all measured durations, used for jobs without an estimate.
     pub(super) fn typical(&self) -> DurationMs {
         let count = i64::try_from(self.learnt.len()).unwrap_or(i64::MAX).max(1);
         let sum: i64 = self.learnt.values().map(|learnt| learnt.mean.0).sum();
@@ -159,7 +169,14 @@ impl Jobs {
     }
 }
 
-/// Twice as long after each failure.
+fn push_bounded<T>(list: &mut Vec<T>, item: T) {
+    if list.len() >= ATTEMPTS_KEPT {
+        list.remove(0);
+    }
+    list.push(item);
+}
+
+/// Doubles the backoff with each failure.
 fn grown(backoff: DurationMs, failures: u32) -> DurationMs {
     let factor = 1i64 << failures.saturating_sub(1).min(30);
     DurationMs(backoff.0.saturating_mul(factor))

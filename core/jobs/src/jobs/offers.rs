@@ -1,25 +1,24 @@
-//! Offers: what waits gets room in the order of the queue, and the rest is declined.
+//! Offers: queued runs are launched in the order of the queue, and the rest is declined.
 
-use caprock_model::{AgentId, Millis, Quantities, Resources};
+use caprock_model::{AgentId, Millis, Resources};
 use caprock_proto::mesos::v1::offer::{self, operation};
 use caprock_proto::mesos::v1::scheduler::call;
-use caprock_proto::mesos::v1::{Filters, Offer, TaskInfo, TaskState};
+use caprock_proto::mesos::v1::{Filters, Offer, TaskInfo};
 
-use super::Jobs;
-use crate::job::{Agent, Index, Job, JobId, Live};
-use crate::queue::{self, Item, Node};
+use super::{Jobs, runs_of};
+use crate::cluster::Host;
+use crate::job::{Agent, Index, Job, JobId};
 use crate::task::{self, Place};
 
-/// What is refused comes again after this time, or at once when there is more of it.
+/// Declined resources are offered again after this time, or as soon as more become free.
 const REFUSED_SECONDS: f64 = 1.0;
-/// Runs of one job that are looked at for one set of offers: they are all alike, and the next
-/// offers come soon.
-const RUNS_MAX: usize = 2_000;
+/// Maximum number of runs of one job that are matched against one set of offers.
+const BATCH_MAX: usize = 2_000;
 
-/// An offer on its way to be used.
-struct Room {
-    offer: Offer,
-    free: Resources,
+/// An offer and the tasks that are launched on it.
+pub(super) struct Room {
+    pub offer: Offer,
+    pub free: Resources,
     tasks: Vec<TaskInfo>,
 }
 
@@ -48,17 +47,21 @@ impl Room {
 }
 
 impl Jobs {
-    /// Uses offers.
+    /// Launches queued runs on these offers and declines the unused ones.
     pub fn offers(&mut self, now: Millis, offers: Vec<Offer>) {
         let mut rooms: Vec<Room> = offers.into_iter().map(Room::new).collect();
-        let mut items = self.items();
-        queue::sort(self.common.rules.order, self.typical(), &mut items);
-        let mut nodes = self.nodes(&rooms);
-        for (item, node) in queue::plan(self.common.rules, now, &items, &mut nodes) {
-            let (item, room) = (&items[item], &mut rooms[node]);
-            if let Some(resources) = task::take(&mut room.free, &item.demand, item.ports) {
-                self.launch(now, item, &resources, room);
+        for room in &rooms {
+            let host = self.hosts.entry(room.offer.agent_id.value.clone());
+            host.or_insert_with(|| Host::from_offer(&room.offer, room.free.counts()));
+        }
+        let runs = self.startable();
+        for (id, index) in &runs {
+            if let Some(run) = self.run_mut(*id, *index) {
+                run.considered_at.get_or_insert(now);
             }
+        }
+        for (id, index, room) in self.place(now, &runs, &rooms) {
+            self.launch(now, id, index, &mut rooms[room]);
         }
         let (used, unused): (Vec<Room>, Vec<Room>) =
             rooms.into_iter().partition(|room| !room.tasks.is_empty());
@@ -76,91 +79,37 @@ impl Jobs {
         self.calls.push(call);
     }
 
-    /// What waits for room.
-    fn items(&self) -> Vec<Item> {
-        let mut items = Vec::new();
-        let mut at: Option<(JobId, usize, Item)> = None;
-        for (id, index) in &self.ready {
-            let Some(job) = self.jobs.get(id) else {
-                continue;
-            };
-            let (_, count, first) = match &mut at {
-                Some(present) if present.0 == *id => present,
-                _ => at.insert((*id, 0, self.item(job))),
-            };
-            *count += 1;
-            if *count <= RUNS_MAX {
-                items.push(Item {
-                    index: *index,
-                    ..first.clone()
-                });
-            }
+    /// The ready runs that their job's `max_running` allows to start.
+    fn startable(&self) -> Vec<(JobId, Index)> {
+        let mut runs = Vec::new();
+        let mut from = 0;
+        while let Some((id, _)) = self.ready.range((from, 0)..).next().copied() {
+            let allowed = self.jobs.get(&id).map_or(0, |job| self.free_slots(job));
+            runs.extend(self.ready.range(runs_of(id)).take(allowed).copied());
+            from = id + 1;
         }
-        items
+        runs
     }
 
-    pub(crate) fn item(&self, job: &Job) -> Item {
-        Item {
-            job: job.id,
-            index: 0,
-            priority: job.spec.priority,
-            expected: self.expected(job.id).filter(|_| !job.is_service()),
-            demand: task::demand(&job.spec),
-            ports: job.spec.ports,
-            service: job.is_service(),
+    /// How many more tasks of a job may start now.
+    pub(super) fn free_slots(&self, job: &Job) -> usize {
+        match job.spec.max_running as usize {
+            // Pinned runs are not interchangeable, so none of them may be left out.
+            0 if job.spec.every_agent => usize::MAX,
+            0 => BATCH_MAX,
+            limit => limit.saturating_sub(self.live.range(runs_of(job.id)).count()),
         }
     }
 
-    /// The offers, and behind them the agents of which nothing is offered.
-    fn nodes(&self, rooms: &[Room]) -> Vec<Node> {
-        let ends = match self.common.rules.backfill {
-            true => self.ends(),
-            false => Vec::new(),
-        };
-        let ends_on = |agent: &str| {
-            let here = ends.iter().filter(|(at, ..)| *at == agent);
-            here.map(|(_, at, freed)| (*at, freed.clone())).collect()
-        };
-        let node = |id: &str, free: Quantities, ports, offered| Node {
-            total: self.agents.get(id).cloned().unwrap_or_else(|| free.clone()),
-            ends: ends_on(id),
-            free,
-            ports,
-            offered,
-        };
-        let offered = rooms.iter().map(|room| {
-            let free = room.free.quantities();
-            let ports = room.free.ports().count();
-            node(&room.offer.agent_id.value, free, ports, true)
-        });
-        let is_offered = |id: &str| {
-            let mut rooms = rooms.iter();
-            rooms.any(|room| room.offer.agent_id.value == id)
-        };
-        let others = self.agents.keys().filter(|id| !is_offered(id));
-        let others = others.map(|id| node(id, Quantities::new(), 0, false));
-        offered.chain(others).collect()
-    }
-
-    /// When the live tasks will free what they have, by agent.
-    fn ends(&self) -> Vec<(&str, Millis, Quantities)> {
-        let end = |(id, index): &(JobId, Index)| {
-            let live = self.run(*id, *index)?.live.as_ref()?;
-            let job = self.jobs.get(id)?;
-            let expected = self.expected(*id).filter(|_| !job.is_service())?;
-            let since = live.running_since.unwrap_or(live.launched_at);
-            let freed = task::demand(&job.spec);
-            Some((live.agent.id.as_str(), since + expected, freed))
-        };
-        self.live.iter().filter_map(end).collect()
-    }
-
-    fn launch(&mut self, now: Millis, item: &Item, resources: &Resources, room: &mut Room) {
-        let (id, index) = (item.job, item.index);
+    fn launch(&mut self, now: Millis, id: JobId, index: Index, room: &mut Room) {
         let Some(job) = self.jobs.get(&id) else {
             return;
         };
         let Some(run) = job.runs.get(index as usize) else {
+            return;
+        };
+        // The run stays queued if an earlier launch on the same offer took its fixed port.
+        let Some(resources) = task::take(&mut room.free, &job.spec) else {
             return;
         };
         let place = Place {
@@ -169,26 +118,13 @@ impl Jobs {
             number: run.next_number(),
         };
         let agent = AgentId::from(&room.offer.agent_id);
-        let info = task::info(job, &place, &agent, resources);
-        let live = Live {
-            number: place.number,
-            task: info.task_id.value.clone(),
-            agent: room.agent(),
-            ports: task::ports(resources),
-            state: TaskState::TaskStaging,
-            launched_at: now,
-            running_since: None,
-            healthy: None,
-            unreachable_since: None,
-            killed: None,
-            version: job.version,
-            seen_whole: true,
-        };
+        let info = task::info(job, &place, &agent, &resources);
+        let live = task::live(&info, &place, room.agent(), now);
         room.tasks.push(info);
         self.ready.remove(&(id, index));
         self.live.insert((id, index));
         if let Some(run) = self.run_mut(id, index) {
-            run.live = Some(live);
+            (run.live, run.considered_at, run.not_before) = (Some(live), None, None);
         }
     }
 
@@ -208,28 +144,6 @@ impl Jobs {
             filters: Some(refuse()),
         });
         self.calls.push(call);
-    }
-
-    /// Why a run that waits does not start, as far as this framework can tell.
-    pub(crate) fn why_waiting(&self, job: &Job) -> Option<String> {
-        if !self.trouble.is_empty() {
-            return Some(self.trouble.clone());
-        }
-        let item = self.item(job);
-        let nodes: Vec<Node> = self
-            .agents
-            .values()
-            .map(|total| Node {
-                total: total.clone(),
-                ..Node::default()
-            })
-            .collect();
-        if nodes.is_empty() {
-            return Some("there is no agent".to_owned());
-        }
-        let demand = &item.demand;
-        (!queue::is_possible(&item, &nodes))
-            .then(|| format!("no agent is large enough for {demand}"))
     }
 }
 

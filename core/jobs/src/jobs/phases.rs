@@ -1,25 +1,23 @@
-//! From one phase of a job to the next: dependencies, ends, schedules, and what is forgotten.
-
-use std::sync::Arc;
+//! Phase transitions of jobs: dependencies, completion, and the retention of finished jobs.
 
 use caprock_model::Millis;
 
-use super::{FINISHED_JOBS_MAX, FINISHED_RUNS_MAX, Jobs, Key};
-use crate::cron::Timetable;
-use crate::job::{Index, Job, JobId, Outcome, Phase, Run};
+use super::{FINISHED_JOBS_MAX, FINISHED_RUNS_MAX, Jobs, linked};
+use crate::job::{Index, JobId, Outcome, Phase, Run};
+use crate::record::Key;
 
 impl Jobs {
-    /// Ends a job if all of its runs have ended.
+    /// Finishes a job if all of its runs have an outcome.
     pub(super) fn settle(&mut self, now: Millis, id: JobId) {
         let Some(job) = self.jobs.get_mut(&id) else {
             return;
         };
-        let open = |run: &Run| run.outcome.is_none() || run.tasks().next().is_some();
-        let is_standing = job.is_scheduled() && job.phase == Phase::Active;
-        if job.phase.is_over() || job.phase == Phase::Blocked || is_standing {
+        if job.phase.is_over() || job.phase == Phase::Blocked || job.is_updatable() {
             return;
         }
-        if job.runs.iter().any(open) {
+        // Arrays start in the order of their indexes, so this usually stops at the first run.
+        let is_open = |run: &Run| run.outcome.is_none() || run.tasks().next().is_some();
+        if job.runs.iter().rev().any(is_open) {
             return;
         }
         let failed = (0..)
@@ -28,7 +26,7 @@ impl Jobs {
         let phase = match failed {
             _ if job.phase == Phase::Cancelling => Phase::Cancelled,
             Some((index, run)) => {
-                job.reason = reason(job.runs.len(), index, run);
+                job.reason = failure_reason(job.runs.len(), index, run);
                 Phase::Failed
             }
             None => Phase::Succeeded,
@@ -36,172 +34,148 @@ impl Jobs {
         self.finish(now, id, phase);
     }
 
+    /// Finishes a job and every job that fails as a result. It uses a work list instead of
+    /// recursion, because a chain of dependencies can be as long as the queue.
     fn finish(&mut self, now: Millis, id: JobId, phase: Phase) {
-        if let Some(job) = self.jobs.get_mut(&id) {
-            job.phase = phase;
-            job.ended_at = Some(now);
-            self.changed.insert(Key::Job(id));
-        }
-        let waits = |job: &&Job| {
-            job.phase == Phase::Blocked && job.after.iter().any(|awaited| awaited.job == id)
-        };
-        let waiting: Vec<JobId> = self.jobs.values().filter(waits).map(|job| job.id).collect();
-        for waiting in waiting {
-            self.release(now, waiting);
+        self.mark_finished(now, id, phase);
+        let mut finished = vec![id];
+        while let Some(done) = finished.pop() {
+            let dependents: Vec<JobId> = linked(&self.dependents, done).collect();
+            for dependent in dependents {
+                self.dependents.remove(&(done, dependent));
+                if self.dependency_finished(now, dependent, done) {
+                    finished.push(dependent);
+                }
+            }
         }
         self.forget_old();
     }
 
-    /// Starts a job if all that it waits for is over, and ends it if that went wrong.
-    pub(super) fn release(&mut self, now: Millis, id: JobId) {
-        let Some(job) = self.jobs.get(&id).filter(|job| job.phase == Phase::Blocked) else {
+    fn mark_finished(&mut self, now: Millis, id: JobId, phase: Phase) {
+        self.unlink_dependencies(id);
+        let Some(job) = self.jobs.get_mut(&id) else {
             return;
         };
-        let mut is_free = true;
-        let mut reason = None;
-        for awaited in &job.after {
-            // What is forgotten was over long ago, and had not failed when this one was taken in.
-            let Some(other) = self.jobs.get(&awaited.job) else {
-                continue;
-            };
-            is_free &= other.phase.is_over();
-            if matches!(other.phase, Phase::Failed | Phase::Cancelled) && !awaited.any {
-                let name = &other.spec.name;
-                let how = match other.phase {
-                    Phase::Failed => "failed",
-                    _ => "was cancelled",
-                };
-                reason = Some(format!(
-                    "job {} ({name}), which has to succeed before, {how}",
-                    other.id
-                ));
-            }
-        }
-        if let Some(reason) = reason {
-            if let Some(job) = self.jobs.get_mut(&id) {
-                job.reason = reason;
-                for run in &mut job.runs {
-                    run.outcome = Some(Outcome::Cancelled);
-                }
-                let width = u32::try_from(job.runs.len()).unwrap_or(u32::MAX);
-                self.changed
-                    .extend((0..width).map(|index| Key::Run(id, index)));
-            }
-            self.finish(now, id, Phase::Failed);
-        } else if is_free {
-            if let Some(job) = self.jobs.get_mut(&id) {
-                job.phase = Phase::Active;
-                self.changed.insert(Key::Job(id));
-            }
-            self.enqueue(id);
+        (job.phase, job.ended_at, job.pending) = (phase, Some(now), None);
+        self.changed.insert(Key::Job(id));
+        self.services.remove(&id);
+        self.finished.insert((job.ended_at, id));
+        self.finished_runs += job.runs.len();
+        self.unfinished_runs -= job.runs.len();
+        if let Some(parent) = job.started_by {
+            self.scheduled_run_finished(parent, id);
         }
     }
 
-    /// Forgets the oldest jobs that are over, but for those that others wait for.
-    fn forget_old(&mut self) {
-        let over = self.jobs.values().filter(|job| job.phase.is_over());
-        let mut over: Vec<(Option<Millis>, JobId, usize)> = over
-            .map(|job| (job.ended_at, job.id, job.runs.len()))
-            .collect();
-        let mut runs: usize = over.iter().map(|(.., runs)| runs).sum();
-        if over.len() <= FINISHED_JOBS_MAX && runs <= FINISHED_RUNS_MAX {
+    /// Indexes the unfinished dependencies of a blocked job or of a pending update.
+    pub(super) fn link_dependencies(&mut self, id: JobId) {
+        let Some(job) = self.jobs.get(&id) else {
+            return;
+        };
+        if job.phase != Phase::Blocked && job.pending.is_none() {
             return;
         }
-        over.sort_unstable();
-        let mut count = over.len();
-        for (_, id, width) in over {
-            if count <= FINISHED_JOBS_MAX && runs <= FINISHED_RUNS_MAX {
-                break;
+        let mut blockers = std::collections::BTreeMap::new();
+        for dependency in &job.after {
+            let other = self.jobs.get(&dependency.job);
+            // A finished dependency was evaluated when it finished, or at submission.
+            if other.is_some_and(|other| !other.phase.is_over()) {
+                *blockers.entry(dependency.job).or_insert(true) &= dependency.any;
+                self.dependents.insert((dependency.job, id));
             }
-            if self.is_awaited(id) {
-                continue;
-            }
-            count -= 1;
-            runs -= width;
-            self.forget(id);
+        }
+        if let Some(job) = self.jobs.get_mut(&id) {
+            job.blockers = blockers;
         }
     }
 
-    fn is_awaited(&self, id: JobId) -> bool {
-        let blocked = self.jobs.values().filter(|job| job.phase == Phase::Blocked);
-        let mut awaited = blocked.flat_map(|job| &job.after);
-        awaited.any(|awaited| awaited.job == id)
+    pub(super) fn unlink_dependencies(&mut self, id: JobId) {
+        if let Some(job) = self.jobs.get_mut(&id) {
+            for blocker in std::mem::take(&mut job.blockers).into_keys() {
+                self.dependents.remove(&(blocker, id));
+            }
+        }
+    }
+
+    /// Tells a job that one of its dependencies has finished. Returns whether the job failed.
+    fn dependency_finished(&mut self, now: Millis, id: JobId, done: JobId) -> bool {
+        let failure = self.jobs.get(&done).and_then(|done| {
+            let how = match done.phase {
+                Phase::Failed => "failed",
+                Phase::Cancelled => "was cancelled",
+                _ => return None,
+            };
+            let (id, name) = (done.id, &done.spec.name);
+            Some(format!("its dependency, job {id} ({name}), {how}"))
+        });
+        let Some(job) = self.jobs.get_mut(&id) else {
+            return false;
+        };
+        let Some(any) = job.blockers.remove(&done) else {
+            return false;
+        };
+        match (failure.filter(|_| !any), job.phase) {
+            (Some(reason), Phase::Blocked) => {
+                job.reason = reason;
+                for (index, run) in (0..).zip(&mut job.runs) {
+                    run.outcome = Some(Outcome::Cancelled);
+                    self.changed.insert(Key::Run(id, index));
+                }
+                self.mark_finished(now, id, Phase::Failed);
+                return true;
+            }
+            (Some(reason), Phase::Active) => {
+                job.pending = None;
+                job.update_failed = format!("the update did not start: {reason}");
+                self.changed.insert(Key::Job(id));
+                self.unlink_dependencies(id);
+            }
+            (None, Phase::Blocked) if job.blockers.is_empty() => {
+                job.phase = Phase::Active;
+                self.changed.insert(Key::Job(id));
+                self.enqueue(id);
+                self.wake_service(id);
+            }
+            (None, Phase::Active) if job.blockers.is_empty() => {
+                if let Some(spec) = job.pending.take() {
+                    self.update_service(now, id, spec);
+                }
+            }
+            _ => {}
+        }
+        false
+    }
+
+    /// Deletes the oldest finished jobs that exceed the history limits.
+    fn forget_old(&mut self) {
+        while (self.finished.len() > FINISHED_JOBS_MAX || self.finished_runs > FINISHED_RUNS_MAX)
+            && let Some((_, id)) = self.finished.pop_first()
+        {
+            self.forget(id);
+        }
     }
 
     fn forget(&mut self, id: JobId) {
         let Some(job) = self.jobs.remove(&id) else {
             return;
         };
-        self.changed.insert(Key::Job(id));
-        let recorded = (0..)
-            .zip(&job.runs)
-            .filter(|(_, run)| **run != Run::default());
-        self.changed
-            .extend(recorded.map(|(index, _)| Key::Run(id, index)));
-    }
-
-    /// Notes when a scheduled job starts next.
-    pub(super) fn plan_start(&mut self, id: JobId) {
-        self.starts.retain(|(_, planned)| *planned != id);
-        let Some(job) = self.jobs.get(&id).filter(|job| job.phase == Phase::Active) else {
-            return;
-        };
-        let next = timetable(job).and_then(|times| times.after(job.scheduled_to?));
-        self.starts.extend(next.map(|next| (next, id)));
-    }
-
-    /// When a scheduled job starts next.
-    pub(crate) fn next_start_of(&self, id: JobId) -> Option<Millis> {
-        let mut planned = self.starts.iter().filter(|(_, planned)| *planned == id);
-        planned.next().map(|(at, _)| *at)
-    }
-
-    /// Starts the scheduled jobs whose time has come: once, however often it came meanwhile.
-    pub(super) fn start_scheduled(&mut self, now: Millis) {
-        while let Some((at, id)) = self.starts.first().copied()
-            && at <= now
-        {
-            self.starts.pop_first();
-            let mut children = self.jobs.values().filter(|job| job.started_by == Some(id));
-            let still_runs = children.any(|job| !job.phase.is_over());
-            let Some(parent) = self.jobs.get_mut(&id) else {
-                continue;
-            };
-            let due = timetable(parent).and_then(|times| times.last_until(now));
-            parent.scheduled_to = Some(due.unwrap_or(at).max(at));
-            let child = (!still_runs || parent.spec.overlap).then(|| parent.child(now));
-            self.changed.insert(Key::Job(id));
-            if let Some(child) = child {
-                self.add(child);
+        self.finished_runs -= job.runs.len();
+        let name = &job.spec.name;
+        if let Some(ids) = self.names.get_mut(name) {
+            ids.remove(&id);
+            if ids.is_empty() {
+                self.names.remove(name);
+                self.updatable.remove(name);
             }
-            self.plan_start(id);
         }
+        self.changed.insert(Key::Job(id));
+        let runs = (0..).zip(&job.runs).map(|(index, _)| Key::Run(id, index));
+        let versions = job.history.keys().map(|number| Key::Version(id, *number));
+        self.changed.extend(runs.chain(versions));
     }
 }
 
-fn timetable(job: &Job) -> Option<Timetable> {
-    let schedule = job.spec.schedule.as_deref()?;
-    // It was checked when the job was taken in.
-    Timetable::parse(schedule, job.spec.time_zone.as_deref()).ok()
-}
-
-impl Job {
-    /// What a scheduled job starts. It gets its number when it is added.
-    fn child(&self, now: Millis) -> Job {
-        let mut spec = (*self.spec).clone();
-        (spec.schedule, spec.time_zone, spec.overlap) = (None, None, false);
-        Job {
-            spec: Arc::new(spec),
-            submitted_at: now,
-            key: String::new(),
-            started_by: Some(self.id),
-            scheduled_to: None,
-            ..self.clone()
-        }
-    }
-}
-
-fn reason(width: usize, index: Index, run: &Run) -> String {
+fn failure_reason(width: usize, index: Index, run: &Run) -> String {
     let last = run.last.as_ref();
     let state = last.map_or("", |last| last.state.as_str());
     let message = last.map_or("", |last| last.message.as_str());

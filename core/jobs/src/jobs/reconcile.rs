@@ -1,12 +1,12 @@
-//! Compares the runs with the tasks that the registry has: after a change of leader, and now and
-//! then, so that nothing that got lost on the way stays so.
+//! Reconciles the runs with the registry's tasks: after a failover, and periodically to repair the
+//! effects of lost calls and events.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use caprock_model::Millis;
 use caprock_model::faults::{self, Fault};
 use caprock_model::task::is_terminal;
-use caprock_model::{Millis, Resources};
 use caprock_proto::mesos::v1::{TaskInfo, TaskState};
 
 use super::Jobs;
@@ -19,166 +19,174 @@ use crate::task::{self, Place};
 pub struct KnownTask {
     pub info: Arc<TaskInfo>,
     pub agent: Agent,
-    /// The newest state.
+    /// The latest state, or `TASK_KILLING` if a kill is pending.
     pub state: TaskState,
-    /// Of the newest status.
+    /// The message of the latest status.
     pub message: String,
     pub launched_at: Millis,
-    /// Since when it runs, if it does.
     pub running_since: Option<Millis>,
     pub healthy: Option<bool>,
 }
 
 impl KnownTask {
-    fn live(self, place: &Place, now: Millis) -> Live {
-        // The master has read them before.
-        let resources = Resources::from_protos(&self.info.resources).unwrap_or_default();
+    fn live(&self, place: &Place, now: Millis) -> Live {
         Live {
-            number: place.number,
-            version: task::version(&self.info),
-            task: self.info.task_id.value.clone(),
-            agent: self.agent,
-            ports: task::ports(&resources),
             state: self.state,
-            launched_at: self.launched_at,
             running_since: self.running_since,
             healthy: self.healthy,
             unreachable_since: (self.state == TaskState::TaskUnreachable).then_some(now),
-            killed: None,
+            killed: (self.state == TaskState::TaskKilling).then_some(Killed::Replaced),
             seen_whole: false,
+            ..task::live(&self.info, place, self.agent.clone(), self.launched_at)
+        }
+    }
+
+    fn end(&self) -> End {
+        End {
+            state: self.state,
+            message: self.message.clone(),
         }
     }
 }
 
 impl Jobs {
-    /// Takes up every task that there is, and ends what is not there any more. No launch may be
-    /// under way.
-    pub fn look(&mut self, now: Millis, tasks: Vec<KnownTask>) {
+    /// Adopts the given tasks and treats all others as lost. No launch may be in flight.
+    pub fn reconcile(&mut self, now: Millis, tasks: Vec<KnownTask>) {
         let mut seen = BTreeSet::new();
-        let mut ended: BTreeMap<(JobId, Index), (Place, KnownTask)> = BTreeMap::new();
-        // Newest first: it is the live one, and an older one is what it replaces.
+        let mut terminal: BTreeMap<(JobId, Index), (Place, KnownTask)> = BTreeMap::new();
         let mut placed: Vec<(Place, KnownTask)> = tasks
             .into_iter()
             .filter_map(|task| Some((task::place(&task.info.task_id.value)?, task)))
             .collect();
+        // The newest task of a run is its live one, and an older one is being replaced.
         placed.sort_by_key(|(place, _)| (place.job, place.index, u32::MAX - place.number));
         for (place, task) in placed {
             if is_terminal(task.state) {
-                ended
-                    .entry((place.job, place.index))
-                    .or_insert((place, task));
+                let run = (place.job, place.index);
+                terminal.entry(run).or_insert((place, task));
             } else {
                 seen.insert(task.info.task_id.value.clone());
-                self.take_up(now, &place, task);
+                self.adopt(now, &place, &task);
             }
         }
-        let gone = self.gone(&seen);
-        for (id, index, task) in gone {
-            let last = ended.get(&(id, index));
-            let last = last.filter(|(_, known)| known.info.task_id.value == task);
-            let end = last.map_or(
-                End {
+        for (id, index, task) in self.missing(&seen) {
+            let end = match terminal.get(&(id, index)) {
+                Some((_, known)) if known.info.task_id.value == task => known.end(),
+                _ => End {
                     state: TaskState::TaskLost,
-                    message: "the master does not know it any more".to_owned(),
+                    message: "the master no longer knows the task".to_owned(),
                 },
-                |(_, known)| end_of(known),
-            );
-            self.take_end(now, id, index, &task, &end);
+            };
+            self.record_end(now, id, index, &task, &end);
         }
-        for ((id, index), (place, task)) in ended {
-            self.take_unseen_end(now, id, index, &place, &task);
+        for (place, task) in terminal.into_values() {
+            self.record_missed_end(now, &place, &task);
         }
-        self.kill_again(now);
+        self.repeat_kills(now);
+        self.review_agents(now);
     }
 
-    fn take_up(&mut self, now: Millis, place: &Place, task: KnownTask) {
+    /// The previous name of [`Jobs::reconcile`].
+    #[doc(hidden)]
+    pub fn look(&mut self, now: Millis, tasks: Vec<KnownTask>) {
+        self.reconcile(now, tasks);
+    }
+
+    fn adopt(&mut self, now: Millis, place: &Place, task: &KnownTask) {
         if faults::is(Fault::LaunchAgain) {
             return;
         }
-        let id = task.info.task_id.value.clone();
-        let Some(job) = self.jobs.get_mut(&place.job) else {
-            return self.kill(&id, &Some(task.agent.id.into()));
+        let (id, index, task_id) = (place.job, place.index, &task.info.task_id.value);
+        let Some(job) = self.jobs.get_mut(&id).filter(|job| !job.phase.is_over()) else {
+            return self.kill(task_id, &task.agent.id);
         };
-        let (is_service, is_over) = (job.is_service(), job.phase.is_over());
-        let Some(run) = job.runs.get_mut(place.index as usize) else {
-            return self.kill(&id, &Some(task.agent.id.into()));
+        let (is_service, spec) = (job.is_service(), Arc::clone(&job.spec));
+        let pin = job.pins.get(index as usize);
+        let is_misplaced = pin.is_some_and(|agent| *agent != task.agent.id);
+        let Some(run) = job.runs.get_mut(index as usize) else {
+            return self.kill(task_id, &task.agent.id);
         };
-        if run.tasks().any(|known| known.task == id) {
+        if let Some(known) = run.tasks_mut().find(|known| known.task == *task_id) {
+            // A task that returns with its agent may send no status update.
+            if known.state == TaskState::TaskUnreachable && task.state != known.state {
+                (known.state, known.unreachable_since) = (task.state, None);
+            }
             return;
         }
         let live = task.live(place, now);
-        // A batch job gave it up while its agent was unreachable.
-        let is_given_up = !is_service && place.number <= run.ended;
-        let is_wanted = !is_over && run.outcome.is_none() && !is_given_up;
-        if is_wanted && run.live.is_none() {
+        // A service can have an old instance that outlives newer attempts.
+        let is_abandoned =
+            place.number <= run.ended && (!is_service || live.unreachable_since.is_some());
+        // With `stop_first`, no replacement may start before a killed instance has exited.
+        let stops_first = spec
+            .service
+            .as_ref()
+            .is_none_or(|service| service.stop_first);
+        if is_abandoned {
+            self.kill(task_id, &task.agent.id);
+        } else if run.outcome.is_some() || is_misplaced || (live.killed.is_some() && !stops_first) {
+            self.stop(id, index, live);
+        } else if run.live.is_none() {
             run.live = Some(live);
-            self.dequeue(place.job, place.index);
-            self.live.insert((place.job, place.index));
-        } else if is_wanted && is_service && run.former.is_none() {
-            run.former = Some(live);
+            self.dequeue(id, index);
+            self.live.insert((id, index));
+        } else if is_service && run.previous.is_none() && live.killed.is_none() {
+            run.previous = Some(live);
+        } else if is_service {
+            self.stop(id, index, live);
         } else {
-            self.kill(&id, &Some(live.agent.id.into()));
+            self.kill(task_id, &task.agent.id);
         }
     }
 
-    /// The tasks that runs are thought to have, and that are not among these.
-    fn gone(&self, seen: &BTreeSet<String>) -> Vec<(JobId, Index, String)> {
-        let mut gone = Vec::new();
+    /// The tasks of runs that are not among `seen`.
+    fn missing(&self, seen: &BTreeSet<String>) -> Vec<(JobId, Index, String)> {
+        let mut missing = Vec::new();
         for job in self.jobs.values().filter(|job| !job.phase.is_over()) {
             for (index, run) in (0..).zip(&job.runs) {
-                let missing = run.tasks().filter(|task| !seen.contains(&task.task));
-                gone.extend(missing.map(|task| (job.id, index, task.task.clone())));
+                let tasks = run.tasks().filter(|task| !seen.contains(&task.task));
+                missing.extend(tasks.map(|task| (job.id, index, task.task.clone())));
             }
         }
-        gone
+        missing
     }
 
-    /// A task has ended, and its end needed no acknowledgement, so nobody says it again.
-    fn take_unseen_end(
-        &mut self,
-        now: Millis,
-        id: JobId,
-        index: Index,
-        place: &Place,
-        task: &KnownTask,
-    ) {
+    /// Records a terminal status that needed no acknowledgement and is therefore not sent again.
+    fn record_missed_end(&mut self, now: Millis, place: &Place, task: &KnownTask) {
+        let (id, index) = (place.job, place.index);
         let Some(run) = self.run_mut(id, index) else {
             return;
         };
-        if place.number <= run.ended || run.outcome.is_some() || run.live.is_some() {
+        if place.number <= run.ended || run.outcome.is_some() {
             return;
         }
-        let live = task.clone().live(place, now);
+        if run.live.is_some() {
+            // The number must not be used again.
+            run.ended = place.number;
+            self.changed.insert(crate::record::Key::Run(id, index));
+            return;
+        }
+        let live = task.live(place, now);
         self.dequeue(id, index);
-        self.task_ended(now, id, index, &live, &end_of(task));
-        self.instance_ended(now, id, index, live.version);
+        self.task_ended(now, id, index, &live, &task.end());
+        self.instance_ended(id, index, live.version);
     }
 
-    /// Whoever was to be killed and still lives is killed again: the call may have been lost.
-    fn kill_again(&mut self, now: Millis) {
-        let cancelling = self
-            .jobs
-            .values()
-            .filter(|job| job.phase == Phase::Cancelling);
-        let ids: Vec<JobId> = cancelling.map(|job| job.id).collect();
-        for id in ids {
-            self.end_runs(id);
-            self.settle(now, id);
-        }
+    /// Repeats the kills that have had no effect yet, because the calls may have been lost.
+    fn repeat_kills(&mut self, now: Millis) {
         let replaced = self.jobs.values().flat_map(|job| job.live());
         let replaced = replaced.filter(|live| live.killed == Some(Killed::Replaced));
         let tasks: Vec<(String, String)> = replaced
             .map(|live| (live.task.clone(), live.agent.id.clone()))
             .collect();
         for (task, agent) in tasks {
-            self.kill(&task, &Some(agent.into()));
+            self.kill(&task, &agent);
         }
-    }
-}
-
-fn end_of(task: &KnownTask) -> End {
-    End {
-        state: task.state,
-        message: task.message.clone(),
+        let cancelling = self.jobs.values();
+        let cancelling = cancelling.filter(|job| job.phase == Phase::Cancelling);
+        let ids: Vec<JobId> = cancelling.map(|job| job.id).collect();
+        for id in ids {
+            self.cancel_runs(now, id);
+        }
     }
 }

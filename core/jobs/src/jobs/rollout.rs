@@ -1,229 +1,223 @@
-//! Services: instances that are well, and updates that replace a few of them at a time.
+//! Replaces the instances of a service that are outdated or on a draining agent.
 //!
-//! The old instance goes on until the new one is well. If new ones fail again and again, the update
-//! is taken back: what it had replaced is replaced by what there was before.
-
-use std::sync::Arc;
+//! An instance keeps serving until its replacement has been healthy for `min_healthy_time`. An
+//! update is rolled back if its instances keep failing or if it misses its `progress_deadline`.
+//! Every decision follows from the current tasks, so a new leader simply continues.
 
 use caprock_model::{DurationMs, Millis};
-use caprock_proto::mesos::v1::TaskState;
 
-use super::{Jobs, Key};
-use crate::job::{Former, Index, Job, JobId, Killed, Live, Phase, Run};
-use crate::spec::Spec;
+use super::{Explainer, Jobs};
+use crate::job::{Index, JobId, Killed, Live, Phase, Run};
+use crate::record::Key;
+use crate::spec::Service;
 
-/// An instance without health checks is well when it has run for so long.
-const WELL_AFTER: DurationMs = DurationMs::from_secs(5);
-/// So often in a row an instance may fail before an update is taken back.
-const FAILURES_MAX: u32 = 3;
+/// An update is rolled back when one instance has failed so many times in a row.
+pub(crate) const FAILURES_MAX: u32 = 3;
+/// Earlier than any clock reading.
+const IMMEDIATELY: Millis = Millis(i64::MIN);
 
 impl Jobs {
-    /// Gives a service or a scheduled job something else to do.
-    pub(super) fn change_spec(&mut self, now: Millis, id: JobId, spec: Arc<Spec>) {
-        let Some(job) = self.jobs.get_mut(&id) else {
-            return;
-        };
-        let before = std::mem::replace(&mut job.spec, spec);
-        self.changed.insert(Key::Job(id));
-        if !job.is_service() {
-            return self.plan_start(id);
-        }
-        if before == job.spec {
-            return;
-        }
-        // An update on top of one that goes on is taken back to what was well.
-        let version = job.version;
-        job.former.get_or_insert(Former {
-            spec: before,
-            version,
-        });
-        job.versions = job.versions.max(version) + 1;
-        (job.version, job.update_failed) = (job.versions, String::new());
-        self.adapt(now, id);
+    /// Has the next tick evaluate a service.
+    pub(super) fn wake_service(&mut self, id: JobId) {
+        self.wake_service_at(id, IMMEDIATELY);
     }
 
-    /// Makes the runs of a service fit its present version.
-    fn adapt(&mut self, now: Millis, id: JobId) {
-        let Some(job) = self.jobs.get_mut(&id) else {
+    fn wake_service_at(&mut self, id: JobId, at: Millis) {
+        let Some(job) = self.jobs.get_mut(&id).filter(|job| job.is_service()) else {
             return;
         };
-        let (width, version) = (job.width(), job.version);
-        let mut surplus = Vec::new();
-        for (index, run) in (0..).zip(&mut job.runs) {
-            (run.failures, run.not_before) = (0, None);
-            let is_back = |former: &mut Live| former.version == version && former.killed.is_none();
-            if index >= width {
-                surplus.extend(run.live.take().into_iter().chain(run.former.take()));
-            } else if let Some(former) = run.former.take_if(is_back) {
-                surplus.extend(run.live.replace(former));
+        let planned = job.progress.wake_at;
+        if planned.is_none_or(|planned| at < planned) {
+            if let Some(planned) = planned {
+                self.rollouts.remove(&(planned, id));
+            }
+            job.progress.wake_at = Some(at);
+            self.rollouts.insert((at, id));
+        }
+    }
+
+    /// Evaluates the services that are due. One that wakes itself again waits for the next tick.
+    pub(super) fn advance_rollouts(&mut self, now: Millis) {
+        let due = self.rollouts.range(..=(now, JobId::MAX));
+        let due: Vec<JobId> = due.map(|(_, id)| *id).collect();
+        self.rollouts = self.rollouts.split_off(&(now + DurationMs(1), 0));
+        for id in due {
+            let Some(job) = self.jobs.get_mut(&id) else {
+                continue;
+            };
+            job.progress.wake_at = None;
+            if let Some(service) = job.spec.service.clone()
+                && job.phase == Phase::Active
+            {
+                self.pin_to_agents(id);
+                self.update_stability(now, id, &service);
+                for index in self.indexes(id) {
+                    self.resolve_replacement(now, id, index);
+                }
+                self.start_replacements(now, id, &service);
+                self.track_progress(now, id, &service);
             }
         }
-        let old_width = job.runs.len();
-        job.runs.resize(width, Run::default());
-        let indexes =
-            (0..u32::try_from(old_width.max(width)).unwrap_or(u32::MAX)).collect::<Vec<_>>();
-        for index in indexes {
-            self.changed.insert(Key::Run(id, index));
-            let has_task = self.run(id, index).is_some_and(|run| run.live.is_some());
-            match has_task {
-                true => self.live.insert((id, index)),
-                false => self.live.remove(&(id, index)),
-            };
-        }
-        for task in surplus {
-            self.kill(&task.task, &Some(task.agent.id.as_str().into()));
-        }
-        self.ready.retain(|(job, _)| *job != id);
-        self.delayed.retain(|(_, job, _)| *job != id);
-        self.enqueue(id);
-        self.roll(now, id);
     }
 
-    /// Goes on with the updates of all services.
-    pub(super) fn roll_services(&mut self, now: Millis) {
-        for id in self.rolling() {
-            self.roll(now, id);
-        }
-    }
-
-    /// The services of which something is to be replaced, or an update may be complete.
-    fn rolling(&self) -> Vec<JobId> {
-        let rolls = |job: &&Job| {
-            let is_open = |run: &Run| {
-                let live = run.live.as_ref();
-                run.former.is_some() || live.is_some_and(|live| live.version != job.version)
-            };
-            let is_active = job.is_service() && job.phase == Phase::Active;
-            is_active && (job.former.is_some() || job.runs.iter().any(is_open))
-        };
-        self.jobs.values().filter(rolls).map(|job| job.id).collect()
-    }
-
-    /// When an instance may have become well that an update waits for.
-    pub(super) fn next_roll(&self, now: Millis) -> Option<Millis> {
-        let rolling = self
-            .rolling()
-            .into_iter()
-            .filter_map(|id| self.jobs.get(&id));
-        let since = rolling.flat_map(|job| {
-            let live = job.runs.iter().filter_map(|run| run.live.as_ref());
-            live.filter_map(|live| live.running_since)
-        });
-        since
-            .map(|since| since + WELL_AFTER)
-            .filter(|at| *at > now)
-            .min()
-    }
-
-    fn roll(&mut self, now: Millis, id: JobId) {
-        let Some(job) = self
-            .jobs
-            .get_mut(&id)
-            .filter(|job| job.phase == Phase::Active)
-        else {
+    fn update_stability(&mut self, now: Millis, id: JobId, service: &Service) {
+        let minimum = service.min_healthy_time;
+        let minimum = minimum.unwrap_or(Service::MIN_HEALTHY_TIME).0;
+        let Some(job) = self.jobs.get_mut(&id) else {
             return;
         };
-        let Some(service) = job.spec.service.clone() else {
+        let mut next = None;
+        for task in job.runs.iter_mut().flat_map(Run::tasks_mut) {
+            if !task.is_healthy() {
+                (task.healthy_since, task.stable) = (None, false);
+                continue;
+            }
+            // The registry does not record when a health check first passed.
+            let started = task.running_since.filter(|_| !task.checked);
+            let started = started.map_or(now, |started| started.min(now));
+            let stable_at = *task.healthy_since.get_or_insert(started) + minimum;
+            task.stable |= stable_at <= now;
+            if !task.stable {
+                next = Some(next.map_or(stable_at, |next: Millis| next.min(stable_at)));
+            }
+        }
+        if let Some(next) = next {
+            self.wake_service_at(id, next);
+        }
+    }
+
+    /// Decides between an instance and its replacement.
+    fn resolve_replacement(&mut self, now: Millis, id: JobId, index: Index) {
+        let Some(version) = self.jobs.get(&id).map(|job| job.version) else {
             return;
         };
-        let version = job.version;
-        let is_well = |live: &Live| is_well(live, service.health.is_some(), now);
-        let runs_well = |run: &Run| run.live.as_ref().is_some_and(is_well);
-        let is_done = |run: &Run| {
+        let Some(run) = self.run(id, index) else {
+            return;
+        };
+        let Some(previous) = &run.previous else {
+            return;
+        };
+        let live = run.live.as_ref();
+        let is_obsolete = |task: &Live| task.version != version || task.draining;
+        if !is_obsolete(previous) && previous.is_healthy() && live.is_none_or(is_obsolete) {
+            // The update was rolled back, or the agent returned, so the instance can stay.
+            self.stop_live(id, index);
+            self.dequeue(id, index);
+            if let Some(run) = self.run_mut(id, index) {
+                (run.live, run.not_before) = (run.previous.take(), None);
+                self.live.insert((id, index));
+            }
+        } else if live.is_some_and(|live| live.stable) {
+            self.stop_previous(id, index);
+        } else if let Some(live) = live.filter(|live| is_obsolete(live)) {
+            if live.is_healthy() && !previous.is_healthy() {
+                self.stop_previous(id, index);
+            } else {
+                self.stop_live(id, index);
+                self.wait_until(id, index, now, now);
+            }
+        }
+    }
+
+    fn start_replacements(&mut self, now: Millis, id: JobId, service: &Service) {
+        let Some(job) = self.jobs.get(&id) else {
+            return;
+        };
+        let is_outdated = |task: &Live| task.version != job.version;
+        let mut candidates = Vec::new();
+        let mut in_flight = 0;
+        for (index, run) in job.used_runs() {
             let live = run.live.as_ref();
-            runs_well(run) && live.is_some_and(|live| live.version == version)
-        };
-        if job.former.is_some() && job.runs.iter().all(is_done) {
-            job.former = None;
-            self.changed.insert(Key::Job(id));
+            let live = live.filter(|live| live.killed.is_none() && run.previous.is_none());
+            let obsolete = live.filter(|live| is_outdated(live) || live.draining);
+            let is_settled = live.is_some_and(|live| live.stable) || obsolete.is_some();
+            let is_serving = is_settled && live.is_some_and(Live::is_healthy);
+            in_flight += usize::from(!is_serving);
+            candidates.extend(obsolete.map(|live| (index, live)));
         }
-        let has_former = |run: &Run| {
-            let former = run.former.as_ref();
-            former.is_some_and(|former| former.killed.is_none())
-        };
-        let runs = (0..).zip(&job.runs);
-        let replaced = runs
-            .clone()
-            .filter(|(_, run)| has_former(run) && runs_well(run));
-        let replaced: Vec<Index> = replaced.map(|(index, _)| index).collect();
-        let is_under_way = |run: &&Run| !runs_well(run);
-        let under_way = job.runs.iter().filter(is_under_way).count();
-        let places = (service.parallel as usize).saturating_sub(under_way);
-        let is_old = |run: &Run| {
-            let live = run.live.as_ref().filter(|_| !has_former(run));
-            live.is_some_and(|live| live.version != version && live.killed.is_none())
-        };
-        // Old instances that are not well go first, and need no place: nothing is lost by it.
-        let (well, others): (Vec<_>, Vec<_>) = runs
-            .filter(|(_, run)| is_old(run))
-            .partition(|(_, run)| runs_well(run));
-        let next = others.into_iter().chain(well.into_iter().take(places));
-        let next: Vec<Index> = next.map(|(index, _)| index).collect();
-        for index in replaced {
-            self.kill_former(id, index);
+        if candidates.is_empty() {
+            return;
         }
-        for index in next {
-            self.replace(now, id, index, service.stop_first);
+        let mut slots = (service.parallel as usize).saturating_sub(in_flight);
+        let cannot_overlap = !self.can_overlap(job);
+        let mut replacements = Vec::new();
+        for (index, live) in candidates {
+            // Stopping first frees nothing that a replacement could use on a draining agent.
+            let stop_first = service.stop_first || (cannot_overlap && !live.draining);
+            // These replacements cost no availability, and a drain has a deadline to meet.
+            let is_free = !live.is_healthy() || (live.draining && !stop_first);
+            if is_free || slots > 0 {
+                slots -= usize::from(!is_free);
+                replacements.push((index, stop_first));
+            }
+        }
+        for (index, stop_first) in replacements {
+            match stop_first {
+                true => self.kill_live(id, index, Killed::Replaced),
+                false => self.start_replacement(now, id, index),
+            }
         }
     }
 
-    fn replace(&mut self, now: Millis, id: JobId, index: Index, stop_first: bool) {
-        if stop_first {
-            return self.kill_run(id, index, Killed::Replaced);
+    /// Queues a new task for a run and keeps its current one until the new one is stable.
+    pub(super) fn start_replacement(&mut self, now: Millis, id: JobId, index: Index) {
+        if let Some(run) = self.run_mut(id, index) {
+            run.previous = run.live.take();
+            self.live.remove(&(id, index));
+            self.wait_until(id, index, now, now);
         }
-        let Some(run) = self.run_mut(id, index) else {
-            return;
-        };
-        run.former = run.live.take();
-        self.live.remove(&(id, index));
-        self.wait_until(id, index, now, now);
     }
 
-    fn kill_former(&mut self, id: JobId, index: Index) {
-        let run = self.run_mut(id, index);
-        let Some(former) = run.and_then(|run| run.former.as_mut()) else {
+    /// Completes an update, or enforces its deadline.
+    fn track_progress(&mut self, now: Millis, id: JobId, service: &Service) {
+        let limit = service.progress_deadline;
+        let limit = limit.unwrap_or(Service::PROGRESS_DEADLINE).0;
+        let Some(job) = self.jobs.get_mut(&id) else {
             return;
         };
-        former.killed = Some(Killed::Replaced);
-        let (task, agent) = (former.task.clone(), former.agent.id.clone());
-        self.kill(&task, &Some(agent.into()));
-    }
-
-    /// An instance of this version has ended. If it was new and has failed again and again, the
-    /// update is taken back.
-    pub(super) fn instance_ended(&mut self, now: Millis, id: JobId, index: Index, version: u32) {
-        let Some(job) = self
-            .jobs
-            .get_mut(&id)
-            .filter(|job| job.phase == Phase::Active)
-        else {
-            return;
-        };
-        let run = job.runs.get(index as usize);
-        let has_failed = run.is_some_and(|run| run.failures >= FAILURES_MAX);
-        if version != job.version || !has_failed {
+        if job.spec.every_agent && !self.hosts_known {
             return;
         }
-        let Some(former) = job.former.take() else {
+        let runs = job.used_runs();
+        let ready = runs.filter(|(_, run)| run.is_ready(job.version)).count();
+        if ready == job.used_runs().count() {
+            (job.progress.since, job.progress.stalled) = (None, false);
+            if job.fallback.take().is_some() {
+                self.changed.insert(Key::Job(id));
+            }
+            let version = job.history.get_mut(&job.version);
+            if let Some(version) = version.filter(|version| !version.deployed) {
+                version.deployed = true;
+                self.changed.insert(Key::Version(id, job.version));
+            }
             return;
-        };
-        let last = run.and_then(|run| run.last.as_ref());
-        let last = last.map_or("", |last| last.message.as_str());
-        job.update_failed = format!("the update was taken back, as new instances fail: {last}");
-        (job.spec, job.version) = (former.spec, former.version);
-        self.changed.insert(Key::Job(id));
-        self.adapt(now, id);
+        }
+        let progress = &mut job.progress;
+        if progress.since.is_none() || ready > progress.ready {
+            (progress.since, progress.ready) = (Some(now), ready);
+        }
+        let deadline = progress.since.unwrap_or(now) + limit;
+        progress.stalled = deadline <= now;
+        if !progress.stalled {
+            self.wake_service_at(id, deadline);
+        } else if job.fallback.is_some() {
+            let job = self.jobs.get(&id);
+            let waiting = job.and_then(|job| Explainer::new(self).why_waiting(job));
+            let cause = waiting.unwrap_or_else(|| "no new instance became healthy".to_owned());
+            self.fail_update(id, &format!("no progress for {limit}: {cause}"));
+        }
     }
-}
 
-fn is_running(live: &Live) -> bool {
-    live.state == TaskState::TaskRunning
-}
-
-/// Whether an instance does what it is for, as far as anybody can tell.
-fn is_well(live: &Live, has_health: bool, now: Millis) -> bool {
-    match has_health {
-        true => is_running(live) && live.healthy == Some(true),
-        false => is_running(live) && live.ran_for(now) >= WELL_AFTER,
+    /// Rolls an update back if the instance that has just exited keeps failing.
+    pub(super) fn instance_ended(&mut self, id: JobId, index: Index, version: u32) {
+        self.wake_service(id);
+        let job = self.jobs.get(&id);
+        let job = job.filter(|job| job.phase == Phase::Active && job.version == version);
+        let run = job.and_then(|job| job.runs.get(index as usize));
+        let run = run.filter(|run| run.failures >= FAILURES_MAX);
+        if let Some(last) = run.and_then(|run| run.last.as_ref()) {
+            let cause = format!("new instances keep failing: {}", last.message);
+            self.fail_update(id, &cause);
+        }
     }
 }

@@ -1,258 +1,306 @@
-//! What users ask for: submit, cancel, another policy.
+//! Submission: validation, the resolution of dependencies, and the lookup of jobs by name.
 
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use caprock_model::Millis;
 
-use super::{Jobs, Key};
+use super::{JOBS_MAX, Jobs, RUNS_MAX};
 use crate::check::{Problem, check};
-use crate::job::{Awaited, Job, JobId, Killed, Outcome, Phase, Run};
+use crate::job::{Dependency, Job, JobId, Phase, Run};
 use crate::queue::Rules;
+use crate::record::Key;
 use crate::spec::Spec;
 
-/// Jobs that are not over, and their runs, at most: every member keeps them in memory.
-const JOBS_MAX: usize = 10_000;
-const RUNS_MAX: usize = 100_000;
-
-/// Jobs that are submitted together: all or none.
+/// Jobs that are accepted or rejected together.
 #[derive(Clone, Debug, Default)]
 pub struct Submission {
     pub specs: Vec<Spec>,
     pub principal: Option<String>,
-    /// The same for every attempt to submit them; empty: each attempt counts.
+    /// The idempotency key. If it is empty, every attempt counts as a new submission.
     pub key: String,
 }
 
-/// Why nothing was done.
+/// Why a request was rejected. A rejected request changes nothing.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     #[error("job '{name}': {problem}")]
     Invalid { name: String, problem: Problem },
-    #[error("there is no job '{0}': 'caprock job list --all' shows them")]
+    #[error("there is no job '{0}': run 'caprock job list --all' to see all jobs")]
     Unknown(String),
     #[error(
-        "job '{name}': after: there is no job '{awaited}' to wait for; submit that one first, or \
-         both in one file"
+        "job '{name}': after: there is no job '{awaited}' to wait for; submit it first, or in the \
+         same command"
     )]
     UnknownAwaited { name: String, awaited: String },
-    #[error("there is a {0} of this name, which it would replace: take another name, or cancel it")]
-    OtherKind(&'static str),
+    /// The request does not apply to the job in its current state.
+    #[error("{0}")]
+    Conflict(String),
     #[error(
-        "there are {jobs} jobs with {runs} tasks that are not over, and no more than {JOBS_MAX} \
-         with {RUNS_MAX} are taken: try again when some have ended"
+        "the queue is full: it holds {jobs} unfinished jobs with {runs} tasks, and the limit is \
+         {JOBS_MAX} jobs with {RUNS_MAX} tasks; try again when some have finished"
     )]
     Full { jobs: usize, runs: usize },
 }
 
+/// The positions of the jobs of a submission, by name.
+type Positions<'a> = BTreeMap<&'a str, Vec<usize>>;
+
 impl Jobs {
-    /// Takes jobs in, and returns their numbers. A service or a scheduled job of a known name
-    /// replaces what that one is to do, and keeps its number.
+    /// Accepts jobs and returns their IDs. A service or a schedule with a known name is updated
+    /// and keeps its ID.
     ///
     /// # Errors
-    /// Nothing was changed.
+    /// See [`Refusal`].
     pub fn submit(&mut self, now: Millis, submission: Submission) -> Result<Vec<JobId>, Refusal> {
+        self.require_enabled()?;
+        if let Some(ids) = self.repeated(&submission) {
+            return Ok(ids);
+        }
         let Submission {
             specs,
             principal,
             key,
         } = submission;
-        let same_key = |job: &&Job| !key.is_empty() && job.key == key;
-        let known: Vec<JobId> = self
-            .jobs
-            .values()
-            .filter(same_key)
-            .map(|job| job.id)
-            .collect();
-        if !known.is_empty() {
-            return Ok(known);
+        let mut positions = Positions::new();
+        for (at, spec) in specs.iter().enumerate() {
+            positions.entry(&spec.name).or_default().push(at);
         }
-        let mut taken: Vec<(String, JobId)> = Vec::new();
+        let ids = self.assign_ids(&specs, &positions)?;
+        let dependencies = (0..specs.len()).map(|at| self.resolve(at, &specs, &ids, &positions));
+        let dependencies: Vec<Vec<Dependency>> = dependencies.collect::<Result<_, _>>()?;
+        if let Some(at) = find_cycle(&ids, &dependencies) {
+            let text = "the dependencies form a cycle, so it could never start; remove one of them";
+            return Err(invalid(&specs[at], "after", text.to_owned()));
+        }
         let mut jobs = Vec::new();
-        let mut last_id = self.common.last_id;
-        for spec in specs {
-            let name = spec.name.clone();
-            check(&spec).map_err(|problem| Refusal::Invalid {
-                name: name.clone(),
-                problem,
-            })?;
-            let after = self.awaited(&spec, &taken)?;
-            let stands = spec.service.is_some() || spec.schedule.is_some();
-            if stands && taken.iter().any(|(taken, _)| *taken == name) {
-                return Err(Refusal::OtherKind("job in the same submission"));
-            }
-            let replaced = self.replaced(&spec)?;
-            let id = replaced.unwrap_or(last_id + 1);
-            last_id = last_id.max(id);
-            taken.push((name, id));
+        for ((spec, id), after) in specs.into_iter().zip(&ids).zip(dependencies) {
             jobs.push(Job {
-                id,
-                phase: match after.is_empty() {
-                    true => Phase::Active,
-                    false => Phase::Blocked,
-                },
-                submitted_at: now,
+                id: *id,
                 principal: principal.clone(),
                 key: key.clone(),
+                phase: match after.iter().any(|one| !self.has_finished(one.job)) {
+                    true => Phase::Blocked,
+                    false => Phase::Active,
+                },
                 after,
-                started_by: None,
-                scheduled_to: spec.schedule.is_some().then_some(now),
-                version: 1,
-                versions: 1,
-                former: None,
-                update_failed: String::new(),
-                ended_at: None,
-                reason: String::new(),
-                runs: Vec::new(),
-                spec: Arc::new(spec),
+                ..Job::new(Arc::new(spec), now)
             });
         }
-        self.check_room(&jobs)?;
+        self.check_admission(&jobs)?;
         for job in jobs {
-            self.take_in(now, job);
+            match self.jobs.contains_key(&job.id) {
+                true => self.resubmit(now, job),
+                false => self.add(now, job),
+            }
         }
-        Ok(taken.into_iter().map(|(_, id)| id).collect())
+        // A dependency may come later in the submission, so all jobs are added first.
+        for id in &ids {
+            self.link_dependencies(*id);
+        }
+        Ok(ids)
     }
 
-    fn check_room(&self, more: &[Job]) -> Result<(), Refusal> {
-        let open = self.jobs.values().filter(|job| !job.phase.is_over());
-        let (mut jobs, mut runs) = (more.len(), 0);
-        for job in open {
-            jobs += 1;
-            runs += job.width();
+    /// The IDs that an earlier attempt with the same idempotency key returned.
+    fn repeated(&self, submission: &Submission) -> Option<Vec<JobId>> {
+        if submission.key.is_empty() {
+            return None;
         }
-        let added: usize = more.iter().map(Job::width).sum();
-        match jobs > JOBS_MAX || runs + added > RUNS_MAX {
-            true => Err(Refusal::Full {
-                jobs: jobs - more.len(),
-                runs,
-            }),
-            false => Ok(()),
+        let mut known: BTreeMap<&str, VecDeque<JobId>> = BTreeMap::new();
+        for job in self.jobs.values().filter(|job| job.key == submission.key) {
+            known.entry(&job.spec.name).or_default().push_back(job.id);
         }
+        let specs = submission.specs.iter();
+        let ids = specs.filter_map(|spec| known.get_mut(spec.name.as_str())?.pop_front());
+        let mut ids: Vec<JobId> = ids.collect();
+        ids.extend(known.into_values().flatten());
+        (!ids.is_empty()).then_some(ids)
     }
 
-    /// The jobs that it waits for. Those of the same submission come first.
-    fn awaited(&self, spec: &Spec, taken: &[(String, JobId)]) -> Result<Vec<Awaited>, Refusal> {
+    fn assign_ids(&self, specs: &[Spec], positions: &Positions<'_>) -> Result<Vec<JobId>, Refusal> {
+        let mut last_id = self.common.last_id;
+        let mut ids = Vec::new();
+        for (at, spec) in specs.iter().enumerate() {
+            check(spec).map_err(|problem| Refusal::Invalid {
+                name: spec.name.clone(),
+                problem,
+            })?;
+            if let Some(field) = spec.newer_field() {
+                self.require_upgraded(&format!("the field '{field}'"))?;
+            }
+            let is_first = positions[spec.name.as_str()].first() == Some(&at);
+            if !is_first && (spec.service.is_some() || spec.schedule.is_some()) {
+                return Err(Refusal::Conflict(format!(
+                    "the name '{}' appears twice in the submission: a service or a schedule needs \
+                     a name of its own",
+                    spec.name
+                )));
+            }
+            let id = self.updated_by(spec)?.unwrap_or(last_id + 1);
+            last_id = last_id.max(id);
+            ids.push(id);
+        }
+        Ok(ids)
+    }
+
+    /// The user of the service or schedule that submitting this specification would update.
+    pub fn user_of_replaced(&self, spec: &Spec) -> Option<&str> {
+        Some(&self.updatable_named(&spec.name)?.spec.user)
+    }
+
+    /// The service or schedule that a specification updates.
+    fn updated_by(&self, spec: &Spec) -> Result<Option<JobId>, Refusal> {
+        let Some(job) = self.updatable_named(&spec.name) else {
+            return Ok(None);
+        };
+        let kind = match job.is_service() {
+            true if spec.service.is_none() => "a service",
+            true if job.spec.every_agent && !spec.every_agent => "a service with 'every_agent'",
+            true if !job.spec.every_agent && spec.every_agent => "a service with a 'count'",
+            false if spec.schedule.is_none() => "a scheduled job",
+            _ => return Ok(Some(job.id)),
+        };
+        Err(Refusal::Conflict(format!(
+            "the name '{}' belongs to {kind} (job {}): choose another name, or cancel that job",
+            spec.name, job.id
+        )))
+    }
+
+    fn updatable_named(&self, name: &str) -> Option<&Job> {
+        let job = self.jobs.get(self.updatable.get(name)?);
+        job.filter(|job| job.is_updatable())
+    }
+
+    /// Resolves the `after` field of one job. A name means the nearest earlier job of the same
+    /// submission, else the next one in it, else the newest job that already exists.
+    fn resolve(
+        &self,
+        at: usize,
+        specs: &[Spec],
+        ids: &[JobId],
+        positions: &Positions<'_>,
+    ) -> Result<Vec<Dependency>, Refusal> {
+        let spec = &specs[at];
         let mut found = Vec::new();
         for text in &spec.after {
             let (name, any) = match text.strip_suffix(":any") {
                 Some(name) => (name.trim(), true),
                 None => (text.trim(), false),
             };
-            let beside = taken.iter().rev().find(|(taken, _)| taken == name);
-            let beside = beside.map(|(_, id)| *id);
-            let known = beside.or_else(|| self.find(name).ok());
-            let job = known.ok_or_else(|| Refusal::UnknownAwaited {
-                name: spec.name.clone(),
-                awaited: name.to_owned(),
-            })?;
-            found.push(Awaited { job, any });
+            let sibling = positions.get(name).and_then(|all| {
+                let (earlier, later) = all.split_at(all.partition_point(|other| *other < at));
+                let next = later.iter().find(|other| **other != at);
+                earlier.last().or(next).copied()
+            });
+            let existing = self.find(name).ok().and_then(|id| self.jobs.get(&id));
+            let (job, other, phase) = match (sibling, existing) {
+                (Some(sibling), _) => (ids[sibling], &specs[sibling], Phase::Active),
+                (None, Some(job)) => (job.id, &*job.spec, job.phase),
+                (None, None) => {
+                    return Err(Refusal::UnknownAwaited {
+                        name: spec.name.clone(),
+                        awaited: name.to_owned(),
+                    });
+                }
+            };
+            let obstacle = match phase {
+                _ if any => None,
+                Phase::Failed => Some("has failed; submit it again, or"),
+                Phase::Cancelling | Phase::Cancelled => Some("was cancelled; submit it again, or"),
+                _ if other.service.is_some() => Some("is a service, which never succeeds;"),
+                _ if other.schedule.is_some() => Some("is a schedule, which never succeeds;"),
+                _ => None,
+            };
+            if let Some(obstacle) = obstacle {
+                let text = format!("job '{name}' {obstacle} remove it from 'after'");
+                return Err(invalid(spec, "after", text));
+            }
+            found.push(Dependency { job, any });
         }
         Ok(found)
     }
 
-    /// The user of the service or scheduled job that submitting this spec would replace.
-    pub fn user_of_replaced(&self, spec: &Spec) -> Option<&str> {
-        let id = self.replaced(spec).ok()??;
-        Some(&self.jobs.get(&id)?.spec.user)
+    fn has_finished(&self, id: JobId) -> bool {
+        self.jobs.get(&id).is_some_and(|job| job.phase.is_over())
     }
 
-    /// The service or scheduled job that this one takes the place of.
-    fn replaced(&self, spec: &Spec) -> Result<Option<JobId>, Refusal> {
-        let standing = |job: &&Job| {
-            let stands = job.is_service() || job.is_scheduled();
-            stands
-                && job.spec.name == spec.name
-                && matches!(job.phase, Phase::Active | Phase::Blocked)
-        };
-        let Some(job) = self.jobs.values().find(standing) else {
-            return Ok(None);
-        };
-        match (
-            job.is_service(),
-            spec.service.is_some(),
-            spec.schedule.is_some(),
-        ) {
-            (true, true, _) | (false, _, true) => Ok(Some(job.id)),
-            (true, ..) => Err(Refusal::OtherKind("service")),
-            (false, ..) => Err(Refusal::OtherKind("scheduled job")),
-        }
-    }
-
-    fn take_in(&mut self, now: Millis, job: Job) {
-        let id = job.id;
-        if let Some(present) = self.jobs.get_mut(&id) {
-            (present.key, present.principal) = (job.key, job.principal);
-            present.scheduled_to = job.scheduled_to;
-            self.changed.insert(Key::Job(id));
-            return self.change_spec(now, id, job.spec);
-        }
-        let id = self.add(job);
-        self.release(now, id);
-    }
-
-    /// Adds a job under the next number.
-    pub(super) fn add(&mut self, mut job: Job) -> JobId {
-        self.common.last_id += 1;
-        job.id = self.common.last_id;
-        job.runs = vec![Run::default(); job.width()];
-        let id = job.id;
-        self.jobs.insert(id, job);
-        self.changed.extend([Key::Common, Key::Job(id)]);
-        self.enqueue(id);
-        self.plan_start(id);
-        id
-    }
-
-    /// The job that a user means: a number, or the name of the newest one that has it.
-    ///
-    /// # Errors
-    /// There is none.
-    pub fn find(&self, text: &str) -> Result<JobId, Refusal> {
-        let number = text.parse::<JobId>().ok();
-        if let Some(id) = number.filter(|id| self.jobs.contains_key(id)) {
-            return Ok(id);
-        }
-        let mut newest = self.jobs.values().rev();
-        let named = newest.find(|job| job.spec.name == text).map(|job| job.id);
-        named.ok_or_else(|| Refusal::Unknown(text.to_owned()))
-    }
-
-    /// Ends a job: what waits never starts, what runs is killed. One that is over stays as it is.
-    ///
-    /// # Errors
-    /// There is none of this name or number.
-    pub fn cancel(&mut self, now: Millis, text: &str) -> Result<JobId, Refusal> {
-        let id = self.find(text)?;
-        let Some(job) = self.jobs.get_mut(&id) else {
-            return Ok(id);
-        };
-        if job.phase.is_over() || job.phase == Phase::Cancelling {
-            return Ok(id);
-        }
-        job.phase = Phase::Cancelling;
-        self.changed.insert(Key::Job(id));
-        self.plan_start(id);
-        self.end_runs(id);
-        self.settle(now, id);
-        Ok(id)
-    }
-
-    /// Kills the tasks of a job, and ends the runs that have none.
-    pub(super) fn end_runs(&mut self, id: JobId) {
-        let width = self.jobs.get(&id).map_or(0, |job| job.runs.len());
-        for index in 0..u32::try_from(width).unwrap_or(u32::MAX) {
-            self.dequeue(id, index);
-            self.kill_run(id, index, Killed::Cancelled);
-            let Some(run) = self.run_mut(id, index) else {
+    fn check_admission(&self, jobs: &[Job]) -> Result<(), Refusal> {
+        let (mut new_jobs, mut added, mut removed) = (0, 0, 0);
+        for job in jobs {
+            added += job.width();
+            let Some(present) = self.jobs.get(&job.id) else {
+                new_jobs += 1;
                 continue;
             };
-            // It is killed if its agent ever comes back.
-            run.former
-                .take_if(|former| former.unreachable_since.is_some());
-            if run.outcome.is_none() && run.tasks().next().is_none() {
-                run.outcome = Some(Outcome::Cancelled);
-                self.changed.insert(Key::Run(id, index));
+            removed += present.runs.len();
+            if job.phase == Phase::Blocked && present.phase == Phase::Active {
+                self.require_upgraded("an update that waits for other jobs")?;
             }
+        }
+        self.check_limits(new_jobs, added.saturating_sub(removed))
+    }
+
+    /// Checks that so many more jobs and runs stay within the limits.
+    pub(super) fn check_limits(&self, more_jobs: usize, more_runs: usize) -> Result<(), Refusal> {
+        let (jobs, runs) = (self.jobs.len() - self.finished.len(), self.unfinished_runs);
+        let exceeds = |present: usize, more: usize, limit| more > 0 && present + more > limit;
+        match exceeds(jobs, more_jobs, JOBS_MAX) || exceeds(runs, more_runs, RUNS_MAX) {
+            true => Err(Refusal::Full { jobs, runs }),
+            false => Ok(()),
+        }
+    }
+
+    pub(super) fn require_enabled(&self) -> Result<(), Refusal> {
+        match self.disabled {
+            Some(_) => Err(Refusal::Conflict(self.trouble.clone())),
+            None => Ok(()),
+        }
+    }
+
+    pub(super) fn require_upgraded(&self, feature: &str) -> Result<(), Refusal> {
+        match self.older_masters {
+            true => Err(Refusal::Conflict(format!(
+                "a master runs an older release that does not support {feature}: try again when \
+                 all masters are upgraded"
+            ))),
+            false => Ok(()),
+        }
+    }
+
+    /// Adds a job under the next ID.
+    pub(super) fn add(&mut self, now: Millis, mut job: Job) {
+        self.common.last_id += 1;
+        let id = self.common.last_id;
+        job.id = id;
+        job.runs = vec![Run::default(); job.width()];
+        self.insert(job);
+        self.changed.extend([Key::Common, Key::Job(id)]);
+        self.record_version(now, id);
+        self.enqueue(id);
+        self.plan_start(id);
+        self.wake_service(id);
+    }
+
+    /// Looks up a job by its ID, or the newest job with a name.
+    ///
+    /// # Errors
+    /// There is no such job.
+    pub fn find(&self, text: &str) -> Result<JobId, Refusal> {
+        let number = text.parse::<JobId>().ok();
+        let number = number.filter(|id| self.jobs.contains_key(id));
+        let id = number.or_else(|| self.names.get(text)?.last().copied());
+        id.ok_or_else(|| Refusal::Unknown(text.to_owned()))
+    }
+
+    /// Looks up the job that a change applies to. Unlike with [`Jobs::find`], the name of a
+    /// schedule means the schedule and not its latest run.
+    ///
+    /// # Errors
+    /// There is no such job.
+    pub fn find_to_change(&self, text: &str) -> Result<JobId, Refusal> {
+        match self.updatable_named(text) {
+            Some(job) => Ok(job.id),
+            None => self.find(text),
         }
     }
 
@@ -269,4 +317,44 @@ impl Jobs {
             self.revive = true;
         }
     }
+}
+
+pub(super) fn invalid(spec: &Spec, field: &'static str, text: String) -> Refusal {
+    Refusal::Invalid {
+        name: spec.name.clone(),
+        problem: Problem { field, text },
+    }
+}
+
+/// The position of a job on a dependency cycle. The search keeps its own stack, because a chain of
+/// dependencies can be as long as the queue.
+fn find_cycle(ids: &[JobId], dependencies: &[Vec<Dependency>]) -> Option<usize> {
+    #[derive(Clone, Copy, PartialEq)]
+    enum Mark {
+        New,
+        OnPath,
+        Done,
+    }
+    let positions: BTreeMap<JobId, usize> = ids.iter().copied().zip(0..).collect();
+    let mut marks = vec![Mark::New; ids.len()];
+    for start in 0..ids.len() {
+        if marks[start] != Mark::New {
+            continue;
+        }
+        let mut path = vec![(start, 0)];
+        while let Some((at, next)) = path.pop() {
+            let Some(dependency) = dependencies[at].get(next) else {
+                marks[at] = Mark::Done;
+                continue;
+            };
+            marks[at] = Mark::OnPath;
+            path.push((at, next + 1));
+            match positions.get(&dependency.job).map(|to| (*to, marks[*to])) {
+                Some((to, Mark::OnPath)) => return Some(to),
+                Some((to, Mark::New)) => path.push((to, 0)),
+                Some((_, Mark::Done)) | None => {}
+            }
+        }
+    }
+    None
 }

@@ -1,5 +1,10 @@
-//! Jobs in a cluster in memory: what is promised, also when the leader dies at any moment.
+//! Tests of the job runner on an in-memory cluster whose leader can die at any moment.
 
+mod lifecycle;
+mod limits;
+mod placement;
+mod records;
+mod rollouts;
 mod world;
 
 use proptest::prelude::*;
@@ -63,7 +68,7 @@ fn jobs_wait_for_those_they_name() {
     });
     world.run(10);
     assert_eq!(world.state(second), State::Blocked);
-    assert_eq!(world.detail(second).summary.reason, "waits for job 1");
+    assert_eq!(world.detail(second).summary.reason, "waiting for job 1");
     world.elect();
     world.run_until_over(second);
     assert_eq!(world.state(second), State::Succeeded);
@@ -77,16 +82,13 @@ fn jobs_wait_for_those_they_name() {
     world.run_until_over(after_all);
     assert_eq!(world.state(after_all), State::Succeeded);
     let reason = world.detail(never).summary.reason;
-    assert_eq!(
-        reason,
-        format!("job {bad} (bad), which has to succeed before, failed")
-    );
+    assert_eq!(reason, format!("its dependency, job {bad} (bad), failed"));
     assert_eq!(world.state(last), State::Failed);
     assert_eq!(world.starts("never") + world.starts("last"), 0);
 }
 
 #[test]
-fn what_is_cancelled_ends_and_never_begins() {
+fn cancel_kills_running_tasks_and_drops_queued_ones() {
     let mut world = World::new(&[2]);
     let id = world.submit("long", "ok 1000", |spec| spec.count = 4);
     world.run(5);
@@ -100,7 +102,7 @@ fn what_is_cancelled_ends_and_never_begins() {
     assert_eq!(
         world.jobs.cancel(world.now, "long"),
         Ok(id),
-        "and again is no mistake"
+        "cancelling is idempotent"
     );
     assert!(world.jobs.cancel(world.now, "unknown").is_err());
 }
@@ -117,7 +119,7 @@ fn a_schedule_starts_jobs_once_each_time_and_catches_up_once() {
     world.elect();
     world.run(60);
     assert_eq!(world.starts("tick"), 4);
-    // Nobody led for ten minutes.
+    // There was no leader for ten minutes.
     world.now += DurationMs::from_secs(600);
     world.elect();
     world.run(10);
@@ -142,7 +144,7 @@ fn a_schedule_does_not_overlap_unless_it_may() {
 }
 
 #[test]
-fn shortest_first_learns_from_former_runs() {
+fn shortest_first_learns_from_earlier_runs() {
     let mut world = World::new(&[1]);
     for (name, command) in [("slow", "ok 50"), ("quick", "ok 5")] {
         let id = world.submit(name, command, |_| {});
@@ -173,7 +175,7 @@ fn shortest_first_learns_from_former_runs() {
 }
 
 #[test]
-fn a_task_of_a_lost_agent_starts_elsewhere_and_does_not_go_on_twice() {
+fn task_on_a_lost_agent_restarts_elsewhere_once() {
     let mut world = World::new(&[1, 1]);
     let id = world.submit("work", "ok 2000", |_| {});
     world.run(5);
@@ -185,7 +187,7 @@ fn a_task_of_a_lost_agent_starts_elsewhere_and_does_not_go_on_twice() {
     assert_eq!(world.starts("work"), 2);
     // The agent comes back, and its task is still there.
     world.lost.clear();
-    world.look();
+    world.reconcile();
     world.run(5);
     let live = world.detail(id).runs[0].clone();
     assert_ne!(live.agent.unwrap().id, agent);
@@ -252,13 +254,13 @@ fn an_update_replaces_one_instance_after_another_and_keeps_all_up() {
     assert_eq!(new.count(), 3);
     assert_eq!(world.started.len(), 6);
     assert!(
-        world.jobs.jobs[&id].former.is_none(),
+        world.jobs.jobs[&id].fallback.is_none(),
         "the update is complete"
     );
 }
 
 #[test]
-fn an_update_that_fails_is_taken_back() {
+fn failing_update_is_rolled_back() {
     let mut world = World::new(&[8]);
     let change = |spec: &mut Spec| {
         service(spec);
@@ -269,7 +271,7 @@ fn an_update_that_fails_is_taken_back() {
     world.submit("web", "fail 1", change);
     world.run(100);
     let detail = world.detail(id);
-    let expected = "the update was taken back, as new instances fail: ended with TASK_FAILED";
+    let expected = "version 2 was rolled back: new instances keep failing: ended with TASK_FAILED";
     assert_eq!(detail.summary.reason, expected);
     assert_eq!(detail.spec.command, "ok 5000");
     assert_eq!(detail.summary.tasks.running, 2);
@@ -314,7 +316,7 @@ fn a_repeated_submission_counts_once() {
 }
 
 #[test]
-fn a_removed_framework_goes_on_as_another_one() {
+fn removed_framework_continues_with_a_new_id() {
     let mut world = World::new(&[1]);
     assert_eq!(world.jobs.framework_id(), "caprock-jobs-1");
     world.jobs.framework_removed(world.now);
@@ -395,14 +397,14 @@ fn clocks_of_leaders_may_differ() {
 }
 
 #[test]
-fn what_a_newer_version_keeps_is_left_alone() {
+fn records_of_newer_releases_are_left_alone() {
     let records = [("new/1", &b"?"[..]), ("job/1/2/3", b"?")];
     assert!(Jobs::restore(Millis(0), records).is_ok());
     let broken = Jobs::restore(Millis(0), [("job/1", &b"?"[..])]).unwrap_err();
     assert!(
         broken
             .to_string()
-            .starts_with("the record 'job/1' of a job cannot be read")
+            .starts_with("cannot read the job record 'job/1'")
     );
 }
 
@@ -419,9 +421,9 @@ fn a_service_on_a_lost_agent_runs_elsewhere_and_can_be_cancelled() {
     world.jobs.cancel(world.now, "web").unwrap();
     world.run(5);
     assert_eq!(world.state(id), State::Cancelled);
-    // The agent comes back with an instance that nobody wants.
+    // The agent comes back with an instance that is no longer wanted.
     world.lost.clear();
-    world.look();
+    world.reconcile();
     world.run(5);
     assert!(world.lives().is_empty(), "{:?}", world.lives());
 }

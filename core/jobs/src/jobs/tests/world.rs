@@ -4,16 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use caprock_model::task::is_terminal;
-use caprock_model::{DurationMs, Millis, Quantities, Resources};
+use caprock_model::{DurationMs, Millis, Quantities, Ranges, Resources};
 use caprock_proto::mesos::v1::scheduler::{Call, call};
 use caprock_proto::mesos::v1::{Offer, TaskInfo, TaskState, TaskStatus};
 
+use crate::cluster::{Host, HostState, Quota};
 use crate::job::Agent;
-use crate::jobs::{Effects, Jobs, KnownTask, Submission};
+use crate::jobs::{Action, Effects, Jobs, KnownTask, Refusal, Submission};
 use crate::view::{Detail, State};
 use crate::{JobId, Spec};
 
-/// A task as the master has it. What it does is in its command: `ok 10` or `fail 3`, with seconds.
+/// A task as the master has it. Its command is `ok`, `fail` or `sick` (never healthy), followed by
+/// its run time in seconds.
 #[derive(Clone, Debug)]
 struct Task {
     info: Arc<TaskInfo>,
@@ -25,14 +27,19 @@ struct Task {
     ends: Option<(Millis, TaskState)>,
     /// The number of the status that is not acknowledged.
     unacknowledged: Option<u64>,
+    killed: bool,
+    healthy: Option<bool>,
 }
 
 pub struct World {
     pub now: Millis,
     pub jobs: Jobs,
-    records: BTreeMap<String, Vec<u8>>,
-    agents: BTreeMap<String, Quantities>,
-    /// Agents that nobody hears of.
+    pub records: BTreeMap<String, Vec<u8>>,
+    pub agents: BTreeMap<String, Host>,
+    pub quota: Quota,
+    /// Offers arrive one agent per second instead of together.
+    pub staggered: bool,
+    /// Unreachable agents.
     pub lost: BTreeSet<String>,
     tasks: BTreeMap<String, Task>,
     offers: BTreeMap<String, String>,
@@ -44,24 +51,33 @@ pub struct World {
     pub dies_after: Option<usize>,
 }
 
-fn spec(name: &str, command: &str) -> Spec {
+pub fn spec(name: &str, command: &str) -> Spec {
     let mut spec = Spec::new(name, command);
     (spec.user, spec.cpus) = ("me".to_owned(), 1.0);
     spec
 }
 
+pub fn host(cpus: u32) -> Host {
+    Host {
+        total: Quantities::parse(&format!("cpus:{cpus};mem:1000000;ports:10")).unwrap(),
+        ports: Ranges::new([(100, 109)]),
+        ..Host::default()
+    }
+}
+
 impl World {
-    /// Agents with so many processors each.
+    /// Agents `a1`, `a2`, ... with these numbers of CPUs, and ten ports each.
     pub fn new(agents: &[u32]) -> Self {
-        let total = |cpus: &u32| Quantities::parse(&format!("cpus:{cpus};mem:100000")).unwrap();
         let agents = (1..)
             .zip(agents)
-            .map(|(n, cpus)| (format!("a{n}"), total(cpus)));
+            .map(|(n, cpus)| (format!("a{n}"), host(*cpus)));
         let mut world = Self {
             now: Millis(1_020_000),
             jobs: Jobs::default(),
             records: BTreeMap::new(),
             agents: agents.collect(),
+            quota: Quota::default(),
+            staggered: false,
             lost: BTreeSet::new(),
             tasks: BTreeMap::new(),
             offers: BTreeMap::new(),
@@ -77,13 +93,68 @@ impl World {
     pub fn submit(&mut self, name: &str, command: &str, change: impl FnOnce(&mut Spec)) -> JobId {
         let mut spec = spec(name, command);
         change(&mut spec);
+        self.submit_all(vec![spec]).unwrap()[0]
+    }
+
+    pub fn submit_all(&mut self, specs: Vec<Spec>) -> Result<Vec<JobId>, Refusal> {
         let submission = Submission {
-            specs: vec![spec],
+            specs,
             ..Submission::default()
         };
-        let ids = self.jobs.submit(self.now, submission).unwrap();
-        self.carry_out();
-        ids[0]
+        let ids = self.jobs.submit(self.now, submission);
+        self.apply_effects();
+        ids
+    }
+
+    pub fn act(&mut self, id: JobId, action: Action) -> Result<JobId, Refusal> {
+        let affected = self.jobs.act(self.now, id, action, "");
+        self.apply_effects();
+        affected
+    }
+
+    pub fn agent(&mut self, id: &str) -> &mut Host {
+        self.agents.get_mut(id).unwrap()
+    }
+
+    pub fn reason(&self, id: JobId) -> String {
+        self.detail(id).summary.reason
+    }
+
+    /// The tasks of a job that are running, pass their check, and are not being killed.
+    pub fn serving(&self, name: &str) -> Vec<&TaskInfo> {
+        let serves = |task: &&Task| {
+            task.info.name == name
+                && task.state == TaskState::TaskRunning
+                && task.healthy != Some(false)
+                && !task.killed
+        };
+        self.tasks
+            .values()
+            .filter(serves)
+            .map(|task| &*task.info)
+            .collect()
+    }
+
+    /// The agents of these tasks, sorted.
+    pub fn places(&self, name: &str) -> Vec<String> {
+        let tasks = self.serving(name).into_iter();
+        let mut agents: Vec<String> = tasks.map(|task| task.agent_id.value.clone()).collect();
+        agents.sort();
+        agents
+    }
+
+    pub fn commands(&self, name: &str) -> Vec<&str> {
+        let tasks = self.serving(name).into_iter();
+        tasks
+            .map(|task| task.command.as_ref().unwrap().value())
+            .collect()
+    }
+
+    fn describe_agents(&mut self) {
+        let hosts = self.agents.clone().into_iter();
+        self.jobs
+            .update_hosts(hosts.map(|(id, host)| (id, Some(host))));
+        self.jobs.set_quota(self.quota.clone());
     }
 
     pub fn detail(&self, id: JobId) -> Detail {
@@ -109,25 +180,25 @@ impl World {
         self.started.iter().filter(own).count()
     }
 
-    /// Another leader begins with what the log and the registry have.
+    /// Fails over to a leader that starts from the log and the registry.
     pub fn elect(&mut self) {
         let records = self.records.iter();
         let records = records.map(|(key, value)| (key.as_str(), value.as_slice()));
         self.jobs = Jobs::restore(self.now, records).unwrap();
-        self.jobs.set_agents(self.agents.clone());
+        self.describe_agents();
         self.jobs.subscribed();
         (self.suppressed, self.dies_after) = (false, None);
         self.offers.clear();
-        self.look();
+        self.reconcile();
         for task in self.tasks.values_mut() {
-            // Agents tell the new leader what nobody has acknowledged.
+            // Agents resend unacknowledged updates to the new leader.
             if task.unacknowledged.is_some() {
                 task.unacknowledged = Some(0);
             }
         }
     }
 
-    pub fn look(&mut self) {
+    pub fn reconcile(&mut self) {
         let known = |task: &Task| KnownTask {
             info: Arc::clone(&task.info),
             agent: Agent {
@@ -136,25 +207,27 @@ impl World {
             },
             state: match self.lost.contains(&task.agent) && !is_terminal(task.state) {
                 true => TaskState::TaskUnreachable,
+                false if task.killed && !is_terminal(task.state) => TaskState::TaskKilling,
                 false => task.state,
             },
             message: task.message.clone(),
             launched_at: task.launched_at,
             running_since: task.running_since,
-            healthy: None,
+            healthy: task.healthy,
         };
         let tasks = self.tasks.values().map(known).collect();
-        self.jobs.look(self.now, tasks);
-        self.carry_out();
+        self.jobs.reconcile(self.now, tasks);
+        self.apply_effects();
     }
 
     /// Lets time pass, second by second.
     pub fn run(&mut self, seconds: usize) {
         for _ in 0..seconds {
             self.now += DurationMs::from_secs(1);
+            self.describe_agents();
             self.run_tasks();
             self.jobs.tick(self.now);
-            self.carry_out();
+            self.apply_effects();
             self.offer();
         }
     }
@@ -169,7 +242,7 @@ impl World {
         panic!("job {id} does not end: {:?}", self.detail(id));
     }
 
-    /// The agent is not heard of any more.
+    /// Marks an agent unreachable.
     pub fn lose(&mut self, agent: &str) {
         self.lost.insert(agent.to_owned());
         let here = self
@@ -181,13 +254,13 @@ impl World {
             let status = status(&id, agent, TaskState::TaskUnreachable, None, "");
             self.jobs.update(self.now, &status);
         }
-        self.carry_out();
+        self.apply_effects();
     }
 
     fn run_tasks(&mut self) {
         let mut news = Vec::new();
         for (id, task) in &mut self.tasks {
-            if self.lost.contains(&task.agent) {
+            if self.lost.contains(&task.agent) || self.agents[&task.agent].silent_since.is_some() {
                 continue;
             }
             let before = task.state;
@@ -210,40 +283,59 @@ impl World {
                 self.serial += 1;
                 task.unacknowledged = Some(self.serial);
                 let uuid = Some(self.serial);
-                news.push(status(id, &task.agent, task.state, uuid, &task.message));
+                let mut status = status(id, &task.agent, task.state, uuid, &task.message);
+                status.healthy = task.healthy.filter(|_| !is_terminal(task.state));
+                news.push(status);
             }
         }
         for status in news {
             self.jobs.update(self.now, &status);
-            self.carry_out();
+            self.apply_effects();
         }
     }
 
-    fn free(&self, agent: &str) -> Quantities {
-        let mut free = self.agents[agent].clone();
-        let here = self.tasks.values().filter(|task| task.agent == agent);
-        for task in here.filter(|task| !is_terminal(task.state)) {
-            free -= &Resources::from_protos(&task.info.resources)
-                .unwrap()
-                .quantities();
-        }
-        free
+    fn used(&self, agent: Option<&str>) -> Resources {
+        let tasks = self.tasks.values().filter(|task| !is_terminal(task.state));
+        let tasks = tasks.filter(|task| agent.is_none_or(|agent| task.agent == agent));
+        let used = tasks.flat_map(|task| task.info.resources.clone());
+        Resources::from_protos(&used.collect::<Vec<_>>()).unwrap()
+    }
+
+    /// What the runner may use of an agent.
+    fn share(&self, agent: &str) -> Resources {
+        let host = &self.agents[agent];
+        let ours = host.total.clone() - &host.foreign;
+        let (cpus, mem) = (ours.get("cpus"), ours.get("mem"));
+        Resources::parse(&format!("cpus:{cpus};mem:{mem};ports:[100-109]"), "*").unwrap()
+    }
+
+    /// Like the allocator, cuts an offer down to what the quota allows.
+    fn free(&self, agent: &str) -> Resources {
+        let free = &self.share(agent) - &self.used(Some(agent));
+        let Some(limit) = self.quota.limits.values().next() else {
+            return free;
+        };
+        let excess = free
+            .cpus()
+            .minus_clamped(limit.minus_clamped(self.used(None).cpus()));
+        &free - &Resources::parse(&format!("cpus:{excess}"), "*").unwrap()
     }
 
     fn offer(&mut self) {
         if self.suppressed {
             return;
         }
-        let agents: Vec<String> = self.agents.keys().cloned().collect();
+        let is_offered = |(id, host): &(&String, &Host)| {
+            !self.lost.contains(*id) && host.state == HostState::Active
+        };
+        let agents = self.agents.iter().filter(is_offered);
+        let mut agents: Vec<String> = agents.map(|(id, _)| id.clone()).collect();
+        if self.staggered {
+            agents = vec![agents.swap_remove((self.now.0 / 1000) as usize % agents.len())];
+        }
         let mut offers = Vec::new();
-        for agent in agents
-            .into_iter()
-            .filter(|agent| !self.lost.contains(agent))
-        {
-            let free = self.free(&agent).to_string().replace("; ", ";");
-            if free == "{}" {
-                continue;
-            }
+        for agent in agents {
+            let free = self.free(&agent);
             self.serial += 1;
             let id = format!("o{}", self.serial);
             self.offers.insert(id.clone(), agent.clone());
@@ -251,15 +343,15 @@ impl World {
                 id: id.into(),
                 agent_id: agent.into(),
                 hostname: "host".to_owned(),
-                resources: Resources::parse(&free, "*").unwrap().to_protos(),
+                resources: free.to_protos(),
                 ..Offer::default()
             });
         }
         self.jobs.offers(self.now, offers);
-        self.carry_out();
+        self.apply_effects();
     }
 
-    fn carry_out(&mut self) {
+    pub fn apply_effects(&mut self) {
         let Effects { records, calls } = self.jobs.take_effects();
         for record in records {
             match record.value.is_empty() {
@@ -302,6 +394,7 @@ impl World {
                     && !is_terminal(task.state)
                 {
                     task.ends = Some((self.now, TaskState::TaskKilled));
+                    task.killed = true;
                 }
             }
             call::Type::Suppress => self.suppressed = true,
@@ -328,7 +421,7 @@ impl World {
                 .unwrap();
             let (how, seconds) = command.split_once(' ').unwrap();
             let state = match how {
-                "ok" => TaskState::TaskFinished,
+                "ok" | "sick" => TaskState::TaskFinished,
                 _ => TaskState::TaskFailed,
             };
             let takes = DurationMs::from_secs(seconds.parse().unwrap());
@@ -340,22 +433,18 @@ impl World {
                 running_since: None,
                 ends: Some((self.now + takes, state)),
                 unacknowledged: None,
+                killed: false,
+                healthy: info.health_check.is_some().then_some(how != "sick"),
                 info: Arc::new(info),
             };
             assert!(
-                self.tasks.insert(id.clone(), task).is_none(),
+                self.tasks.insert(id.clone(), task).is_none()
+                    && self.started.iter().all(|(earlier, _)| *earlier != id),
                 "{id} is launched twice"
             );
             self.started.push((id, command));
         }
-        let total = &self.agents[&agent];
-        let mut used = Quantities::new();
-        let here = self.tasks.values().filter(|task| task.agent == agent);
-        for task in here.filter(|task| !is_terminal(task.state)) {
-            used += &Resources::from_protos(&task.info.resources)
-                .unwrap()
-                .quantities();
-        }
+        let (total, used) = (self.share(&agent), self.used(Some(&agent)));
         assert!(
             total.contains(&used),
             "{agent} is overfull: {used} of {total}"

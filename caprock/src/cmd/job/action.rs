@@ -1,0 +1,45 @@
+//! `caprock job scale`, `restart`, `rollback`, `run`, `pause` and `resume`.
+
+use std::process::ExitCode;
+
+use http::Method;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::{Client, path_of, wait};
+use crate::block_on;
+use crate::cli::QueryFlags;
+use crate::output::{self, Format};
+
+#[derive(Deserialize, Serialize)]
+struct Affected {
+    id: u64,
+}
+
+/// One request, and how to report it.
+pub struct Action<'a> {
+    pub job: &'a str,
+    /// The last segment of the path.
+    pub name: &'static str,
+    pub body: Value,
+    /// Completes "job 7: ".
+    pub outcome: String,
+    pub wait: bool,
+}
+
+pub fn run(action: &Action<'_>, flags: &QueryFlags) -> anyhow::Result<ExitCode> {
+    let client = Client::new(&flags.target);
+    let path = format!("{}/{}", path_of(action.job), action.name);
+    let affected: Affected = block_on(client.send(Method::POST, &path, action.body.to_string()))??;
+    match flags.output {
+        Format::Json => output::print_one(&affected)?,
+        Format::Table => {
+            let line = format!("job {}: {}\n", affected.id, action.outcome);
+            output::write_out(line.as_bytes())?;
+        }
+    }
+    match action.wait {
+        true => wait::until_over(&[affected.id.to_string()], None, &flags.target, |_| Ok(())),
+        false => Ok(ExitCode::SUCCESS),
+    }
+}

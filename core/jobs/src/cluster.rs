@@ -1,0 +1,101 @@
+//! What the job runner knows about agents and quota, beyond the offers that it receives.
+
+use std::collections::BTreeMap;
+
+use caprock_model::{Millis, Name, Quantities, Ranges, Scalar};
+use caprock_proto::mesos::v1::{Attribute, Offer};
+
+/// The pseudo-attribute that holds an agent's host name.
+const HOSTNAME: &str = "hostname";
+
+/// Whether an agent accepts and keeps tasks.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum HostState {
+    #[default]
+    Active,
+    /// It keeps its tasks but accepts no new ones.
+    Inactive,
+    /// Its tasks have to move to other agents.
+    Draining,
+}
+
+/// An agent.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Host {
+    /// Resources available to the runner's role. `ports` is the number of ports.
+    pub total: Quantities,
+    /// The part of `total` that other frameworks use.
+    pub foreign: Quantities,
+    /// Ports that no other framework uses.
+    pub ports: Ranges,
+    /// See [`attributes`].
+    pub attributes: BTreeMap<String, String>,
+    pub state: HostState,
+    /// When the leader lost contact with the agent.
+    pub silent_since: Option<Millis>,
+}
+
+impl Host {
+    /// An active agent with these scalar resources and all ports.
+    pub fn with_resources(mut total: Quantities) -> Self {
+        let ports = Ranges::new([(1, u64::from(u16::MAX))]);
+        if total.get("ports").is_zero() {
+            total.put("ports".into(), Scalar::from_units(u16::MAX.into()));
+        }
+        Self {
+            total,
+            ports,
+            ..Self::default()
+        }
+    }
+
+    /// Describes an agent that is only known from an offer.
+    pub(crate) fn from_offer(offer: &Offer, total: Quantities) -> Self {
+        Self {
+            attributes: attributes(&offer.hostname, &offer.attributes),
+            ..Self::with_resources(total)
+        }
+    }
+
+    pub(crate) fn accepts_tasks(&self) -> bool {
+        self.state == HostState::Active && self.silent_since.is_none()
+    }
+}
+
+/// The values that constraints can match: text and numeric attributes, and `hostname`.
+pub fn attributes(hostname: &str, attributes: &[Attribute]) -> BTreeMap<String, String> {
+    let mut values = BTreeMap::from([(HOSTNAME.to_owned(), hostname.to_owned())]);
+    for attribute in attributes {
+        let text = attribute.text.as_ref().map(|text| text.value.clone());
+        let number = attribute.scalar.map(|scalar| scalar.value.to_string());
+        if let Some(value) = text.or(number) {
+            values.entry(attribute.name.clone()).or_insert(value);
+        }
+    }
+    values
+}
+
+/// The quota limits of the runner's role.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Quota {
+    pub role: String,
+    /// A resource without an entry is unlimited.
+    pub limits: BTreeMap<Name, Scalar>,
+    /// What other frameworks consume of the quota.
+    pub foreign: Quantities,
+}
+
+impl Quota {
+    /// The first limit that `demand` would exceed on top of the runner's own usage.
+    pub(crate) fn exceeded(
+        &self,
+        used: &Quantities,
+        demand: &Quantities,
+    ) -> Option<(&Name, Scalar)> {
+        let mut limits = self.limits.iter().map(|(name, limit)| (name, *limit));
+        limits.find(|(name, limit)| {
+            let needed = demand.of(name);
+            !needed.is_zero() && needed + used.of(name) + self.foreign.of(name) > *limit
+        })
+    }
+}

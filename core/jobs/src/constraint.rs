@@ -1,0 +1,127 @@
+//! Placement constraints such as `rack == r1, r2` and `hostname != db-*`.
+
+use std::collections::BTreeMap;
+
+/// A condition on one attribute of an agent.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Constraint {
+    attribute: String,
+    negated: bool,
+    patterns: Vec<String>,
+}
+
+/// A constraint that cannot be parsed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "invalid constraint '{0}': expected 'ATTRIBUTE == VALUE' or 'ATTRIBUTE != VALUE', such as \
+     'rack == r1, r2' or 'hostname != db-*'"
+)]
+pub(crate) struct InvalidConstraint(String);
+
+impl Constraint {
+    pub fn parse(text: &str) -> Result<Self, InvalidConstraint> {
+        let invalid = || InvalidConstraint(text.to_owned());
+        let (attribute, values, negated) = match (text.split_once("!="), text.split_once("==")) {
+            (Some((attribute, values)), None) => (attribute, values, true),
+            (None, Some((attribute, values))) => (attribute, values, false),
+            _ => return Err(invalid()),
+        };
+        let attribute = attribute.trim().to_owned();
+        let patterns = values.split(',').map(|value| value.trim().to_owned());
+        let patterns: Vec<String> = patterns.collect();
+        // Quotes, lists and operators of other schedulers would otherwise silently match nothing.
+        let is_special = |c: char| c.is_whitespace() || "='\"[]{}|&".contains(c);
+        let is_bad = |word: &String| word.is_empty() || word.contains(is_special);
+        if is_bad(&attribute) || patterns.iter().any(is_bad) {
+            return Err(invalid());
+        }
+        Ok(Self {
+            attribute,
+            negated,
+            patterns,
+        })
+    }
+
+    /// An agent without the attribute matches `!=` only.
+    pub fn matches(&self, attributes: &BTreeMap<String, String>) -> bool {
+        let value = attributes.get(&self.attribute);
+        let is_match = |value: &String| self.patterns.iter().any(|pattern| glob(pattern, value));
+        value.is_some_and(is_match) != self.negated
+    }
+}
+
+/// All constraints of a job.
+#[derive(Clone, Debug)]
+pub(crate) struct Constraints(Option<Vec<Constraint>>);
+
+impl Constraints {
+    /// A constraint that only a newer release can parse matches no agent.
+    pub fn of(texts: &[String]) -> Self {
+        let parsed = texts.iter().map(|text| Constraint::parse(text).ok());
+        Self(parsed.collect())
+    }
+
+    pub fn matches(&self, attributes: &BTreeMap<String, String>) -> bool {
+        let all = self.0.as_ref();
+        all.is_some_and(|all| all.iter().all(|one| one.matches(attributes)))
+    }
+}
+
+/// Matches `text` against a pattern in which `*` stands for any characters.
+fn glob(pattern: &str, text: &str) -> bool {
+    let mut parts = pattern.split('*');
+    let Some(mut rest) = parts.next().and_then(|first| text.strip_prefix(first)) else {
+        return false;
+    };
+    let Some(last) = parts.next_back() else {
+        return rest.is_empty();
+    };
+    for part in parts {
+        match rest.split_once(part) {
+            Some((_, after)) => rest = after,
+            None => return false,
+        }
+    }
+    rest.ends_with(last)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn constraints_match_lists_and_wildcards() {
+        let agent = [("rack", "r1"), ("hostname", "web-7.example")];
+        let agent = BTreeMap::from(agent.map(|(name, value)| (name.into(), value.into())));
+        for (text, expected) in [
+            ("rack == r1", true),
+            ("rack==r2, r1", true),
+            ("rack == r", false),
+            ("rack != r1, r2", false),
+            ("hostname == web-*.example", true),
+            ("hostname == *7*7*", false),
+            ("rack == r1*1", false),
+            ("rack == *", true),
+            ("zone == *", false),
+            ("zone != a", true),
+        ] {
+            let matches = Constraint::parse(text).unwrap().matches(&agent);
+            assert_eq!(matches, expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn syntax_of_other_schedulers_is_rejected() {
+        for text in [
+            "rack",
+            "rack=a",
+            "rack:LIKE:a",
+            "a == 'b'",
+            "a == [b]",
+            "a ==",
+            "a === b",
+        ] {
+            assert!(Constraint::parse(text).is_err(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,188 @@
+//! Requests that change an existing job: cancel, scale, restart, roll back, run, pause and resume.
+
+use std::sync::Arc;
+
+use caprock_model::Millis;
+
+use super::submit::invalid;
+use super::{Jobs, Refusal, linked};
+use crate::check::check;
+use crate::job::{JobId, Killed, Outcome, Phase};
+use crate::record::Key;
+use crate::spec::Spec;
+
+/// A change to a service or a schedule.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Action {
+    /// Sets the number of instances of a service.
+    Scale(u32),
+    /// Replaces all instances of a service in a rolling update.
+    Restart,
+    /// Returns a service to a version; by default to the last deployed one that differs.
+    Rollback(Option<u32>),
+    /// Starts a run of a schedule now.
+    Run,
+    /// Stops a schedule from starting runs.
+    Pause,
+    /// Undoes `Pause`. Missed runs are not started.
+    Resume,
+}
+
+impl Jobs {
+    /// Applies an action. Returns the ID of the job, or for [`Action::Run`] that of the new run.
+    /// Repeating the call with the same non-empty `key` has no further effect.
+    ///
+    /// # Errors
+    /// The job does not exist, or the action does not apply to it.
+    pub fn act(
+        &mut self,
+        now: Millis,
+        id: JobId,
+        action: Action,
+        key: &str,
+    ) -> Result<JobId, Refusal> {
+        self.require_enabled()?;
+        let job = self.jobs.get(&id);
+        let job = job.ok_or_else(|| Refusal::Unknown(id.to_string()))?;
+        let (applies, kind) = match action {
+            Action::Scale(_) | Action::Restart | Action::Rollback(_) => {
+                (job.is_service(), "service")
+            }
+            Action::Run | Action::Pause | Action::Resume => (job.is_scheduled(), "schedule"),
+        };
+        if !applies || job.phase != Phase::Active {
+            let name = &job.spec.name;
+            return Err(Refusal::Conflict(format!(
+                "job {id} ({name}) is not an active {kind}: see 'caprock job status {id}'"
+            )));
+        }
+        let mut newest = self.jobs.values().rev();
+        if !key.is_empty()
+            && let Some(done) = newest.find(|other| other.action_key == key)
+        {
+            return Ok(done.id);
+        }
+        let spec = Arc::clone(&job.spec);
+        let mut affected = id;
+        match action {
+            Action::Scale(count) => self.scale(now, id, &spec, count)?,
+            Action::Restart => self.start_version(now, id, spec),
+            Action::Rollback(version) => self.roll_back_to(now, id, version)?,
+            Action::Run => {
+                let failed = |why| Refusal::Conflict(format!("cannot start a run: {why}"));
+                affected = self.start_run(now, id).map_err(failed)?;
+            }
+            Action::Pause => {
+                self.require_upgraded("paused schedules")?;
+                self.set_paused(now, id, true);
+            }
+            Action::Resume => self.set_paused(now, id, false),
+        }
+        if let Some(job) = self.jobs.get_mut(&affected) {
+            key.clone_into(&mut job.action_key);
+            self.changed.insert(Key::Job(affected));
+        }
+        Ok(affected)
+    }
+
+    /// The users as whom a job runs before and after a change, for access checks. A job whose
+    /// record is corrupt counts as root's.
+    pub fn users_of(&self, id: JobId, action: Option<Action>) -> Vec<String> {
+        let Some(job) = self.jobs.get(&id) else {
+            return vec!["root".to_owned()];
+        };
+        let target = match action {
+            Some(Action::Rollback(version)) => job.rollback_target(version),
+            _ => None,
+        };
+        let specs = [&*job.spec].into_iter().chain(target);
+        specs.map(|spec| spec.user.clone()).collect()
+    }
+
+    fn scale(&mut self, now: Millis, id: JobId, spec: &Spec, count: u32) -> Result<(), Refusal> {
+        if spec.every_agent {
+            let text = "a service with 'every_agent' cannot be scaled; change its constraints";
+            return Err(invalid(spec, "count", text.to_owned()));
+        }
+        let scaled = spec.with_count(count);
+        check(&scaled).map_err(|problem| invalid(spec, problem.field, problem.text))?;
+        if count == 0 {
+            self.require_upgraded("scaling to zero")?;
+        }
+        self.check_limits(0, count.saturating_sub(spec.count) as usize)?;
+        if let Some(pending) = self.jobs.get_mut(&id).and_then(|job| job.pending.as_mut()) {
+            *pending = Arc::new(pending.with_count(count));
+        }
+        self.update_service(now, id, Arc::new(scaled));
+        Ok(())
+    }
+
+    fn set_paused(&mut self, now: Millis, id: JobId, paused: bool) {
+        let job = self.jobs.get_mut(&id);
+        if let Some(job) = job.filter(|job| job.schedule.paused != paused) {
+            job.schedule.paused = paused;
+            job.scheduled_to = job.scheduled_to.max(Some(now));
+            self.plan_start(id);
+        }
+    }
+
+    /// Cancels a job: queued tasks never start and running ones are killed. A finished job is
+    /// left as it is. A schedule that is given by name is cancelled with its unfinished runs.
+    ///
+    /// # Errors
+    /// There is no such job.
+    pub fn cancel(&mut self, now: Millis, text: &str) -> Result<JobId, Refusal> {
+        let id = self.find_to_cancel(text)?;
+        self.cancel_id(now, id, text.parse::<JobId>().is_err());
+        Ok(id)
+    }
+
+    /// Like [`Jobs::find_to_change`], but also finds a job whose record is corrupt.
+    ///
+    /// # Errors
+    /// There is no such job.
+    pub fn find_to_cancel(&self, text: &str) -> Result<JobId, Refusal> {
+        let is_corrupt = |id: &JobId| self.disabled.iter().any(|all| all.contains_key(id));
+        let corrupt = text.parse().ok().filter(is_corrupt);
+        corrupt.map_or_else(|| self.find_to_change(text), Ok)
+    }
+
+    /// Cancels a job and, if `with_runs` is set, the unfinished runs of a schedule.
+    pub fn cancel_id(&mut self, now: Millis, id: JobId, with_runs: bool) {
+        let runs = linked(&self.children, id).filter(|_| with_runs);
+        let ids: Vec<JobId> = runs.chain([id]).collect();
+        for id in ids {
+            if self.disabled.is_some() {
+                self.cancel_while_disabled(id);
+                continue;
+            }
+            let Some(job) = self.jobs.get_mut(&id) else {
+                continue;
+            };
+            if job.phase.is_over() || job.phase == Phase::Cancelling {
+                continue;
+            }
+            job.phase = Phase::Cancelling;
+            self.changed.insert(Key::Job(id));
+            self.plan_start(id);
+            self.cancel_runs(now, id);
+        }
+    }
+
+    /// Kills the tasks of a cancelled job and finishes the runs that have none.
+    pub(super) fn cancel_runs(&mut self, now: Millis, id: JobId) {
+        for index in self.indexes(id) {
+            self.dequeue(id, index);
+            self.kill_live(id, index, Killed::Cancelled);
+            self.stop_previous(id, index);
+            if let Some(run) = self.run_mut(id, index)
+                && run.outcome.is_none()
+                && run.live.is_none()
+            {
+                (run.outcome, run.not_before) = (Some(Outcome::Cancelled), None);
+                self.changed.insert(Key::Run(id, index));
+            }
+        }
+        self.settle(now, id);
+    }
+}

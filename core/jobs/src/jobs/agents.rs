@@ -1,0 +1,170 @@
+//! Reacts to changes of agents: lost contact, drains, and services that run on every agent.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use caprock_model::{DurationMs, Millis, Quantities};
+use caprock_proto::mesos::v1::TaskState;
+
+use super::Jobs;
+use super::end::End;
+use crate::check::COUNT_MAX;
+use crate::cluster::{Host, HostState, Quota};
+use crate::constraint::Constraints;
+use crate::job::{Index, Job, JobId, Live, Outcome, Phase};
+use crate::record::Key;
+
+/// The defaults of `lost_after`.
+const LOST_AFTER: DurationMs = DurationMs::from_secs(10 * 60);
+const SERVICE_LOST_AFTER: DurationMs = DurationMs::from_secs(60);
+
+impl Jobs {
+    /// Replaces all agents with active ones that have these resources and no attributes.
+    pub fn set_agents(&mut self, agents: BTreeMap<String, Quantities>) {
+        let removed = self.hosts.keys().filter(|id| !agents.contains_key(*id));
+        let removed: Vec<_> = removed.map(|id| (id.clone(), None)).collect();
+        let present = agents.into_iter();
+        let present = present.map(|(id, total)| (id, Some(Host::with_resources(total))));
+        self.update_hosts(present.chain(removed));
+    }
+
+    /// Adds, changes or removes agents. The first call has to list all of them.
+    pub fn update_hosts(&mut self, changes: impl IntoIterator<Item = (String, Option<Host>)>) {
+        self.hosts_changed |= !std::mem::replace(&mut self.hosts_known, true);
+        for (id, host) in changes {
+            self.hosts_changed |= match (self.hosts.get(&id), &host) {
+                (Some(old), Some(new)) => {
+                    (old.state, old.silent_since) != (new.state, new.silent_since)
+                        || old.attributes != new.attributes
+                }
+                (old, new) => old.is_some() != new.is_some(),
+            };
+            match host {
+                Some(host) => self.hosts.insert(id, host),
+                None => self.hosts.remove(&id),
+            };
+        }
+    }
+
+    /// Sets the quota of the runner's role.
+    pub fn set_quota(&mut self, quota: Quota) {
+        self.quota = quota;
+    }
+
+    /// Copies the state of each agent to its tasks, and replaces the tasks that are lost.
+    pub(super) fn review_agents(&mut self, now: Millis) {
+        (self.hosts_changed, self.next_lost) = (false, None);
+        let with_tasks = self.live.iter().map(|(id, _)| *id);
+        let ids: BTreeSet<JobId> = with_tasks.chain(self.services.iter().copied()).collect();
+        for id in ids {
+            for index in self.indexes(id) {
+                self.review_run(now, id, index);
+            }
+            self.wake_service(id);
+            self.settle(now, id);
+        }
+    }
+
+    fn review_run(&mut self, now: Millis, id: JobId, index: Index) {
+        let Some(job) = self.jobs.get_mut(&id) else {
+            return;
+        };
+        let timeout = lost_after(job);
+        let keeps_lost = job.is_service() && job.phase == Phase::Active && !job.spec.every_agent;
+        let Some(run) = job.runs.get_mut(index as usize) else {
+            return;
+        };
+        for task in run.tasks_mut() {
+            let host = self.hosts.get(&task.agent.id);
+            task.silent_since = host.and_then(|host| host.silent_since);
+            task.draining = host.is_some_and(|host| host.state == HostState::Draining);
+        }
+        // A killed task on a lost agent is killed again if the agent returns.
+        let is_lost = |task: &mut Live| task.lost_since().is_some();
+        let lost = run.stopping.extract_if(.., is_lost).map(|task| task.number);
+        if let Some(number) = lost.max().filter(|number| *number > run.ended) {
+            run.ended = number;
+            self.changed.insert(Key::Run(id, index));
+        }
+        let Some(since) = run.live.as_ref().and_then(Live::lost_since) else {
+            return;
+        };
+        let deadline = since + timeout;
+        if now < deadline {
+            self.next_lost = Some(self.next_lost.map_or(deadline, |at| at.min(deadline)));
+        } else if keeps_lost && run.previous.is_none() {
+            self.start_replacement(now, id, index);
+        } else if let Some(live) = run.live.take() {
+            self.live.remove(&(id, index));
+            self.kill(&live.task, &live.agent.id);
+            let end = End {
+                state: TaskState::TaskUnreachable,
+                message: format!("its agent was unreachable for {timeout}"),
+            };
+            self.task_ended(now, id, index, &live, &end);
+        }
+    }
+
+    /// Gives a service with `every_agent` one run for each matching agent.
+    pub(super) fn pin_to_agents(&mut self, id: JobId) {
+        let Some(job) = self.jobs.get(&id) else {
+            return;
+        };
+        if !job.spec.every_agent || !self.hosts_known {
+            return;
+        }
+        let constraints = Constraints::of(&job.spec.constraints);
+        let mut pins = job.pins.clone();
+        for (agent, run) in pins.iter_mut().zip(&job.runs) {
+            let keeps = self.hosts.get(agent.as_str()).is_some_and(|host| {
+                let keeps_task = run.live.is_some() && host.state != HostState::Draining;
+                constraints.matches(&host.attributes) && (host.accepts_tasks() || keeps_task)
+            });
+            if !keeps {
+                agent.clear();
+            }
+        }
+        let pinned: BTreeSet<String> = pins.iter().cloned().collect();
+        let mut unpinned = self.hosts.iter().filter_map(|(agent, host)| {
+            let is_wanted = host.accepts_tasks() && constraints.matches(&host.attributes);
+            (is_wanted && !pinned.contains(agent)).then(|| agent.clone())
+        });
+        for pin in pins.iter_mut().filter(|pin| pin.is_empty()) {
+            *pin = unpinned.next().unwrap_or_default();
+        }
+        let room = (COUNT_MAX as usize).saturating_sub(pins.len());
+        pins.extend(unpinned.take(room));
+        if pins != job.pins {
+            self.repin(id, &pins);
+        }
+    }
+
+    fn repin(&mut self, id: JobId, pins: &[String]) {
+        let Some(job) = self.jobs.get_mut(&id) else {
+            return;
+        };
+        let old = std::mem::replace(&mut job.pins, pins.to_vec());
+        self.changed.insert(Key::Job(id));
+        for (index, (old, new)) in (0..).zip(old.iter().zip(pins)) {
+            if old == new {
+                continue;
+            }
+            self.dequeue(id, index);
+            self.stop_live(id, index);
+            self.stop_previous(id, index);
+            if let Some(run) = self.run_mut(id, index) {
+                (run.failures, run.not_before) = (0, None);
+                run.outcome = new.is_empty().then_some(Outcome::Cancelled);
+                self.changed.insert(Key::Run(id, index));
+            }
+        }
+        self.resize(id);
+    }
+}
+
+fn lost_after(job: &Job) -> DurationMs {
+    match (job.spec.lost_after, job.is_service()) {
+        (Some(timeout), _) => timeout.0,
+        (None, true) => SERVICE_LOST_AFTER,
+        (None, false) => LOST_AFTER,
+    }
+}

@@ -1,0 +1,121 @@
+//! Explains why a queued run does not start.
+
+use std::cell::{OnceCell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+
+use caprock_model::{Quantities, Ranges};
+
+use super::placement::Usage;
+use super::{Jobs, runs_of};
+use crate::cluster::Host;
+use crate::constraint::Constraints;
+use crate::job::Job;
+use crate::task;
+
+/// Jobs with equal values here wait for the same reason.
+type Shape = (Quantities, Ranges, Vec<String>);
+
+/// Explains any number of jobs, and examines the agents once for each shape of job.
+pub(crate) struct Explainer<'a> {
+    jobs: &'a Jobs,
+    usage: OnceCell<Usage<'a>>,
+    known: RefCell<BTreeMap<Shape, String>>,
+}
+
+impl<'a> Explainer<'a> {
+    pub fn new(jobs: &'a Jobs) -> Self {
+        Self {
+            jobs,
+            usage: OnceCell::new(),
+            known: RefCell::default(),
+        }
+    }
+
+    /// Why the runner can launch nothing at all.
+    pub fn trouble(&self) -> Option<String> {
+        Some(self.jobs.trouble.clone()).filter(|trouble| !trouble.is_empty())
+    }
+
+    /// None if the job has no run that is ready to start.
+    pub fn why_waiting(&self, job: &Job) -> Option<String> {
+        let (_, index) = self.jobs.ready.range(runs_of(job.id)).next()?;
+        if let Some(trouble) = self.trouble() {
+            return Some(trouble);
+        }
+        let spec = &job.spec;
+        if self.jobs.free_slots(job) == 0 {
+            return Some(format!("max_running allows {} at a time", spec.max_running));
+        }
+        let shape = (
+            task::demand(spec),
+            task::fixed_ports(spec),
+            spec.constraints.clone(),
+        );
+        if spec.one_per_agent || spec.every_agent {
+            return Some(self.examine(job, job.pins.get(*index as usize), &shape));
+        }
+        let mut known = self.known.borrow_mut();
+        let reason = known.entry(shape);
+        let reason = reason.or_insert_with_key(|shape| self.examine(job, None, shape));
+        Some(reason.clone())
+    }
+
+    /// Applies one condition after the other, and names the first that leaves no agent.
+    fn examine(&self, job: &Job, pin: Option<&String>, shape: &Shape) -> String {
+        let (demand, ports, constraints) = shape;
+        let usage = self.usage.get_or_init(|| Usage::of(self.jobs));
+        let mut hosts: Vec<(&String, &Host)> = self.jobs.hosts.iter().collect();
+        let mut leaves_none = |keep: &dyn Fn(&String, &Host) -> bool| {
+            hosts.retain(|(agent, host)| keep(agent, host));
+            hosts.is_empty()
+        };
+        if leaves_none(&|agent, _| pin.is_none_or(|pin| pin == agent)) {
+            return "there is no agent".to_owned();
+        }
+        let parsed = Constraints::of(constraints);
+        if leaves_none(&|_, host| parsed.matches(&host.attributes)) {
+            let constraints = constraints.join("' and '");
+            return format!("no agent matches the constraints '{constraints}'");
+        }
+        if leaves_none(&|_, host| host.total.contains(demand)) {
+            return format!("no agent is large enough for {demand}");
+        }
+        if leaves_none(&|_, host| host.accepts_tasks()) {
+            return "every suitable agent is draining, deactivated or unreachable".to_owned();
+        }
+        if job.spec.one_per_agent {
+            let occupied: BTreeSet<&String> = job.live().map(|live| &live.agent.id).collect();
+            if leaves_none(&|agent, _| !occupied.contains(agent)) {
+                return "every suitable agent already runs one task (one_per_agent)".to_owned();
+            }
+        }
+        if leaves_none(&|agent, host| usage.has_ports(agent, host, ports)) {
+            return format!(
+                "no agent has the ports {ports} free; they must be within an agent's 'ports' \
+                 resource"
+            );
+        }
+        let quota = &self.jobs.quota;
+        if let Some((name, limit)) = quota.exceeded(&usage.total.all, demand) {
+            let used = usage.total.all.of(name) + quota.foreign.of(name);
+            return format!(
+                "the quota of role '{}' limits {name} to {limit}: {used} in use, {} needed",
+                quota.role,
+                demand.of(name)
+            );
+        }
+        let mut lacking = BTreeSet::new();
+        for (agent, host) in hosts {
+            let (free, _) = usage.free_on(agent, host);
+            if free.contains(demand) {
+                return "waiting for earlier jobs in the queue, or for an offer".to_owned();
+            }
+            let short = demand
+                .iter()
+                .filter(|(name, amount)| free.of(name) < *amount);
+            lacking.extend(short.map(|(name, _)| name.as_str()));
+        }
+        let lacking = Vec::from_iter(lacking).join(", ");
+        format!("no agent has room for {demand}: not enough free {lacking}")
+    }
+}

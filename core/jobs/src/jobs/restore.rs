@@ -1,0 +1,123 @@
+//! Builds the state from the records in the log.
+
+use std::collections::BTreeMap;
+
+use caprock_model::Millis;
+
+use super::{Common, Jobs, Learnt};
+use crate::job::{Job, JobId, Phase, Run, Version};
+use crate::record::{Key, Stored};
+
+/// A record that cannot be read.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("cannot read the job record '{key}': {reason}")]
+pub struct RestoreError {
+    key: String,
+    reason: String,
+}
+
+impl Jobs {
+    /// Restores the stored state. [`Jobs::reconcile`] adds the live tasks.
+    ///
+    /// # Errors
+    /// A record is corrupt.
+    pub fn restore<'a>(
+        now: Millis,
+        records: impl IntoIterator<Item = (&'a str, &'a [u8])>,
+    ) -> Result<Self, RestoreError> {
+        let mut jobs = Self::default();
+        for (key, value) in sorted(records) {
+            jobs.load_record(now, &key, value)
+                .map_err(|error| RestoreError {
+                    key: key.text(),
+                    reason: error.to_string(),
+                })?;
+        }
+        let unfinished = jobs.jobs.values().filter(|job| !job.phase.is_over());
+        let ids: Vec<JobId> = unfinished.map(|job| job.id).collect();
+        for id in ids {
+            jobs.link_dependencies(id);
+            jobs.enqueue(id);
+            jobs.plan_start(id);
+            jobs.wake_service(id);
+        }
+        Ok(jobs)
+    }
+
+    /// Restores the state for a runner that only lists and cancels jobs. It evaluates no
+    /// dependency, schedule or rollout and skips corrupt records, so that an operator can remove a
+    /// job that breaks the runner. `reason` is shown to users.
+    pub fn restore_disabled<'a>(
+        now: Millis,
+        records: impl IntoIterator<Item = (&'a str, &'a [u8])>,
+        reason: String,
+    ) -> Self {
+        let mut jobs = Self::default();
+        let mut corrupt: BTreeMap<JobId, Vec<Key>> = BTreeMap::new();
+        for (key, value) in sorted(records) {
+            if jobs.load_record(now, &key, value).is_err()
+                && let Key::Job(id) | Key::Run(id, _) | Key::Version(id, _) = key
+            {
+                corrupt.entry(id).or_default().push(key);
+            }
+        }
+        // Nothing is written unless a job is cancelled.
+        jobs.changed.clear();
+        (jobs.disabled, jobs.trouble) = (Some(corrupt), reason);
+        jobs
+    }
+
+    /// Marks a job as cancelled and deletes its corrupt records. The runner kills its tasks and
+    /// fails its dependents when it is enabled again.
+    pub(super) fn cancel_while_disabled(&mut self, id: JobId) {
+        let corrupt = self.disabled.as_mut().and_then(|all| all.remove(&id));
+        self.changed.extend(corrupt.into_iter().flatten());
+        if let Some(job) = self.jobs.get_mut(&id).filter(|job| !job.phase.is_over()) {
+            job.phase = Phase::Cancelling;
+            self.changed.insert(Key::Job(id));
+        }
+    }
+
+    fn load_record(&mut self, now: Millis, key: &Key, value: &[u8]) -> serde_json::Result<()> {
+        match key {
+            Key::Common => self.common = Common::decode(value)?,
+            Key::Job(id) => {
+                let job = Job::decode(value)?;
+                // Versions that the migration derived have no records yet.
+                let migrated = job.history.keys();
+                self.changed
+                    .extend(migrated.map(|number| Key::Version(*id, *number)));
+                self.insert(job);
+            }
+            Key::Run(id, index) => match self.run_mut(*id, *index) {
+                Some(run) => {
+                    *run = Run::decode(value)?;
+                    run.limit_backoff(now);
+                }
+                None => self.delete_orphan(key),
+            },
+            Key::Version(id, number) => match self.jobs.get_mut(id) {
+                Some(job) => {
+                    job.history.insert(*number, Version::decode(value)?);
+                    self.changed.remove(key);
+                }
+                None => self.delete_orphan(key),
+            },
+            Key::Learnt(name) => {
+                self.learnt.insert(name.clone(), Learnt::decode(value)?);
+            }
+        }
+        Ok(())
+    }
+
+    /// An older leader deletes a job without the records that it does not know.
+    fn delete_orphan(&mut self, key: &Key) {
+        self.changed.insert(key.clone());
+    }
+}
+
+/// Puts jobs before their runs and versions. Keys of newer releases are left untouched.
+fn sorted<'a>(records: impl IntoIterator<Item = (&'a str, &'a [u8])>) -> BTreeMap<Key, &'a [u8]> {
+    let known = |(key, value)| Some((Key::parse(key)?, value));
+    records.into_iter().filter_map(known).collect()
+}

@@ -1,0 +1,100 @@
+//! Scheduled jobs: starting their runs, and recording the runs that are skipped or fail.
+
+use std::sync::Arc;
+
+use caprock_model::Millis;
+
+use super::{Jobs, linked};
+use crate::cron::Timetable;
+use crate::job::{Job, JobId, Phase};
+use crate::record::Key;
+
+impl Jobs {
+    /// Computes the next start of a schedule.
+    pub(super) fn plan_start(&mut self, id: JobId) {
+        let Some(job) = self.jobs.get_mut(&id) else {
+            return;
+        };
+        if let Some(planned) = job.next_start.take() {
+            self.starts.remove(&(planned, id));
+        }
+        if job.phase == Phase::Active && !job.schedule.paused {
+            job.next_start = timetable(job).and_then(|times| times.after(job.scheduled_to?));
+            self.starts.extend(job.next_start.map(|next| (next, id)));
+        }
+    }
+
+    /// Starts the schedules that are due. Several missed times lead to one run.
+    pub(super) fn start_scheduled(&mut self, now: Millis) {
+        while let Some((at, id)) = self.starts.first().copied()
+            && at <= now
+        {
+            self.starts.pop_first();
+            let started = self.start_run(now, id);
+            let Some(job) = self.jobs.get_mut(&id) else {
+                continue;
+            };
+            let due = timetable(job).and_then(|times| times.last_until(now));
+            job.scheduled_to = Some(due.unwrap_or(at).max(at));
+            job.schedule.skipped += u64::from(started.is_err());
+            job.schedule.skip_reason = started.err().unwrap_or_default();
+            self.changed.insert(Key::Job(id));
+            self.plan_start(id);
+        }
+    }
+
+    /// Starts one run of a schedule. Returns its ID, or the reason why it cannot start.
+    pub(super) fn start_run(&mut self, now: Millis, id: JobId) -> Result<JobId, String> {
+        let parent = self.jobs.get(&id).ok_or("the schedule does not exist")?;
+        if let Some(running) = linked(&self.children, id).next()
+            && !parent.spec.overlap
+        {
+            return Err(format!("the previous run, job {running}, has not finished"));
+        }
+        let mut spec = (*parent.spec).clone();
+        (spec.schedule, spec.time_zone, spec.overlap) = (None, None, false);
+        let child = Job {
+            principal: parent.principal.clone(),
+            started_by: Some(id),
+            ..Job::new(Arc::new(spec), now)
+        };
+        if self.check_limits(1, child.width()).is_err() {
+            return Err("the queue is full".to_owned());
+        }
+        self.add(now, child);
+        Ok(self.common.last_id)
+    }
+
+    /// Records the result of a run in its schedule, where it outlives the job history.
+    pub(super) fn scheduled_run_finished(&mut self, parent: JobId, id: JobId) {
+        self.children.remove(&(parent, id));
+        let failure = match self.jobs.get(&id) {
+            Some(run) if run.phase == Phase::Failed => Some(format!("job {id}: {}", run.reason)),
+            Some(run) if run.phase == Phase::Succeeded => None,
+            _ => return,
+        };
+        let Some(log) = self.jobs.get_mut(&parent).map(|job| &mut job.schedule) else {
+            return;
+        };
+        if failure.is_some() || log.failed > 0 {
+            log.failed = failure.as_ref().map_or(0, |_| log.failed + 1);
+            log.failure = failure.unwrap_or_default();
+            self.changed.insert(Key::Job(parent));
+        }
+    }
+}
+
+impl Job {
+    /// The next start times of a schedule.
+    pub(crate) fn next_starts(&self, count: usize) -> Vec<Millis> {
+        let times = timetable(self);
+        let starts = std::iter::successors(self.next_start, |at| times.as_ref()?.after(*at));
+        starts.take(count).collect()
+    }
+}
+
+fn timetable(job: &Job) -> Option<Timetable> {
+    let schedule = job.spec.schedule.as_deref()?;
+    // The expression was validated at submission.
+    Timetable::parse(schedule, job.spec.time_zone.as_deref()).ok()
+}

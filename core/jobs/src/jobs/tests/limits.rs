@@ -1,0 +1,103 @@
+//! The documented limits, at their maximum and one above it.
+
+use std::collections::BTreeMap;
+
+use super::service;
+use super::world::{World, spec};
+use crate::view::State;
+use crate::{Action, Refusal, Spec, check};
+
+fn chain(length: usize, dependency: impl Fn(usize) -> Option<usize>) -> Vec<Spec> {
+    let step = |n: usize| Spec {
+        after: Vec::from_iter(dependency(n).map(|other| format!("step{other}"))),
+        ..spec(&format!("step{n}"), "fail 1")
+    };
+    (0..length).map(step).collect()
+}
+
+#[test]
+fn longest_chain_fails_without_recursion_in_either_order() {
+    let forward = chain(10_000, |n| n.checked_sub(1));
+    let backward = chain(10_000, |n| Some(n + 1).filter(|next| *next < 10_000));
+    for specs in [forward, backward] {
+        let mut world = World::new(&[1]);
+        world.submit_all(specs).unwrap();
+        let refusal = world.submit_all(vec![spec("more", "ok 1")]);
+        assert!(matches!(refusal, Err(Refusal::Full { jobs: 10_000, .. })));
+        world.elect();
+        world.run(4);
+        assert_eq!((world.started.len(), world.jobs.list(false).len()), (1, 0));
+        assert_eq!(world.jobs.list(true).len(), 1_000);
+        assert_eq!(world.records.len(), 1 + 2 * 1_000);
+    }
+}
+
+#[test]
+fn longest_cycle_is_rejected() {
+    let specs = chain(10_000, |n| Some((n + 1) % 10_000));
+    let error = World::new(&[1]).submit_all(specs).unwrap_err();
+    assert!(error.to_string().contains("cycle"), "{error}");
+}
+
+#[test]
+fn full_queue_still_accepts_updates_and_skips_scheduled_runs() {
+    let mut world = World::new(&[]);
+    let web = world.submit("web", "ok 1", |spec| {
+        service(spec);
+        spec.count = 10_000;
+    });
+    for _ in 0..9 {
+        world.submit("array", "ok 1", |spec| spec.count = 10_000);
+    }
+    let refusal = world.submit_all(vec![spec("more", "ok 1")]);
+    assert!(matches!(refusal, Err(Refusal::Full { runs: 100_000, .. })));
+    let cron = world.submit("cron", "ok 1", |spec| {
+        spec.schedule = Some("* * * * *".into())
+    });
+    assert!(world.act(cron, Action::Run).is_err());
+    world.act(web, Action::Scale(9_999)).unwrap();
+    world.act(cron, Action::Run).unwrap();
+    assert!(world.act(web, Action::Scale(10_000)).is_err());
+    world.submit("web", "ok 2", |spec| {
+        service(spec);
+        spec.count = 9_999;
+    });
+}
+
+#[test]
+fn history_keeps_twenty_thousand_tasks() {
+    let mut world = World::new(&[]);
+    for (count, kept) in [(10_000, 1), (10_000, 2), (1, 2)] {
+        let id = world.submit("array", "ok 1", |spec| spec.count = count);
+        world.jobs.cancel(world.now, "array").unwrap();
+        assert_eq!(
+            (world.state(id), world.jobs.list(true).len()),
+            (State::Cancelled, kept)
+        );
+    }
+}
+
+#[test]
+fn fields_are_accepted_at_their_maximum_and_rejected_above_it() {
+    type Set = fn(&mut Spec, usize);
+    let limits: [(Set, usize); 4] = [
+        (|spec, n| spec.count = n as u32, 10_000),
+        (|spec, n| spec.ports = n as u32, 100),
+        (|spec, n| spec.name = "n".repeat(n), 64),
+        (
+            |spec, n| {
+                spec.env = BTreeMap::from([("A".to_owned(), String::new())]);
+                let size = serde_json::to_string(spec).unwrap().len();
+                spec.env.insert("A".to_owned(), "x".repeat(n - size));
+            },
+            256 * 1024,
+        ),
+    ];
+    for (set, maximum) in limits {
+        let mut spec = spec("a", "ok 1");
+        set(&mut spec, maximum);
+        assert_eq!(check(&spec), Ok(()));
+        set(&mut spec, maximum + 1);
+        assert!(check(&spec).is_err(), "{maximum}");
+    }
+}

@@ -1,0 +1,137 @@
+//! The stored format: migration from schema 1, and what an older leader can read.
+
+use std::sync::Arc;
+
+use serde_json::Value;
+
+use super::service;
+use super::world::{World, spec};
+use crate::record::{Key, Stored};
+use crate::view::State;
+use crate::{Action, Refusal, Spec};
+
+/// Records in schema 1 that use all of its fields. Never change them.
+const SCHEMA_1: [(&str, &str); 6] = [
+    (
+        "common",
+        r#"{"rules":{"order":"sjf","backfill":true},"last_id":4,"removed_frameworks":1}"#,
+    ),
+    (
+        "job/1",
+        r#"{"id":1,"spec":{"name":"web","command":"ok 901","user":"me","cpus":1.0,"mem":128.0,
+        "ports":1,"count":2,"lost_after":"1500ms","service":{"health":{"http":"/","tcp":true,
+        "command":"true","interval":"10secs","timeout":"20secs","grace":"15secs","failures":3},
+        "parallel":1,"stop_first":true}},"submitted_at":5,"phase":"active","principal":"ann",
+        "key":"k","version":3,"versions":3,"former":{"spec":{"name":"web","command":"ok 900",
+        "user":"me","cpus":1.0,"mem":128.0,"count":2,"service":{"parallel":1}},"version":1},
+        "update_failed":"x"}"#,
+    ),
+    (
+        "job/2",
+        r#"{"id":2,"spec":{"name":"cron","command":"ok 1","image":"debian:13","user":"me",
+        "cpus":0.1,"mem":64.0,"disk":10.0,"gpus":1,"count":1,"env":{"A":"b"},"fetch":["/f"],
+        "labels":{"c":"d"},"priority":-1,"retries":2,"backoff":"1secs","time_limit":"60secs",
+        "duration":"30secs","schedule":"0 3 * * *","time_zone":"Europe/Berlin","overlap":true},
+        "submitted_at":6,"phase":"active","scheduled_to":6,"version":1,"versions":1}"#,
+    ),
+    (
+        "job/4",
+        r#"{"id":4,"spec":{"name":"old","command":"ok 1","user":"me","cpus":0.1,"mem":128.0,
+        "count":1,"after":["3:any"]},"submitted_at":7,"phase":"failed",
+        "after":[{"job":3,"any":true}],"started_by":2,"version":1,"versions":1,"ended_at":9,
+        "reason":"exit 1"}"#,
+    ),
+    (
+        "run/4/0",
+        r#"{"ended":1,"failures":1,"not_before":10,"outcome":"failed","last":{"task":"old.4.0.1",
+        "agent":{"id":"a1","address":"h:1"},"started_at":8,"ended_at":9,"state":"TASK_FAILED",
+        "message":"exit 1"}}"#,
+    ),
+    ("learnt/old", r#"{"runs":2,"mean":4000,"at":9}"#),
+];
+
+fn upgraded() -> World {
+    let mut world = World::new(&[4]);
+    world.records = SCHEMA_1
+        .map(|(key, value)| (key.into(), value.into()))
+        .into();
+    world.elect();
+    world
+}
+
+#[test]
+fn schema_1_is_migrated_and_its_update_can_be_rolled_back() {
+    let mut world = upgraded();
+    assert_eq!(world.jobs.framework_id(), "caprock-jobs-2");
+    assert_eq!(
+        [2, 4].map(|id| world.state(id)),
+        [State::Scheduled, State::Failed]
+    );
+    world.run(40);
+    world.elect();
+    assert_eq!(world.commands("web"), ["ok 901"; 2]);
+    world.act(1, Action::Rollback(None)).unwrap();
+    world.run(40);
+    assert_eq!(world.commands("web"), ["ok 900"; 2]);
+    assert_eq!(world.submit("new", "ok 1", |_| {}), 5);
+}
+
+#[test]
+fn records_without_new_features_are_written_as_schema_1_readers_expect() {
+    let world = upgraded();
+    for (key, stored) in SCHEMA_1 {
+        let record = world.jobs.record(&Key::parse(key).unwrap());
+        let mut written: Value = serde_json::from_slice(&record.value).unwrap();
+        written.as_object_mut().unwrap().remove("schema");
+        assert_eq!(written, serde_json::from_str::<Value>(stored).unwrap());
+    }
+}
+
+#[test]
+fn version_records_that_an_older_leader_left_behind_are_deleted() {
+    let mut world = upgraded();
+    assert!(world.records.contains_key("version/1/3"));
+    world.records.remove("job/1");
+    world.elect();
+    assert!(!world.records.contains_key("version/1/3"));
+}
+
+#[test]
+fn new_fields_are_stored_and_wait_for_all_masters_to_be_upgraded() {
+    for fields in [
+        r#""image":"i","args":["-v"]"#,
+        r#""command":"x","fetch":["a",{"uri":"b","executable":true}]"#,
+        r#""command":"x","named_ports":{"a":"auto","b":80},
+           "service":{"health":{"tcp":true,"port":"b"}}"#,
+        r#""command":"x","stop_grace":"1500ms""#,
+        r#""command":"x","max_running":2"#,
+        r#""command":"x","constraints":["a == b"]"#,
+        r#""command":"x","spread":"rack""#,
+        r#""command":"x","one_per_agent":true"#,
+        r#""command":"x","every_agent":true,"service":{}"#,
+        r#""command":"x","count":0,"service":{}"#,
+        r#""command":"x","service":{"min_healthy_time":"0s"}"#,
+        r#""command":"x","service":{"progress_deadline":"1h"}"#,
+    ] {
+        let json = format!(r#"{{"name":"a","user":"me",{fields}}}"#);
+        let spec: Arc<Spec> = serde_json::from_str(&json).unwrap();
+        assert_eq!(Arc::<Spec>::decode(&spec.encode()).unwrap(), spec);
+        let mut world = World::new(&[]);
+        world.jobs.set_older_masters(true);
+        let refusal = world.submit_all(vec![Spec::clone(&spec)]);
+        assert!(matches!(refusal, Err(Refusal::Conflict(_))), "{fields}");
+        world.jobs.set_older_masters(false);
+        world.submit_all(vec![Spec::clone(&spec)]).unwrap();
+    }
+    let mut world = World::new(&[]);
+    world.jobs.set_older_masters(true);
+    world.submit("web", "ok 1", service);
+    let mut update = spec("web", "ok 2");
+    service(&mut update);
+    update.after = vec!["migrate".to_owned()];
+    assert!(
+        world
+            .submit_all(vec![spec("migrate", "ok 1"), update])
+            .is_err()
+    );
+}

@@ -1,0 +1,215 @@
+//! Versions of services: which change needs a rolling update, the history, and rollbacks.
+
+use std::sync::Arc;
+
+use caprock_model::Millis;
+
+use super::{Jobs, Refusal};
+use crate::job::{Fallback, Job, JobId, Phase, Run, Version};
+use crate::record::Key;
+use crate::spec::Spec;
+
+/// Maximum number of versions in the history of a service.
+const HISTORY_MAX: usize = 10;
+
+impl Jobs {
+    /// Applies a new submission to the service or schedule with the same ID.
+    pub(super) fn resubmit(&mut self, now: Millis, new: Job) {
+        let id = new.id;
+        self.unlink_dependencies(id);
+        let Some(job) = self.jobs.get_mut(&id) else {
+            return;
+        };
+        (job.key, job.principal, job.after) = (new.key, new.principal, new.after);
+        (job.pending, job.update_failed) = (None, String::new());
+        self.changed.insert(Key::Job(id));
+        if job.is_scheduled() {
+            (job.spec, job.scheduled_to) = (new.spec, new.scheduled_to);
+            self.plan_start(id);
+        } else if job.phase == Phase::Blocked {
+            // No instance has started, so there is nothing to roll.
+            (job.spec, job.phase) = (new.spec, new.phase);
+            self.record_version(now, id);
+            self.restart_progress(id);
+        } else if new.phase == Phase::Blocked {
+            job.pending = Some(new.spec);
+        } else {
+            self.update_service(now, id, new.spec);
+        }
+    }
+
+    /// Changes a running service. Instances are replaced only if their tasks would differ.
+    pub(super) fn update_service(&mut self, now: Millis, id: JobId, spec: Arc<Spec>) {
+        let Some(job) = self.jobs.get_mut(&id) else {
+            return;
+        };
+        job.update_failed.clear();
+        self.changed.insert(Key::Job(id));
+        if job.spec.has_same_tasks(&spec) {
+            // A rollback of the update in progress must not undo the scaling.
+            if let Some(fallback) = job
+                .fallback
+                .as_mut()
+                .filter(|_| job.spec.count != spec.count)
+            {
+                fallback.spec = Arc::new(fallback.spec.with_count(spec.count));
+            }
+            job.spec = spec;
+            if let Some(version) = job.history.get_mut(&job.version) {
+                version.spec = Arc::clone(&job.spec);
+                self.changed.insert(Key::Version(id, job.version));
+            }
+            self.resize(id);
+        } else if let Some(fallback) = job.fallback.take_if(|old| old.spec.has_same_tasks(&spec)) {
+            (job.spec, job.version) = (spec, fallback.version);
+            self.restart_progress(id);
+        } else {
+            self.start_version(now, id, spec);
+        }
+    }
+
+    /// Starts a rolling update to a new version.
+    pub(super) fn start_version(&mut self, now: Millis, id: JobId, spec: Arc<Spec>) {
+        let Some(job) = self.jobs.get_mut(&id) else {
+            return;
+        };
+        let (spec, version) = (std::mem::replace(&mut job.spec, spec), job.version);
+        // An update on top of an unfinished one falls back to the version before both.
+        job.fallback.get_or_insert(Fallback { spec, version });
+        job.versions = job.versions.max(version) + 1;
+        (job.version, job.update_failed) = (job.versions, String::new());
+        self.changed.insert(Key::Job(id));
+        self.record_version(now, id);
+        self.restart_progress(id);
+    }
+
+    /// Adds the current version of a service to its history.
+    pub(super) fn record_version(&mut self, now: Millis, id: JobId) {
+        let Some(job) = self.jobs.get_mut(&id).filter(|job| job.is_service()) else {
+            return;
+        };
+        let version = Version {
+            spec: Arc::clone(&job.spec),
+            created_at: now,
+            deployed: false,
+            failure: String::new(),
+        };
+        job.history.insert(job.version, version);
+        self.changed.insert(Key::Version(id, job.version));
+        let fallback = job.fallback.as_ref().map(|fallback| fallback.version);
+        while job.history.len() > HISTORY_MAX
+            && let Some(oldest) = job.history.keys().copied().find(|n| Some(*n) != fallback)
+        {
+            job.history.remove(&oldest);
+            self.changed.insert(Key::Version(id, oldest));
+        }
+    }
+
+    /// Rolls back the update in progress, if there is one.
+    pub(super) fn fail_update(&mut self, id: JobId, cause: &str) {
+        let Some(job) = self.jobs.get_mut(&id) else {
+            return;
+        };
+        let Some(fallback) = job.fallback.take() else {
+            return;
+        };
+        if let Some(version) = job.history.get_mut(&job.version) {
+            cause.clone_into(&mut version.failure);
+            self.changed.insert(Key::Version(id, job.version));
+        }
+        job.update_failed = format!("version {} was rolled back: {cause}", job.version);
+        (job.spec, job.version) = (fallback.spec, fallback.version);
+        self.changed.insert(Key::Job(id));
+        self.restart_progress(id);
+    }
+
+    /// Returns to an earlier version and keeps the current number of instances.
+    pub(super) fn roll_back_to(
+        &mut self,
+        now: Millis,
+        id: JobId,
+        number: Option<u32>,
+    ) -> Result<(), Refusal> {
+        let job = self.jobs.get(&id);
+        let job = job.ok_or_else(|| Refusal::Unknown(id.to_string()))?;
+        let Some(target) = job.rollback_target(number) else {
+            let name = &job.spec.name;
+            let which = number.map_or("earlier version".to_owned(), |n| format!("version {n}"));
+            return Err(Refusal::Conflict(format!(
+                "service '{name}' has no {which} to roll back to: see 'caprock job history {name}'"
+            )));
+        };
+        let spec = Arc::new(target.with_count(job.spec.count));
+        self.unlink_dependencies(id);
+        if let Some(job) = self.jobs.get_mut(&id) {
+            job.pending = None;
+        }
+        self.update_service(now, id, spec);
+        Ok(())
+    }
+
+    /// Clears the backoffs and failure counts of the version that no longer applies.
+    fn restart_progress(&mut self, id: JobId) {
+        for index in self.indexes(id) {
+            self.dequeue(id, index);
+            if let Some(run) = self.run_mut(id, index) {
+                (run.failures, run.not_before) = (0, None);
+                run.failed_on.clear();
+                self.changed.insert(Key::Run(id, index));
+            }
+        }
+        if let Some(job) = self.jobs.get_mut(&id) {
+            (job.progress.since, job.progress.stalled) = (None, false);
+        }
+        self.resize(id);
+    }
+
+    /// Adds or removes runs until the service has as many as it should.
+    pub(super) fn resize(&mut self, id: JobId) {
+        let width = self.jobs.get(&id).map_or(0, Job::width);
+        for index in self.indexes(id).skip(width) {
+            self.dequeue(id, index);
+            self.live.remove(&(id, index));
+            self.changed.insert(Key::Run(id, index));
+        }
+        let Some(job) = self.jobs.get_mut(&id) else {
+            return;
+        };
+        let before = job.runs.len();
+        self.unfinished_runs = self.unfinished_runs + width - before;
+        let removed = job.runs.split_off(width.min(before));
+        for run in &removed {
+            job.number_floor = job.number_floor.max(run.next_number() - 1);
+        }
+        let fresh = Run {
+            ended: job.number_floor,
+            ..Run::default()
+        };
+        job.runs.resize(width, fresh);
+        if width != before {
+            (job.progress.since, job.progress.stalled) = (None, false);
+        }
+        for index in self.indexes(id).skip(before) {
+            self.changed.insert(Key::Run(id, index));
+        }
+        for task in removed.iter().flat_map(Run::tasks) {
+            self.kill(&task.task, &task.agent.id);
+        }
+        self.enqueue(id);
+        self.wake_service(id);
+    }
+}
+
+impl Job {
+    /// The given version, or by default the last deployed one that differs from the current one.
+    pub(super) fn rollback_target(&self, number: Option<u32>) -> Option<&Spec> {
+        if let Some(number) = number {
+            return self.history.get(&number).map(|version| &*version.spec);
+        }
+        let deployed = self.history.values().filter(|version| version.deployed);
+        let deployed = deployed.map(|version| &*version.spec);
+        let fallback = self.fallback.iter().map(|fallback| &*fallback.spec);
+        let mut candidates = deployed.chain(fallback);
+        candidates.rfind(|spec| !spec.has_same_tasks(&self.spec))
+    }
+}

@@ -1,0 +1,497 @@
+//! The stored format of jobs: the keys and the JSON schema of their records in the Raft log.
+//!
+//! These types are separate from the in-memory ones and from the job file parser, so that neither
+//! a renamed field nor a more lenient parser can change what is on disk.
+//!
+//! | Schema | Contents |
+//! |---|---|
+//! | 1 | No `schema` field. Keys `common`, `job/ID`, `run/ID/INDEX` and `learnt/NAME` |
+//! | 2 | Adds optional fields and `version/ID/NUMBER` |
+//!
+//! An older leader must be able to read these records during a rolling upgrade, and it ignores
+//! unknown keys and fields. So never rename, remove or retype a field, and give every new field a
+//! default. Jobs that need a new field are rejected until all masters are upgraded.
+
+mod spec;
+
+use std::sync::Arc;
+
+use caprock_model::{DurationMs, Millis};
+use serde::{Deserialize, Serialize};
+
+use crate::job::{
+    Agent, Dependency, Ended, Fallback, Index, Job, JobId, Outcome, Phase, Run, ScheduleLog,
+    Version,
+};
+use crate::jobs::{Common, Learnt};
+use crate::queue::{Order, Rules};
+use spec::SpecRecord;
+
+const SCHEMA: u32 = 2;
+
+/// Identifies a record.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Key {
+    Common,
+    Job(JobId),
+    Run(JobId, Index),
+    Version(JobId, u32),
+    Learnt(String),
+}
+
+impl Key {
+    pub fn text(&self) -> String {
+        match self {
+            Self::Common => "common".to_owned(),
+            Self::Job(id) => format!("job/{id}"),
+            Self::Run(id, index) => format!("run/{id}/{index}"),
+            Self::Version(id, number) => format!("version/{id}/{number}"),
+            Self::Learnt(name) => format!("learnt/{name}"),
+        }
+    }
+
+    /// None for a key that only a newer release knows.
+    pub fn parse(text: &str) -> Option<Self> {
+        let parts: Vec<&str> = text.splitn(4, '/').collect();
+        Some(match parts[..] {
+            ["common"] => Self::Common,
+            ["job", id] => Self::Job(id.parse().ok()?),
+            ["run", id, index] => Self::Run(id.parse().ok()?, index.parse().ok()?),
+            ["version", id, number] => Self::Version(id.parse().ok()?, number.parse().ok()?),
+            ["learnt", name] => Self::Learnt(name.to_owned()),
+            _ => return None,
+        })
+    }
+}
+
+/// A value that has a record.
+pub(crate) trait Stored: Sized {
+    type Record: Serialize + serde::de::DeserializeOwned;
+
+    fn to_record(&self) -> Self::Record;
+
+    fn from_record(record: Self::Record) -> Self;
+
+    fn encode(&self) -> Vec<u8> {
+        serde_json::to_vec(&self.to_record()).expect("records are plain data with string keys")
+    }
+
+    fn decode(bytes: &[u8]) -> Result<Self, serde_json::Error> {
+        serde_json::from_slice(bytes).map(Self::from_record)
+    }
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+#[derive(Serialize, Deserialize, Default)]
+#[serde(default)]
+pub(crate) struct CommonRecord {
+    rules: RulesRecord,
+    last_id: u64,
+    removed_frameworks: u32,
+}
+
+#[derive(Serialize, Deserialize, Default)]
+#[serde(default)]
+struct RulesRecord {
+    order: OrderRecord,
+    backfill: bool,
+}
+
+#[derive(Serialize, Deserialize, Default)]
+#[serde(rename_all = "lowercase")]
+enum OrderRecord {
+    #[default]
+    Fcfs,
+    Sjf,
+}
+
+impl Stored for Common {
+    type Record = CommonRecord;
+
+    fn to_record(&self) -> CommonRecord {
+        let order = match self.rules.order {
+            Order::Fcfs => OrderRecord::Fcfs,
+            Order::Sjf => OrderRecord::Sjf,
+        };
+        let backfill = self.rules.backfill;
+        CommonRecord {
+            rules: RulesRecord { order, backfill },
+            last_id: self.last_id,
+            removed_frameworks: self.removed_frameworks,
+        }
+    }
+
+    fn from_record(record: CommonRecord) -> Self {
+        let order = match record.rules.order {
+            OrderRecord::Fcfs => Order::Fcfs,
+            OrderRecord::Sjf => Order::Sjf,
+        };
+        let backfill = record.rules.backfill;
+        Self {
+            rules: Rules { order, backfill },
+            last_id: record.last_id,
+            removed_frameworks: record.removed_frameworks,
+        }
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct LearntRecord {
+    runs: u32,
+    mean: i64,
+    at: i64,
+}
+
+impl Stored for Learnt {
+    type Record = LearntRecord;
+
+    fn to_record(&self) -> LearntRecord {
+        LearntRecord {
+            runs: self.runs,
+            mean: self.mean.0,
+            at: self.at.0,
+        }
+    }
+
+    fn from_record(record: LearntRecord) -> Self {
+        Self {
+            runs: record.runs,
+            mean: DurationMs(record.mean),
+            at: Millis(record.at),
+        }
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct JobRecord {
+    /// Absent in schema 1.
+    #[serde(default)]
+    schema: u32,
+    id: u64,
+    spec: SpecRecord,
+    submitted_at: i64,
+    phase: PhaseRecord,
+    #[serde(default, skip_serializing_if = "is_default")]
+    principal: Option<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    key: String,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    after: Vec<DependencyRecord>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    started_by: Option<u64>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    scheduled_to: Option<i64>,
+    #[serde(default)]
+    version: u32,
+    #[serde(default)]
+    versions: u32,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    former: Option<FallbackRecord>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    update_failed: String,
+    #[serde(default, skip_serializing_if = "is_default")]
+    ended_at: Option<i64>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    reason: String,
+    // Schema 2.
+    #[serde(default, skip_serializing_if = "is_default")]
+    action_key: String,
+    #[serde(default, skip_serializing_if = "is_default")]
+    schedule: ScheduleRecord,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pending: Option<SpecRecord>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    number_floor: u32,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pins: Vec<String>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum PhaseRecord {
+    Blocked,
+    Active,
+    Cancelling,
+    Succeeded,
+    Failed,
+    Cancelled,
+}
+
+#[derive(Serialize, Deserialize)]
+struct DependencyRecord {
+    job: u64,
+    #[serde(default)]
+    any: bool,
+}
+
+#[derive(Serialize, Deserialize)]
+struct FallbackRecord {
+    spec: SpecRecord,
+    version: u32,
+}
+
+#[derive(Serialize, Deserialize, Default, PartialEq)]
+#[serde(default)]
+struct ScheduleRecord {
+    paused: bool,
+    skipped: u64,
+    skip_reason: String,
+    failed: u64,
+    failure: String,
+}
+
+impl Stored for Job {
+    type Record = JobRecord;
+
+    fn to_record(&self) -> JobRecord {
+        let dependency = |dependency: &Dependency| DependencyRecord {
+            job: dependency.job,
+            any: dependency.any,
+        };
+        JobRecord {
+            schema: SCHEMA,
+            id: self.id,
+            spec: self.spec.to_record(),
+            submitted_at: self.submitted_at.0,
+            phase: match self.phase {
+                Phase::Blocked => PhaseRecord::Blocked,
+                Phase::Active => PhaseRecord::Active,
+                Phase::Cancelling => PhaseRecord::Cancelling,
+                Phase::Succeeded => PhaseRecord::Succeeded,
+                Phase::Failed => PhaseRecord::Failed,
+                Phase::Cancelled => PhaseRecord::Cancelled,
+            },
+            principal: self.principal.clone(),
+            key: self.key.clone(),
+            after: self.after.iter().map(dependency).collect(),
+            started_by: self.started_by,
+            scheduled_to: self.scheduled_to.map(|at| at.0),
+            version: self.version,
+            versions: self.versions,
+            former: self.fallback.as_ref().map(|fallback| FallbackRecord {
+                spec: fallback.spec.to_record(),
+                version: fallback.version,
+            }),
+            update_failed: self.update_failed.clone(),
+            ended_at: self.ended_at.map(|at| at.0),
+            reason: self.reason.clone(),
+            action_key: self.action_key.clone(),
+            schedule: ScheduleRecord {
+                paused: self.schedule.paused,
+                skipped: self.schedule.skipped,
+                skip_reason: self.schedule.skip_reason.clone(),
+                failed: self.schedule.failed,
+                failure: self.schedule.failure.clone(),
+            },
+            pending: self.pending.as_ref().map(Stored::to_record),
+            number_floor: self.number_floor,
+            pins: self.pins.clone(),
+        }
+    }
+
+    fn from_record(record: JobRecord) -> Self {
+        let dependency = |DependencyRecord { job, any }| Dependency { job, any };
+        let spec = Arc::from_record(record.spec);
+        let mut job = Self {
+            id: record.id,
+            phase: match record.phase {
+                PhaseRecord::Blocked => Phase::Blocked,
+                PhaseRecord::Active => Phase::Active,
+                PhaseRecord::Cancelling => Phase::Cancelling,
+                PhaseRecord::Succeeded => Phase::Succeeded,
+                PhaseRecord::Failed => Phase::Failed,
+                PhaseRecord::Cancelled => Phase::Cancelled,
+            },
+            principal: record.principal,
+            key: record.key,
+            after: record.after.into_iter().map(dependency).collect(),
+            started_by: record.started_by,
+            scheduled_to: record.scheduled_to.map(Millis),
+            version: record.version,
+            versions: record.versions,
+            fallback: record.former.map(|former| Fallback {
+                spec: Arc::from_record(former.spec),
+                version: former.version,
+            }),
+            update_failed: record.update_failed,
+            ended_at: record.ended_at.map(Millis),
+            reason: record.reason,
+            action_key: record.action_key,
+            schedule: ScheduleLog {
+                paused: record.schedule.paused,
+                skipped: record.schedule.skipped,
+                skip_reason: record.schedule.skip_reason,
+                failed: record.schedule.failed,
+                failure: record.schedule.failure,
+            },
+            pending: record.pending.map(Arc::from_record),
+            number_floor: record.number_floor,
+            pins: record.pins,
+            ..Self::new(spec, Millis(record.submitted_at))
+        };
+        job.runs = vec![Run::default(); job.width()];
+        if record.schema < 2 && job.is_service() {
+            migrate_history(&mut job);
+        }
+        job
+    }
+}
+
+/// Schema 1 has no version records, so the history starts with the versions in the job record.
+fn migrate_history(job: &mut Job) {
+    let fallback = job.fallback.iter();
+    let fallback = fallback.map(|fallback| (fallback.version, &fallback.spec, true));
+    let current = (job.version, &job.spec, job.fallback.is_none());
+    for (number, spec, deployed) in fallback.chain([current]) {
+        let version = Version {
+            spec: Arc::clone(spec),
+            created_at: job.submitted_at,
+            deployed,
+            failure: String::new(),
+        };
+        job.history.insert(number, version);
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct VersionRecord {
+    spec: SpecRecord,
+    created_at: i64,
+    deployed: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
+    failure: String,
+}
+
+impl Stored for Version {
+    type Record = VersionRecord;
+
+    fn to_record(&self) -> VersionRecord {
+        VersionRecord {
+            spec: self.spec.to_record(),
+            created_at: self.created_at.0,
+            deployed: self.deployed,
+            failure: self.failure.clone(),
+        }
+    }
+
+    fn from_record(record: VersionRecord) -> Self {
+        Self {
+            spec: Arc::from_record(record.spec),
+            created_at: Millis(record.created_at),
+            deployed: record.deployed,
+            failure: record.failure,
+        }
+    }
+}
+
+#[derive(Serialize, Deserialize, Default)]
+#[serde(default)]
+pub(crate) struct RunRecord {
+    ended: u32,
+    failures: u32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    not_before: Option<i64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    outcome: Option<OutcomeRecord>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    last: Option<EndedRecord>,
+    // Schema 2.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    earlier: Vec<EndedRecord>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    failed_on: Vec<String>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum OutcomeRecord {
+    Succeeded,
+    Failed,
+    Cancelled,
+}
+
+impl Stored for Run {
+    type Record = RunRecord;
+
+    fn to_record(&self) -> RunRecord {
+        RunRecord {
+            ended: self.ended,
+            failures: self.failures,
+            not_before: self.not_before.map(|at| at.0),
+            outcome: self.outcome.map(|outcome| match outcome {
+                Outcome::Succeeded => OutcomeRecord::Succeeded,
+                Outcome::Failed => OutcomeRecord::Failed,
+                Outcome::Cancelled => OutcomeRecord::Cancelled,
+            }),
+            last: self.last.as_ref().map(Ended::to_record),
+            earlier: self.earlier.iter().map(Ended::to_record).collect(),
+            failed_on: self.failed_on.clone(),
+        }
+    }
+
+    fn from_record(record: RunRecord) -> Self {
+        Self {
+            ended: record.ended,
+            failures: record.failures,
+            not_before: record.not_before.map(Millis),
+            outcome: record.outcome.map(|outcome| match outcome {
+                OutcomeRecord::Succeeded => Outcome::Succeeded,
+                OutcomeRecord::Failed => Outcome::Failed,
+                OutcomeRecord::Cancelled => Outcome::Cancelled,
+            }),
+            last: record.last.map(Ended::from_record),
+            earlier: record.earlier.into_iter().map(Ended::from_record).collect(),
+            failed_on: record.failed_on,
+            ..Self::default()
+        }
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct EndedRecord {
+    task: String,
+    agent: AgentRecord,
+    #[serde(default, skip_serializing_if = "is_default")]
+    started_at: Option<i64>,
+    ended_at: i64,
+    state: String,
+    #[serde(default, skip_serializing_if = "is_default")]
+    message: String,
+}
+
+#[derive(Serialize, Deserialize)]
+struct AgentRecord {
+    id: String,
+    address: String,
+}
+
+impl Stored for Ended {
+    type Record = EndedRecord;
+
+    fn to_record(&self) -> EndedRecord {
+        let Agent { id, address } = self.agent.clone();
+        EndedRecord {
+            task: self.task.clone(),
+            agent: AgentRecord { id, address },
+            started_at: self.started_at.map(|at| at.0),
+            ended_at: self.ended_at.0,
+            state: self.state.clone(),
+            message: self.message.clone(),
+        }
+    }
+
+    fn from_record(record: EndedRecord) -> Self {
+        let AgentRecord { id, address } = record.agent;
+        Self {
+            task: record.task,
+            agent: Agent { id, address },
+            started_at: record.started_at.map(Millis),
+            ended_at: Millis(record.ended_at),
+            state: record.state,
+            message: record.message,
+        }
+    }
+}

@@ -1,0 +1,270 @@
+//! The stored form of a job specification. Every value has exactly one spelling here.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use caprock_model::DurationMs;
+use serde::{Deserialize, Serialize};
+
+use super::{Stored, is_default};
+use crate::spec::{Fetch, Health, Megabytes, Service, Span, Spec};
+
+/// A duration, stored as `90secs` or `1500ms`.
+#[derive(Serialize, Deserialize, Clone, Copy, PartialEq)]
+#[serde(try_from = "String", into = "String")]
+struct Duration(i64);
+
+impl From<Duration> for String {
+    fn from(Duration(ms): Duration) -> Self {
+        match ms % 1000 {
+            0 => format!("{}secs", ms / 1000),
+            _ => format!("{ms}ms"),
+        }
+    }
+}
+
+impl TryFrom<String> for Duration {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        let number = |unit: &str| text.strip_suffix(unit)?.parse::<i64>().ok();
+        let seconds = number("secs").map(|seconds| seconds.saturating_mul(1000));
+        let ms = seconds.or_else(|| number("ms"));
+        ms.map(Self).ok_or(format!("invalid duration '{text}'"))
+    }
+}
+
+fn store(span: Span) -> Duration {
+    Duration(span.0.0)
+}
+
+fn load(duration: Duration) -> Span {
+    Span(DurationMs(duration.0))
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct SpecRecord {
+    name: String,
+    command: String,
+    #[serde(default, skip_serializing_if = "is_default")]
+    image: Option<String>,
+    user: String,
+    cpus: f64,
+    mem: f64,
+    #[serde(default, skip_serializing_if = "is_default")]
+    disk: f64,
+    #[serde(default, skip_serializing_if = "is_default")]
+    gpus: u32,
+    #[serde(default, skip_serializing_if = "is_default")]
+    ports: u32,
+    count: u32,
+    #[serde(default, skip_serializing_if = "is_default")]
+    env: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    fetch: Vec<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    labels: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    priority: i32,
+    #[serde(default, skip_serializing_if = "is_default")]
+    retries: u32,
+    #[serde(default, skip_serializing_if = "is_default")]
+    backoff: Option<Duration>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    time_limit: Option<Duration>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    duration: Option<Duration>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    lost_after: Option<Duration>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    after: Vec<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    schedule: Option<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    time_zone: Option<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    overlap: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    service: Option<ServiceRecord>,
+    // Schema 2.
+    #[serde(default, skip_serializing_if = "is_default")]
+    args: Vec<String>,
+    /// Positions in `fetch`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    fetch_executable: Vec<usize>,
+    /// 0 stands for any port.
+    #[serde(default, skip_serializing_if = "is_default")]
+    named_ports: BTreeMap<String, u16>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    stop_grace: Option<Duration>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    max_running: u32,
+    #[serde(default, skip_serializing_if = "is_default")]
+    constraints: Vec<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    spread: Option<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    one_per_agent: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
+    every_agent: bool,
+}
+
+#[derive(Serialize, Deserialize)]
+struct ServiceRecord {
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    health: Option<HealthRecord>,
+    parallel: u32,
+    #[serde(default, skip_serializing_if = "is_default")]
+    stop_first: bool,
+    // Schema 2.
+    #[serde(default, skip_serializing_if = "is_default")]
+    min_healthy_time: Option<Duration>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    progress_deadline: Option<Duration>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct HealthRecord {
+    #[serde(default, skip_serializing_if = "is_default")]
+    http: Option<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    tcp: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
+    command: Option<String>,
+    interval: Duration,
+    timeout: Duration,
+    grace: Duration,
+    failures: u32,
+    // Schema 2.
+    #[serde(default, skip_serializing_if = "is_default")]
+    port: Option<String>,
+}
+
+impl Stored for Arc<Spec> {
+    type Record = SpecRecord;
+
+    fn to_record(&self) -> SpecRecord {
+        let spec = Spec::clone(self);
+        let executable = (0..spec.fetch.len()).filter(|at| spec.fetch[*at].executable);
+        let fetch_executable = executable.collect();
+        let ports = spec.named_ports.into_iter();
+        let ports = ports.map(|(name, port)| (name, port.fixed().unwrap_or(0)));
+        SpecRecord {
+            name: spec.name,
+            command: spec.command,
+            image: spec.image,
+            user: spec.user,
+            cpus: spec.cpus,
+            mem: spec.mem.0,
+            disk: spec.disk.0,
+            gpus: spec.gpus,
+            ports: spec.ports,
+            count: spec.count,
+            env: spec.env,
+            fetch: spec.fetch.into_iter().map(|fetch| fetch.uri).collect(),
+            labels: spec.labels,
+            priority: spec.priority,
+            retries: spec.retries,
+            backoff: spec.backoff.map(store),
+            time_limit: spec.time_limit.map(store),
+            duration: spec.duration.map(store),
+            lost_after: spec.lost_after.map(store),
+            after: spec.after,
+            schedule: spec.schedule,
+            time_zone: spec.time_zone,
+            overlap: spec.overlap,
+            service: spec.service.map(store_service),
+            args: spec.args,
+            fetch_executable,
+            named_ports: ports.collect(),
+            stop_grace: spec.stop_grace.map(store),
+            max_running: spec.max_running,
+            constraints: spec.constraints,
+            spread: spec.spread,
+            one_per_agent: spec.one_per_agent,
+            every_agent: spec.every_agent,
+        }
+    }
+
+    fn from_record(record: SpecRecord) -> Self {
+        let mut fetch: Vec<Fetch> = record.fetch.into_iter().map(Fetch::from).collect();
+        for at in record.fetch_executable {
+            if let Some(fetch) = fetch.get_mut(at) {
+                fetch.executable = true;
+            }
+        }
+        let ports = record.named_ports.into_iter();
+        Arc::new(Spec {
+            name: record.name,
+            command: record.command,
+            image: record.image,
+            user: record.user,
+            cpus: record.cpus,
+            mem: Megabytes(record.mem),
+            disk: Megabytes(record.disk),
+            gpus: record.gpus,
+            ports: record.ports,
+            count: record.count,
+            env: record.env,
+            fetch,
+            labels: record.labels,
+            priority: record.priority,
+            retries: record.retries,
+            backoff: record.backoff.map(load),
+            time_limit: record.time_limit.map(load),
+            duration: record.duration.map(load),
+            lost_after: record.lost_after.map(load),
+            after: record.after,
+            schedule: record.schedule,
+            time_zone: record.time_zone,
+            overlap: record.overlap,
+            service: record.service.map(load_service),
+            args: record.args,
+            named_ports: ports.map(|(name, port)| (name, port.into())).collect(),
+            stop_grace: record.stop_grace.map(load),
+            max_running: record.max_running,
+            constraints: record.constraints,
+            spread: record.spread,
+            one_per_agent: record.one_per_agent,
+            every_agent: record.every_agent,
+        })
+    }
+}
+
+fn store_service(service: Service) -> ServiceRecord {
+    ServiceRecord {
+        health: service.health.map(|health| HealthRecord {
+            http: health.http,
+            tcp: health.tcp,
+            command: health.command,
+            interval: store(health.interval),
+            timeout: store(health.timeout),
+            grace: store(health.grace),
+            failures: health.failures,
+            port: health.port,
+        }),
+        parallel: service.parallel,
+        stop_first: service.stop_first,
+        min_healthy_time: service.min_healthy_time.map(store),
+        progress_deadline: service.progress_deadline.map(store),
+    }
+}
+
+fn load_service(record: ServiceRecord) -> Service {
+    Service {
+        health: record.health.map(|health| Health {
+            http: health.http,
+            tcp: health.tcp,
+            command: health.command,
+            interval: load(health.interval),
+            timeout: load(health.timeout),
+            grace: load(health.grace),
+            failures: health.failures,
+            port: health.port,
+        }),
+        parallel: record.parallel,
+        stop_first: record.stop_first,
+        min_healthy_time: record.min_healthy_time.map(load),
+        progress_deadline: record.progress_deadline.map(load),
+    }
+}

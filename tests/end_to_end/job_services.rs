@@ -1,0 +1,161 @@
+//! `caprock job` services on a real cluster: drains, lost agents, actions and the disabled runner.
+
+use anyhow::Result;
+use caprock_tests::{Cluster, eventually, wire};
+use serde_json::{Value, json};
+
+use crate::cli::stderr;
+use crate::jobs::{job, try_job};
+
+fn submit(cluster: &Cluster, spec: &Value) -> Result<()> {
+    let file = cluster.dir.path().join("job.json");
+    std::fs::write(&file, spec.to_string())?;
+    job(cluster, &["submit", "--wait", &file.display().to_string()]);
+    Ok(())
+}
+
+fn web(command: &str) -> Value {
+    let service = json!({"min_healthy_time": "2s"});
+    json!({"name": "web", "command": command, "lost_after": "3s", "service": service})
+}
+
+fn instance(cluster: &Cluster) -> Value {
+    job(cluster, &["status", "web"])["runs"][0].clone()
+}
+
+#[tokio::test]
+async fn drain_waits_for_the_replacement_of_a_service_across_a_failover() -> Result<()> {
+    let mut cluster = Cluster::start(3, 1).await?;
+    let events = cluster.dir.path().join("events");
+    let file = events.display();
+    let trap = format!("trap 'echo stop >> {file}; exit' TERM");
+    let command = format!("{trap}; echo start >> {file}; sleep 900 & wait");
+    submit(&cluster, &web(&command))?;
+    let agent = instance(&cluster)["agent"]["id"].clone();
+    let drain = json!({"type": "DRAIN_AGENT", "drain_agent": {"agent_id": {"value": agent}}});
+    let operator = cluster.operator();
+    operator.post_path("/api/v1", drain.to_string()).await?;
+    cluster.kill_leader().await;
+    cluster.start_agent(&[])?;
+    eventually("the drain to finish", async || {
+        let leader = cluster.masters[cluster.leader().await].address();
+        let agents = wire::get(&leader, "/slaves").await;
+        let agents = agents.map_err(|error| error.to_string())?.text();
+        agents.contains("DRAINED").then_some(()).ok_or(agents)
+    })
+    .await;
+    assert_eq!(std::fs::read_to_string(events)?, "start\nstart\nstop\n");
+    Ok(())
+}
+
+#[tokio::test]
+async fn repeated_drain_without_grace_does_not_wait_for_services() -> Result<()> {
+    let cluster = Cluster::start(1, 1).await?;
+    submit(&cluster, &web("exec sleep 900"))?;
+    let agent = json!({"value": instance(&cluster)["agent"]["id"]});
+    let drain = json!({"agent_id": agent, "max_grace_period": {"seconds": 0}});
+    let drain = json!({"type": "DRAIN_AGENT", "drain_agent": drain});
+    for (reason, state) in [("moving instances", "running"), ("draining", "waiting")] {
+        let operator = cluster.operator();
+        operator.post_path("/api/v1", drain.to_string()).await?;
+        eventually(state, async || {
+            let web = job(&cluster, &["status", "web"]);
+            let text = web["reason"].as_str().unwrap_or_default();
+            let matches = text.contains(reason) && web["runs"][0]["state"] == state;
+            matches.then_some(()).ok_or(web)
+        })
+        .await;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn instance_on_a_dead_agent_is_replaced_after_lost_after() -> Result<()> {
+    let flags = ["--agent-ping-timeout=10mins"];
+    let mut cluster = Cluster::start_with(1, 1, &flags).await?;
+    submit(&cluster, &web("exec sleep 60"))?;
+    let old = instance(&cluster)["agent"].clone();
+    cluster.start_agent(&[])?;
+    cluster.agents[0].kill();
+    eventually("the replacement", async || {
+        let run = instance(&cluster);
+        let moved = run["state"] == "running" && run["agent"] != old;
+        moved.then_some(()).ok_or(run)
+    })
+    .await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn services_can_be_updated_rolled_back_and_scaled() -> Result<()> {
+    let cluster = Cluster::start(1, 1).await?;
+    let first = "test -d \"$HOME\" && test -n \"$LOGNAME\" && exec sleep 900";
+    submit(&cluster, &web(first))?;
+    submit(&cluster, &web("exec sleep 901"))?;
+    let bad = [
+        "submit",
+        "--service",
+        "--name=web",
+        "--command=exit 1",
+        "--wait",
+    ];
+    let failed = try_job(&cluster, &bad);
+    assert_eq!(failed.status.code(), Some(1));
+    assert!(
+        stderr(&failed).contains("rolled back"),
+        "{}",
+        stderr(&failed)
+    );
+    job(&cluster, &["rollback", "web", "--wait"]);
+    assert_eq!(job(&cluster, &["status", "web"])["spec"]["command"], first);
+    assert_eq!(
+        job(&cluster, &["history", "web"])[2]["state"],
+        "rolled back"
+    );
+    job(&cluster, &["scale", "web", "0", "--wait"]);
+    assert_eq!(job(&cluster, &["status", "web"])["runs"], json!([]));
+    assert!(stderr(&try_job(&cluster, &["pause", "web"])).contains("not an active schedule"));
+    job(
+        &cluster,
+        &[
+            "submit",
+            "--name=cron",
+            "--command=true",
+            "--schedule=@yearly",
+        ],
+    );
+    job(&cluster, &["run", "cron", "--wait"]);
+    assert_eq!(job(&cluster, &["cancel", "cron"]), json!([2]));
+    Ok(())
+}
+
+#[tokio::test]
+async fn disabled_runner_keeps_tasks_and_lets_operators_cancel_jobs() -> Result<()> {
+    let mut cluster = Cluster::start(1, 1).await?;
+    submit(&cluster, &web("exec sleep 900"))?;
+    let task = instance(&cluster)["id"].clone();
+    job(
+        &cluster,
+        &["submit", "--name=bad", "--command=exec sleep 900"],
+    );
+    let master = &mut cluster.masters[0];
+    master.kill();
+    master.set_flag("--job-runner=false");
+    master.start_again()?;
+    job(&cluster, &["cancel", "bad"]);
+    let refused = stderr(&try_job(&cluster, &["submit", "--command=true"]));
+    assert!(refused.contains("the job runner is disabled"), "{refused}");
+    let metrics = wire::get(&cluster.masters[0].address(), "/metrics").await?;
+    assert!(metrics.text().contains("caprock_jobs_runner_disabled 1"));
+    let master = &mut cluster.masters[0];
+    master.kill();
+    master.set_flag("--job-runner=true");
+    master.start_again()?;
+    eventually("the cancellation", async || {
+        let bad = job(&cluster, &["status", "bad"]);
+        (bad["state"] == "cancelled").then_some(()).ok_or(bad)
+    })
+    .await;
+    assert_eq!(instance(&cluster)["id"], task);
+    Ok(())
+}
