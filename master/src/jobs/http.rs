@@ -135,10 +135,12 @@ impl Request<'_> {
 
     async fn act(&self, path: &str, body: &Bytes) -> Answered {
         let (name, action) = path.rsplit_once('/').unwrap_or_default();
-        let action = super::actions::parse(action, body).map_err(|error| bad(error.to_string()))?;
+        let action = super::actions::parse(action, body);
         let key = idempotency_key(&self.parts.headers)?;
         let key = key.unwrap_or_default().to_owned();
-        let id = self.job_to_change(name.to_owned(), Some(action)).await?;
+        let parsed = action.as_ref().ok().copied();
+        let id = self.job_to_change(name.to_owned(), parsed).await?;
+        let action = action.map_err(|error| bad(error.to_string()))?;
         let affected = self
             .change(
                 move |jobs, now| jobs.act(now, id, action, &key),
