@@ -3,11 +3,14 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use caprock_proto::MediaType;
+use caprock_proto::caprock::gateway::{SchedulerView, TrackedSubscribe};
+use caprock_proto::media::TRACKED_SUBSCRIBE;
 use caprock_proto::mesos::v1::scheduler::{Call, Event, call};
 use caprock_proto::mesos::v1::{
     AgentId, Credential, FrameworkId, FrameworkInfo, OfferId, TaskStatus,
 };
-use http::{HeaderMap, HeaderValue, StatusCode, header};
+use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use prost::Message;
 
 use crate::http::{ANSWER_TIMEOUT, Http, IDEMPOTENCY_KEY, expect_status, in_time, new_key};
@@ -28,6 +31,8 @@ pub struct Scheduler {
     stream: Option<Stream>,
     /// Of the first SUBSCRIBE: when it is repeated, it makes no second framework.
     first_key: HeaderValue,
+    /// Number of attempts to resume a tracked subscription.
+    resumptions: u64,
     /// What says who the framework is, for masters that ask.
     authorization: Option<HeaderValue>,
 }
@@ -63,6 +68,7 @@ impl Scheduler {
             suppressed_roles: Vec::new(),
             stream: None,
             first_key: new_key(),
+            resumptions: 0,
             authorization: None,
         }
     }
@@ -108,6 +114,40 @@ impl Scheduler {
     /// No master answers, or one refuses the request. A framework that is refused for
     /// what it says of itself gets a stream with an ERROR event instead.
     pub async fn subscribe(&mut self) -> Result<EventStream<Event>, ClientError> {
+        let mut headers = self.headers();
+        headers.insert(IDEMPOTENCY_KEY, self.first_key.clone());
+        let body = self.subscribe_call();
+        self.open(headers, MediaType::Protobuf.as_str(), body).await
+    }
+
+    /// Subscribes for a library that hides reconnects from its scheduler. The leader sends the
+    /// events that `view` lacks, then a baseline (see `caprock_model::scheduler_view`). With
+    /// `resumes`, the stream ends with an ERROR if another scheduler has taken the framework over.
+    ///
+    /// # Errors
+    /// As for [`Scheduler::subscribe`]. A master that does not support views responds with 415.
+    pub async fn subscribe_tracked(
+        &mut self,
+        view: SchedulerView,
+        resumes: bool,
+    ) -> Result<EventStream<Event>, ClientError> {
+        self.resumptions += u64::from(resumes);
+        // This form tells the leader which of two streams of the same scheduler is newer.
+        let id = String::from_utf8_lossy(self.first_key.as_bytes());
+        let key = format!("driver-{id}~{:020}", self.resumptions);
+        let key = HeaderValue::from_str(&key).expect("a key is visible ASCII");
+        let mut headers = self.headers();
+        headers.insert(IDEMPOTENCY_KEY, key);
+        let tracked = TrackedSubscribe {
+            call: self.subscribe_call(),
+            view: Some(view),
+            resumes,
+        };
+        let body = tracked.encode_to_vec().into();
+        self.open(headers, TRACKED_SUBSCRIBE, body).await
+    }
+
+    fn subscribe_call(&self) -> Bytes {
         let call = Call {
             r#type: Some(call::Type::Subscribe as i32),
             framework_id: self.info.id.clone(),
@@ -118,7 +158,18 @@ impl Scheduler {
             }),
             ..Default::default()
         };
-        let body = Bytes::from(call.encode_to_vec());
+        call.encode_to_vec().into()
+    }
+
+    async fn open(
+        &mut self,
+        mut headers: HeaderMap,
+        media: &'static str,
+        body: Bytes,
+    ) -> Result<EventStream<Event>, ClientError> {
+        let protobuf = HeaderValue::from_static(MediaType::Protobuf.as_str());
+        headers.insert(header::ACCEPT, protobuf);
+        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(media));
         let tries: Vec<(usize, String)> = self
             .masters
             .in_order()
@@ -126,7 +177,10 @@ impl Scheduler {
             .collect();
         let mut last = ClientError::NotSubscribed;
         for (at, address) in tries {
-            match self.subscribe_at(&address, body.clone()).await {
+            match self
+                .subscribe_at(&address, headers.clone(), body.clone())
+                .await
+            {
                 Ok(stream) => {
                     self.masters.prefer(at);
                     return Ok(stream);
@@ -141,11 +195,10 @@ impl Scheduler {
     async fn subscribe_at(
         &mut self,
         address: &str,
+        headers: HeaderMap,
         body: Bytes,
     ) -> Result<EventStream<Event>, ClientError> {
-        let mut headers = self.headers();
-        headers.insert(IDEMPOTENCY_KEY, self.first_key.clone());
-        let answer = self.http.post(address, PATH, &headers, body);
+        let answer = self.http.send(Method::POST, address, PATH, headers, body);
         let (address, response) = in_time(address, ANSWER_TIMEOUT, answer).await?;
         let response = expect_status(&address, response, &[StatusCode::OK]).await?;
         let id = response.headers().get(STREAM_ID).cloned().ok_or_else(|| {

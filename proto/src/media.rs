@@ -2,6 +2,9 @@
 
 use std::fmt;
 
+/// Media type of a SUBSCRIBE with the scheduler's view (`caprock.gateway.TrackedSubscribe`).
+pub const TRACKED_SUBSCRIBE: &str = "application/x-caprock-tracked-subscribe";
+
 /// How a message is encoded in a body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum MediaType {

@@ -1,15 +1,18 @@
 //! Java frameworks on `libcaprock_mesos.so`, in the place of libmesos.
 
 use std::fs;
-use std::path::PathBuf;
+use std::io::Write;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result};
+use caprock_proto::mesos::v1::FrameworkInfo;
 use caprock_tests::process::binary;
 use caprock_tests::wire::get;
-use caprock_tests::{Cluster, eventually};
+use caprock_tests::{Cluster, Framework, eventually, framework};
 use serde_json::Value;
 
+use crate::missed_events::mark_gone;
 use crate::program::{Program, clients, given};
 
 fn library() -> Result<PathBuf> {
@@ -26,28 +29,92 @@ fn start(command: &mut Command, log: PathBuf) -> Result<Program> {
     Program::start(command.env("MESOS_NATIVE_JAVA_LIBRARY", library()?), log)
 }
 
+/// Compiles classes of `clients/java` into a directory, and returns the class path.
+fn compile(jar: &Path, dir: &Path, classes: &[&str]) -> Result<String> {
+    let sources = classes.iter().map(|name| format!("java/{name}.java"));
+    let compiled = Command::new("javac")
+        .args(["-d".as_ref(), dir, "-cp".as_ref(), jar])
+        .args(sources.map(|file| clients().join(file)))
+        .output()
+        .context("javac cannot be started")?;
+    anyhow::ensure!(compiled.status.success(), "{compiled:?}");
+    Ok(format!("{}:{}", jar.display(), dir.display()))
+}
+
+/// Waits for a callback of `Interrupted`, and returns the rest of its line.
+async fn callback(program: &Program, start: &str) -> String {
+    eventually(start, async || {
+        let output = program.output();
+        let mut callbacks = output.lines().filter_map(|line| line.strip_prefix("> "));
+        let found = callbacks.find_map(|line| Some(line.strip_prefix(start)?.trim().to_owned()));
+        found.ok_or(output.clone())
+    })
+    .await
+}
+
+#[tokio::test]
+async fn driver_catches_up_after_a_reconnect_and_never_evicts_its_successor() -> Result<()> {
+    let Some(jar) = given("CAPROCK_TEST_MESOS_JAR") else {
+        return Ok(());
+    };
+    let cluster = Cluster::start(1, 2).await?;
+    let dir = cluster.dir.path();
+    let path = compile(&jar, dir, &["Interrupted"])?;
+    // Killing the gateway breaks the connection of a driver.
+    let mut gateway = cluster.start_gateway(&[]).await?;
+    let mut command = Command::new("java");
+    command.args(["-cp", &path, "Interrupted", &gateway.address()]);
+    let first = start(&mut command, dir.join("first.log"))?;
+    let id = callback(&first, "registered").await;
+    let agent = callback(&first, "TASK_RUNNING").await;
+
+    gateway.kill();
+    mark_gone(&cluster, &agent.as_str().into()).await;
+    gateway.start_again()?;
+    assert_eq!(callback(&first, "TASK_LOST").await, agent);
+    assert_eq!(callback(&first, "agent lost").await, agent);
+
+    // The fence also holds while the successor is disconnected.
+    gateway.kill();
+    let info = FrameworkInfo {
+        id: Some(id.into()),
+        ..framework::info("interrupted")
+    };
+    let mut successor = Framework::subscribe_as(cluster.target(), info).await?;
+    successor.disconnect();
+    gateway.start_again()?;
+    assert_eq!(callback(&first, "error").await, "Framework failed over");
+
+    let mut second = start(&mut command, dir.join("second.log"))?;
+    callback(&second, "registered").await;
+    gateway.kill();
+    let input = second.child.stdin.as_mut().context("a pipe")?;
+    input.write_all(b"\n")?;
+    callback(&second, "stopped").await;
+    let tasks = fs::read_dir(format!("/proc/{}/task", second.child.id()))?;
+    let threads: Vec<PathBuf> = tasks.flatten().map(|it| it.path().join("comm")).collect();
+    eventually("the stopped driver gives up its connection", async || {
+        let mut names = threads.iter().flat_map(fs::read_to_string);
+        anyhow::ensure!(names.all(|name| name.trim() != "caprock-driver"));
+        Ok(())
+    })
+    .await;
+    Ok(())
+}
+
 #[tokio::test]
 async fn a_java_framework_can_use_every_method() -> Result<()> {
     let Some(jar) = given("CAPROCK_TEST_MESOS_JAR") else {
         return Ok(());
     };
     let dir = caprock_tests::cluster::test_dir()?;
-    let compiled = Command::new("javac")
-        .args(["-d".as_ref(), dir.path(), "-cp".as_ref(), jar.as_path()])
-        .args(["EveryMethod", "EveryExecutor"].map(|name| {
-            let file = format!("java/{name}.java");
-            clients().join(file)
-        }))
-        .output()
-        .context("javac cannot be started")?;
-    anyhow::ensure!(compiled.status.success(), "{compiled:?}");
+    let path = compile(&jar, dir.path(), &["EveryMethod", "EveryExecutor"])?;
 
     let credentials = dir.path().join("credentials");
     fs::write(&credentials, "java secret\n")?;
     let credentials = format!("--credentials={}", credentials.display());
     let flags = [credentials.as_str(), "--authenticate-http-frameworks"];
     let cluster = Cluster::start_with(3, 1, &flags).await?;
-    let path = format!("{}:{}", jar.display(), dir.path().display());
     let mut command = Command::new("java");
     command
         .args(["-cp", &path, "EveryMethod", &cluster.addresses()])
@@ -88,7 +155,6 @@ async fn a_java_framework_can_use_every_method() -> Result<()> {
             .ok_or_else(|| missing.join(" "))
     })
     .await;
-    use std::io::Write;
     let input = program.child.stdin.as_mut().context("a pipe")?;
     input.write_all(b"\n")?;
     let output = program.finished().await?;

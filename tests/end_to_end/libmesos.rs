@@ -276,3 +276,24 @@ async fn an_executor_on_the_old_protocol_outlives_its_agent() -> Result<()> {
     driver.hears("agent-lost").await;
     Ok(())
 }
+
+#[tokio::test]
+async fn driver_receives_the_events_that_it_missed_while_its_gateway_restarted() -> Result<()> {
+    let Some(libmesos) = libmesos() else {
+        return Ok(());
+    };
+    let cluster = Cluster::start(1, 1).await?;
+    let mut gateway = cluster.start_gateway(&[]).await?;
+    let mut driver = Driver::start(&libmesos, &cluster, &[&gateway.address()])?;
+    driver.hears("registered").await;
+    driver.order("run long sleep 1000")?;
+    driver.hears("update long TASK_RUNNING").await;
+    gateway.kill();
+    let agents = wire::get(&cluster.masters[0].address(), "/slaves").await?;
+    let agents: Value = serde_json::from_slice(&agents.body)?;
+    let agent = agents["slaves"][0]["id"].as_str().context("no agent")?;
+    crate::missed_events::mark_gone(&cluster, &agent.into()).await;
+    gateway.start_again()?;
+    driver.hears("update long TASK_LOST").await;
+    Ok(())
+}

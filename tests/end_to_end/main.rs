@@ -36,6 +36,7 @@ mod limits;
 mod membership;
 mod metrics;
 mod metrics_page;
+mod missed_events;
 mod open_files;
 mod output;
 mod own_machines;

@@ -143,6 +143,7 @@ impl WireScheduler {
     pub async fn subscribe(address: &str, media: MediaType, info: FrameworkInfo) -> Result<Self> {
         let call = Call {
             r#type: Some(call::Type::Subscribe as i32),
+            framework_id: info.id.clone(),
             subscribe: Some(call::Subscribe {
                 framework_info: info,
                 ..Default::default()

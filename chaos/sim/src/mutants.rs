@@ -30,7 +30,7 @@ pub struct Caught {
 pub fn all() -> Vec<Mutant> {
     use property::*;
 
-    let faults: [(Fault, &'static [&'static str]); 18] = [
+    let faults: [(Fault, &'static [&'static str]); 19] = [
         (Fault::LoseLaunches, &[LAUNCHES]),
         (Fault::LaunchAgain, &[ONCE]),
         (Fault::OfferWhatIsUsed, &[RESOURCES]),
@@ -39,6 +39,7 @@ pub fn all() -> Vec<Mutant> {
         (Fault::SkipEntries, &[DIGESTS]),
         (Fault::RepeatUpdates, &[UPDATES]),
         (Fault::TellOnce, &[UPDATES]),
+        (Fault::SkipCatchUp, &[VIEWS]),
         (Fault::LieInReconciliation, &[RECONCILIATION]),
         (Fault::RemoveAtOnce, &[DEADLINES]),
         (Fault::RemoveNever, &[DEADLINES]),

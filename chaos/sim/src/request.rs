@@ -143,7 +143,12 @@ impl World {
         let (from, asked) = (known.from, known.asked.clone());
         self.requests.remove(&request);
         match from {
-            Node::Scheduler(framework) => self.scheduler_answered(framework, asked, reply),
+            Node::Scheduler(framework) => {
+                if let Some(transparent) = &mut self.frameworks[framework].transparent {
+                    transparent.note_answer(request, reply == Some(Reply::Accepted));
+                }
+                self.scheduler_answered(framework, asked, reply);
+            }
             Node::Operator => self.operator_answered(asked, reply),
             Node::Member(_) | Node::Agent(_) => {}
         }

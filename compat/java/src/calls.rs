@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use caprock_client::Scheduler;
 use caprock_client::scheduler::CallKey;
+use caprock_model::scheduler_view;
 use caprock_proto::mesos::v1::scheduler::{Call, call};
 use caprock_proto::mesos::v1::{Filters, OfferId, TaskStatus};
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::watch;
 
-use crate::driver::Request;
+use crate::driver::{Request, Shared};
 
 /// Between two attempts while the event stream stands.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -54,10 +55,20 @@ pub fn acknowledge(status: &TaskStatus) -> Option<Call> {
 }
 
 /// Sends what the framework asks for, until it stops.
-pub async fn send_all(mut requests: UnboundedReceiver<Request>, mut link: watch::Receiver<Link>) {
+pub async fn send_all(
+    shared: &Shared,
+    mut requests: UnboundedReceiver<Request>,
+    mut link: watch::Receiver<Link>,
+) {
     while let Some(request) = requests.recv().await {
         match request {
-            Request::Call(call) => send(*call, &mut link).await,
+            Request::Call(call) => {
+                let launches = scheduler_view::launches(&call, None);
+                shared.view().begin(&launches);
+                send(*call, &mut link).await;
+                // The framework does not see the response, so it expects updates in any case.
+                shared.view().confirm(&launches);
+            }
             Request::Stop { teardown } => {
                 // Without a subscription there is nothing that could be torn down.
                 if teardown && link.borrow().number > 0 {
@@ -81,7 +92,15 @@ async fn send(call: Call, link: &mut watch::Receiver<Link>) {
             continue;
         };
         let Err(error) = scheduler.call_once(call.clone(), &key).await else {
-            return;
+            // The rejection of a task may have been lost with the stream. The leader repeats it
+            // when it receives the call again.
+            let latest = link.borrow();
+            let is_stream_open = latest.scheduler.is_some() && latest.number == current.number;
+            if is_stream_open || call.accept.is_none() {
+                return;
+            }
+            stale = current.number;
+            continue;
         };
         if error.is_stream_lost() {
             stale = current.number;

@@ -5,10 +5,12 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 use std::thread;
 
+use caprock_model::scheduler_view::TrackedView;
 use caprock_proto::mesos::v1::scheduler::{Call, call};
 use caprock_proto::mesos::v1::{
     Credential, Filters, FrameworkId, FrameworkInfo, OfferId, TaskStatus, offer,
 };
+use tokio::sync::Notify;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use crate::callback::Callback;
@@ -50,6 +52,9 @@ pub struct Shared {
     pub life: Life<Callback>,
     requests: UnboundedSender<Request>,
     offers: Mutex<Offers>,
+    view: Mutex<TrackedView>,
+    /// Notified when the driver is stopped for a failover, after which it must not resubscribe.
+    pub retired: Notify,
 }
 
 /// What outlives connections.
@@ -73,6 +78,8 @@ impl Driver {
                 life: Life::default(),
                 requests: sender,
                 offers: Mutex::default(),
+                view: Mutex::default(),
+                retired: Notify::new(),
             }),
             requests: Mutex::new(Some(receiver)),
         }
@@ -118,10 +125,7 @@ impl Driver {
 
     /// Leaves the master: for good, with all tasks, or (`failover`) to come back under the same id.
     pub fn stop(&self, failover: bool) -> Status {
-        let last = Request::Stop {
-            teardown: !failover,
-        };
-        self.shared.life.stop(|| self.shared.request(last))
+        self.shared.life.stop(|| self.shared.stop(!failover))
     }
 
     /// No more callbacks. The framework stays known to the master until it is stopped, or the
@@ -234,7 +238,7 @@ impl Driver {
 impl Drop for Driver {
     /// Java has collected it: its connection ends as if the process did.
     fn drop(&mut self) {
-        self.shared.request(Request::Stop { teardown: false });
+        self.shared.stop(false);
     }
 }
 
@@ -249,6 +253,18 @@ impl Shared {
     pub fn offers(&self) -> MutexGuard<'_, Offers> {
         // A panic elsewhere leaves them whole.
         self.offers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// What the framework believes about its tasks.
+    pub fn view(&self) -> MutexGuard<'_, TrackedView> {
+        self.view.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn stop(&self, teardown: bool) {
+        self.request(Request::Stop { teardown });
+        if !teardown {
+            self.retired.notify_one();
+        }
     }
 
     fn abort(&self) {

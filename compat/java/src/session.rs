@@ -1,11 +1,14 @@
-//! The connection of a driver: subscribes, hands events on, and subscribes again when the stream
-//! has ended. The framework hears of an interruption only if it lasts: many end at `disconnected`.
+//! The connection of a driver: subscribes, delivers events, and resubscribes when the stream ends.
+//! Short interruptions are hidden, because many frameworks exit in `disconnected`. The leader sends
+//! the events that were missed; if it cannot, the framework receives `reregistered`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use caprock_client::{ClientError, EventStream, Masters, Scheduler};
+use caprock_model::scheduler_view::{MOVED, is_baseline};
+use caprock_proto::caprock::gateway::SchedulerView;
 use caprock_proto::mesos::v1::scheduler::{Event, event};
 use caprock_proto::mesos::v1::{FrameworkInfo, Offer};
 use caprock_zookeeper::ZkUrl;
@@ -44,6 +47,7 @@ pub struct Session {
 enum State {
     New,
     Connected,
+    /// It was told `disconnected`, or may have missed events. `reregistered` comes next.
     Disconnected,
 }
 
@@ -79,7 +83,7 @@ impl Session {
             .build();
         match runtime {
             Ok(runtime) => runtime.block_on(async {
-                let calls = calls::send_all(requests, self.link.subscribe());
+                let calls = calls::send_all(&shared, requests, self.link.subscribe());
                 tokio::select! {
                     () = calls => {}
                     () = self.follow() => {}
@@ -102,7 +106,7 @@ impl Session {
                 return;
             };
             self.link.send_modify(|link| link.scheduler = None);
-            // Who was only stopped still has something to say.
+            // A stopped driver may still have to send TEARDOWN.
             if self.shared.life.status() == Status::Aborted {
                 return;
             }
@@ -116,7 +120,8 @@ impl Session {
         }
     }
 
-    /// A new stream, however long it takes. None if the masters refuse the framework.
+    /// Opens a stream, however long it takes. Returns none if the masters refuse the framework, or
+    /// if the driver is stopped for a failover.
     async fn connect(&mut self) -> Option<EventStream<Event>> {
         let told_at = Instant::now() + UNNOTICED;
         let suppressed = self.shared.offers().suppressed.clone();
@@ -124,10 +129,14 @@ impl Session {
         self.scheduler.set_suppressed_roles(suppressed);
         let shared = Arc::clone(&self.shared);
         let mut state = self.state;
-        let attempts = subscribe(&mut self.scheduler, self.announced.as_ref());
+        let view = shared.view().as_proto().clone();
+        let resumes = state != State::New;
+        let attempts = subscribe(&mut self.scheduler, self.announced.as_ref(), view, resumes);
         tokio::pin!(attempts);
         let result = loop {
             tokio::select! {
+                biased;
+                () = shared.retired.notified() => return None,
                 result = &mut attempts => break result,
                 () = sleep_until(told_at), if state == State::Connected => {
                     shared.life.tell(Callback::Disconnected);
@@ -137,7 +146,12 @@ impl Session {
         };
         self.state = state;
         match result {
-            Ok(stream) => Some(stream),
+            Ok((stream, is_tracked)) => {
+                if resumes && !is_tracked {
+                    self.state = State::Disconnected;
+                }
+                Some(stream)
+            }
             Err(error) => {
                 self.shared.fail(error.to_string());
                 None
@@ -151,6 +165,10 @@ impl Session {
             match stream.next().await {
                 Ok(Some(event)) => {
                     if let Some(error) = &event.error {
+                        if error.message == MOVED {
+                            // An abandoned attempt of this driver has reached the leader late.
+                            return Some(error.message.clone());
+                        }
                         self.shared.fail(error.message.clone());
                         return None;
                     }
@@ -163,6 +181,10 @@ impl Session {
     }
 
     fn take(&mut self, event: Event, address: &str) {
+        self.shared.view().note_event(&event);
+        if is_baseline(&event) {
+            return;
+        }
         if let Some(subscribed) = event.subscribed {
             return self.subscribed(subscribed, address);
         }
@@ -226,18 +248,20 @@ impl Session {
     }
 }
 
-/// Tries until a master takes it.
+/// Retries until a master accepts the subscription. Also returns whether it received the view.
 ///
 /// # Errors
 /// A refusal, which would come again.
 async fn subscribe(
     scheduler: &mut Scheduler,
     announced: Option<&ZkUrl>,
-) -> Result<EventStream<Event>, ClientError> {
+    view: SchedulerView,
+    resumes: bool,
+) -> Result<(EventStream<Event>, bool), ClientError> {
     let mut pause = PAUSE_MIN;
     loop {
         let reason = match find(scheduler, announced).await {
-            Ok(()) => match scheduler.subscribe().await {
+            Ok(()) => match subscribe_once(scheduler, view.clone(), resumes).await {
                 Err(error) if !is_refusal(&error) => error.to_string(),
                 result => return result,
             },
@@ -246,6 +270,20 @@ async fn subscribe(
         tracing::warn!("no master takes the framework yet: {reason}");
         sleep(pause).await;
         pause = (pause * 2).min(PAUSE_MAX);
+    }
+}
+
+async fn subscribe_once(
+    scheduler: &mut Scheduler,
+    view: SchedulerView,
+    resumes: bool,
+) -> Result<(EventStream<Event>, bool), ClientError> {
+    match scheduler.subscribe_tracked(view, resumes).await {
+        // The master is too old for views, or the view is too large.
+        Err(ClientError::Status {
+            status: 413 | 415, ..
+        }) => Ok((scheduler.subscribe().await?, false)),
+        result => Ok((result?, true)),
     }
 }
 

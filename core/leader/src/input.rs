@@ -1,8 +1,10 @@
 //! What the shell tells the leader: the complete list of things that can happen to it.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use caprock_model::{Millis, TaskId};
+use caprock_proto::caprock::gateway::SchedulerView;
 use caprock_proto::caprock::{registry::Entry, session};
 use caprock_proto::mesos::v1::{MasterInfo, Offer, master, scheduler};
 use caprock_registry::{LogIndex, Outcome};
@@ -70,6 +72,8 @@ pub struct Caller {
     pub through_gateway: bool,
     /// A SUBSCRIBE of a gateway that goes on with a stream: it ends no other.
     pub resumes: bool,
+    /// For a SUBSCRIBE that asks for missed events: what the scheduler believes.
+    pub view: Option<Arc<SchedulerView>>,
     /// Offers of former leaders that the call names, as a gateway has seen them.
     pub former_offers: Vec<Offer>,
     /// Why the access control lists deny a SUBSCRIBE.

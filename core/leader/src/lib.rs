@@ -58,9 +58,10 @@ use caprock_proto::caprock::session::from_agent;
 use caprock_registry::Registry;
 
 pub use allocate::explain::{cluster_view_of, task_facts};
+pub use caprock_model::scheduler_view::MOVED;
 pub use config::Config;
 pub use effect::{Effect, Effects, LogLevel, Reply, SubscribeError};
-pub use frameworks::sessions::{MOVED, driver_key};
+pub use frameworks::sessions::driver_key;
 pub use input::{
     AgentSessionId, Applied, Caller, Input, Now, ProposalFailure, ProposalId, ProposedEntry,
     RequestId, SessionId, Term, TimerKey,

@@ -13,9 +13,10 @@ use crate::agents::pacing::Pace;
 use crate::agents::removal_limit::RemovalLimit;
 use crate::allocate::Allocation;
 use crate::config::Config;
+use crate::frameworks::catch_up::Unresolved;
 use crate::frameworks::sessions::Sessions;
 use crate::ids::NewIds;
-use crate::input::Term;
+use crate::input::{SessionId, Term};
 use crate::metrics::Counters;
 use crate::offers::Offers;
 use crate::offers::accept::launch::Launching;
@@ -36,6 +37,8 @@ pub(crate) struct LeaderState {
     /// Its id is the prefix of all ids made in this leadership.
     pub master: Arc<MasterInfo>,
     pub sessions: Sessions,
+    /// Parts of the views of resumed streams that wait for their agents.
+    pub unresolved: BTreeMap<SessionId, Unresolved>,
     pub offers: Offers,
     pub rescinded: RescindedOffers,
     pub filters: Filters,
@@ -79,6 +82,7 @@ impl LeaderState {
             elected_at: now,
             master: Arc::new(master),
             sessions: Sessions::default(),
+            unresolved: BTreeMap::new(),
             offers: Offers::default(),
             rescinded: RescindedOffers::default(),
             filters: Filters::default(),

@@ -19,6 +19,7 @@ impl LeaderState {
         self.sweep_streams(cx);
         self.sweep_subscriptions(cx);
         self.sweep_agents(cx);
+        self.sweep_unresolved(cx);
         self.look_at_machines(cx);
         self.advance_drains(cx);
         self.offer_handler().make_inverse_offers(cx);

@@ -62,6 +62,8 @@ faults! {
     ForgetOperations,
     /// An agent that is gone keeps its certificates.
     KeepCertificates,
+    /// A resumed stream does not receive the events that it missed.
+    SkipCatchUp,
 
     // Noticed by the properties of the allocator (core/allocator).
 

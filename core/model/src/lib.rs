@@ -30,6 +30,7 @@ pub mod operation;
 pub mod random;
 pub mod resources;
 pub mod role;
+pub mod scheduler_view;
 pub mod secrets;
 pub mod task;
 pub mod time;

@@ -226,6 +226,7 @@ fn framework_fields(framework: &Framework) -> Fields {
         text("suppressed", &framework.suppressed),
         text("constraints", &framework.constraints),
         text("subscribed", &framework.subscribed),
+        text("scheduler_ids", &framework.scheduler_ids),
         text("deadline", &framework.deadline),
         text("registered_at", &framework.registered_at),
         text("reregistered_at", &framework.reregistered_at),

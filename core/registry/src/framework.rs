@@ -13,6 +13,9 @@ use caprock_proto::mesos::v1::scheduler::OfferConstraints;
 use crate::outcome::Rejection;
 use crate::{History, Map, Set, Task};
 
+/// Number of scheduler instances that are remembered for each framework.
+const SCHEDULERS_MAX: usize = 16;
+
 /// A framework, subscribed, disconnected or completed.
 #[derive(Clone, Debug)]
 pub struct Framework {
@@ -23,6 +26,8 @@ pub struct Framework {
     pub capabilities: Capabilities,
     /// Key of the call that created it, by which a repeated one finds it; empty without.
     pub first_key: Arc<str>,
+    /// The scheduler instances that subscribed most recently, the current one last.
+    pub scheduler_ids: Arc<[String]>,
     /// Roles that want no offers.
     pub suppressed: BTreeSet<Role>,
     pub constraints: Option<Arc<OfferConstraints>>,
@@ -83,6 +88,7 @@ impl Framework {
             capabilities: Capabilities::from(&info),
             info: Arc::new(info),
             first_key: Arc::from(""),
+            scheduler_ids: Arc::default(),
             suppressed: BTreeSet::new(),
             constraints: None,
             subscribed: false,
@@ -119,6 +125,24 @@ impl Framework {
         self.constraints = subscription.offer_constraints.clone().map(Arc::new);
     }
 
+    /// Whether another scheduler has subscribed after this one. An unknown scheduler is not
+    /// superseded: it may have subscribed after the snapshot that the registry was restored from.
+    pub(crate) fn is_superseded(&self, scheduler_id: &str) -> bool {
+        let mut previous = self.scheduler_ids.iter().rev().skip(1);
+        previous.any(|id| id == scheduler_id)
+    }
+
+    /// Records the current scheduler. An empty ID means that it is unknown.
+    pub(crate) fn set_scheduler(&mut self, scheduler_id: &str) {
+        let mut ids = Vec::new();
+        if !scheduler_id.is_empty() {
+            let others = self.scheduler_ids.iter().filter(|id| *id != scheduler_id);
+            ids.extend(others.cloned());
+            ids.push(scheduler_id.to_owned());
+        }
+        self.scheduler_ids = ids[ids.len().saturating_sub(SCHEDULERS_MAX)..].into();
+    }
+
     /// A live or terminal unacknowledged task.
     pub fn task(&self, id: &TaskId) -> Option<&Arc<Task>> {
         self.tasks.get(id)
@@ -140,6 +164,7 @@ impl Framework {
             reregistered_ms: self.reregistered_at.map(|at| at.0),
             unregistered_ms: self.unregistered_at.map(|at| at.0),
             first_key: self.first_key.to_string(),
+            scheduler_ids: self.scheduler_ids.to_vec(),
         }
     }
 
@@ -158,6 +183,7 @@ impl Framework {
         framework.reregistered_at = record.reregistered_ms.map(Millis);
         framework.unregistered_at = record.unregistered_ms.map(Millis);
         framework.first_key = Arc::from(record.first_key.as_str());
+        framework.scheduler_ids = record.scheduler_ids.as_slice().into();
         Ok(framework)
     }
 }

@@ -90,6 +90,9 @@ pub const FORMAT: u32 = 1;
 /// Counts what entries of this format can say more than in the first version; see [`to_revision`].
 pub const REVISION: u32 = 5;
 
+/// The first revision whose members record which scheduler instance has subscribed.
+pub const SCHEDULER_FENCE_REVISION: u32 = 5;
+
 /// The revision from which on members know the records of jobs. None may be written before.
 pub const JOBS_REVISION: u32 = 2;
 

@@ -107,6 +107,8 @@ pub enum Rejection {
     FrameworkRemoved(FrameworkId),
     #[error("Framework {0} has come back meanwhile")]
     FrameworkReturned(FrameworkId),
+    #[error("Framework failed over")]
+    FrameworkFailedOver(FrameworkId),
     #[error("Framework {0} does not have the role '{1}'")]
     RoleNotHeld(FrameworkId, String),
 

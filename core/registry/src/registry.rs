@@ -148,6 +148,11 @@ impl Registry {
         self.removed_agents.get(id)
     }
 
+    /// The removed agents, in the order of their removal; bounded.
+    pub fn removed_agents(&self) -> impl DoubleEndedIterator<Item = (&AgentId, &RemovedAgent)> {
+        self.removed_agents.iter()
+    }
+
     /// A framework that was not removed.
     pub fn framework(&self, id: &FrameworkId) -> Option<&Arc<Framework>> {
         self.frameworks.get(id)

@@ -36,7 +36,7 @@ impl RemovedAgents {
     }
 
     /// In the order of their removal.
-    pub fn iter(&self) -> impl Iterator<Item = (&AgentId, &RemovedAgent)> {
+    pub fn iter(&self) -> impl DoubleEndedIterator<Item = (&AgentId, &RemovedAgent)> {
         self.order
             .values()
             .filter_map(|id| Some((id, self.get(id)?)))

@@ -2,9 +2,9 @@
 //! is refused, so that a member that is behind in its version stops instead of diverging. Within a
 //! format, a leader writes what the oldest member understands.
 
-use caprock_proto::caprock::registry::Entry;
+use caprock_proto::caprock::registry::{Entry, entry::Command};
 
-use crate::FORMAT;
+use crate::{FORMAT, SCHEDULER_FENCE_REVISION};
 
 /// An entry that this build cannot apply. The member must not go on: others may have
 /// applied it.
@@ -42,9 +42,16 @@ pub(crate) fn check_entry(entry: &Entry) -> Result<(), Unsupported> {
 /// | 2 | `write_jobs`; those before it would stop, so it is not proposed before |
 /// | 3 | authorities, join tokens and certificates; not proposed before either |
 /// | 4 | the audit trail |
+/// | 5 | `scheduler_id` and `resumes` of a subscription |
 pub fn to_revision(entry: &mut Entry, revision: u32) {
     if revision < 4 {
         entry.audit.clear();
+    }
+    if revision < SCHEDULER_FENCE_REVISION
+        && let Some(Command::SubscribeFramework(subscribe)) = &mut entry.command
+    {
+        subscribe.scheduler_id.clear();
+        subscribe.resumes = false;
     }
     if revision < 1 {
         entry.forget_keys_to = None;
@@ -67,6 +74,25 @@ mod tests {
             entry.forget_keys_to
         };
         assert_eq!([0, 1, 2].map(written_for), [None, Some(7), Some(7)]);
+    }
+
+    #[test]
+    fn scheduler_fence_is_written_only_when_all_members_know_it() {
+        use caprock_proto::caprock::registry::SubscribeFramework;
+
+        let subscribe = SubscribeFramework {
+            scheduler_id: "first".to_owned(),
+            resumes: true,
+            ..SubscribeFramework::default()
+        };
+        for (revision, expected) in [(4, SubscribeFramework::default()), (5, subscribe.clone())] {
+            let mut entry = Entry {
+                command: Some(Command::SubscribeFramework(subscribe.clone())),
+                ..Entry::default()
+            };
+            to_revision(&mut entry, revision);
+            assert_eq!(entry.command, Some(Command::SubscribeFramework(expected)));
+        }
     }
 
     #[test]

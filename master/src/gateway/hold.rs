@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use caprock_http::{Reply, reply};
-use caprock_proto::caprock::gateway::VouchedAccept;
+use caprock_model::scheduler_view;
+use caprock_proto::caprock::gateway::{SchedulerView, VouchedAccept};
 use caprock_proto::mesos::v1::Offer;
 use caprock_proto::mesos::v1::scheduler::{Call, call};
 use http::header::{CONTENT_TYPE, HeaderValue};
@@ -48,6 +49,8 @@ struct Held<'a> {
     call: &'a Call,
     kind: call::Type,
     claim: Claim,
+    /// The tasks and operations that the call creates.
+    launches: SchedulerView,
     /// Some attempt may have been carried out.
     doubtful: bool,
 }
@@ -64,6 +67,8 @@ pub async fn carry(
     key.or_insert_with(headers::new_key);
     let kind = call.r#type();
     let claim = session.subscription().claim(call, Instant::now());
+    let launches = scheduler_view::launches(call, claim.agent());
+    session.subscription().view.begin(&launches);
     if kind == call::Type::Teardown {
         session.tear_down();
     }
@@ -78,6 +83,7 @@ pub async fn carry(
         call,
         kind,
         claim,
+        launches,
         doubtful: false,
     };
     held.run().await
@@ -181,6 +187,14 @@ impl Held<'_> {
             {
                 Next::Again
             }
+            status
+                if status.is_success()
+                    && !scheduler_view::is_empty(&self.launches)
+                    && !self.session.confirm(upstream, &self.launches) =>
+            {
+                self.doubtful = true;
+                Next::Again
+            }
             _ => Next::Answer(response),
         }
     }
@@ -198,12 +212,14 @@ impl Held<'_> {
         if response.status().is_success() {
             self.session.subscription().note_call(self.call);
         } else {
+            self.session.subscription().view.withdraw(&self.launches);
             self.session.give_back(self.claim);
         }
         honest(pass_on(response), self.doubtful)
     }
 
     fn give_up(self) -> Reply {
+        self.session.subscription().view.withdraw(&self.launches);
         self.session.give_back(self.claim);
         unavailable(&NoAnswer::NoLeader)
     }

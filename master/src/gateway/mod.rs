@@ -8,7 +8,7 @@
 //! ```
 //!
 //! Reading order: `leader`, `forward`, `passed_on`, `session`, `sessions`, `subscription`, `hold`,
-//! `in_flight`, `standalone`; `libmesos` for schedulers that speak the older protocol.
+//! `tracked`, `in_flight`, `standalone`; `libmesos` for schedulers that speak the older protocol.
 
 mod forward;
 pub mod headers;
@@ -21,6 +21,7 @@ mod session;
 mod sessions;
 mod standalone;
 mod subscription;
+pub(crate) mod tracked;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,6 +32,7 @@ use caprock_http::open_files::{self, Rank};
 use caprock_http::server::Pipeline;
 use caprock_http::{Reply, reply};
 use caprock_proto::MediaType;
+use caprock_proto::media::TRACKED_SUBSCRIBE;
 use caprock_proto::mesos::v1::scheduler::{Call, call};
 use caprock_tls::Connector;
 use http::header::{CONTENT_TYPE, RETRY_AFTER};
@@ -49,6 +51,7 @@ use headers::{DRIVER_PROOF, IDEMPOTENCY_KEY, RESUMES, TERM, VOUCHED_ACCEPT};
 use in_flight::InFlight;
 use passed_on::pass_on;
 use sessions::GatewaySessions;
+use tracked::Subscribe;
 
 /// When a client that got no leader should try again.
 const RETRY_AFTER_SECONDS: &str = "1";
@@ -124,12 +127,19 @@ impl Gateway {
             return reply::status_line(StatusCode::UNSUPPORTED_MEDIA_TYPE);
         }
         let content_type = caprock_http::accept::content_type(&parts.headers);
+        if content_type == Some(TRACKED_SUBSCRIBE) {
+            earlier_requests(&parts).await;
+            return match tracked::decode(&body, &self.settings.limits) {
+                Ok(subscribe) => self.subscribe(parts, subscribe).await,
+                Err(refused) => *refused,
+            };
+        }
         let media = content_type.and_then(MediaType::from_content_type);
         let decode =
             |media| caprock_http::call::decode::<Call>(media, &body, &self.settings.limits);
-        let (media, call) = match media.map(|media| (media, decode(media))) {
-            Some((media, Ok(call))) => (media, call),
-            Some((_, Err(refused))) if refused.status() != StatusCode::BAD_REQUEST => {
+        let call = match media.map(decode) {
+            Some(Ok(call)) => call,
+            Some(Err(refused)) if refused.status() != StatusCode::BAD_REQUEST => {
                 return *refused;
             }
             // The leader says what is wrong with it.
@@ -146,7 +156,12 @@ impl Gateway {
         }
         earlier_requests(&parts).await;
         if call.r#type() == call::Type::Subscribe {
-            return self.subscribe(parts, body, media, call).await;
+            let subscribe = Subscribe {
+                call,
+                view: None,
+                resumes: false,
+            };
+            return self.subscribe(parts, subscribe).await;
         }
         match session {
             Some(session) => hold::carry(self, &session, parts, body, &call).await,
@@ -168,31 +183,15 @@ impl Gateway {
         }
     }
 
-    /// The key makes the id of a new framework, so that the call may be sent again.
-    async fn subscribe(
-        &self,
-        mut parts: Parts,
-        body: Bytes,
-        media: MediaType,
-        call: Call,
-    ) -> Reply {
+    /// Opens a session. The key determines the ID of a new framework, so the call can be retried.
+    async fn subscribe(&self, mut parts: Parts, subscribe: Subscribe) -> Reply {
         let key = parts.headers.entry(IDEMPOTENCY_KEY);
         key.or_insert_with(headers::new_key);
-        let patience = Patience {
-            deadline: Instant::now() + self.settings.hold,
-            repeatable: true,
-        };
-        let (forwarder, leader) = (&self.forwarder, &self.leader);
-        let opened = forward::until_answered(forwarder, leader, patience, &parts, body);
-        let answer = match opened.await {
-            Ok(answer) => answer,
-            Err(error) => return unavailable(&error),
-        };
-        if answer.response.status() != StatusCode::OK {
-            return pass_on(answer.response);
+        let deadline = Instant::now() + self.settings.hold;
+        match tracked::open(self, parts.clone(), &subscribe, deadline).await {
+            Ok(opened) => session::begin(self, parts, subscribe, opened),
+            Err(error) => unavailable(&error),
         }
-        let begun = session::begin(self, parts, media, call, answer);
-        begun.unwrap_or_else(|answer| pass_on(answer.response))
     }
 }
 

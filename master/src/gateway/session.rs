@@ -1,6 +1,6 @@
-//! A scheduler's stream through a gateway. Each record is read whole from the leader and
-//! leaves as one chunk. When the leader is lost the stream stays open: the session
-//! subscribes again at the next one, under the framework's id.
+//! A scheduler's stream through a gateway. Each record is read whole from the leader and sent as
+//! one chunk. When the connection to the leader is lost the stream stays open: the session
+//! resubscribes with the scheduler's view, and the leader sends the events that were missed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use caprock_http::{Reply, backlog, stream};
 use caprock_model::faults::{self, Fault};
-use caprock_proto::mesos::v1::scheduler::{Call, Event, event};
+use caprock_proto::mesos::v1::scheduler::{Event, event};
 use caprock_proto::{MediaType, recordio};
 use http::StatusCode;
 use http::header::{self, HeaderValue};
@@ -17,11 +17,12 @@ use http_body_util::BodyExt;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use super::Gateway;
-use super::forward::{self, Answered, Patience};
-use super::headers::{self, FRAMEWORK_REMOVED, RESUMES, SUBSCRIBE_ERROR, TERM};
-use super::passed_on::RECORD_BYTES_MAX;
+use super::forward::Answered;
+use super::headers::{self, FRAMEWORK_REMOVED, SUBSCRIBE_ERROR, TERM};
+use super::passed_on::{RECORD_BYTES_MAX, pass_on};
 use super::sessions::{SharedSession, Undelivered, Upstream};
 use super::subscription::{Meaning, Subscription};
+use super::tracked::{self, Opened, Subscribe};
 use crate::http::STREAM_ID;
 
 /// Heartbeats of the gateway's own while nobody leads, as often as Mesos' masters send them.
@@ -31,7 +32,8 @@ struct Session {
     gateway: Gateway,
     /// The scheduler's request, without its body.
     parts: Parts,
-    request_media: MediaType,
+    /// The client tracks a view of its own, and needs the baselines.
+    passes_baselines: bool,
     event_media: MediaType,
     /// The id that the scheduler knows.
     stream_id: String,
@@ -51,24 +53,21 @@ enum End {
     Over,
 }
 
-/// Begins a session with the leader's answer to SUBSCRIBE; gives the answer back if it is
-/// no event stream.
-pub fn begin(
-    gateway: &Gateway,
-    parts: Parts,
-    request_media: MediaType,
-    call: Call,
-    answer: Answered,
-) -> Result<Reply, Box<Answered>> {
-    let Some((event_media, upstream)) = stream_of(&answer) else {
-        return Err(Box::new(answer));
+/// Starts a session with the leader's response to SUBSCRIBE. A response that is not an event stream
+/// is passed to the client.
+pub fn begin(gateway: &Gateway, parts: Parts, subscribe: Subscribe, opened: Opened) -> Reply {
+    let is_ok = opened.answer.response.status() == StatusCode::OK;
+    let Some((event_media, upstream)) = stream_of(&opened.answer).filter(|_| is_ok) else {
+        return pass_on(opened.answer.response);
     };
     let stream_id = upstream.stream_id.clone();
     let (to_scheduler, mut reply) = stream::open(
         event_media.as_str(),
         backlog::capacity(gateway.settings.event_buffer),
     );
-    let subscription = Subscription::new(call);
+    let passes_baselines = subscribe.view.is_some();
+    let mut subscription = Subscription::new(subscribe.call);
+    subscription.view = subscribe.view.unwrap_or_default().into();
     let shared = SharedSession::new(subscription, upstream, to_scheduler, event_media);
     let shared = Arc::new(shared);
     let known = Arc::clone(&shared);
@@ -79,14 +78,14 @@ pub fn begin(
     let session = Session {
         gateway: gateway.clone(),
         parts,
-        request_media,
+        passes_baselines,
         event_media,
         stream_id,
         shared,
         heartbeat_at: Instant::now(),
     };
-    tokio::spawn(session.run(answer));
-    Ok(reply)
+    tokio::spawn(session.run(opened));
+    reply
 }
 
 fn stream_of(answer: &Answered) -> Option<(MediaType, Upstream)> {
@@ -101,11 +100,13 @@ fn stream_of(answer: &Answered) -> Option<(MediaType, Upstream)> {
 }
 
 impl Session {
-    async fn run(mut self, first: Answered) {
-        let mut answer = first;
+    async fn run(mut self, mut opened: Opened) {
         let mut resumed = None;
         loop {
-            let end = self.relay(answer, resumed).await;
+            if !opened.is_tracked {
+                tracked::reconcile(&self.gateway, &self.shared, self.parts.clone());
+            }
+            let end = self.relay(opened.answer, resumed).await;
             let torn_down = end == End::Closed && self.shared.is_tearing_down();
             if end == End::Over || torn_down || faults::is(Fault::StreamsEndWithLeaders) {
                 break;
@@ -120,7 +121,7 @@ impl Session {
             let Some(next) = self.resubscribe().await else {
                 break;
             };
-            answer = next;
+            opened = next;
             resumed = Some(end);
         }
         self.shared.end();
@@ -179,6 +180,7 @@ impl Session {
         let meaning = self.note(record);
         match meaning {
             Meaning::Resumed => return true,
+            Meaning::Baseline if !self.passes_baselines => return true,
             Meaning::Heartbeat => self.heartbeat_at = Instant::now(),
             _ => {}
         }
@@ -206,7 +208,8 @@ impl Session {
                 self.send(record);
                 false
             }
-            Meaning::Subscribed | Meaning::Heartbeat | Meaning::Ordinary => self.send(record),
+            Meaning::Baseline if !self.passes_baselines => true,
+            _ => self.send(record),
         }
     }
 
@@ -233,19 +236,22 @@ impl Session {
         sent.is_ok()
     }
 
-    /// Subscribes at whoever leads next; none if that took too long or the scheduler left.
-    async fn resubscribe(&mut self) -> Option<Answered> {
+    /// Subscribes at the current leader. Returns none on a timeout, or if the scheduler left.
+    async fn resubscribe(&mut self) -> Option<Opened> {
         let deadline = Instant::now() + self.gateway.settings.stream_wait;
         let call = self.shared.subscription().resubscribe();
         let is_begun = self.shared.subscription().is_begun();
-        let mut body = Vec::new();
-        caprock_proto::encode(self.request_media, &call, &mut body);
-        let body = Bytes::from(body);
+        let view = Some(self.shared.subscription().view.as_proto().clone());
+        let subscribe = Subscribe {
+            call,
+            view,
+            resumes: true,
+        };
         let mut heartbeat = tokio::time::interval_at(self.heartbeat_at + HEARTBEAT, HEARTBEAT);
         heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let mark = self.gateway.leader.mark();
-            let asking = self.ask(deadline, body.clone());
+            let asking = self.ask(deadline, &subscribe);
             tokio::pin!(asking);
             let answered = loop {
                 tokio::select! {
@@ -276,27 +282,20 @@ impl Session {
         }
     }
 
-    async fn ask(&self, deadline: Instant, body: Bytes) -> Result<Answered, Refused> {
+    async fn ask(&self, deadline: Instant, subscribe: &Subscribe) -> Result<Opened, Refused> {
         let mut parts = self.parts.clone();
         parts.headers.remove(STREAM_ID);
         parts.headers.remove(TERM);
-        parts.headers.insert(RESUMES, HeaderValue::from_static("1"));
         parts.headers.insert(
             header::ACCEPT,
             HeaderValue::from_static(self.event_media.as_str()),
         );
-        let patience = Patience {
-            deadline,
-            repeatable: true,
-        };
-        let gateway = &self.gateway;
-        let asked =
-            forward::until_answered(&gateway.forwarder, &gateway.leader, patience, &parts, body);
-        let answered = asked.await.map_err(|_| Refused::TryAgain)?;
-        match (answered.response.status(), stream_of(&answered)) {
+        let opened = tracked::open(&self.gateway, parts, subscribe, deadline).await;
+        let opened = opened.map_err(|_| Refused::TryAgain)?;
+        match (opened.answer.response.status(), stream_of(&opened.answer)) {
             (StatusCode::OK, Some((media, upstream))) if media == self.event_media => {
                 self.shared.open(upstream);
-                Ok(answered)
+                Ok(opened)
             }
             (StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS, _) => {
                 Err(Refused::TryAgain)

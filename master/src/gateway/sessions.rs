@@ -8,6 +8,7 @@ use bytes::Bytes;
 use caprock_http::backlog::Backlog;
 use caprock_http::stream;
 use caprock_proto::MediaType;
+use caprock_proto::caprock::gateway::SchedulerView;
 use caprock_proto::mesos::v1::scheduler::Event;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
@@ -116,6 +117,23 @@ impl SharedSession {
         };
         // The sender lives as long as this session.
         let _: Result<_, watch::error::RecvError> = state.wait_for(is_other).await;
+    }
+
+    /// Records that a leader has accepted launches. Returns false if its stream has been lost
+    /// since: rejections may have been lost with it, and the next leader will not report them
+    /// unless it receives the call again.
+    pub fn confirm(&self, upstream: &Arc<Upstream>, launches: &SchedulerView) -> bool {
+        // The lock orders this check with the copy of the view that is sent to the next leader.
+        let mut subscription = self.subscription();
+        let is_current = match &*self.state.borrow() {
+            State::Open(current) => Arc::ptr_eq(current, upstream),
+            State::Away => false,
+            State::Ended => true,
+        };
+        if is_current {
+            subscription.view.confirm(launches);
+        }
+        is_current
     }
 
     /// Notes that a leader has taken the stream.

@@ -1,5 +1,5 @@
 //! What a gateway remembers of a framework, so that it can subscribe for it again: the
-//! SUBSCRIBE call as later calls changed it, and the offers that are out.
+//! SUBSCRIBE call as later calls changed it, the outstanding offers, and the scheduler's view.
 //!
 //! An offer dies with its leader. Those that no call has named by then are rescinded at
 //! once; those that a call names go along with it, and so do rescinded ones for a while, as
@@ -9,8 +9,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use caprock_model::roles_of;
+use caprock_model::scheduler_view::{TrackedView, is_baseline};
 use caprock_proto::mesos::v1::scheduler::{Call, Event, call, event};
-use caprock_proto::mesos::v1::{FrameworkId, Offer, OfferId};
+use caprock_proto::mesos::v1::{AgentId, FrameworkId, Offer, OfferId};
 use tokio::time::Instant;
 
 /// How long after its RESCIND an offer may still be named by a call that crossed it.
@@ -34,6 +35,11 @@ pub struct Claim {
 }
 
 impl Claim {
+    /// The agent of the offers.
+    pub fn agent(&self) -> Option<&AgentId> {
+        self.offers.first().map(|known| &known.offer.agent_id)
+    }
+
     /// The offers of leaders before this term.
     pub fn made_before(&self, term: u64) -> impl Iterator<Item = &Offer> {
         let older = self.offers.iter().filter(move |known| known.term < term);
@@ -45,6 +51,7 @@ impl Claim {
 #[derive(Debug)]
 pub struct Subscription {
     subscribe: Call,
+    pub view: TrackedView,
     is_begun: bool,
     /// The term of the leader that has the stream, or had it last.
     term: u64,
@@ -66,6 +73,8 @@ pub enum Meaning {
     /// The framework was removed: the stream ends after this event.
     Removed,
     Heartbeat,
+    /// State for the view, which is not meant for the scheduler.
+    Baseline,
     /// Anything else.
     Ordinary,
 }
@@ -75,6 +84,7 @@ impl Subscription {
     pub fn new(subscribe: Call) -> Self {
         Self {
             subscribe,
+            view: TrackedView::default(),
             is_begun: false,
             term: 0,
             offers: BTreeMap::new(),
@@ -99,8 +109,15 @@ impl Subscription {
         self.subscribe.clone()
     }
 
-    /// Takes note of an event on its way to the scheduler.
+    /// The calls that reconcile the view with a leader that does not accept views.
+    pub fn reconciliation(&self) -> Vec<Call> {
+        self.view
+            .reconciliation(self.subscribe.framework_id.as_ref())
+    }
+
+    /// Records an event that is sent to the scheduler.
     pub fn note_event(&mut self, event: &Event) -> Meaning {
+        self.view.note_event(event);
         match event.r#type() {
             event::Type::Subscribed => {
                 if let Some(subscribed) = &event.subscribed {
@@ -137,6 +154,7 @@ impl Subscription {
                 }
             }
             event::Type::Heartbeat => Meaning::Heartbeat,
+            _ if is_baseline(event) => Meaning::Baseline,
             _ => Meaning::Ordinary,
         }
     }

@@ -9,6 +9,7 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use caprock_http::stream;
 use caprock_model::FrameworkId;
+use caprock_model::scheduler_view::is_baseline;
 use caprock_proto::MediaType;
 use caprock_proto::mesos::v1::scheduler::Event;
 use http_body::Frame;
@@ -42,7 +43,9 @@ impl EventBody {
         if let Some(subscribed) = &event.subscribed {
             self.framework = Some(FrameworkId::from(&subscribed.framework_id));
         }
-        if let Some(framework) = &self.framework {
+        if let Some(framework) = &self.framework
+            && !is_baseline(event)
+        {
             self.master.count_event(framework, event);
         }
     }

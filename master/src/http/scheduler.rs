@@ -11,9 +11,10 @@ use caprock_http::{Reply, accept, body, call as request_call, reply};
 use caprock_leader::Caller;
 use caprock_model::{FrameworkId, TaskId, roles_of};
 use caprock_proto::caprock::gateway::VouchedAccept;
+use caprock_proto::media::TRACKED_SUBSCRIBE;
+use caprock_proto::mesos::v1::TaskInfo;
 use caprock_proto::mesos::v1::offer::operation;
 use caprock_proto::mesos::v1::scheduler::{Call, call};
-use caprock_proto::mesos::v1::{Offer, TaskInfo};
 use caprock_proto::{MediaType, footprint};
 use http::header::{CONTENT_TYPE, HeaderName, HeaderValue};
 use http::request::Parts;
@@ -28,7 +29,7 @@ use crate::driver::{Answer, EventStream};
 use crate::gateway::headers::{
     RESUMES, SUBSCRIBE_ERROR, TERM, VOUCHED_ACCEPT, subscribe_error_code,
 };
-use crate::gateway::{self, FORWARDED_BY};
+use crate::gateway::{self, FORWARDED_BY, tracked};
 
 /// The header that ties calls to a subscription.
 pub const STREAM_ID: HeaderName = HeaderName::from_static("mesos-stream-id");
@@ -46,11 +47,11 @@ where
 {
     let headers = &parts.headers;
     let limits = &master.config.limits;
-    let (call, vouched) = match read(headers, body, limits).await {
+    let (call, from_body) = match read(headers, body, limits).await {
         Ok(read) => read,
         Err(refused) => return *refused,
     };
-    let caller = match caller(principal, headers, vouched) {
+    let caller = match caller(principal, headers, from_body) {
         Ok(caller) => caller,
         Err(refused) => return *refused,
     };
@@ -59,21 +60,30 @@ where
         .unwrap_or_else(|refused| *refused)
 }
 
-/// The call, and the offers that a gateway vouches for.
+/// Reads the call, and what Caprock's own media types add to it: vouched offers, or a view.
 async fn read<B>(
     headers: &HeaderMap,
     body: B,
     limits: &Limits,
-) -> Result<(Call, Vec<Offer>), Box<Reply>>
+) -> Result<(Call, Caller), Box<Reply>>
 where
     B: http_body::Body<Data = bytes::Bytes>,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
+    if accept::content_type(headers) == Some(TRACKED_SUBSCRIBE) {
+        let subscribe = tracked::decode(&body::read(headers, body, limits).await?, limits)?;
+        let caller = Caller {
+            view: subscribe.view.map(Arc::new),
+            resumes: subscribe.resumes,
+            ..Caller::default()
+        };
+        return Ok((subscribe.call, caller));
+    }
     let from_gateway =
         headers.contains_key(FORWARDED_BY) && accept::content_type(headers) == Some(VOUCHED_ACCEPT);
     if !from_gateway {
         let call = request_call::read::<Call, _>(headers, body, limits).await?;
-        return Ok((call, Vec::new()));
+        return Ok((call, Caller::default()));
     }
     let bytes = body::read(headers, body, limits).await?;
     let bad = |text: String| Box::new(reply::bad_request(text));
@@ -81,14 +91,18 @@ where
     memory.grow(footprint::of_vouched_accept(&bytes).saturating_add(bytes.len()))?;
     let accept = VouchedAccept::decode(&bytes[..]).map_err(|error| bad(error.to_string()))?;
     let call = accept.call.ok_or_else(|| bad("no call".to_owned()))?;
-    Ok((call, accept.offers))
+    let caller = Caller {
+        former_offers: accept.offers,
+        ..Caller::default()
+    };
+    Ok((call, caller))
 }
 
 /// Who sends the call. Only other members and gateways say which term they mean.
 fn caller(
     principal: Option<String>,
     headers: &HeaderMap,
-    vouched: Vec<Offer>,
+    from_body: Caller,
 ) -> Result<Caller, Box<Reply>> {
     let lossy = |value: &HeaderValue| String::from_utf8_lossy(value.as_bytes()).into_owned();
     let idempotency_key = gateway::headers::idempotency_key(headers)?.map(str::to_owned);
@@ -100,9 +114,8 @@ fn caller(
         term,
         idempotency_key,
         through_gateway: forwarded,
-        resumes: forwarded && headers.contains_key(RESUMES),
-        former_offers: vouched,
-        ..Caller::default()
+        resumes: from_body.resumes || (forwarded && headers.contains_key(RESUMES)),
+        ..from_body
     })
 }
 

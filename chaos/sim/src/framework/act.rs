@@ -57,11 +57,15 @@ impl World {
         if let Some(former) = framework.subscribing.replace(pipe) {
             self.close_pipe(former, End::Client);
         }
-        let framework = &self.frameworks[number];
+        let framework = &mut self.frameworks[number];
+        let caller = Caller {
+            view: framework.transparent.as_mut().map(|it| it.resume()),
+            ..Caller::default()
+        };
         let mut info = framework.info.clone();
         info.id = framework.id.clone().map(|value| FrameworkId { value });
         let what = What::Subscribe {
-            caller: Caller::default(),
+            caller,
             pipe,
             subscribe: call::Subscribe {
                 framework_info: info,
@@ -105,8 +109,13 @@ impl World {
             stream_id: Some(format!("stream-{stream}")),
             ..Caller::default()
         };
+        let accept = (kind == call::Type::Accept).then(|| call.clone());
         let what = What::Call { caller, call };
-        self.call(Node::Scheduler(number), member, what, asked);
+        let request = self.call(Node::Scheduler(number), member, what, asked);
+        if let (Some(transparent), Some(call)) = (&mut self.frameworks[number].transparent, accept)
+        {
+            transparent.note_call(request, &call);
+        }
     }
 
     fn do_something(&mut self, number: usize) {
@@ -121,7 +130,11 @@ impl World {
             value: task.unwrap_or_default(),
         };
         let empty = scheduler::Call::default;
+        let is_transparent = self.frameworks[number].transparent.is_some();
         match deed {
+            Deed::ReconcileAll | Deed::ReconcileOne if is_transparent => {}
+            // A gateway resubscribes only after it has lost its stream.
+            Deed::FailOver if is_transparent => self.hang_up(number),
             Deed::UseOffers => self.use_offers(number),
             Deed::Decline => self.decline(number),
             Deed::Hoard => {}
@@ -270,10 +283,12 @@ impl World {
         if self.frameworks[number].offers.len() > 3 {
             self.decline(number);
         }
+        let transparent = self.frameworks[number].transparent.as_ref();
         let open: Vec<TaskId> = self.frameworks[number]
             .tasks
             .iter()
             .filter(|(_, task)| !task.over)
+            .filter(|(id, _)| transparent.is_none_or(|it| !it.confirmed.contains(*id)))
             .map(|(id, _)| TaskId { value: id.clone() })
             .collect();
         if !open.is_empty() && self.rngs.frameworks.chance(25) {

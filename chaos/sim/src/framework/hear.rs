@@ -18,6 +18,9 @@ impl World {
         if framework.stream != Some(stream) {
             return;
         }
+        if let Some(transparent) = &mut framework.transparent {
+            transparent.note_event(event);
+        }
         match event.r#type() {
             event::Type::Subscribed => {
                 let subscribed = event.subscribed.as_ref();

@@ -4,6 +4,7 @@
 mod act;
 mod hear;
 mod temper;
+mod transparent;
 mod work;
 
 use std::collections::BTreeMap;
@@ -14,6 +15,7 @@ use crate::node::{Clock, Process};
 use crate::pace::Pace;
 use crate::rng::Rng;
 pub use temper::Temper;
+use transparent::Transparent;
 
 /// A task as its scheduler knows it.
 #[derive(Debug)]
@@ -32,6 +34,8 @@ pub struct Known {
 pub struct Framework {
     pub process: Process,
     pub temper: Temper,
+    /// Set if a component hides reconnects from it.
+    pub transparent: Option<Transparent>,
     pub info: FrameworkInfo,
     pub id: Option<String>,
     /// Ids that it had before it was removed.
@@ -89,6 +93,8 @@ impl Framework {
         Self {
             process: Process::running(Clock::default()),
             temper: Temper::draw(rng),
+            // Not drawn, so that the other choices of a seed stay the same.
+            transparent: number.is_multiple_of(2).then(Transparent::default),
             info,
             id: None,
             former: Vec::new(),
@@ -111,6 +117,9 @@ impl Framework {
         self.offers.clear();
         self.tasks.clear();
         self.generations += 1;
+        if let Some(transparent) = &mut self.transparent {
+            *transparent = Transparent::default();
+        }
     }
 
     pub fn partition_aware(&self) -> bool {

@@ -43,6 +43,7 @@ impl World {
         // The reports of what is still open say less than these.
         self.judge_launches();
         self.judge_heard();
+        self.judge_views(leader);
         self.judge_frameworks(leader);
         self.judge_agents(leader);
         self.judge_deadlines(leader);

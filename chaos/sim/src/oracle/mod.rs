@@ -16,6 +16,7 @@ mod reconciliation;
 mod resources;
 mod terms;
 mod updates;
+pub mod views;
 
 use caprock_agent_core::{Effect as AgentEffect, LaunchSpec};
 use caprock_leader::{Effect, Reply, RequestId};
@@ -47,6 +48,7 @@ pub mod property {
     pub const SOUND: &str = "sound";
     pub const TERMS: &str = "terms";
     pub const UPDATES: &str = "updates";
+    pub const VIEWS: &str = "views";
 }
 
 /// A promise that was broken.

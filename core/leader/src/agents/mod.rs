@@ -6,6 +6,7 @@ pub(crate) mod confirm;
 pub(crate) mod drains;
 pub(crate) mod liveness;
 pub(crate) mod machines;
+mod news;
 mod orphans;
 pub(crate) mod pacing;
 pub(crate) mod removal;
@@ -65,6 +66,8 @@ pub(crate) struct Peer {
     pub deferred: Option<(AgentSessionId, Box<Attach>)>,
     /// The operations on it when its removal was decided.
     pub leaving_operations: Map<OperationUuid, Arc<Operation>>,
+    /// What frameworks must learn when it has attached.
+    pub news: news::News,
 }
 
 impl Peer {
@@ -80,6 +83,7 @@ impl Peer {
             attachments: 0,
             deferred: None,
             leaving_operations: Map::new_sync(),
+            news: news::News::default(),
         }
     }
 }

@@ -295,6 +295,18 @@ impl LeaderState {
                         .cloned(),
                 );
             }
+        } else if let Some(removed) = registry.removed_agent(&pending.agent) {
+            // The removal has completed its tasks, with statuses that carry its time.
+            let at = Some(removed.at.seconds_f64());
+            let completed = registry.frameworks();
+            let completed = completed.flat_map(|framework| framework.completed_tasks.iter());
+            let lost = completed.filter(|task| {
+                let last = task.statuses.last();
+                let is_unreported =
+                    last.is_some_and(|it| it.timestamp == at || it.state() != task.state);
+                task.agent_id == pending.agent && is_unreported
+            });
+            tasks.extend(lost.cloned());
         }
         self.agent_removed(cx, pending, &Outcome::Ended { tasks });
     }

@@ -19,11 +19,13 @@ use crate::agents::confirm::Unseen;
 use crate::agents::liveness::Pings;
 use crate::context::StepContext;
 use crate::event;
+use crate::frameworks::catch_up::RETURNED;
 use crate::input::AgentSessionId;
 use crate::log_age::Election;
 use crate::operations::status::{apply_pending_operations, compare_resources};
 use crate::orders::{self, tasks::TaskOrders};
 use crate::state::LeaderState;
+use crate::tasks::executors::UNKNOWN_STATUS;
 use crate::tasks::status::MasterStatus;
 
 /// How old a launch may be that is ordered again.
@@ -130,9 +132,7 @@ impl LeaderState {
                 .map(|d| orders::drain_order(&d)),
         };
         cx.to_agent(session, from_master::Message::Attached(attached));
-        for task in returned {
-            self.tell_return(cx, task);
-        }
+        self.report_news(cx, agent, returned);
         if let Report::Full(attach) = report {
             self.update_frameworks(cx, agent, attach);
             compare_resources(cx, agent, attach);
@@ -148,15 +148,14 @@ impl LeaderState {
     }
 
     /// Tells a framework that a task is back which was lost with its agent.
-    fn tell_return(&mut self, cx: &mut StepContext<'_>, task: &Task) {
+    pub(crate) fn tell_return(&mut self, cx: &mut StepContext<'_>, task: &Task) {
         let status = MasterStatus {
             task: &task.id,
             agent: Some(&task.agent_id),
             executor: Some(&task.executor_id),
             state: task.latest_state,
             reason: Reason::AgentReregistered,
-            // Mesos' own spelling.
-            message: "Unreachable agent re-reregistered".to_owned(),
+            message: RETURNED.to_owned(),
         };
         self.sessions
             .send(cx, &task.framework_id, event::update(status.at(cx.now)));
@@ -219,7 +218,7 @@ impl LeaderState {
             if !running.contains(key) && !missed.starts(key) {
                 let (framework, executor) = key;
                 let mut tasks = self.task_handler();
-                tasks.forget_executor(cx, framework, agent, executor, None);
+                tasks.forget_executor(cx, framework, agent, executor, Some(UNKNOWN_STATUS));
             }
         }
         missed.send(cx, &self.agents, agent, running);

@@ -31,12 +31,8 @@ pub(crate) struct Session {
 /// Begins the keys of subscriptions that [`driver_key`] makes.
 const DRIVER: &str = "driver-";
 
-/// The ERROR of a stream whose own scheduler has subscribed through another member since. That
-/// scheduler must not hear of it.
-pub const MOVED: &str = "Scheduler moved to another master";
-
-/// The key for a subscription of a driver of libmesos. It leaves a member without a word,
-/// which then goes on with its stream; by the keys the leader knows which stream is the newer one.
+/// The key for a subscription of a libmesos driver. A driver leaves a member without notice, and
+/// that member keeps resuming its stream. The keys tell the leader which stream is newer.
 pub fn driver_key(driver: &str, now: Millis) -> String {
     format!("{DRIVER}{driver}~{:020}", now.0)
 }
@@ -45,6 +41,12 @@ impl Session {
     /// Whether both are subscriptions of one driver.
     pub fn has_driver_of(&self, other: &Self) -> bool {
         self.driver().is_some() && self.driver() == other.driver()
+    }
+
+    /// Identifies the scheduler instance across its reconnects.
+    pub fn scheduler_id(&self) -> &str {
+        let key = self.driver().or(self.key.as_deref());
+        key.unwrap_or(&self.stream_id)
     }
 
     fn driver(&self) -> Option<&str> {

@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use caprock_model::scheduler_view::MOVED;
 use caprock_model::{AgentId, FrameworkId, Role, validate};
+use caprock_proto::caprock::gateway::SchedulerView;
 use caprock_proto::caprock::registry::{SubscribeFramework, entry::Command};
 use caprock_proto::mesos::v1::scheduler::{self, call::Subscribe};
 use caprock_proto::mesos::v1::{self, FrameworkInfo};
@@ -15,7 +17,7 @@ use crate::context::StepContext;
 use crate::effect::{Reply, SubscribeError};
 use crate::event;
 use crate::frameworks::removal::grace_of;
-use crate::frameworks::sessions::{MOVED, Session};
+use crate::frameworks::sessions::Session;
 use crate::input::{Caller, RequestId, TimerKey};
 use crate::orders;
 use crate::proposals::{Pending, Verdict};
@@ -32,6 +34,7 @@ pub(crate) struct PendingSubscription {
     framework: FrameworkId,
     /// What the framework was before, to see which roles and filters end.
     before: Option<Before>,
+    view: Option<Arc<SchedulerView>>,
 }
 
 #[derive(Debug)]
@@ -97,12 +100,15 @@ impl LeaderState {
             suppressed_roles: subscribe.suppressed_roles,
             offer_constraints: subscribe.offer_constraints,
             first_key: first_key.unwrap_or_default(),
+            scheduler_id: session.scheduler_id().to_owned(),
+            resumes: session.resumes,
         };
         let pending = PendingSubscription {
             request,
             session,
             framework,
             before,
+            view: caller.view.clone(),
         };
         let pending = Pending::Subscribe(Box::new(pending));
         self.proposals
@@ -120,6 +126,7 @@ impl LeaderState {
             session,
             framework,
             before,
+            view,
         } = pending;
         let still_there = self.sessions.finish(session.id);
         match verdict {
@@ -143,12 +150,17 @@ impl LeaderState {
                 if let Some(text) = self.displacement(&framework, &session) {
                     return refuse(cx, request, &session, SubscribeError::FailedOver, text);
                 }
-                cx.reply(request, Reply::Stream(session.id));
+                let stream = session.id;
+                cx.reply(request, Reply::Stream(stream));
                 self.subscribed(cx, &known, session, before);
+                if let Some(view) = view {
+                    self.send_missed_events(cx, &known, stream, &view);
+                }
             }
             Verdict::Rejected(rejection) => {
                 let error = match rejection {
                     Rejection::FrameworkRemoved(_) => SubscribeError::FrameworkRemoved,
+                    Rejection::FrameworkFailedOver(_) => SubscribeError::FailedOver,
                     _ => SubscribeError::Invalid,
                 };
                 refuse(cx, request, &session, error, &rejection.to_string());
@@ -160,7 +172,8 @@ impl LeaderState {
         }
     }
 
-    /// Why a gateway cannot continue a stream, if the framework has another by now.
+    /// Why a stream cannot be resumed while the framework has another one. The registry fences
+    /// schedulers whose successor is not connected.
     fn displacement(&self, framework: &FrameworkId, session: &Session) -> Option<&'static str> {
         let current = self.sessions.of(framework).filter(|_| session.resumes)?;
         match current.has_driver_of(session) {

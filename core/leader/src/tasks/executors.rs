@@ -1,6 +1,6 @@
 //! Executors that end (Mesos: Master::exitedExecutor).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 
 use caprock_model::faults::{self, Fault};
 use caprock_model::{AgentId, ExecutorId, FrameworkId};
@@ -12,6 +12,11 @@ use crate::event;
 use crate::proposals::{Pending, Verdict};
 use crate::tasks::TaskHandler;
 
+/// The wait status of an executor that exited unobserved.
+pub(crate) const UNKNOWN_STATUS: i32 = -1;
+/// Number of exit statuses that are kept for schedulers that are reconnecting.
+const RECENT_MAX: usize = 4_096;
+
 /// Whose executor, where.
 pub(crate) type Key = (AgentId, FrameworkId, ExecutorId);
 
@@ -21,6 +26,8 @@ pub(crate) struct Exits {
     ended: BTreeSet<Key>,
     /// The log did not take these; they are tried again.
     unfinished: Vec<PendingExit>,
+    /// Wait statuses that were reported, oldest first.
+    recent: VecDeque<(Key, i32)>,
 }
 
 impl Exits {
@@ -28,14 +35,22 @@ impl Exits {
     pub fn has_ended(&self, key: &Key) -> bool {
         self.ended.contains(key)
     }
+
+    /// The wait status of an executor, if this leader saw it exit recently.
+    pub fn recent_status(&self, key: &Key) -> Option<i32> {
+        let mut recent = self.recent.iter().rev();
+        recent.find_map(|(exited, status)| (exited == key).then_some(*status))
+    }
 }
 
 /// An exit on its way through the log.
 #[derive(Debug)]
 pub(crate) struct PendingExit {
     key: Key,
-    /// Raw wait(2) word for the FAILURE event; none if there is to be no event.
+    /// Raw wait(2) status for the FAILURE event; none if there is to be no event.
     wait_status: Option<i32>,
+    /// An earlier attempt may have been applied.
+    in_doubt: bool,
 }
 
 impl TaskHandler<'_> {
@@ -68,7 +83,12 @@ impl TaskHandler<'_> {
     ) {
         let key = (agent.clone(), framework.clone(), executor.clone());
         if self.exits.ended.insert(key.clone()) {
-            self.propose_exit(cx, PendingExit { key, wait_status });
+            let exit = PendingExit {
+                key,
+                wait_status,
+                in_doubt: false,
+            };
+            self.propose_exit(cx, exit);
         }
     }
 
@@ -89,26 +109,38 @@ impl TaskHandler<'_> {
     pub(crate) fn executor_forgotten(
         &mut self,
         cx: &mut StepContext<'_>,
-        exit: PendingExit,
+        mut exit: PendingExit,
         verdict: &Verdict,
     ) {
         match verdict {
-            Verdict::Applied(..) => {
+            // Forgotten already, with its framework or agent.
+            Verdict::Rejected(_) if !exit.in_doubt => {
                 self.exits.ended.remove(&exit.key);
-                let (agent, framework, executor) = &exit.key;
-                self.allocation.mark_dirty(cx, agent);
+            }
+            Verdict::Applied(..) | Verdict::Rejected(_) => {
+                self.exits.ended.remove(&exit.key);
+                self.allocation.mark_dirty(cx, &exit.key.0);
                 if let Some(wait_status) = exit.wait_status {
-                    let event = event::executor_failure(agent, executor, wait_status);
-                    self.sessions.send(cx, framework, event);
+                    self.report_exit(cx, exit.key, wait_status);
                 }
             }
-            // Forgotten already, with its framework or agent.
-            Verdict::Rejected(_) => {
-                self.exits.ended.remove(&exit.key);
-            }
             // Its resources would stay in use: it has to be forgotten.
-            Verdict::NotCommitted | Verdict::Unknown => self.exits.unfinished.push(exit),
+            Verdict::NotCommitted | Verdict::Unknown => {
+                exit.in_doubt |= matches!(verdict, Verdict::Unknown);
+                self.exits.unfinished.push(exit);
+            }
         }
+    }
+
+    /// Sends the FAILURE event of an executor that the registry has forgotten.
+    pub(crate) fn report_exit(&mut self, cx: &mut StepContext<'_>, key: Key, wait_status: i32) {
+        let (agent, framework, executor) = &key;
+        let event = event::executor_failure(agent, executor, wait_status);
+        self.sessions.send(cx, framework, event);
+        if self.exits.recent.len() == RECENT_MAX {
+            self.exits.recent.pop_front();
+        }
+        self.exits.recent.push_back((key, wait_status));
     }
 
     /// Exits that the log has not taken yet.

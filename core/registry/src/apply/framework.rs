@@ -36,15 +36,20 @@ pub(super) fn subscribe(
             framework.update(&subscription);
             framework.subscribed = true;
             framework.first_key = Arc::from(call.first_key.as_str());
+            framework.set_scheduler(&call.scheduler_id);
             registry.put_framework(framework);
         }
         Err(other) => return Err(other),
+        Ok(known) if call.resumes && known.is_superseded(&call.scheduler_id) => {
+            return Err(Rejection::FrameworkFailedOver(id));
+        }
         Ok(_) => {
             if let Some(framework) = registry.framework_mut(&id) {
                 framework.update(&subscription);
                 framework.subscribed = true;
                 framework.deadline = None;
                 framework.reregistered_at = Some(now);
+                framework.set_scheduler(&call.scheduler_id);
             }
         }
     }

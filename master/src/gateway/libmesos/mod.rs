@@ -1,12 +1,13 @@
 //! Schedulers on the driver of libmesos. Each gets a session that is a v1 scheduler to the gateway,
 //! also on the leader: failovers, fences and keys work for it as for any other.
 //!
-//! Reading order: this file, `session`, `upstream`, `offers`, `authentication`.
+//! Reading order: this file, `session`, `upstream`, `offers`, `view`, `authentication`.
 
 mod authentication;
 mod offers;
 mod session;
 mod upstream;
+mod view;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};

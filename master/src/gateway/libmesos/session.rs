@@ -10,12 +10,14 @@ use caprock_http::{Body, clock, reply};
 use caprock_leader::{MOVED, driver_key};
 use caprock_libprocess::scheduler::{self, FromScheduler};
 use caprock_libprocess::{Link, is_gone};
+use caprock_model::scheduler_view;
 use caprock_proto::caprock::drivers::SchedulerRecord;
 use caprock_proto::mesos::v1::scheduler::{Call, call, event};
 use http::{HeaderValue, StatusCode};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::offers::{self, HeldOffers};
+use super::view::{self, StoredView};
 use super::{Drivers, Inbox, Sender, lock, upstream};
 use crate::gateway::headers;
 use crate::gateway::sessions::SharedSession;
@@ -33,6 +35,7 @@ struct Session {
     sender: Sender,
     record: SchedulerRecord,
     inbox: Inbox,
+    view: Arc<Mutex<StoredView>>,
     /// The SUBSCRIBE that the driver wants an answer to: whether it returns.
     unanswered: Option<bool>,
     /// The next subscription ends that of any other scheduler.
@@ -45,6 +48,7 @@ struct Session {
 struct Stream<'a> {
     link: &'a Link,
     offers: &'a Mutex<HeldOffers>,
+    view: Arc<Mutex<StoredView>>,
     session: Arc<SharedSession>,
     subscribed: event::Subscribed,
     master_pid: String,
@@ -71,7 +75,9 @@ pub(super) async fn run(
     record: SchedulerRecord,
     inbox: Inbox,
 ) {
+    let view = StoredView::load(drivers.records.path(&sender.0, view::EXTENSION));
     let mut session = Session {
+        view: Arc::new(Mutex::new(view)),
         drivers,
         sender,
         record,
@@ -97,7 +103,7 @@ pub(super) async fn run(
     session
         .drivers
         .records
-        .remove(&session.sender.0, &[offers::EXTENSION]);
+        .remove(&session.sender.0, &[offers::EXTENSION, view::EXTENSION]);
 }
 
 impl Session {
@@ -154,6 +160,7 @@ impl Session {
         let stream = Stream {
             link,
             offers,
+            view: Arc::clone(&self.view),
             session,
             subscribed,
             master_pid,
@@ -181,7 +188,8 @@ impl Session {
 
     async fn subscribe(&self) -> Result<(Body, Arc<SharedSession>, event::Subscribed), End> {
         let gateway = &self.drivers.gateway;
-        let answer = upstream::subscribe(gateway, &self.record, !self.takes_over).await;
+        let view = lock(&self.view).view.as_proto().clone();
+        let answer = upstream::subscribe(gateway, &self.record, view, !self.takes_over).await;
         match answer.status() {
             StatusCode::OK => {}
             StatusCode::UNAUTHORIZED => {
@@ -222,7 +230,10 @@ impl Session {
             self.make_call(stream).await?;
             let said = timeout(silence, self.inbox.recv()).await;
             match said.ok().flatten().ok_or(End::Again)? {
-                FromScheduler::Call(call) => self.call = Some((call, headers::new_key())),
+                FromScheduler::Call(call) => {
+                    lock(&self.view).begin(scheduler_view::launches(&call, None));
+                    self.call = Some((call, headers::new_key()));
+                }
                 // It takes no offers any more, but its failover timeout begins only when it exits.
                 FromScheduler::Deactivate => {
                     stream.session.subscription().suppress(&[]);
@@ -272,6 +283,9 @@ impl Session {
                 sleep(PAUSE).await;
                 continue;
             }
+            // A driver does not see the response, so it expects updates even after a refusal.
+            let launches = scheduler_view::launches(call, None);
+            lock(&self.view).view.confirm(&launches);
             self.call = None;
             match (kind, status.is_success()) {
                 (call::Type::Teardown, true) => return Err(End::TornDown),
@@ -317,9 +331,11 @@ impl Stream<'_> {
             lock(self.offers).add(offers.map(|offer| &offer.id));
             let rescinded = event.rescind.clone().map(|it| it.offer_id);
             let framework_id = self.subscribed.framework_id.clone();
-            if let Some(message) = scheduler::write(*event, framework_id, &self.master_pid) {
+            let message = scheduler::write((*event).clone(), framework_id, &self.master_pid);
+            if let Some(message) = message {
                 self.link.send(message).await?;
             }
+            lock(&self.view).note_delivered(*event);
             lock(self.offers).remove(rescinded.iter());
         }
         Err(End::Again)

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use anyhow::ensure;
 use bytes::Bytes;
 use caprock_http::{Body, Reply, accept, stream};
-use caprock_proto::MediaType;
 use caprock_proto::caprock::drivers::SchedulerRecord;
+use caprock_proto::caprock::gateway::SchedulerView;
 use caprock_proto::mesos::v1::scheduler::{Call, Event};
 use caprock_tls::{Mode, Peer};
 use http::header::{ACCEPT, CONTENT_TYPE};
@@ -16,8 +16,9 @@ use http::{HeaderValue, Method, Request, StatusCode, Uri};
 use http_body_util::BodyExt;
 use prost::Message;
 
-use crate::gateway::headers::{self, DRIVER_PROOF, IDEMPOTENCY_KEY, RESUMES};
+use crate::gateway::headers::{self, DRIVER_PROOF, IDEMPOTENCY_KEY};
 use crate::gateway::sessions::SharedSession;
+use crate::gateway::tracked::Subscribe;
 use crate::gateway::{Gateway, hold};
 use crate::http::STREAM_ID;
 
@@ -57,17 +58,22 @@ pub(super) async fn is_authentic(
 }
 
 /// Subscribes. One that `resumes` takes over from no other scheduler.
-pub(super) async fn subscribe(gateway: &Gateway, record: &SchedulerRecord, resumes: bool) -> Reply {
+pub(super) async fn subscribe(
+    gateway: &Gateway,
+    record: &SchedulerRecord,
+    view: SchedulerView,
+    resumes: bool,
+) -> Reply {
     let mut parts = request(record);
     parts
         .headers
         .extend(HeaderValue::from_str(&record.key).map(|key| (IDEMPOTENCY_KEY, key)));
-    parts
-        .headers
-        .extend(resumes.then_some((RESUMES, HeaderValue::from_static("1"))));
-    let call = record.subscribe.clone().unwrap_or_default();
-    let body = call.encode_to_vec().into();
-    Box::pin(gateway.subscribe(parts, body, MediaType::Protobuf, call)).await
+    let subscribe = Subscribe {
+        call: record.subscribe.clone().unwrap_or_default(),
+        view: Some(view),
+        resumes,
+    };
+    Box::pin(gateway.subscribe(parts, subscribe)).await
 }
 
 /// The gateway's session of a stream, while that lasts.

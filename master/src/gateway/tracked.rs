@@ -1,0 +1,118 @@
+//! SUBSCRIBE with the scheduler's view, so that the leader sends the events that were missed
+//! during a reconnect. See [`caprock_model::scheduler_view`].
+
+use std::sync::Arc;
+
+use caprock_http::limits::Limits;
+use caprock_http::{Reply, accept, reply};
+use caprock_proto::MediaType;
+use caprock_proto::caprock::gateway::{SchedulerView, TrackedSubscribe};
+use caprock_proto::media::TRACKED_SUBSCRIBE;
+use caprock_proto::mesos::v1::scheduler::{Call, call};
+use http::header::CONTENT_TYPE;
+use http::request::Parts;
+use http::{HeaderValue, StatusCode};
+use prost::Message;
+use tokio::time::Instant;
+
+use super::forward::{self, Answered, NoAnswer, Patience};
+use super::headers::{IDEMPOTENCY_KEY, RESUMES};
+use super::sessions::SharedSession;
+use super::{Gateway, hold};
+
+/// Upper bound on the memory that one encoded byte of a view takes when it is decoded.
+const DECODED_BYTES_PER_BYTE: usize = 32;
+
+/// A decoded `TrackedSubscribe`.
+#[derive(Debug)]
+pub struct Subscribe {
+    pub call: Call,
+    /// None if the client does not track a view, and must not receive baselines.
+    pub view: Option<SchedulerView>,
+    /// The call continues an earlier stream, and must not evict a newer scheduler.
+    pub resumes: bool,
+}
+
+/// Decodes a request body.
+///
+/// # Errors
+/// The response to a body that is malformed or too large.
+pub fn decode(body: &[u8], limits: &Limits) -> Result<Subscribe, Box<Reply>> {
+    let invalid = |why: &str| Box::new(reply::bad_request(format!("Invalid subscription: {why}")));
+    let mut memory = limits.memory();
+    memory.grow(body.len().saturating_mul(DECODED_BYTES_PER_BYTE))?;
+    let tracked = TrackedSubscribe::decode(body).map_err(|error| invalid(&error.to_string()))?;
+    let call: Call = caprock_http::call::decode(MediaType::Protobuf, &tracked.call, limits)?;
+    if call.r#type() != call::Type::Subscribe {
+        return Err(invalid("the call is not a SUBSCRIBE"));
+    }
+    Ok(Subscribe {
+        call,
+        view: Some(tracked.view.unwrap_or_default()),
+        resumes: tracked.resumes,
+    })
+}
+
+/// The leader's response to a SUBSCRIBE.
+#[derive(Debug)]
+pub struct Opened {
+    pub answer: Answered,
+    /// The leader received the view.
+    pub is_tracked: bool,
+}
+
+/// Subscribes at the current leader. If the leader is too old for views, or the view is too large,
+/// it subscribes without one.
+pub async fn open(
+    gateway: &Gateway,
+    mut parts: Parts,
+    subscribe: &Subscribe,
+    deadline: Instant,
+) -> Result<Opened, NoAnswer> {
+    let patience = Patience {
+        deadline,
+        repeatable: true,
+    };
+    let (forwarder, leader) = (&gateway.forwarder, &gateway.leader);
+    let tracked = TrackedSubscribe {
+        call: subscribe.call.encode_to_vec().into(),
+        view: subscribe.view.clone(),
+        resumes: subscribe.resumes,
+    };
+    if subscribe.resumes {
+        parts.headers.insert(RESUMES, HeaderValue::from_static("1"));
+    }
+    let media = HeaderValue::from_static(TRACKED_SUBSCRIBE);
+    parts.headers.insert(CONTENT_TYPE, media);
+    let body = tracked.encode_to_vec().into();
+    let mut answer = forward::until_answered(forwarder, leader, patience, &parts, body).await?;
+    let is_tracked = !matches!(
+        answer.response.status(),
+        StatusCode::UNSUPPORTED_MEDIA_TYPE | StatusCode::PAYLOAD_TOO_LARGE
+    );
+    if !is_tracked {
+        let media = HeaderValue::from_static(accept::PROTOBUF);
+        parts.headers.insert(CONTENT_TYPE, media);
+        answer = forward::until_answered(forwarder, leader, patience, &parts, tracked.call).await?;
+    }
+    Ok(Opened { answer, is_tracked })
+}
+
+/// Reconciles on behalf of a scheduler whose view the leader did not receive.
+pub fn reconcile(gateway: &Gateway, session: &Arc<SharedSession>, mut parts: Parts) {
+    let calls = session.subscription().reconciliation();
+    let (gateway, session) = (gateway.clone(), Arc::clone(session));
+    parts.headers.remove(IDEMPOTENCY_KEY);
+    let media = HeaderValue::from_static(accept::PROTOBUF);
+    parts.headers.insert(CONTENT_TYPE, media);
+    tokio::spawn(async move {
+        for call in calls {
+            let body = call.encode_to_vec().into();
+            let answer = hold::carry(&gateway, &session, parts.clone(), body, &call).await;
+            let status = answer.status();
+            if !status.is_success() {
+                return tracing::warn!(%status, "failed to reconcile a resumed stream");
+            }
+        }
+    });
+}
