@@ -1,6 +1,7 @@
 //! Judges a history: one file per promise.
 
 mod digests;
+mod jobs;
 mod launches;
 mod linearizable;
 mod long_lived;
@@ -16,6 +17,7 @@ mod streams;
 #[cfg(test)]
 mod testing;
 mod updates;
+mod views;
 
 use std::fmt;
 
@@ -100,6 +102,8 @@ pub fn check(records: &[Record]) -> Verdict {
         updates::check(records),
         long_lived::check(records),
         reconciliation::check(records),
+        views::check(records),
+        jobs::check(records),
         digests::check(records),
         processes::check(records),
         stalls::check(records),

@@ -3,6 +3,7 @@
 //! Times are nanoseconds of the machine's monotonic clock. A call has an `invoke` line and,
 //! unless the run ended before its answer, a `complete` line with the same number.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{BufRead, BufReader, BufWriter, Write};
 use std::path::Path;
@@ -144,6 +145,10 @@ pub enum Op {
     Take {
         element: String,
     },
+    /// Submits a batch job or a service.
+    Submit {
+        job: String,
+    },
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -211,6 +216,31 @@ pub enum Fact {
     },
     /// Tasks that a scheduler believes to be running when it asks for all for the last time.
     Believed { tasks: Vec<String> },
+    /// What is active according to a scheduler that did not reconcile, and in the registry.
+    View {
+        believed: BTreeSet<String>,
+        recorded: BTreeSet<String>,
+    },
+    /// A batch job that was accepted.
+    Job {
+        name: String,
+        state: String,
+        /// How often each of its tasks started.
+        starts: Vec<usize>,
+        /// It started before a task of the job that it depends on.
+        started_early: bool,
+    },
+    /// The number of instances of a service.
+    Service {
+        name: String,
+        wanted: u64,
+        /// Running tasks, according to the masters.
+        reported: u64,
+        /// Processes of the latest version.
+        current: u64,
+        /// Processes of previous versions.
+        outdated: u64,
+    },
     /// A third-party scheduler's own verdict.
     Client {
         ok: bool,

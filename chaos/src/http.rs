@@ -4,15 +4,17 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use bytes::{Bytes, BytesMut};
+use caprock_tls::Connector;
+use http::request::Builder;
 use http::{Request, header};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper_util::client::legacy::Client;
-use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 use serde_json::Value;
 
 use crate::history::{Ended, Outcome};
+use crate::security;
 
 /// After this time an answer is no longer waited for: the outcome is unknown.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(20);
@@ -21,14 +23,19 @@ const JSON: &str = "application/json";
 
 /// A pool of connections.
 #[derive(Debug, Clone)]
-pub struct Http(Client<HttpConnector, Full<Bytes>>);
+pub struct Http {
+    client: Client<Connector, Full<Bytes>>,
+    authorization: Option<&'static str>,
+}
 
 impl Default for Http {
     fn default() -> Self {
-        let mut connector = HttpConnector::new();
-        connector.set_nodelay(true);
-        connector.set_connect_timeout(Some(Duration::from_secs(3)));
-        Http(Client::builder(TokioExecutor::new()).build(connector))
+        let (connector, authorization) = security::http_client();
+        let connector = connector.with_timeout(Duration::from_secs(3));
+        Http {
+            client: Client::builder(TokioExecutor::new()).build(connector),
+            authorization,
+        }
     }
 }
 
@@ -49,8 +56,28 @@ impl Http {
         stream: Option<&str>,
         call: &Value,
     ) -> Answer {
+        let mut request = Request::post(url(address, path));
+        if let Some(stream) = stream {
+            request = request.header(STREAM_ID, stream);
+        }
+        self.exchange(request, call.to_string()).await
+    }
+
+    /// POSTs a call that is applied once, however often it is sent with this key.
+    pub async fn call_once(&self, address: &str, path: &str, key: &str, call: &Value) -> Answer {
+        let request = Request::post(url(address, path)).header("caprock-idempotency-key", key);
+        self.exchange(request, call.to_string()).await
+    }
+
+    /// GETs a path and reads the whole answer.
+    pub async fn get(&self, address: &str, path: &str) -> Answer {
+        let request = Request::get(url(address, path));
+        self.exchange(request, String::new()).await
+    }
+
+    async fn exchange(&self, request: Builder, body: String) -> Answer {
         let whole = async {
-            let response = self.post(address, path, stream, call).await?;
+            let response = self.send(request, body).await?;
             let status = response.status().as_u16();
             let body = response.into_body().collect().await?.to_bytes();
             Ok::<_, anyhow::Error>((status, body))
@@ -64,7 +91,7 @@ impl Http {
 
     /// POSTs SUBSCRIBE and returns the stream.
     pub async fn subscribe(&self, address: &str, path: &str, call: &Value) -> Result<Stream> {
-        let response = self.post(address, path, None, call);
+        let response = self.send(Request::post(url(address, path)), call.to_string());
         let response = tokio::time::timeout(CALL_TIMEOUT, response).await??;
         let status = response.status();
         if !status.is_success() {
@@ -81,25 +108,24 @@ impl Http {
         })
     }
 
-    async fn post(
-        &self,
-        address: &str,
-        path: &str,
-        stream: Option<&str>,
-        call: &Value,
-    ) -> Result<http::Response<Incoming>> {
-        let mut request = Request::post(format!("http://{address}{path}"))
+    async fn send(&self, request: Builder, body: String) -> Result<http::Response<Incoming>> {
+        let mut request = request
             .header(header::CONTENT_TYPE, JSON)
             .header(header::ACCEPT, JSON);
-        if let Some(stream) = stream {
-            request = request.header(STREAM_ID, stream);
+        if let Some(authorization) = self.authorization {
+            request = request.header(header::AUTHORIZATION, authorization);
         }
-        let request = request.body(Full::new(Bytes::from(serde_json::to_vec(call)?)))?;
-        self.0.request(request).await.map_err(|error| {
+        let request = request.body(Full::new(Bytes::from(body)))?;
+        self.client.request(request).await.map_err(|error| {
             let cause = std::error::Error::source(&error).map(ToString::to_string);
             anyhow::anyhow!("{error}: {}", cause.unwrap_or_default())
         })
     }
+}
+
+/// The connector decides whether to use TLS.
+fn url(address: &str, path: &str) -> String {
+    format!("http://{address}{path}")
 }
 
 fn unknown(error: String) -> Answer {

@@ -7,7 +7,7 @@
 //!   history.jsonl ──► checkers, one per promise ──► verdict ──► report.json, report.html
 //! ```
 //!
-//! Reading order: [`settings`], [`history`], [`net`], [`nodes`], [`disk`], [`world`];
+//! Reading order: [`settings`], [`history`], [`net`], [`nodes`], [`disk`], [`security`], [`world`];
 //! [`work`] (what clients do); [`nemesis`] (what goes wrong) and [`upgrade`]; [`run`]; [`check`];
 //! [`report`].
 
@@ -22,6 +22,7 @@ mod net;
 mod nodes;
 mod report;
 mod run;
+mod security;
 mod settings;
 mod time_shift;
 mod upgrade;
@@ -35,7 +36,7 @@ use anyhow::Result;
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
 use crate::nemesis::Kind;
-use crate::settings::Settings;
+use crate::settings::{Settings, TlsMode};
 
 /// Breaks a cluster of real processes on this machine and checks what its clients saw.
 ///
@@ -109,13 +110,19 @@ struct RunFlags {
     /// Writes and reads of weights and quotas per second
     #[arg(long, default_value_t = 20.0)]
     register_rate: f64,
+    /// TLS mode of masters, agents and gateways
+    #[arg(long, value_enum, default_value_t = TlsMode::Allow, conflicts_with = "upgrade_to")]
+    tls: TlsMode,
+    /// Add batch jobs and services of `caprock job` to the workload
+    #[arg(long)]
+    jobs: bool,
     /// The program under test; by default the one beside this one
     #[arg(long, env = "CAPROCK")]
     caprock: Option<PathBuf>,
     /// Instead of faults: replace all processes by this program, another version of Caprock
     #[arg(long, value_name = "PROGRAM", conflicts_with_all = ["minutes", "nemesis"])]
     upgrade_to: Option<PathBuf>,
-    /// A Python with pymesos, for a scheduler that nobody here wrote
+    /// Python interpreter with pymesos, for a third-party scheduler (not with --tls require)
     #[arg(long, env = "CAPROCK_TEST_PYTHON")]
     python: Option<PathBuf>,
     /// Give masters no file systems of their own, although root could
@@ -174,9 +181,12 @@ impl RunFlags {
             rate: self.rate,
             register_rate: self.register_rate,
             nemeses,
+            tls: self.tls,
+            jobs: self.jobs,
             caprock: caprock.canonicalize()?,
             upgrade_to: upgrade_to.transpose()?,
-            python: self.python,
+            // pymesos does not support TLS.
+            python: self.python.filter(|_| self.tls != TlsMode::Require),
             own_disks: !self.shared_disk,
             netns: self.netns,
             stall_limit: self.stall_limit,

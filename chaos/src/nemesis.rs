@@ -1,6 +1,7 @@
 //! What goes wrong, one file per sort of fault.
 
 mod agent;
+mod agent_gone;
 mod clock;
 mod disk;
 mod kill;
@@ -9,7 +10,7 @@ mod network;
 mod partition;
 mod pause;
 mod restart;
-pub mod rotation;
+mod rotation;
 mod scheduler;
 
 use std::time::Duration;
@@ -73,6 +74,8 @@ pub enum Kind {
     Membership,
     /// kill -9 of an agent, started again
     KillAgent,
+    /// A spare agent is marked gone while a gateway is paused and the leader is killed
+    AgentGone,
     /// A scheduler dies and comes back as another process
     KillScheduler,
     /// Every certificate is replaced; agents and gateways have some if this is chosen
@@ -91,7 +94,9 @@ impl Kind {
     fn group(self) -> Group {
         match self {
             Kind::KillLeader | Kind::KillRandom | Kind::Pause | Kind::Restart => Group::Process,
-            Kind::KillAll | Kind::RollingRestart | Kind::Membership => Group::Alone,
+            Kind::KillAll | Kind::RollingRestart | Kind::Membership | Kind::AgentGone => {
+                Group::Alone
+            }
             Kind::IsolateLeader
             | Kind::SplitMinority
             | Kind::OneWay
@@ -121,7 +126,10 @@ impl Kind {
             Kind::RotateCa if world.settings.netns => {
                 Some("its commands have to come from the machine of the masters: not with --netns")
             }
-            Kind::OneWay | Kind::Bridge | Kind::SplitMinority if world.settings.masters < 3 => {
+            Kind::AgentGone if world.settings.netns => Some("not supported with --netns"),
+            Kind::OneWay | Kind::Bridge | Kind::SplitMinority | Kind::AgentGone
+                if world.settings.masters < 3 =>
+            {
                 Some("needs three masters")
             }
             _ => None,
@@ -150,6 +158,7 @@ impl Kind {
             Kind::Membership => membership::replace(world, random).await,
             Kind::RotateCa => rotation::rotate(world).await,
             Kind::KillAgent => agent::kill(world, random, span).await,
+            Kind::AgentGone => agent_gone::run(world, random).await,
             Kind::KillScheduler => scheduler::kill(world, random, span).await,
         }
     }
@@ -264,7 +273,8 @@ fn some_master(world: &World, random: &mut StdRng) -> String {
     }
 }
 
-async fn eventually<T>(what: &str, mut change: impl AsyncFnMut() -> Result<T>) -> Result<T> {
+/// Retries an action until it succeeds or times out.
+pub async fn eventually<T>(what: &str, mut change: impl AsyncFnMut() -> Result<T>) -> Result<T> {
     let started = Instant::now();
     loop {
         match change().await {

@@ -16,6 +16,8 @@ const RESTART_PAUSE: Duration = Duration::from_secs(1);
 const POLL: Duration = Duration::from_millis(50);
 /// A killed process is waited for.
 const DEATH: Duration = Duration::from_secs(3);
+/// Time for an agent to kill its tasks.
+const SHUTDOWN: Duration = Duration::from_secs(15);
 
 #[derive(Debug)]
 struct Node {
@@ -127,9 +129,7 @@ impl Nodes {
 
     /// SIGTERM, and waits for its end; SIGKILL if it takes too long.
     pub async fn stop(&self, name: &str, patience: Duration) {
-        if let Some(node) = self.lock().get_mut(name) {
-            node.wanted = false;
-        }
+        self.expect_exit(name);
         self.signal(name, Signal::TERM);
         let started = Instant::now();
         while self.pid(name).is_some() {
@@ -141,6 +141,25 @@ impl Nodes {
             }
             tokio::time::sleep(POLL).await;
         }
+    }
+
+    /// The process is about to exit by itself, and is not restarted.
+    pub fn expect_exit(&self, name: &str) {
+        if let Some(node) = self.lock().get_mut(name) {
+            node.wanted = false;
+        }
+    }
+
+    /// Shuts an agent down with its tasks, and forgets it.
+    pub async fn remove(&self, name: &str) {
+        self.expect_exit(name);
+        self.signal(name, Signal::USR1);
+        let started = Instant::now();
+        while self.pid(name).is_some() && started.elapsed() < SHUTDOWN {
+            tokio::time::sleep(POLL).await;
+        }
+        self.kill(name).await;
+        self.lock().remove(name);
     }
 
     /// Sends a signal, if it runs.
@@ -187,7 +206,7 @@ impl Nodes {
         }
         let started = Instant::now();
         let runs = |name: &String| self.pid(name).is_some();
-        while self.names("agent").iter().any(runs) && started.elapsed() < Duration::from_secs(15) {
+        while self.names("agent").iter().any(runs) && started.elapsed() < SHUTDOWN {
             tokio::time::sleep(POLL).await;
         }
         for name in self.names("") {

@@ -192,6 +192,7 @@ pub fn name(op: &Op) -> &'static str {
         Op::Read { .. } => "read",
         Op::Add { .. } => "reserve or create",
         Op::Take { .. } => "unreserve or destroy",
+        Op::Submit { .. } => "submit job",
     }
 }
 

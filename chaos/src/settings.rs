@@ -1,7 +1,8 @@
-//! What a run is told.
+//! The settings of a run.
 
 use std::path::PathBuf;
 
+use clap::ValueEnum;
 use serde::Serialize;
 
 use crate::nemesis::Kind;
@@ -19,6 +20,9 @@ pub struct Settings {
     /// Operations on registers per second, of all operators together.
     pub register_rate: f64,
     pub nemeses: Vec<Kind>,
+    pub tls: TlsMode,
+    /// The workload includes batch jobs and services.
+    pub jobs: bool,
     /// The program under test.
     pub caprock: PathBuf,
     /// The program that replaces it, if the run is an upgrade.
@@ -32,4 +36,20 @@ pub struct Settings {
     /// A stall may be so long while a majority is whole, in seconds.
     pub stall_limit: f64,
     pub master_flags: Vec<String>,
+}
+
+/// The `--tls` flag of the processes under test.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum TlsMode {
+    /// Clients connect in plaintext and do not authenticate
+    Allow,
+    /// Every connection uses TLS, and clients authenticate
+    Require,
+}
+
+impl Settings {
+    pub fn requires_tls(&self) -> bool {
+        self.tls == TlsMode::Require
+    }
 }

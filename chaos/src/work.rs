@@ -3,20 +3,24 @@
 pub mod book;
 pub mod calls;
 pub mod events;
+mod jobs;
 pub mod operators;
 pub mod pymesos;
 pub mod scheduler;
 pub mod sets;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
 use crate::history::{Fact, History};
+use crate::http::Http;
+use crate::nemesis::eventually;
 use crate::world::World;
 use scheduler::{Command, Handle, Home};
 
@@ -59,6 +63,10 @@ impl Work {
             Arc::clone(world),
             Arc::clone(&stop),
         )));
+        if world.settings.jobs {
+            let jobs = jobs::run(Arc::clone(world), Arc::clone(&stop));
+            background.push(tokio::spawn(jobs));
+        }
         let python = match &world.settings.python {
             Some(python) => Some(pymesos::Client::start(world, python, &gateways[0])?),
             None => None,
@@ -90,6 +98,16 @@ impl Work {
             let left = SETTLE.saturating_sub(started.elapsed());
             if tokio::time::timeout(left, task).await.is_err() {
                 detail.push("an operator's call does not end".to_owned());
+            }
+        }
+        for scheduler in &self.schedulers {
+            match active_tasks(world, &scheduler.name).await {
+                Ok(recorded) => {
+                    let believed = scheduler.believed();
+                    let view = Fact::View { believed, recorded };
+                    world.history.fact(&scheduler.name, view);
+                }
+                Err(error) => detail.push(format!("{error:#}")),
             }
         }
         let ok = detail.is_empty();
@@ -147,4 +165,23 @@ impl Work {
             scheduler.tell(command.clone());
         }
     }
+}
+
+/// The tasks of a scheduler that are not terminal in the leader's registry.
+pub async fn active_tasks(world: &World, scheduler: &str) -> Result<BTreeSet<String>> {
+    let (http, call) = (Http::default(), serde_json::json!({"type": "GET_TASKS"}));
+    let body = eventually("GET_TASKS", async || {
+        let answer = http
+            .call(&world.fronts()[0], operators::PATH, None, &call)
+            .await;
+        answer.body.context(answer.end.error)
+    });
+    let (body, prefix) = (body.await?, format!("{scheduler}-"));
+    let lists = ["tasks", "unreachable_tasks"].map(|list| body["get_tasks"][list].as_array());
+    let active = lists.into_iter().flatten().flatten().filter_map(|task| {
+        let id = task["task_id"]["value"].as_str()?;
+        let is_active = !book::is_terminal(task["state"].as_str()?);
+        (is_active && id.starts_with(&prefix)).then(|| id.to_owned())
+    });
+    Ok(active.collect())
 }

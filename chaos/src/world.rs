@@ -14,15 +14,17 @@ use caprock_proto::caprock::admin::QuorumStatusResponse;
 
 use crate::disk::{self, Disk};
 use crate::history::{History, Phase, What};
-use crate::nemesis::{Kind, rotation};
+use crate::nemesis::Kind;
 use crate::net::{Kernel, Net};
 use crate::nodes::Nodes;
+use crate::security;
 use crate::settings::Settings;
 use crate::time_shift;
 use crate::work::Work;
 
 /// Of every process that has an address of its own.
 const PORT: u16 = 5050;
+const RESOURCES: &str = "cpus:64;mem:65536;disk:65536;ports:[31000-39999]";
 const POLL: Duration = Duration::from_millis(250);
 const POLL_TIMEOUT: Duration = Duration::from_millis(1000);
 
@@ -36,6 +38,13 @@ pub struct Slot {
     pub real: SocketAddr,
     pub disk: Disk,
     pub clock: PathBuf,
+}
+
+impl Slot {
+    /// The data directory of its current member.
+    pub fn data_dir(&self) -> PathBuf {
+        self.disk.path.join(format!("member-{}", self.member))
+    }
 }
 
 /// What a member said last.
@@ -90,15 +99,28 @@ impl World {
             work: std::sync::OnceLock::new(),
         };
         let world = Arc::new(world);
-        world.start_masters(count).await?;
-        for number in 1..=world.settings.agents {
-            world.start_agent(number).await?;
-        }
-        for number in 1..=2 {
-            world.start_gateway(number).await?;
+        if let Err(error) = world.start_processes().await {
+            world.shut_down().await?;
+            return Err(error);
         }
         tokio::spawn(Arc::clone(&world).watch());
         Ok(world)
+    }
+
+    async fn start_processes(&self) -> Result<()> {
+        if self.settings.requires_tls() {
+            security::prepare(self).await?;
+        }
+        self.start_masters(self.settings.masters).await?;
+        security::log_in(self).await?;
+        for number in 1..=self.settings.agents {
+            let name = format!("agent-{number}");
+            self.start_agent(&name, RESOURCES).await?;
+        }
+        for number in 1..=2 {
+            self.start_gateway(number).await?;
+        }
+        Ok(())
     }
 
     async fn start_masters(&self, count: usize) -> Result<()> {
@@ -143,37 +165,36 @@ impl World {
     pub fn master_spec(&self, slot: &Slot, members: &str) -> Spec {
         let library = self.faketime.as_deref();
         let environment = library.map(|l| time_shift::environment(l, &slot.clock));
-        let data = slot.disk.path.join(format!("member-{}", slot.member));
         let mut arguments = vec![
             "master".to_owned(),
             format!("--id={}", slot.member),
             format!("--listen={}", slot.real),
-            format!("--data-dir={}", data.display()),
+            format!("--data-dir={}", slot.data_dir().display()),
             format!("--quorum={members}"),
         ];
+        arguments.extend(security::master_flags(self, slot));
         arguments.extend(self.settings.master_flags.iter().cloned());
         self.spec(&slot.name, arguments, environment.unwrap_or_default())
     }
 
-    async fn start_agent(&self, number: usize) -> Result<()> {
-        let name = format!("agent-{number}");
-        let address = self.seat(&name)?;
-        let work = self.settings.dir.join(&name);
+    /// Starts an agent with these resources.
+    pub async fn start_agent(&self, name: &str, resources: &str) -> Result<()> {
+        let address = self.seat(name)?;
+        let work = self.settings.dir.join(name);
         let mut arguments = vec![
             "agent".to_owned(),
             format!("--masters={}", self.fronts().join(",")),
             format!("--listen={address}"),
             format!("--work-dir={}", work.display()),
             format!("--hostname={}", address.ip()),
-            "--resources=cpus:64;mem:65536;disk:65536;ports:[31000-39999]".to_owned(),
+            format!("--resources={resources}"),
             "--executor-reregistration-timeout=15secs".to_owned(),
             "--gc-delay=5mins".to_owned(),
         ];
-        if self.rotates() {
-            arguments.push(rotation::join_flag(self, "agent").await?);
+        if self.uses_certificates() {
+            arguments.extend(security::join_flags(self, "agent").await?);
         }
-        self.nodes
-            .add(&name, self.spec(&name, arguments, Vec::new()))
+        self.nodes.add(name, self.spec(name, arguments, Vec::new()))
     }
 
     async fn start_gateway(&self, number: usize) -> Result<()> {
@@ -184,8 +205,8 @@ impl World {
             format!("--masters={}", self.fronts().join(",")),
             format!("--listen={address}"),
         ];
-        if self.rotates() {
-            arguments.push(rotation::join_flag(self, "gateway").await?);
+        if self.uses_certificates() {
+            arguments.extend(security::join_flags(self, "gateway").await?);
             arguments.push(format!(
                 "--data-dir={}",
                 self.settings.dir.join(&name).display()
@@ -200,8 +221,9 @@ impl World {
         self.nodes.add(&name, spec)
     }
 
-    fn rotates(&self) -> bool {
-        self.settings.nemeses.contains(&Kind::RotateCa) && Kind::RotateCa.missing(self).is_none()
+    fn uses_certificates(&self) -> bool {
+        let rotates = self.settings.nemeses.contains(&Kind::RotateCa);
+        self.settings.requires_tls() || (rotates && Kind::RotateCa.missing(self).is_none())
     }
 
     /// Where a process listens: a free port here, or a namespace of its own.

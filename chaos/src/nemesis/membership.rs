@@ -4,6 +4,7 @@ use anyhow::{Context, Result};
 use rand::rngs::StdRng;
 
 use super::{any_master, eventually};
+use crate::security;
 use crate::world::World;
 
 const KIND: &str = "membership";
@@ -34,6 +35,7 @@ pub async fn replace(world: &World, random: &mut StdRng) -> Result<()> {
     world.nodes.kill(&name).await;
     let new = world.replace_member(&name)?;
     old.disk.wipe()?;
+    security::invite(world, new.member).await?;
     let members = world.quorum(&world.slots());
     world.nodes.add(&name, world.master_spec(&new, &members))?;
     let address = new.front.to_string();

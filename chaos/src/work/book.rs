@@ -106,12 +106,13 @@ impl Book {
         kills
     }
 
-    /// Tasks to ask the master for: nothing was heard of them for long.
-    pub fn due_questions(&mut self) -> Vec<String> {
+    /// Tasks to reconcile because they have had no update for a long time.
+    pub fn due_questions(&mut self, only_doubtful: bool) -> Vec<String> {
         let mut questions = Vec::new();
         for (id, task) in &mut self.tasks {
             let waits = !task.running || task.killed.is_some();
-            if waits && !task.in_flight && task.heard.elapsed() > ASK_AFTER {
+            let may_ask = task.doubtful || !only_doubtful;
+            if waits && may_ask && !task.in_flight && task.heard.elapsed() > ASK_AFTER {
                 task.heard = Instant::now();
                 questions.push(id.clone());
             }

@@ -1,5 +1,6 @@
 //! A scheduler over the raw v1 API: one stream, and calls that wait for nothing.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -17,7 +18,7 @@ use crate::history::{Ended, History, Op, Outcome, TaskKind, What};
 use crate::http::{Http, Stream};
 use crate::world::World;
 
-const PATH: &str = "/api/v1/scheduler";
+pub const PATH: &str = "/api/v1/scheduler";
 const TICK: Duration = Duration::from_millis(500);
 const RETRY: Duration = Duration::from_millis(100);
 /// Mesos' clients give a connection up after five heartbeats of 15 seconds that did not
@@ -104,6 +105,11 @@ impl Handle {
     /// Tasks that have not ended.
     pub fn running(&self) -> usize {
         self.shared.book().tasks.len()
+    }
+
+    /// The IDs of the tasks that it believes to be active.
+    pub fn believed(&self) -> BTreeSet<String> {
+        self.shared.book().tasks.keys().cloned().collect()
     }
 
     /// Tasks that have ended.
@@ -322,7 +328,9 @@ impl Scheduler {
             let call = calls::call(&framework, "KILL", "kill", kill);
             self.send(connected, Op::Kill { task }, call, |_| {});
         }
-        let questions = self.shared.book().due_questions();
+        // Behind a gateway or a member it relies on its stream, unless an ACCEPT went unanswered.
+        let only_doubtful = matches!(self.home, Home::Fixed(_));
+        let questions = self.shared.book().due_questions(only_doubtful);
         if !questions.is_empty() {
             self.reconcile(connected, questions);
         }

@@ -13,6 +13,7 @@ use tokio::time::MissedTickBehavior;
 use super::operators::PATH;
 use crate::history::{Fact, Op, Outcome};
 use crate::http::{Answer, Http};
+use crate::security::PRINCIPAL;
 use crate::world::World;
 
 const NAME: &str = "reserver";
@@ -101,7 +102,7 @@ fn element(agent: &str, number: u64, is_volume: bool) -> Element {
             "name": "disk", "type": "SCALAR", "scalar": {"value": 1.0},
         }));
         resource["disk"] = json!({
-            "persistence": {"id": id},
+            "persistence": {"id": id, "principal": PRINCIPAL},
             "volume": {"mode": "RW", "container_path": "data"},
         });
         return Element {
@@ -124,7 +125,7 @@ fn element(agent: &str, number: u64, is_volume: bool) -> Element {
 }
 
 fn reserved(mut resource: Value) -> Value {
-    resource["reservations"] = json!([{"type": "DYNAMIC", "role": ROLE}]);
+    resource["reservations"] = json!([{"type": "DYNAMIC", "role": ROLE, "principal": PRINCIPAL}]);
     resource
 }
 
@@ -204,7 +205,10 @@ async fn get_agents(world: &World, http: &Http) -> Vec<Value> {
 
 async fn agents(world: &World, http: &Http) -> Vec<String> {
     let agents = get_agents(world, http).await;
-    let ids = agents.iter().map(|a| &a["agent_info"]["id"]["value"]);
+    // A spare agent of a fault has only reserved resources, and does not stay.
+    let infos = agents.iter().map(|agent| &agent["agent_info"]);
+    let infos = infos.filter(|info| info["resources"][0]["reservations"].is_null());
+    let ids = infos.map(|info| &info["id"]["value"]);
     ids.filter_map(|id| id.as_str().map(str::to_owned))
         .collect()
 }
