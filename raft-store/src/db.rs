@@ -1,8 +1,9 @@
 //! The RocksDB of a member: options, column families, synced writes, and errors that say what to
 //! do.
 
-use std::fs::File;
+use std::fs::{File, Permissions};
 use std::io;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -66,6 +67,7 @@ impl Db {
         let path = path_in(data_dir);
         create_folder(&path).map_err(|error| unreadable(&path, &error))?;
         check_contents(&path)?;
+        make_private(&path);
         let mut synced = Synced::open(&path);
         let families = FAMILIES.iter().chain([&DEFAULT]);
         let families =
@@ -123,7 +125,23 @@ impl Db {
     pub(crate) fn copy_to(&self, path: &Path) -> Result<(), String> {
         let copy = rocksdb::checkpoint::Checkpoint::new(&self.rocks);
         copy.and_then(|copy| copy.create_checkpoint(path))
-            .map_err(|error| error.to_string())
+            .map_err(|error| error.to_string())?;
+        make_private(path);
+        Ok(())
+    }
+
+    /// Frees the disk space of the log entries up to `purged`. RocksDB would keep it until several
+    /// write buffers have filled up.
+    pub(crate) fn reclaim_log(&self, purged: u64) -> Result<(), String> {
+        // A write-ahead log is deleted only when every family has been flushed.
+        for name in FAMILIES {
+            let flushed = self.rocks.flush_cf(self.family(name));
+            flushed.map_err(|error| describe(&error))?;
+        }
+        let end = Some(purged.to_be_bytes());
+        self.rocks
+            .compact_range_cf(self.family(LOG), None::<[u8; 8]>, end);
+        Ok(())
     }
 
     /// Writes a batch; with `sync`, it and everything written before is on disk on return.
@@ -178,6 +196,15 @@ fn create_folder(path: &Path) -> io::Result<()> {
         File::open(above.unwrap_or(Path::new(".")))?.sync_all()?;
     }
     Ok(())
+}
+
+/// Restricts a directory to its owner, because the log contains the environments of tasks. Earlier
+/// versions created it world-readable.
+fn make_private(path: &Path) {
+    if let Err(error) = std::fs::set_permissions(path, Permissions::from_mode(0o700)) {
+        let path = path.display();
+        tracing::warn!(%path, %error, "cannot restrict the directory to its owner");
+    }
 }
 
 fn database_options() -> rocksdb::Options {

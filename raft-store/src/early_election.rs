@@ -17,6 +17,7 @@ use tonic::Streaming;
 
 use crate::network::{Lane, header};
 use crate::node::Node;
+use crate::readiness::CatchUp;
 use crate::{Leader, Status};
 
 /// Added to the lease, so that it is over on the other members as well.
@@ -36,6 +37,7 @@ pub(crate) struct Contact {
     latest: Mutex<Instant>,
     /// The last term whose leader has resigned.
     resigned: watch::Sender<u64>,
+    pub(crate) catch_up: CatchUp,
 }
 
 impl Default for Contact {
@@ -44,6 +46,7 @@ impl Default for Contact {
             messages: AtomicU64::new(0),
             latest: Mutex::new(Instant::now()),
             resigned: watch::Sender::default(),
+            catch_up: CatchUp::default(),
         }
     }
 }

@@ -158,6 +158,19 @@ pub enum OpenError {
         /// What was found.
         reason: String,
     },
+    /// The directory is an older copy of the member's data.
+    #[error(
+        "the data directory {} was rolled back to an older copy: it lacks log entry {lost_index}, \
+         which this member had acknowledged, so the member must not vote. {}",
+        path.display(),
+        REPLACE
+    )]
+    RolledBack {
+        /// The directory.
+        path: PathBuf,
+        /// An acknowledged entry that is missing.
+        lost_index: u64,
+    },
     /// There is no room to work with.
     #[error(
         "the disk of {} is full ({reason}); make room, and the member takes part again",

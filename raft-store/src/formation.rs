@@ -23,7 +23,7 @@ use crate::options::describe_members;
 use crate::peers::{self, Peers};
 use crate::state::blocking;
 use crate::types::Command;
-use crate::{Leader, MemberId, OpenError, ProposeError, epoch};
+use crate::{Leader, MemberId, OpenError, ProposeError, epoch, rollback};
 
 /// Between two rounds of questions.
 const ROUND: Duration = Duration::from_millis(100);
@@ -43,6 +43,9 @@ pub(crate) async fn check_with_peers(node: &Node) -> Result<(), OpenError> {
             member_id: node.id(),
             cluster_id,
         });
+    }
+    if let Some(error) = rollback::verdict(node).await {
+        return Err(error);
     }
     let mut others = peers
         .iter()
@@ -378,6 +381,8 @@ async fn bind_self(node: &Node) {
 async fn bind(node: &Node, member_id: MemberId, disk_id: String) -> Result<String, ProposeError> {
     // Its log may be shorter than before: until its id is bound it has acknowledged nothing that
     // counts, except while the cluster formed.
+    let last_index = node.metrics().last_log_index.unwrap_or(0);
+    node.rollback.note_binding(member_id, last_index);
     if let Err(error) = node
         .raft
         .trigger()
@@ -406,6 +411,8 @@ impl AdmitJoin for Node {
         let asking = request.header.as_ref();
         if !known.is_empty() && asking.is_some_and(|header| header.cluster_id == known) {
             self.addresses.claim(request.member_id, &request.address);
+            self.rollback
+                .note_report(request.member_id, request.rolled_back);
         }
         let leader = self.known_leader().unwrap_or_default();
         let cluster = self.cluster.borrow();
@@ -433,6 +440,7 @@ impl AdmitJoin for Node {
                 && !cluster.members.contains(&request.member_id),
             address: self.options.address.clone(),
             revision: self.options.revision,
+            acknowledged: self.rollback.acknowledged(),
         }
     }
 

@@ -49,6 +49,10 @@ impl Identity {
             let (found, given) = (value.member_id, member_id);
             return Err(OpenError::OtherMember { path, found, given });
         }
+        if value.lost_index != 0 {
+            let lost_index = value.lost_index;
+            return Err(OpenError::RolledBack { path, lost_index });
+        }
         Ok(Self::of(db, value))
     }
 
@@ -119,6 +123,11 @@ impl Identity {
         self.change(|value| value.admitted = true)
     }
 
+    /// Marks this directory as an older copy that lacks an acknowledged entry.
+    pub(crate) fn set_lost_index(&self, index: u64) -> Result<(), String> {
+        self.change(|value| value.lost_index = index)
+    }
+
     fn get(&self) -> StoreIdentity {
         self.value
             .lock()
@@ -184,6 +193,7 @@ fn create(db: &Db, member_id: MemberId) -> Result<StoreIdentity, String> {
         cluster_id: String::new(),
         admitted: false,
         epoch: 0,
+        lost_index: 0,
     };
     store(db, &value)?;
     Ok(value)

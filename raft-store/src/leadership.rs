@@ -101,6 +101,7 @@ pub(crate) async fn run(node: Arc<Node>) {
     let mut serial = 0;
     while *node.leadership.borrow() != Leadership::Stopped {
         let now = node.current_status();
+        node.contact.catch_up.note_applied(now.applied_index);
         if now.role != Role::Leader {
             without_lease_since = None;
             node.publish_leadership(as_follower(&node, now));

@@ -24,8 +24,9 @@
 //! | where the members are, and what they understand | `peers`, `addresses`, `revisions` |
 //! | leases | `acks`, `heartbeat_pause`, `resignation` |
 //! | elections | `early_election`, `match_index`, `transfer` |
-//! | log and state | `log`, `state`, `snapshot`, `network` |
-//! | disks | `db`, `damage` (what is lost), `space` (what is full) |
+//! | log and state | `log`, `state`, `snapshot`, `compaction`, `network` |
+//! | disks | `db`, `damage` (lost writes), `rollback` (older copies), `space` (full disks) |
+//! | health | `readiness` |
 //!
 //! `convert` defines what is on the wire and on disk. `file` is a snapshot outside of any member,
 //! `offline` changes the directory of a member that is stopped. Through `runtime` and
@@ -33,6 +34,7 @@
 
 mod acks;
 mod addresses;
+mod compaction;
 mod convert;
 mod damage;
 mod db;
@@ -55,8 +57,10 @@ mod node;
 pub mod offline;
 mod options;
 mod peers;
+mod readiness;
 mod resignation;
 mod revisions;
+mod rollback;
 mod runtime;
 mod save;
 pub mod simulation;
@@ -78,6 +82,7 @@ pub use latencies::Latencies;
 pub use leadership::{Leader, Leadership};
 pub use machine::{Committed, FrozenState, StateMachine};
 pub use options::Options;
+pub use readiness::NotReady;
 pub use resignation::Resignation;
 pub use space::wait_for_room;
 pub use status::{MemberStatus, Role, Status};

@@ -2,7 +2,7 @@
 //! this one do not compile it again.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,6 +19,7 @@ use tonic::service::Routes;
 
 use crate::acks::Acks;
 use crate::addresses::Addresses;
+use crate::compaction::LogSizes;
 use crate::db::Db;
 use crate::early_election::Contact;
 use crate::identity::Identity;
@@ -26,13 +27,15 @@ use crate::log::{LogStore, Syncs};
 use crate::machine::{AnyOutcome, ErasedMachine};
 use crate::network::{Channels, MESSAGE_BYTES_MAX, Network, Service};
 use crate::revisions::Revisions;
+use crate::rollback::Rollback;
 use crate::snapshot::SnapshotStore;
 use crate::state::StateStore;
 use crate::status::{Status, followed_at, keep_published};
 use crate::types::{ClusterState, Command, CommittedLeaderId, Raft};
 use crate::{Leadership, LogIndex, MemberId, OpenError, Options, ProposeError};
 use crate::{
-    early_election, formation, heartbeat_pause, joint, leadership, peers, simulation, space,
+    compaction, early_election, formation, heartbeat_pause, joint, leadership, peers, rollback,
+    simulation, space,
 };
 
 /// How long `shutdown` waits for the database to be closed.
@@ -53,6 +56,7 @@ pub(crate) struct Node {
     pub(crate) admitted: Arc<AtomicBool>,
     pub(crate) status: watch::Sender<Status>,
     pub(crate) leadership: watch::Sender<Leadership>,
+    pub(crate) member_addresses: watch::Sender<Vec<String>>,
     /// How long this member needed at its last election until it could lead.
     pub(crate) caught_up_in_us: AtomicU64,
     /// Why the cluster does not take this member.
@@ -66,6 +70,7 @@ pub(crate) struct Node {
     /// When each follower last acknowledged this leader.
     pub(crate) acks: Arc<Acks>,
     pub(crate) contact: Arc<Contact>,
+    pub(crate) rollback: Arc<Rollback>,
     /// How long the disk takes.
     pub(crate) syncs: Syncs,
     /// This member stopped because its disk is full.
@@ -79,6 +84,7 @@ pub(crate) struct Node {
 
 /// The parts of an open data directory.
 struct Opened {
+    db: Weak<Db>,
     identity: Arc<Identity>,
     disk_full: Arc<AtomicBool>,
     log: LogStore,
@@ -116,13 +122,19 @@ impl Node {
             options.world.clone(),
         ));
         let Opened {
+            db,
             identity,
             disk_full,
             log,
             snapshots,
             closed,
         } = opened;
-        let state = StateStore::new(machine, snapshots.clone(), identity.clone());
+        let rollback = Arc::new(Rollback::new(identity.clone(), log.highest_index()));
+        let snapshot_end = snapshots.current().and_then(|it| it.meta().last_log_id);
+        rollback.note_snapshot(snapshot_end.map_or(0, |id| id.index));
+        let sizes = Arc::new(LogSizes::new(options.snapshot_every_bytes));
+        let mut state = StateStore::new(machine, snapshots.clone(), identity.clone());
+        state.record_sizes(sizes.clone());
         let cluster = state.watch_cluster();
         let paused = Arc::new(AtomicBool::new(false));
         let acks = Arc::new(Acks::default());
@@ -136,6 +148,7 @@ impl Node {
             paused: paused.clone(),
             acks: acks.clone(),
             match_indexes: Arc::default(),
+            rollback: rollback.clone(),
         };
         let syncs = log.syncs();
         let raft = start(&options, network, log, state).await?;
@@ -150,6 +163,7 @@ impl Node {
             admitted: Arc::new(AtomicBool::new(false)),
             status: watch::Sender::new(Status::default()),
             leadership: watch::Sender::default(),
+            member_addresses: watch::Sender::default(),
             caught_up_in_us: AtomicU64::new(0),
             refusal: OnceLock::new(),
             transfer_term: AtomicU64::new(0),
@@ -157,6 +171,7 @@ impl Node {
             paused,
             acks,
             contact: Arc::new(Contact::default()),
+            rollback,
             syncs,
             disk_full,
             stopping: watch::Sender::new(false),
@@ -179,6 +194,8 @@ impl Node {
         node.spawn(joint::run(node.clone()));
         node.spawn(heartbeat_pause::run(node.clone()));
         node.spawn(space::run(node.clone()));
+        node.spawn(rollback::run(node.clone()));
+        node.spawn(compaction::run(node.clone(), sizes, db));
         Ok(node)
     }
 
@@ -203,6 +220,7 @@ impl Node {
             formation: self.clone(),
             admitted: self.admitted.clone(),
             contact: self.contact.clone(),
+            rollback: self.rollback.clone(),
             stopping: self.stopping.subscribe(),
             warned: Default::default(),
         };
@@ -346,7 +364,7 @@ impl Node {
     /// Takes a snapshot now, whatever the policy says.
     pub(crate) async fn take_snapshot(&self) {
         if let Err(error) = self.raft.trigger().snapshot().await {
-            tracing::warn!(%error, "no snapshot is taken, the engine is stopped");
+            tracing::warn!(%error, "cannot take a snapshot: Raft has stopped");
         }
     }
 
@@ -359,7 +377,7 @@ impl Node {
         self.stopping.send_replace(true);
         self.resign();
         if let Err(error) = self.raft.shutdown().await {
-            tracing::warn!(%error, "the engine did not stop in order");
+            tracing::warn!(%error, "Raft did not shut down cleanly");
         }
         self.publish_status();
     }
@@ -367,7 +385,7 @@ impl Node {
     pub(crate) async fn shutdown(&self) {
         self.begin_to_stop();
         if let Err(error) = self.raft.shutdown().await {
-            tracing::warn!(%error, "the engine did not stop in order");
+            tracing::warn!(%error, "Raft did not shut down cleanly");
         }
         self.close().await;
     }
@@ -432,8 +450,9 @@ fn open_disk(options: &Options) -> Result<Opened, OpenError> {
     let disk_full = db.disk_full();
     let log = LogStore::open(db.clone(), options.world.clone());
     let log = log.map_err(|error| unusable(options, &error))?;
-    let snapshots = SnapshotStore::open(db).map_err(|error| unusable(options, &error))?;
+    let snapshots = SnapshotStore::open(db.clone()).map_err(|error| unusable(options, &error))?;
     Ok(Opened {
+        db: Arc::downgrade(&db),
         identity,
         disk_full,
         log,

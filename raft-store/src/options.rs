@@ -32,6 +32,9 @@ pub struct Options {
     pub election_timeout_ms: (u64, u64),
     /// A snapshot is taken after so many entries.
     pub snapshot_every_entries: u64,
+    /// A snapshot is also taken after so many bytes of commands, or as many as the state has if it
+    /// is larger. At most half of that stays in the log after a snapshot.
+    pub snapshot_every_bytes: u64,
     /// So many entries stay in the log after a snapshot, for members that lag a little.
     pub keep_entries_after_snapshot: u64,
     /// Proposals beyond this number are refused with `Overloaded`.
@@ -62,6 +65,7 @@ impl Default for Options {
             heartbeat_ms: 50,
             election_timeout_ms: (150, 300),
             snapshot_every_entries: 20_000,
+            snapshot_every_bytes: 16 * 1024 * 1024,
             keep_entries_after_snapshot: 5_000,
             max_in_flight_proposals: 1024,
             propose_timeout_ms: 5_000,

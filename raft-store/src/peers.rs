@@ -55,6 +55,7 @@ async fn identify(node: &Node, id: MemberId, address: &str) -> Option<pb::Identi
         header: Some(header(&node.identity, id)),
         address: node.options.address.clone(),
         revision: node.options.revision,
+        rolled_back: node.rollback.is_detected(),
     });
     let answer = tokio::time::timeout(ANSWER, question)
         .await
@@ -118,6 +119,8 @@ pub(crate) async fn look(node: &Node) -> Peers {
     let cluster_id = node.identity.cluster_id();
     let mut answered: BTreeMap<MemberId, BTreeSet<String>> = BTreeMap::new();
     for (id, address, answer) in &answers {
+        node.rollback
+            .merge(&answer.cluster_id, answer.epoch, &answer.acknowledged);
         if !cluster_id.is_empty() && answer.cluster_id == cluster_id {
             node.addresses.claim(*id, &answer.address);
             node.revisions.note(*id, answer.revision);

@@ -57,6 +57,7 @@ impl Resignation {
     fn message(&self, to: MemberId) -> pb::TransferLeaderRequest {
         pb::TransferLeaderRequest {
             header: Some(pb::Header {
+                acknowledged: BTreeMap::new(),
                 cluster_id: self.cluster_id.clone(),
                 from: self.leader,
                 to,

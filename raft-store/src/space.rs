@@ -75,7 +75,7 @@ pub(crate) async fn run(node: Arc<Node>) {
         let Err(error) = check(&node.options.data_dir) else {
             continue;
         };
-        tracing::warn!(%error, "this member steps back");
+        tracing::warn!(%error, "disk almost full; suspending this member");
         if node.leads()
             && let Ok(Err(error)) = tokio::time::timeout(HAND_OVER, node.retire()).await
         {

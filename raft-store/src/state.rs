@@ -15,6 +15,7 @@ use openraft::storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, Raf
 use tokio::sync::watch;
 
 use crate::MemberId;
+use crate::compaction::LogSizes;
 use crate::convert::{
     log_id_from_proto, log_id_to_proto, membership_to_proto, stored_membership_from_proto,
 };
@@ -42,6 +43,7 @@ pub(crate) struct StateStore {
     cluster: watch::Sender<ClusterState>,
     snapshots: Arc<SnapshotStore>,
     identity: Arc<Identity>,
+    sizes: Option<Arc<LogSizes>>,
     /// Only in a build with injected faults: the state before the last command.
     stale: Mutex<Option<Box<dyn FrozenState>>>,
 }
@@ -59,8 +61,14 @@ impl StateStore {
             cluster: watch::Sender::new(ClusterState::default()),
             snapshots,
             identity,
+            sizes: None,
             stale: Mutex::new(None),
         }
+    }
+
+    /// Records the size of all commands that are applied from now on.
+    pub(crate) fn record_sizes(&mut self, sizes: Arc<LogSizes>) {
+        self.sizes = Some(sizes);
     }
 
     /// What the applied part of the log says about the cluster.
@@ -108,6 +116,9 @@ impl StateStore {
             if let Some(responder) = responder {
                 responder.send(Reply::of(outcome));
             }
+        }
+        if let (Some(sizes), Some(last)) = (&self.sizes, batch.commands.last()) {
+            sizes.note_applied(last.index.0, batch.bytes as u64);
         }
         batch.commands.clear();
         batch.bytes = 0;

@@ -281,6 +281,14 @@ impl Node {
 
     pub(crate) fn publish_status(&self) -> Status {
         let status = self.current_status();
+        self.member_addresses.send_if_modified(|published| {
+            let addresses = status.members.iter().map(|member| &member.address);
+            let changed = !published.iter().eq(addresses.clone());
+            if changed {
+                *published = addresses.cloned().collect();
+            }
+            changed
+        });
         self.status.send_if_modified(|published| {
             let changed = *published != status;
             if changed {
@@ -301,6 +309,7 @@ pub(crate) async fn keep_published(node: Arc<Node>) {
     loop {
         metrics.borrow_and_update();
         server.borrow_and_update();
+        node.record_acknowledgements();
         let status = node.publish_status();
         log_changes(&before, &status, node.is_transferring());
         if status.role == Role::Stopped {

@@ -16,8 +16,8 @@ use tonic::service::Routes;
 use crate::machine::{AnyOutcome, Erased};
 use crate::node::{Applied, Node};
 use crate::{
-    Leadership, LogIndex, MemberError, MemberId, OpenError, Options, ProposeError, Resignation,
-    StateMachine, Status, TransferError,
+    Leadership, LogIndex, MemberError, MemberId, NotReady, OpenError, Options, ProposeError,
+    Resignation, StateMachine, Status, TransferError,
 };
 
 /// A proposal that is committed, and applied on this leader.
@@ -108,6 +108,26 @@ impl<S> Store<S> {
     /// Who leads, as it changes.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.node.leadership.subscribe()
+    }
+
+    /// The addresses of all members, as they change.
+    pub fn member_addresses(&self) -> watch::Receiver<Vec<String>> {
+        self.node.member_addresses.subscribe()
+    }
+
+    /// Succeeds if this member leads with a quorum, or is in contact with a leader and caught up.
+    pub fn readiness(&self) -> Result<(), NotReady> {
+        self.node.readiness()
+    }
+
+    /// How many more voters can fail before the quorum is lost. Only the leader knows.
+    pub fn failure_tolerance(&self) -> Option<u32> {
+        self.node.failure_tolerance()
+    }
+
+    /// Whether another member has reported that its disk was rolled back.
+    pub fn is_rolled_back(&self, member: MemberId) -> bool {
+        self.node.rollback.is_reported(member)
     }
 
     /// Says that the application serves in the leadership that is ready with this serial number:

@@ -30,6 +30,8 @@ pub enum Loss {
     Nothing,
     /// Something that was synced: a bit of the log has changed.
     Damaged,
+    /// Everything since the image that `Disks::take_image` made.
+    RolledBack,
     /// Nothing is left: the machine was replaced.
     Everything,
 }
@@ -78,6 +80,17 @@ impl Disks {
         Ok(())
     }
 
+    fn image(&self, id: MemberId) -> PathBuf {
+        self.root.path().join(format!("image-{id}"))
+    }
+
+    /// Copies what a member has synced, as a snapshot of a virtual machine's disk does.
+    pub fn take_image(&mut self, id: MemberId) -> io::Result<()> {
+        let (directory, _) = self.world.life(id);
+        let (from, to) = (database_path(&directory), self.image(id));
+        self.copy(id, &from, &to, Loss::Unsynced).map(drop)
+    }
+
     /// The disk of the next life, as a crash at this moment leaves it; says what was lost. To be
     /// called before the process is ended, since a process that ends writes what it has.
     pub fn crash(&mut self, id: MemberId, loss: Loss) -> io::Result<String> {
@@ -86,6 +99,10 @@ impl Disks {
         fs::create_dir_all(&next)?;
         let text = match loss {
             Loss::Everything => "its disk is lost".to_owned(),
+            Loss::RolledBack => {
+                self.copy(id, &self.image(id), &database_path(&next), Loss::Unsynced)?;
+                "its disk is rolled back".to_owned()
+            }
             _ if !database_path(&old).exists() => "it had nothing yet".to_owned(),
             _ => self.copy(id, &database_path(&old), &database_path(&next), loss)?,
         };
@@ -106,7 +123,7 @@ impl Disks {
         match loss {
             Loss::Unsynced => return Ok("unsynced writes are lost".to_owned()),
             Loss::Damaged => return self.damage(to, &names),
-            Loss::Torn | Loss::Nothing | Loss::Everything => {}
+            Loss::Torn | Loss::Nothing | Loss::RolledBack | Loss::Everything => {}
         }
         if let Some(disk) = self.world.disk(id) {
             disk.write_back()?;

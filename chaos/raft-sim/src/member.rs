@@ -38,8 +38,7 @@ pub async fn run(id: MemberId, world: World) -> turmoil::Result {
     let store = match Store::open(options, machine).await {
         Ok(store) => store,
         Err(error) => {
-            let reason = without_path(&error.to_string());
-            world.record(What::Stopped { member: id, reason });
+            world.note_stopped(id, without_path(&error.to_string()));
             return Ok(());
         }
     };
@@ -50,10 +49,7 @@ pub async fn run(id: MemberId, world: World) -> turmoil::Result {
     tokio::spawn(watch_status(id, life, store.clone(), world.clone()));
     let reason = store.failed().await;
     world.set_lease(id, false);
-    world.record(What::Stopped {
-        member: id,
-        reason: without_path(&reason),
-    });
+    world.note_stopped(id, without_path(&reason));
     store.shutdown().await;
     Ok(())
 }
@@ -87,6 +83,7 @@ fn options(id: MemberId, world: &World) -> Options {
         address: address(id),
         members,
         snapshot_every_entries: plan.snapshot_every_entries,
+        snapshot_every_bytes: plan.snapshot_every_bytes,
         keep_entries_after_snapshot: plan.keep_entries_after_snapshot,
         propose_timeout_ms: 1_200,
         install_snapshot_timeout_ms: 5_000,

@@ -30,6 +30,11 @@ const CUT_OFF_MS: (u64, u64) = (600, 3_000);
 const CRASH_DELAY_MS: u64 = 2;
 /// Nothing else happens for so long after a chosen moment, so that it can have consequences.
 const AFTERMATH_MS: u64 = 1_200;
+/// How long a member is down while its disk is rolled back: the others elect a leader meanwhile.
+const DOWN_FOR_ROLLBACK_MS: (u64, u64) = (800, 1_500);
+/// No other fault follows for so long. The others remember only in memory what the member has
+/// acknowledged, so a rollback cannot be detected if all of them restart at the same time.
+const ROLLBACK_AFTERMATH_MS: u64 = 3_000;
 
 /// A crash that is about to happen: what was sent arrives before it.
 #[derive(Clone, Copy, Debug)]
@@ -58,6 +63,9 @@ pub struct Nemesis {
     slow_links_until_ms: Option<u64>,
     next_fault_ms: u64,
     next_wipe_ms: Option<u64>,
+    next_rollback_ms: Option<u64>,
+    /// The member of whose disk there is an image.
+    imaged: Option<MemberId>,
     leader: Option<MemberId>,
     aim: Aim,
     calm: bool,
@@ -71,6 +79,8 @@ impl Nemesis {
             rng: Rng::new(plan.seed).fork(2),
             next_fault_ms: plan.faults_from_ms,
             next_wipe_ms: plan.wipe_from_ms,
+            next_rollback_ms: plan.rollback_from_ms,
+            imaged: None,
             plan,
             world,
             disks,
@@ -156,6 +166,9 @@ impl Nemesis {
         }
         if self.next_wipe_ms.is_some_and(|at| at <= now_ms) {
             self.wipe(sim);
+        }
+        if let Some(due_ms) = self.next_rollback_ms {
+            self.roll_back(sim, now_ms, due_ms)?;
         }
         if now_ms >= self.next_fault_ms {
             let (low, high) = self.plan.fault_gap_ms;
@@ -297,6 +310,29 @@ impl Nemesis {
             Loss::Everything
         };
         self.doom(sim, victim, loss, (5, 500));
+    }
+
+    /// Takes an image of a member's disk when the faults begin, and restores it after `due_ms`.
+    fn roll_back(&mut self, sim: &Sim<'_>, now_ms: u64, due_ms: u64) -> io::Result<()> {
+        let Some(victim) = self.imaged else {
+            if now_ms >= self.plan.faults_from_ms
+                && let Some(victim) = self.victim()
+                && self.world.disk(victim).is_some()
+            {
+                self.disks.take_image(victim)?;
+                self.imaged = Some(victim);
+            }
+            return Ok(());
+        };
+        let settled = self.down.is_empty() && self.doomed.is_empty() && self.network.is_whole();
+        if now_ms >= due_ms && settled && self.to_cut_off.is_none() {
+            self.next_rollback_ms = None;
+            self.aim.clear();
+            self.next_fault_ms = now_ms + ROLLBACK_AFTERMATH_MS;
+            self.world.note_rolled_back(victim);
+            self.doom(sim, victim, Loss::RolledBack, DOWN_FOR_ROLLBACK_MS);
+        }
+        Ok(())
     }
 
     /// The member crashes in a moment.

@@ -41,6 +41,10 @@ pub struct Plan {
     pub wipe_from_ms: Option<u64>,
     /// The operator changes the quorum.
     pub changes_members: bool,
+    /// See `caprock_raft_store::Options`.
+    pub snapshot_every_bytes: u64,
+    /// From then on the disk of a member is rolled back, in runs in which no disk is lost.
+    pub rollback_from_ms: Option<u64>,
 }
 
 impl Plan {
@@ -50,7 +54,7 @@ impl Plan {
         let slow_network = rng.chance(25);
         let lossy = rng.chance(30);
         let slow_disk = rng.chance(25);
-        Self {
+        let plan = Self {
             seed,
             members: if rng.chance(70) { 3 } else { 5 },
             latency_ms: if slow_network { (2, 40) } else { (1, 8) },
@@ -74,6 +78,16 @@ impl Plan {
             aim_at_leader: rng.between(20, 60),
             wipe_from_ms: rng.chance(40).then(|| rng.between(4_000, 11_000)),
             changes_members: rng.chance(75),
+            snapshot_every_bytes: if rng.chance(30) { 2_000 } else { 1 << 24 },
+            rollback_from_ms: rng.chance(60).then(|| rng.between(5_000, 12_500)),
+        };
+        // A cluster of three survives the loss of only one disk.
+        let rollback_from_ms = plan
+            .rollback_from_ms
+            .filter(|_| plan.wipe_from_ms.is_none());
+        Self {
+            rollback_from_ms,
+            ..plan
         }
     }
 }

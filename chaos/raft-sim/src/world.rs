@@ -42,6 +42,7 @@ struct Inner {
     /// Those of members whose process has ended.
     due_resignations: Vec<(MemberId, Resignation)>,
     wiped: BTreeSet<MemberId>,
+    rolled_back: Option<MemberId>,
     clients_at_rest: u64,
 }
 
@@ -67,6 +68,7 @@ impl World {
             resignations: BTreeMap::new(),
             due_resignations: Vec::new(),
             wiped: BTreeSet::new(),
+            rolled_back: None,
             clients_at_rest: 0,
         })))
     }
@@ -185,6 +187,21 @@ impl World {
     pub fn note_wiped(&self, id: MemberId) {
         self.record(What::Wiped { member: id });
         self.get().wiped.insert(id);
+    }
+
+    /// The disk of this member is rolled back. The operator does not know that.
+    pub fn note_rolled_back(&self, id: MemberId) {
+        self.get().rolled_back = Some(id);
+    }
+
+    /// Records that a member has stopped by itself. The operator replaces a member that correctly
+    /// reports a rollback; one that neither reports it nor catches up fails the liveness oracle.
+    pub fn note_stopped(&self, id: MemberId, reason: String) {
+        let is_rolled_back = self.get().rolled_back == Some(id);
+        if is_rolled_back && reason.contains("rolled back") && !self.wiped().contains(&id) {
+            self.note_wiped(id);
+        }
+        self.record(What::Stopped { member: id, reason });
     }
 
     /// Members that lost their disks.

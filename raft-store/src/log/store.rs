@@ -1,6 +1,7 @@
 //! Implements the log storage of openraft with `Tail` (memory), `Writer` (queue) and RocksDB.
 
 use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
@@ -30,6 +31,7 @@ pub(crate) struct LogStore {
     pub(super) tail: Arc<Mutex<Tail>>,
     queue: Arc<Queue>,
     syncs: Syncs,
+    highest_index: Arc<AtomicU64>,
 }
 
 /// The queue of the writer thread. Dropping the last handle waits for the thread, so that it no
@@ -66,7 +68,9 @@ impl Drop for Queue {
 impl LogStore {
     /// Reads the first and last entry of the log and starts the writer.
     pub(crate) fn open(db: Arc<Db>, world: Option<Arc<dyn World>>) -> Result<Self, String> {
-        let tail = Arc::new(Mutex::new(load(&db)?));
+        let tail = load(&db)?;
+        let highest_index = Arc::new(AtomicU64::new(tail.last.map_or(0, |id| id.index())));
+        let tail = Arc::new(Mutex::new(tail));
         let syncs = Syncs::default();
         let writer = Writer {
             db: db.clone(),
@@ -83,6 +87,7 @@ impl LogStore {
             tail,
             queue: Arc::new(queue),
             syncs,
+            highest_index,
         })
     }
 
@@ -95,6 +100,11 @@ impl LogStore {
             vote: tail.vote,
             committed: tail.committed,
         }
+    }
+
+    /// The highest index that the log has had since it was opened.
+    pub(crate) fn highest_index(&self) -> Arc<AtomicU64> {
+        self.highest_index.clone()
     }
 
     /// How long syncs take.
@@ -228,6 +238,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             for entry in entries {
                 numbered.push((tail.push(entry.clone()), entry));
             }
+            let last = tail.last.map_or(0, |id| id.index());
+            self.highest_index.fetch_max(last, Ordering::AcqRel);
         }
         self.enqueue(Operation::Append {
             entries: numbered,
@@ -251,6 +263,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn purge(&mut self, log_id: LogId) -> io::Result<()> {
         self.tail().purge(log_id);
+        self.highest_index
+            .fetch_max(log_id.index(), Ordering::AcqRel);
         self.enqueue(Operation::Purge { upto: log_id })
     }
 }

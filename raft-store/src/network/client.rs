@@ -34,6 +34,7 @@ use crate::convert::{
 };
 use crate::identity::Identity;
 use crate::match_index::MatchIndexes;
+use crate::rollback::Rollback;
 use crate::snapshot::Generation;
 use crate::types::{ClusterState, LogId, Node, TypeConfig, Vote};
 use pb::raft_client::RaftClient;
@@ -58,6 +59,7 @@ pub(crate) struct Network {
     pub(crate) paused: Arc<AtomicBool>,
     pub(crate) acks: Arc<Acks>,
     pub(crate) match_indexes: Arc<MatchIndexes>,
+    pub(crate) rollback: Arc<Rollback>,
 }
 
 /// Speaks to one member.
@@ -125,7 +127,10 @@ impl Peer {
     }
 
     fn header(&self) -> pb::Header {
-        header(&self.network.identity, self.target)
+        pb::Header {
+            acknowledged: self.network.rollback.acknowledged(),
+            ..header(&self.network.identity, self.target)
+        }
     }
 
     /// Looked up for each connection: the member may have moved since the engine made this client.

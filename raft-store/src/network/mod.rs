@@ -26,5 +26,6 @@ pub(crate) fn header(from: &Identity, to: MemberId) -> Header {
         from: from.member_id(),
         to,
         epoch: from.epoch(),
+        ..Header::default()
     }
 }

@@ -25,6 +25,7 @@ use crate::convert::{
 };
 use crate::early_election::Contact;
 use crate::identity::Identity;
+use crate::rollback::Rollback;
 use crate::snapshot::{Generation, SnapshotStore};
 use crate::state::snapshot_meta;
 use crate::types::{Raft, TypeConfig};
@@ -48,6 +49,7 @@ pub(crate) struct Service {
     /// Until this member is admitted it must neither vote nor acknowledge.
     pub(crate) admitted: Arc<AtomicBool>,
     pub(crate) contact: Arc<Contact>,
+    pub(crate) rollback: Arc<Rollback>,
     pub(crate) stopping: watch::Receiver<bool>,
     pub(crate) warned: Throttle,
 }
@@ -120,6 +122,13 @@ impl Service {
             )));
         }
         self.check_epoch(header)?;
+        self.rollback
+            .merge(&header.cluster_id, header.epoch, &header.acknowledged);
+        if self.rollback.is_detected() {
+            return Err(Status::failed_precondition(format!(
+                "the disk of member {me} was rolled back"
+            )));
+        }
         if !self.admitted.load(Ordering::Acquire) {
             return Err(Status::failed_precondition(format!(
                 "member {me} is not admitted yet"
@@ -170,7 +179,14 @@ impl Service {
             .ok_or_else(|| stopped("its store is closed"))
     }
 
-    fn vote_request(request: &pb::VoteRequest) -> Result<VoteRequest<TypeConfig>, Status> {
+    fn vote_request(&self, request: &pb::VoteRequest) -> Result<VoteRequest<TypeConfig>, Status> {
+        let candidate = request.header.as_ref().map_or(0, |header| header.from);
+        let last_index = request.last_log_id.map_or(0, |id| id.index);
+        if self.rollback.lacks_entries(candidate, last_index) {
+            return Err(Status::failed_precondition(format!(
+                "member {candidate} lacks entries that it has acknowledged"
+            )));
+        }
         let vote = vote_from_proto(request.vote.as_ref()).map_err(|error| invalid(&error))?;
         let last = request.last_log_id.as_ref().map(log_id_from_proto);
         let mut engine = VoteRequest::new(vote, last);
@@ -229,6 +245,10 @@ fn understood(
     let requests = messages.map(move |message| match message {
         Ok(message) => {
             contact.heard();
+            if let Some(committed) = message.leader_commit {
+                let catch_up = &contact.catch_up;
+                catch_up.note_committed(committed.index, Instant::now());
+            }
             append_request(message).map_err(|error| {
                 tracing::error!(%error, "entries from the leader are not understood and refused");
             })
@@ -270,7 +290,7 @@ impl pb::raft_server::Raft for Service {
         self.check(request.header.as_ref())?;
         let response = self
             .raft
-            .vote(Self::vote_request(&request)?)
+            .vote(self.vote_request(&request)?)
             .await
             .map_err(stopped)?;
         Ok(Response::new(vote_message(&response)))
@@ -284,7 +304,7 @@ impl pb::raft_server::Raft for Service {
         self.check(request.header.as_ref())?;
         let response = self
             .raft
-            .pre_vote(Self::vote_request(&request)?)
+            .pre_vote(self.vote_request(&request)?)
             .await
             .map_err(stopped)?;
         Ok(Response::new(vote_message(&response)))
@@ -310,9 +330,11 @@ impl pb::raft_server::Raft for Service {
         let snapshots = self.snapshots()?;
         let snapshot = receive_snapshot(messages, proto_meta, &snapshots).await?;
         drop(snapshots);
+        let last_index = meta.last_log_id.map_or(0, |id| id.index());
         let snapshot = Snapshot { meta, snapshot };
         let installed = self.raft.install_full_snapshot(vote, snapshot).await;
         let response = installed.map_err(stopped)?;
+        self.rollback.note_snapshot(last_index);
         Ok(Response::new(pb::SnapshotResponse {
             vote: Some(vote_to_proto(&response.vote)),
         }))

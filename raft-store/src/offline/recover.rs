@@ -72,6 +72,7 @@ fn recover_erased(
     let mut identity = disk.identity.value();
     identity.epoch = epoch;
     identity.admitted = true;
+    identity.lost_index = 0;
     // The log may not have bound this member to its disk yet.
     cluster.disks.insert(me, identity.disk_id.clone());
     let content = Content {

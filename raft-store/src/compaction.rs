@@ -1,0 +1,127 @@
+//! Bounds the log by size. The engine bounds it only by the number of entries.
+//!
+//! A snapshot is taken when the entries since the last one exceed a budget, and at most half of
+//! the budget is kept behind the snapshot for followers that lag. The budget is
+//! `Options::snapshot_every_bytes` or the size of the state, whichever is larger, so that a large
+//! state is not rewritten for a small amount of log.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+use crate::db::Db;
+use crate::node::Node;
+use crate::simulation;
+use crate::state::blocking;
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// The number of marks per budget, which sets the precision of the bound.
+const MARKS_PER_BUDGET: u64 = 64;
+
+/// The size of the applied commands by log position.
+#[derive(Debug)]
+pub(crate) struct LogSizes {
+    mark_every_bytes: u64,
+    marks: Mutex<Marks>,
+}
+
+#[derive(Debug, Default)]
+struct Marks {
+    /// The bytes applied since the start of this process.
+    total: u64,
+    /// Log indexes in ascending order, each with the value of `total` after it.
+    at: VecDeque<(u64, u64)>,
+    /// The value of `total` at the last mark.
+    marked: u64,
+    /// The value of `total` at the last mark that was removed.
+    removed: u64,
+}
+
+impl LogSizes {
+    pub(crate) fn new(budget: u64) -> Self {
+        Self {
+            mark_every_bytes: (budget / MARKS_PER_BUDGET).max(1),
+            marks: Mutex::default(),
+        }
+    }
+
+    fn marks(&self) -> MutexGuard<'_, Marks> {
+        self.marks.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records applied commands of this size that end at `index`.
+    pub(crate) fn note_applied(&self, index: u64, bytes: u64) {
+        let mut marks = self.marks();
+        let total = marks.total + bytes;
+        marks.total = total;
+        if total - marks.marked >= self.mark_every_bytes {
+            marks.marked = total;
+            marks.at.push_back((index, total));
+        }
+    }
+
+    /// The approximate size of the commands after `index`.
+    fn bytes_after(&self, index: u64) -> u64 {
+        let marks = self.marks();
+        let before = marks.at.iter().rfind(|(at, _)| *at <= index);
+        marks.total - before.map_or(marks.removed, |(_, total)| *total)
+    }
+
+    /// The index up to which the log must be purged so that about `keep` bytes remain, if it has
+    /// grown beyond that. Only entries in the snapshot can be purged.
+    fn purge_point(&self, snapshot: u64, keep: u64) -> Option<u64> {
+        let mut marks = self.marks();
+        let mut point = None;
+        while marks.total - marks.removed > keep
+            && let Some(&(index, total)) = marks.at.front()
+            && index <= snapshot
+        {
+            marks.at.pop_front();
+            marks.removed = total;
+            point = Some(index);
+        }
+        point
+    }
+}
+
+/// Triggers snapshots and purges until this member stops.
+pub(crate) async fn run(node: Arc<Node>, sizes: Arc<LogSizes>, db: Weak<Db>) {
+    // The engine purges in the background, and later if a follower still needs the entries.
+    let mut purging: Option<u64> = None;
+    loop {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        let metrics = node.metrics();
+        let snapshot = metrics.snapshot.map_or(0, |id| id.index());
+        let purged = metrics.purged.map_or(0, |id| id.index());
+        if purging.take_if(|point| *point <= purged).is_some() {
+            reclaim_space(db.clone(), purged).await;
+        }
+        let current = node.snapshots().and_then(|store| store.current());
+        let state_bytes = current.map_or(0, |current| current.meta().byte_count);
+        let budget = node.options.snapshot_every_bytes.max(state_bytes);
+        if sizes.bytes_after(snapshot) > budget {
+            node.take_snapshot().await;
+        }
+        let point = sizes.purge_point(snapshot, budget / 2);
+        if let Some(point) = point.filter(|point| *point > purged) {
+            if node.raft.trigger().purge_log(point).await.is_err() {
+                return;
+            }
+            purging = Some(point);
+        }
+    }
+}
+
+async fn reclaim_space(db: Weak<Db>, purged: u64) {
+    // A simulated crash copies the directory, so its files must not change in the background.
+    if simulation::is_simulated() {
+        return;
+    }
+    let reclaim = move || match db.upgrade() {
+        Some(db) => db.reclaim_log(purged).map_err(anyhow::Error::msg),
+        None => Ok(()),
+    };
+    if let Err(error) = blocking(reclaim).await {
+        tracing::warn!(%error, "cannot free the disk space of purged log entries");
+    }
+}

@@ -1,0 +1,137 @@
+//! Decides whether this member is ready, and how many more failures the cluster tolerates.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::node::Node;
+use crate::{Leadership, LogIndex, MemberId};
+
+/// A follower is caught up if it has applied everything that was committed this long ago, or four
+/// leases ago if that is longer. A busy follower is always a few entries behind.
+const STALENESS_MAX: Duration = Duration::from_secs(2);
+const LEASES: u32 = 4;
+/// A voter that is further behind cannot replace a failed one without stalling writes.
+const LAG_ENTRIES_MAX: u64 = 1_000;
+
+/// Why a member is not ready.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NotReady {
+    /// No leader has sent a message recently.
+    #[error("not in contact with a leader")]
+    NoLeader,
+    /// This member leads, but a majority has not acknowledged it recently.
+    #[error("leader without contact to a majority")]
+    NoQuorum,
+    /// This member has not applied what the leader has committed.
+    #[error("catching up with the log")]
+    Behind,
+    /// This member is shutting down.
+    #[error("stopping")]
+    Stopping,
+}
+
+/// Tracks how far a follower's state is behind the leader's.
+#[derive(Debug, Default)]
+pub(crate) struct CatchUp(Mutex<Progress>);
+
+#[derive(Debug, Default)]
+struct Progress {
+    /// The newest commit index from a leader, and when it was received.
+    newest: Option<(u64, Instant)>,
+    /// An earlier value of `newest` that has not been applied yet.
+    goal: Option<(u64, Instant)>,
+    /// Everything that was committed at this time has been applied.
+    current_as_of: Option<Instant>,
+}
+
+impl CatchUp {
+    fn progress(&self) -> MutexGuard<'_, Progress> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Records the commit index in a message from the leader.
+    pub(crate) fn note_committed(&self, index: u64, now: Instant) {
+        let mut progress = self.progress();
+        let highest = progress.newest.map_or(index, |(known, _)| known.max(index));
+        progress.newest = Some((highest, now));
+    }
+
+    /// Records how far this member has applied the log.
+    pub(crate) fn note_applied(&self, applied: LogIndex) {
+        let mut progress = self.progress();
+        for (index, at) in [progress.goal, progress.newest].into_iter().flatten() {
+            if applied.0 >= index {
+                progress.current_as_of = Some(at);
+                progress.goal = None;
+            } else {
+                progress.goal.get_or_insert((index, at));
+            }
+        }
+    }
+
+    fn is_current(&self, now: Instant, staleness_max: Duration) -> bool {
+        let as_of = self.progress().current_as_of;
+        as_of.is_some_and(|at| now.duration_since(at) <= staleness_max)
+    }
+}
+
+impl Node {
+    fn staleness_max(&self) -> Duration {
+        STALENESS_MAX.max(Duration::from_millis(self.options.lease_ms()) * LEASES)
+    }
+
+    pub(crate) fn readiness(&self) -> Result<(), NotReady> {
+        let leadership = self.leadership.borrow().clone();
+        match leadership {
+            Leadership::Stopped => Err(NotReady::Stopping),
+            Leadership::Unknown => Err(NotReady::NoLeader),
+            Leadership::Preparing | Leadership::Ready { .. } => Err(NotReady::Behind),
+            Leadership::Leading { .. } if self.has_quorum_lease() => Ok(()),
+            Leadership::Leading { .. } => Err(NotReady::NoQuorum),
+            // After a restart the engine names the previous leader before it has heard from it.
+            Leadership::Following(_) if !self.admitted.load(Ordering::Acquire) => {
+                Err(NotReady::NoLeader)
+            }
+            Leadership::Following(_) => {
+                let catch_up = &self.contact.catch_up;
+                let is_current = catch_up.is_current(Instant::now(), self.staleness_max());
+                is_current.then_some(()).ok_or(NotReady::Behind)
+            }
+        }
+    }
+
+    pub(crate) fn failure_tolerance(&self) -> Option<u32> {
+        let status = self.current_status();
+        if !status.has_quorum_lease {
+            return None;
+        }
+        let contacts = self.contacts();
+        let answers = |id: MemberId| {
+            let silence = contacts.get(&id);
+            id == self.id() || silence.is_some_and(|silence| *silence <= self.staleness_max())
+        };
+        let healthy = status.members.iter().filter(|member| {
+            let is_close = member.lag_entries.is_some_and(|lag| lag <= LAG_ENTRIES_MAX);
+            answers(member.id) && is_close && !self.rollback.is_reported(member.id)
+        });
+        let healthy = healthy.map(|member| member.id).collect();
+        let membership = self.metrics().membership_config;
+        let voters = membership.membership().get_joint_config();
+        Some(tolerance(voters, &healthy))
+    }
+}
+
+/// How many healthy members can fail. During a membership change there are two sets of voters, and
+/// each needs a majority.
+fn tolerance(voters: &[BTreeSet<MemberId>], healthy: &BTreeSet<MemberId>) -> u32 {
+    let spare = |set: &BTreeSet<MemberId>| {
+        let majority = set.len() / 2 + 1;
+        set.intersection(healthy).count().saturating_sub(majority)
+    };
+    let spare = voters.iter().map(spare).min().unwrap_or(0);
+    u32::try_from(spare).unwrap_or(u32::MAX)
+}

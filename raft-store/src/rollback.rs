@@ -1,0 +1,184 @@
+//! Detects a member whose disk was rolled back to an older copy, such as a VM snapshot.
+//!
+//! Such a disk is consistent, so only the other members can tell that it lacks entries which the
+//! member has acknowledged. The leader records the highest committed entry that each member has
+//! acknowledged, and all members exchange this record with their messages, so it survives leader
+//! changes and rolling restarts. A committed entry is never removed from a log. A member whose log
+//! is shorter than its record has therefore lost data: it stops, and marks its directory so that
+//! it cannot vote after a restart either.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use caprock_model::faults::{self, Fault};
+use openraft::async_runtime::watch::WatchReceiver;
+use tokio::sync::watch;
+
+use crate::identity::Identity;
+use crate::node::Node;
+use crate::state::blocking;
+use crate::{MemberId, OpenError, peers};
+
+/// By member, the highest committed index that it has acknowledged.
+pub(crate) type Acknowledged = BTreeMap<MemberId, u64>;
+
+/// What this member knows about acknowledged entries.
+#[derive(Debug)]
+pub(crate) struct Rollback {
+    identity: Arc<Identity>,
+    /// The highest index that this member has stored since it started.
+    highest_stored: Arc<AtomicU64>,
+    known: Mutex<Known>,
+    /// The acknowledged index that this member lacks, once that is detected.
+    lost: watch::Sender<Option<u64>>,
+}
+
+#[derive(Debug, Default)]
+struct Known {
+    acknowledged: Acknowledged,
+    /// Acknowledgements up to this index may come from a disk that the member had before its id
+    /// was bound.
+    unbound_until: BTreeMap<MemberId, u64>,
+    /// The members that have reported a rollback of their disks.
+    reported: BTreeSet<MemberId>,
+}
+
+impl Known {
+    fn raise(&mut self, member: MemberId, index: u64) {
+        let known = self.acknowledged.entry(member).or_default();
+        *known = index.max(*known);
+    }
+}
+
+impl Rollback {
+    pub(crate) fn new(identity: Arc<Identity>, highest_stored: Arc<AtomicU64>) -> Self {
+        Self {
+            identity,
+            highest_stored,
+            known: Mutex::default(),
+            lost: watch::Sender::default(),
+        }
+    }
+
+    fn known(&self) -> MutexGuard<'_, Known> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The record that is sent to other members.
+    pub(crate) fn acknowledged(&self) -> Acknowledged {
+        self.known().acknowledged.clone()
+    }
+
+    /// Merges the record of another member, and compares it with this member's log.
+    pub(crate) fn merge(&self, cluster_id: &str, epoch: u64, theirs: &Acknowledged) {
+        let same_log = !cluster_id.is_empty()
+            && cluster_id == self.identity.cluster_id()
+            && epoch == self.identity.epoch();
+        // Builds with these faults must show that the checks which they disable are needed.
+        if !same_log || faults::is(Fault::WipedAdmitted) || faults::is(Fault::DamageAccepted) {
+            return;
+        }
+        let mut known = self.known();
+        for (member, index) in theirs {
+            known.raise(*member, *index);
+        }
+        if let Some(&own) = theirs.get(&self.identity.member_id())
+            && own > self.highest_stored.load(Ordering::Acquire)
+        {
+            self.lost.send_replace(Some(own));
+        }
+    }
+
+    /// Records that this member has stored a snapshot that ends at `index`.
+    pub(crate) fn note_snapshot(&self, index: u64) {
+        self.highest_stored.fetch_max(index, Ordering::AcqRel);
+    }
+
+    /// Ignores what `member` has acknowledged up to `index`, because it is being bound to a disk.
+    pub(crate) fn note_binding(&self, member: MemberId, index: u64) {
+        self.known().unbound_until.insert(member, index);
+    }
+
+    /// Whether this member's disk was rolled back.
+    pub(crate) fn is_detected(&self) -> bool {
+        self.lost.borrow().is_some()
+    }
+
+    /// Whether a log of `member` that ends at `last_index` lacks an acknowledged entry.
+    pub(crate) fn lacks_entries(&self, member: MemberId, last_index: u64) -> bool {
+        let acknowledged = self.known().acknowledged.get(&member).copied();
+        acknowledged.is_some_and(|index| index > last_index)
+    }
+
+    /// Records what another member reports about its own disk.
+    pub(crate) fn note_report(&self, member: MemberId, rolled_back: bool) {
+        let mut known = self.known();
+        if !rolled_back {
+            known.reported.remove(&member);
+        } else if known.reported.insert(member) {
+            tracing::warn!(
+                member,
+                "the disk of a member was rolled back and the member has stopped; replace it"
+            );
+        }
+    }
+
+    pub(crate) fn is_reported(&self, member: MemberId) -> bool {
+        self.known().reported.contains(&member)
+    }
+}
+
+impl Node {
+    /// On the leader, records the committed entries that each member has acknowledged.
+    pub(crate) fn record_acknowledgements(&self) {
+        let receiver = self.raft.metrics();
+        let (progress, committed) = {
+            let metrics = receiver.borrow_watched();
+            (metrics.replication.clone(), metrics.local_committed)
+        };
+        let (Some(progress), Some(committed)) = (progress, committed) else {
+            return;
+        };
+        let bound: BTreeSet<MemberId> = self.cluster.borrow().disks.keys().copied().collect();
+        let mut known = self.rollback.known();
+        for (member, matched) in progress {
+            let matched = matched.map_or(0, |id| id.index());
+            let unbound_until = known.unbound_until.get(&member).copied().unwrap_or(0);
+            if bound.contains(&member) && matched > unbound_until {
+                known.raise(member, matched.min(committed.index()));
+            }
+        }
+    }
+}
+
+/// If this member's disk was rolled back: marks the directory, notifies the other members, and
+/// returns the error with which this member must stop.
+pub(crate) async fn verdict(node: &Node) -> Option<OpenError> {
+    let lost_index = (*node.rollback.lost.borrow())?;
+    node.raft.runtime_config().elect(false);
+    let identity = node.identity.clone();
+    let mark = move || {
+        identity
+            .set_lost_index(lost_index)
+            .map_err(anyhow::Error::msg)
+    };
+    if let Err(error) = blocking(mark).await {
+        tracing::error!(%error, "cannot mark the data directory as rolled back");
+    }
+    // The request carries the report; the answers are of no use any more.
+    peers::look(node).await;
+    Some(OpenError::RolledBack {
+        path: node.options.data_dir.clone(),
+        lost_index,
+    })
+}
+
+/// Stops this member as soon as a message shows that its disk was rolled back.
+pub(crate) async fn run(node: Arc<Node>) {
+    let mut lost = node.rollback.lost.subscribe();
+    let detected = lost.wait_for(Option::is_some).await.is_ok();
+    if detected && let Some(error) = verdict(&node).await {
+        node.refuse(error.to_string()).await;
+    }
+}
