@@ -3,6 +3,8 @@
 
 use std::fs;
 use std::io;
+use std::net::IpAddr;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
@@ -18,6 +20,7 @@ const FORMAT: &str = "1";
 const OWN: u8 = 0;
 const FORMAT_KEY: &[u8] = b"\0caprock-agent-format";
 const BOOT_KEY: &[u8] = b"\0boot-id";
+const IP_KEY: &[u8] = b"\0advertised-ip";
 
 const MIB: usize = 1024 * 1024;
 
@@ -75,6 +78,11 @@ impl CheckpointStore {
             db: Some(open_database(work_dir, &path)?),
         };
         store.check_format(&path)?;
+        // Checkpoints contain the environments of tasks. Earlier versions left them world-readable.
+        if let Err(error) = fs::set_permissions(&path, fs::Permissions::from_mode(0o700)) {
+            let path = path.display();
+            tracing::warn!(%path, %error, "cannot restrict the directory to its owner");
+        }
         Ok(store)
     }
 
@@ -150,6 +158,20 @@ impl CheckpointStore {
         }
         self.put(BOOT_KEY, boot_id)?;
         Ok(known.is_some())
+    }
+
+    /// The IP address that the agent last detected as its own.
+    pub fn last_ip(&self) -> Result<Option<IpAddr>, StoreError> {
+        let stored = self.db().get(IP_KEY)?;
+        Ok(stored.and_then(|text| String::from_utf8_lossy(&text).parse().ok()))
+    }
+
+    /// Stores the IP address that the agent has detected as its own.
+    pub fn note_ip(&self, ip: IpAddr) -> Result<(), StoreError> {
+        if self.last_ip()? == Some(ip) {
+            return Ok(());
+        }
+        self.put(IP_KEY, &ip.to_string())
     }
 
     fn put(&self, key: &[u8], value: &str) -> Result<(), StoreError> {

@@ -18,6 +18,7 @@
 //! `caprock-bench`, which are another shell around the same core.
 
 mod acl;
+mod address;
 mod auth;
 mod checkpoint_store;
 mod checks;

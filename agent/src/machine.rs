@@ -1,7 +1,6 @@
-//! What the machine is: its resources where the operator did not say, its name and address.
+//! What the machine is: its resources where the operator did not say, and its name.
 
 use std::fs;
-use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::path::Path;
 
 use caprock_model::{ResourceError, Resources};
@@ -84,21 +83,6 @@ pub fn boot_id() -> String {
         .to_string()
 }
 
-/// The address that others reach: the one that is listened on or, if that is any, the one
-/// that packets to the first master leave from.
-pub fn reachable_ip(listen: SocketAddr, masters: &[String]) -> IpAddr {
-    if !listen.ip().is_unspecified() {
-        return listen.ip();
-    }
-    let routed = masters.iter().find_map(|master| {
-        let socket = UdpSocket::bind((listen.ip(), 0)).ok()?;
-        // Sends nothing: it only asks the routing table.
-        socket.connect(master.as_str()).ok()?;
-        Some(socket.local_addr().ok()?.ip())
-    });
-    routed.unwrap_or(IpAddr::from([127, 0, 0, 1]))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -126,12 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn the_address_is_one_that_others_reach() {
-        let listen: SocketAddr = "127.0.0.1:1".parse().unwrap();
-        assert_eq!(reachable_ip(listen, &[]), listen.ip());
-        let any: SocketAddr = "0.0.0.0:1".parse().unwrap();
-        let masters = ["127.0.0.1:9".to_string()];
-        assert_eq!(reachable_ip(any, &masters), IpAddr::from([127, 0, 0, 1]));
+    fn boot_id_and_hostname_are_detected() {
         assert!(!boot_id().is_empty() && !hostname().is_empty());
     }
 }

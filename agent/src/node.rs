@@ -1,6 +1,5 @@
 //! Puts an agent together and runs it; nothing else.
 
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -29,7 +28,7 @@ use crate::driver::{Driver, Ended};
 use crate::http::Context as HttpContext;
 use crate::inbox::Inbox;
 use crate::signals::{Signal, Signals};
-use crate::{disk_reserve, libmesos, machine, master_link};
+use crate::{address, disk_reserve, libmesos, machine, master_link};
 
 /// Runs an agent until it is told to stop or has retired.
 // Boxed to have it compiled here, for speed; the program's own crate is compiled for size.
@@ -53,7 +52,11 @@ async fn serve(mut config: AgentConfig, mut signals: Signals) -> anyhow::Result<
         let work_dir = config.work_dir.display();
         tracing::warn!("tasks had filled the disk of {work_dir}: the agent may have been away");
     }
-    let advertised = advertised(&config);
+    let advertised = tokio::select! {
+        biased;
+        advertised = address::advertised(&config, &store) => advertised?,
+        () = signals.stop_requested() => return Ok(()),
+    };
     let tools = Tools::find(&config).map_err(|message| anyhow!(message))?;
     tools.log_missing();
     config.containers.launcher = Some(match tools.groups {
@@ -174,14 +177,6 @@ fn prepare_work_dir(config: &AgentConfig) -> anyhow::Result<PathBuf> {
         .work_dir
         .canonicalize()
         .with_context(|| format!("cannot read the work dir {shown}"))
-}
-
-/// host:port for masters and executors.
-fn advertised(config: &AgentConfig) -> String {
-    config.advertise.clone().unwrap_or_else(|| {
-        let ip = machine::reachable_ip(config.listen, &config.masters);
-        SocketAddr::new(ip, config.listen.port()).to_string()
-    })
 }
 
 fn core_config(config: &AgentConfig, advertised: &str, gpus: usize) -> anyhow::Result<CoreConfig> {

@@ -31,6 +31,14 @@ impl Signals {
         })
     }
 
+    /// Waits for SIGTERM or SIGINT. SIGUSR1 stays pending for `next`.
+    pub async fn stop_requested(&mut self) {
+        tokio::select! {
+            _ = self.terminate.recv() => {}
+            _ = self.interrupt.recv() => {}
+        }
+    }
+
     /// Waits for the next one.
     pub async fn next(&mut self) -> Signal {
         tokio::select! {

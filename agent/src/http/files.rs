@@ -83,18 +83,12 @@ pub async fn read(context: &Context, headers: &HeaderMap, query: &Query) -> Resu
     let offset = number_of(query, "offset")?;
     let length = number_of(query, "length")?;
     let part = part(context, path, offset, length).await?;
-    // Whoever asks for nothing, or for what is not there yet, learns where the file ends.
-    let offset = if part.data.is_empty() {
-        part.size
-    } else {
-        part.offset
-    };
     let at_end = part.offset + part.data.len() as u64 >= part.size;
     let text = text_of(&part.data, part.is_fresh && at_end);
     Ok(write(
         headers,
         query,
-        &json!({ "offset": offset, "data": text }),
+        &json!({ "offset": part.offset, "data": text }),
     ))
 }
 

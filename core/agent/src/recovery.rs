@@ -67,6 +67,16 @@ pub fn agent_id_in(records: &[(Bytes, Bytes)]) -> Result<Option<String>, DecodeE
     Ok(None)
 }
 
+/// The addresses of the members that the leader sent last.
+pub fn masters_in(records: &[(Bytes, Bytes)]) -> Result<Vec<String>, DecodeError> {
+    for (_, value) in records {
+        if let Record::Identity(identity) = decode(value)? {
+            return Ok(identity.masters);
+        }
+    }
+    Ok(Vec::new())
+}
+
 /// The containers to probe before [`crate::Input::Start`].
 pub fn containers_in(records: &[(Bytes, Bytes)]) -> Result<Vec<StoredContainer>, DecodeError> {
     let loaded = Loaded::from_records(records)?;

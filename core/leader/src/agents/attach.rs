@@ -21,7 +21,6 @@ use crate::agents::resync::{LaunchLimit, Report, awaits_launch};
 use crate::context::StepContext;
 use crate::input::{AgentSessionId, TimerKey};
 use crate::metrics;
-use crate::offers::split_address;
 use crate::proposals::{Pending, Verdict};
 use crate::state::LeaderState;
 
@@ -208,10 +207,10 @@ impl LeaderState {
             return;
         }
         let known = cx.registry.agent(agent);
-        if let Some(known) = known
-            && let Some(reason) = moved(known, &attach)
-        {
-            return self.refuse_agent(cx, session, reason, true);
+        let attached = self.agents.attached_session(agent);
+        let has_other_session = attached.is_some_and(|attached| attached != session);
+        if let Some(reason) = known.and_then(|known| conflict(known, &attach, has_other_session)) {
+            return self.refuse_agent(cx, session, reason, false);
         }
         self.agents.assign(session, agent);
         let limit = self.launch_limit(cx);
@@ -328,19 +327,18 @@ fn description(agent: &AgentId, attach: &Attach) -> AgentDescription {
     }
 }
 
-/// A registered agent may not come back under another host (Mesos shuts such agents down,
-/// as their tasks would be unreachable at the address that frameworks know).
-fn moved(known: &Agent, attach: &Attach) -> Option<String> {
-    let info = attach.info.as_ref()?;
-    let (old_host, _) = split_address(&known.address);
-    let (new_host, _) = split_address(&attach.address);
-    if !known.is_reachable() || (old_host == new_host && known.info.hostname == info.hostname) {
-        return None;
-    }
-    Some(format!(
-        "Agent attempted to reregister with changed address: {} ({}) instead of {} ({})",
-        attach.address, info.hostname, known.address, known.info.hostname
-    ))
+/// Why an agent cannot reregister now. Its address may change, but not while it is connected from
+/// the previous one: the second process may run on a copy of the work directory. The agent retries,
+/// and is accepted once the previous connection has closed.
+fn conflict(known: &Agent, attach: &Attach, has_other_session: bool) -> Option<String> {
+    let has_moved = *known.address != *attach.address;
+    (has_moved && has_other_session).then(|| {
+        format!(
+            "agent {} is still connected from {} and cannot reregister from {}; if the work \
+             directory was copied, start the copy with an empty one",
+            known.id, known.address, attach.address
+        )
+    })
 }
 
 /// Whether the agent says something else of itself than before, in whatever order (Mesos: the

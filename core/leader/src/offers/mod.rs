@@ -320,7 +320,7 @@ pub(crate) fn url_of(agent: &Agent) -> v1::Url {
 }
 
 /// Host and port of `host:port`; IPv6 hosts are in brackets.
-pub(crate) fn split_address(address: &str) -> (&str, Option<i32>) {
+fn split_address(address: &str) -> (&str, Option<i32>) {
     match address.rsplit_once(':') {
         Some((host, port)) => (host.trim_matches(['[', ']']), port.parse().ok()),
         None => (address, None),
