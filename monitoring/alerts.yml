@@ -32,6 +32,48 @@ groups:
             itself. Otherwise start it again with the same command line.
           runbook_url: https://github.com/caprock/caprock/blob/main/docs/troubleshooting.md#:~:text=the%20disk%20of%20...%20is%20full
 
+      - alert: CaprockNoFailureTolerance
+        # One or two voters never tolerate a failure, so the alert would never clear.
+        expr: >-
+          caprock_quorum_failure_tolerance == 0
+          and caprock_master_elected == 1 and caprock_quorum_voters > 2
+        for: 10m
+        labels:
+          severity: critical
+        annotations:
+          summary: The cluster stops if one more master fails
+          description: >-
+            `caprock quorum status` shows which members are down or behind. Start or replace them,
+            and do not restart any other master until then.
+          runbook_url: https://github.com/caprock/caprock/blob/main/docs/members.md#health-checks
+
+      - alert: CaprockMasterNotReady
+        # Without a leader no master is ready, and CaprockNoLeader reports that.
+        expr: caprock_ready == 0 and on (cluster) caprock_master_elected == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Master {{ $labels.instance }} is running but not ready
+          description: >-
+            It has no contact with the leader or has not caught up. Its /ready endpoint gives the
+            reason. Check that the leader can resolve and reach its address.
+          runbook_url: https://github.com/caprock/caprock/blob/main/docs/members.md#health-checks
+
+      - alert: CaprockSnapshotsOverdue
+        # The interval is 0 on masters without --snapshot-dir.
+        expr: >-
+          time() - caprock_snapshots_last_success_secs > 2 * (caprock_snapshots_interval_secs > 0)
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Master {{ $labels.instance }} has missed a scheduled snapshot
+          description: >-
+            Search its log for "scheduled snapshot failed", and check the permissions and free
+            space of --snapshot-dir. A master that is not ready writes no snapshots.
+          runbook_url: https://github.com/caprock/caprock/blob/main/docs/backup.md#scheduled-snapshots
+
       - alert: CaprockElectionsInARow
         # One change of leader is routine, and a rolling restart of three masters takes up to three.
         expr: max by (cluster) (changes(caprock_log_term[15m])) > 3

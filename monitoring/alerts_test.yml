@@ -162,6 +162,52 @@ tests:
               framework_id="1", severity="warning"}
             value: 1
 
+  - name: a follower is cut off; a single master in another cluster raises no alert
+    interval: 1m
+    input_series:
+      - {series: 'caprock_master_elected{instance="a", cluster="x"}', values: '1x20'}
+      - {series: 'caprock_quorum_voters{instance="a", cluster="x"}', values: '3x20'}
+      - {series: 'caprock_quorum_failure_tolerance{instance="a", cluster="x"}', values: '1x2 0x18'}
+      - {series: 'caprock_master_elected{instance="b", cluster="x"}', values: '0x20'}
+      - {series: 'caprock_quorum_voters{instance="b", cluster="x"}', values: '3x20'}
+      - {series: 'caprock_quorum_failure_tolerance{instance="b", cluster="x"}', values: '0x20'}
+      - {series: 'caprock_ready{instance="b", cluster="x"}', values: '1x2 0x18'}
+      - {series: 'caprock_master_elected{instance="c", cluster="y"}', values: '1x20'}
+      - {series: 'caprock_quorum_voters{instance="c", cluster="y"}', values: '1x20'}
+      - {series: 'caprock_quorum_failure_tolerance{instance="c", cluster="y"}', values: '0x20'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 7m, exp_samples: []}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 14m
+        exp_samples:
+          - labels: >-
+              ALERTS{alertname="CaprockNoFailureTolerance", alertstate="firing", instance="a",
+              cluster="x", severity="critical"}
+            value: 1
+          - labels: >-
+              ALERTS{alertname="CaprockMasterNotReady", alertstate="firing", instance="b",
+              cluster="x", severity="warning"}
+            value: 1
+
+  - name: scheduled snapshots stop on one master, continue on one, and are disabled on one
+    interval: 1m
+    input_series:
+      - {series: 'caprock_snapshots_interval_secs{instance="a"}', values: '600x60'}
+      - {series: 'caprock_snapshots_last_success_secs{instance="a"}', values: '0x60'}
+      - {series: 'caprock_snapshots_interval_secs{instance="b"}', values: '600x60'}
+      - {series: 'caprock_snapshots_last_success_secs{instance="b"}', values: '0+60x60'}
+      - {series: 'caprock_snapshots_interval_secs{instance="c"}', values: '0x60'}
+      - {series: 'caprock_snapshots_last_success_secs{instance="c"}', values: '0x60'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 34m, exp_samples: []}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 37m
+        exp_samples:
+          - labels: >-
+              ALERTS{alertname="CaprockSnapshotsOverdue", alertstate="firing", instance="a",
+              severity="warning"}
+            value: 1
+
   - name: the disk of an agent fills, and the open files of another run out
     interval: 15s
     input_series:

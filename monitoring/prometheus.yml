@@ -7,6 +7,10 @@ global:
 
 rule_files: [alerts.yml]
 
+# For a cluster that runs with `--tls require`, add these keys to both jobs:
+#   scheme: https
+#   tls_config: {ca_file: caprock-ca.pem}
+#   basic_auth: {username: prometheus, password_file: caprock-password}
 scrape_configs:
   - job_name: caprock-masters
     static_configs:

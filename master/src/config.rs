@@ -12,6 +12,7 @@ use caprock_proto::MesosMessage as _;
 use caprock_proto::mesos::v1::DomainInfo;
 use clap::{ArgAction, Args, FromArgMatches};
 
+pub use crate::backups::BackupFlags;
 pub use crate::zookeeper::ZooKeeperFlags;
 
 /// Number of a member of the quorum.
@@ -316,6 +317,8 @@ pub struct MasterConfig {
     pub scheduler_event_buffer: usize,
     #[command(flatten)]
     pub limits: Limits,
+    #[command(flatten)]
+    pub backups: BackupFlags,
     #[command(flatten)]
     pub zookeeper: ZooKeeperFlags,
 }

@@ -12,6 +12,7 @@ use caprock_tls::Tls;
 
 use crate::acl::Acls;
 use crate::auth::Authenticator;
+use crate::backups::Backups;
 use crate::config::MasterConfig;
 use crate::driver::DriverHandle;
 use crate::gateway::Gateway;
@@ -43,6 +44,7 @@ pub struct Master {
     pub identities: Identities,
     pub jobs: JobsHandle,
     pub health: Arc<Health>,
+    pub backups: Backups,
     pub logging_level: LoggingLevel,
     pub operator_streams: Subscribers,
     pub requests: Requests,

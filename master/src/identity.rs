@@ -1,6 +1,7 @@
 //! The names and addresses of this master, as clients see them: `MasterInfo` and pid.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs};
+use std::time::Duration;
 
 use caprock_http::version::MESOS_VERSION;
 use caprock_proto::mesos::v1::{Address, DomainInfo, MasterInfo, master_info};
@@ -8,7 +9,9 @@ use caprock_proto::mesos::v1::{Address, DomainInfo, MasterInfo, master_info};
 use crate::config::{MasterConfig, MemberId};
 use crate::hostname;
 
-/// The address and names of this member; fixed while the process runs.
+const RESOLVE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The address and names of this member.
 #[derive(Debug, Clone)]
 pub struct Identity {
     pub member_id: MemberId,
@@ -19,6 +22,8 @@ pub struct Identity {
     pub hostname: String,
     /// The region and zone, if `--domain` names them.
     pub domain: Option<DomainInfo>,
+    /// `address` did not resolve, so `ip` is a placeholder that other hosts cannot reach.
+    is_unresolved: bool,
 }
 
 impl Identity {
@@ -48,6 +53,25 @@ impl Identity {
             port: known.port(),
             hostname,
             domain: config.domain.clone(),
+            is_unresolved: resolved.is_none() && bound.ip().is_unspecified(),
+        }
+    }
+
+    /// Returns when an address that did not resolve at startup resolves; otherwise never.
+    pub(crate) async fn resolved_late(&self) {
+        if !self.is_unresolved {
+            return std::future::pending().await;
+        }
+        tracing::warn!(
+            address = self.address,
+            "the address of this master does not resolve; publishing 127.0.0.1 until it does"
+        );
+        loop {
+            tokio::time::sleep(RESOLVE_INTERVAL).await;
+            let found = tokio::net::lookup_host(&self.address).await;
+            if found.is_ok_and(|mut addresses| addresses.next().is_some()) {
+                return;
+            }
         }
     }
 

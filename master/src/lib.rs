@@ -23,6 +23,7 @@ mod access;
 mod acl;
 pub mod audit;
 mod auth;
+mod backups;
 mod change;
 pub mod config;
 mod context;

@@ -136,6 +136,7 @@ fn counters(master: &Master) -> Values {
     for (name, count) in master.requests.messages() {
         values.set(name, count as f64);
     }
+    master.backups.counters(&mut values);
     let (transfers, stays) = (master.health.transfers(), master.health.stays());
     values.set("caprock/hygiene/transfers", transfers as f64);
     values.set("caprock/hygiene/stays", stays as f64);
@@ -168,6 +169,7 @@ fn gauges(master: &Master) -> Values {
     process(master, &mut values);
     log(master, &mut values);
     health(master, &mut values);
+    master.backups.gauges(&master.config.backups, &mut values);
     host::gauges(&mut values);
     open_files::gauges(&mut values);
     values.set("caprock/certificate_end_secs", master.tls.certificate_end());
@@ -242,6 +244,12 @@ fn log(master: &Master, values: &mut Values) {
         f64::from(u8::from(status.leader.is_some())),
     );
     values.set("registrar/log/ensemble_size", status.members.len() as f64);
+    let is_ready = master.store.readiness().is_ok();
+    values.set("caprock/ready", f64::from(u8::from(is_ready)));
+    let voters = status.members.iter().filter(|member| member.voter).count();
+    values.set("caprock/quorum/voters", voters as f64);
+    let tolerance = master.store.failure_tolerance().unwrap_or(0);
+    values.set("caprock/quorum/failure_tolerance", f64::from(tolerance));
     values.set("caprock/log/term", status.term as f64);
     values.set("caprock/log/last_index", status.last_log_index.0 as f64);
     values.set(

@@ -22,6 +22,7 @@ use tonic::service::Routes;
 
 use crate::acl::Acls;
 use crate::auth::Authenticator;
+use crate::backups::{self, Backups};
 use crate::config::MasterConfig;
 use crate::context::Master;
 use crate::driver::{Driver, DriverHandle, DriverSettings};
@@ -82,13 +83,16 @@ async fn run_until(
     mut shutdown: BoxFuture<'_, ()>,
 ) -> anyhow::Result<()> {
     while let Err(error) = run_while_there_is_room(&mut config, shutdown.as_mut()).await {
+        if error.is::<AddressResolved>() {
+            continue;
+        }
         if !is_disk_full(&error) {
             return Err(error);
         }
-        tracing::error!(%error, "this member takes no part until there is room");
+        tracing::error!(%error, "disk full; this member is suspended until space is freed");
         tokio::select! {
             () = shutdown.as_mut() => return Ok(()),
-            () = wait_for_room(&config.data_dir) => tracing::info!("there is room again"),
+            () = wait_for_room(&config.data_dir) => tracing::info!("disk space is available again"),
         }
     }
     Ok(())
@@ -98,6 +102,12 @@ async fn run_until(
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 struct DiskFull(String);
+
+/// The master's own name has started to resolve. The IP address is part of `MasterInfo`, of the
+/// ZooKeeper announcement and of the certificate, so all parts are assembled again.
+#[derive(Debug, thiserror::Error)]
+#[error("the address of this master has resolved")]
+struct AddressResolved;
 
 fn is_disk_full(error: &anyhow::Error) -> bool {
     let opening = error.downcast_ref::<OpenError>();
@@ -152,6 +162,7 @@ async fn run_while_there_is_room(
     );
     let probe = tokio::spawn(probe);
     let monitor = tokio::spawn(leader_health::monitor(Arc::clone(&master), limits));
+    let backups = tokio::spawn(backups::run(Arc::clone(&master)));
     let driver = tokio::spawn(driver.run());
     let jobs = tokio::spawn(jobs::run(Arc::clone(&master), job_requests));
     let certificates = tokio::spawn(identities::keep(Arc::clone(&master)));
@@ -180,13 +191,21 @@ async fn run_while_there_is_room(
     let failure = tokio::select! {
         () = shutdown => None,
         failure = log_failure(&master.store) => Some(failure),
+        () = master.identity.resolved_late() => {
+            tracing::info!(address = master.identity.address, "address resolved; reinitializing");
+            Some(AddressResolved.into())
+        }
         never = master.answers.forget_the_old() => match never {},
     };
     drop(announcement);
     monitor.abort();
     probe.abort();
+    backups.abort();
     certificates.abort();
-    if failure.is_none() {
+    if failure
+        .as_ref()
+        .is_none_or(anyhow::Error::is::<AddressResolved>)
+    {
         hand_over(&master).await;
     }
     // Resign before the streams of frameworks end, since a leader would take them for disconnected.
@@ -252,6 +271,7 @@ async fn assemble(
         identities,
         jobs,
         health: Arc::default(),
+        backups: Backups::default(),
         logging_level: LoggingLevel::default(),
         operator_streams: Subscribers::default(),
         traffic: Traffic::default(),

@@ -19,19 +19,20 @@ use rustls::pki_types::PrivateKeyDer;
 use serde::{Deserialize, Serialize};
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
+use tokio::signal::unix::{SignalKind, signal};
 
 use crate::machine::RegistryStore;
 
 /// The only argument of the program when it is a watchdog.
 pub const ARGUMENT: &str = "watchdog";
-/// How often a leader looks whether members or certificates have changed.
+/// How often a leader checks whether members or certificates have changed.
 const REFRESH: Duration = Duration::from_secs(1);
 /// The kernel closes the files of a process a moment before its children get another parent.
 const EXIT_PATIENCE: Duration = Duration::from_secs(1);
 const EXIT_POLL: Duration = Duration::from_micros(500);
-const NOT_BY_HAND: &str = "only a master starts this";
+const NOT_BY_HAND: &str = "the watchdog is started by a master and cannot be run by hand";
 
-/// All that a watchdog needs: one line on its pipe. The last one counts.
+/// The input of a watchdog, sent as one line on its pipe. The last line is used.
 #[derive(PartialEq, Serialize, Deserialize)]
 struct Orders {
     pid: u32,
@@ -91,8 +92,8 @@ pub(crate) async fn keep(program: Option<PathBuf>, store: RegistryStore, tls: Tl
             && !std::mem::replace(&mut has_warned, true)
         {
             tracing::warn!(
-                "no watchdog: {error:#}. Until another one starts, the members would wait for \
-                 this leader's lease if it died"
+                error = format!("{error:#}"),
+                "no watchdog is running; a failover would wait for this leader's lease"
             );
         }
         // A leader that was alone gets members without a change of leadership.
@@ -123,8 +124,8 @@ async fn keep_one(program: &Path, store: &RegistryStore, tls: &Tls) -> anyhow::R
         .process_group(0)
         .kill_on_drop(true)
         .spawn()
-        .with_context(|| format!("{} cannot be started", program.display()))?;
-    let mut pipe = child.stdin.take().context("it has no pipe")?;
+        .with_context(|| format!("cannot start {}", program.display()))?;
+    let mut pipe = child.stdin.take().context("the watchdog has no stdin")?;
     let mut leadership = store.leadership();
     let mut given = None;
     while let now @ Some(_) = orders() {
@@ -135,7 +136,7 @@ async fn keep_one(program: &Path, store: &RegistryStore, tls: &Tls) -> anyhow::R
             given = now;
         }
         tokio::select! {
-            ended = child.wait() => bail!("it has ended ({})", ended?),
+            ended = child.wait() => bail!("the watchdog exited ({})", ended?),
             _ = tokio::time::timeout(REFRESH, leadership.changed()) => {}
         }
     }
@@ -149,6 +150,17 @@ async fn keep_one(program: &Path, store: &RegistryStore, tls: &Tls) -> anyhow::R
 pub fn run() -> anyhow::Result<()> {
     let input = std::io::stdin().lock();
     anyhow::ensure!(!input.is_terminal(), NOT_BY_HAND);
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    // When the master exits, systemd sends these signals to the remaining processes of its unit.
+    // The watchdog ignores them: it exits by itself as soon as it has notified the followers.
+    let _ignored = runtime.block_on(async {
+        std::io::Result::Ok((
+            signal(SignalKind::terminate())?,
+            signal(SignalKind::hangup())?,
+        ))
+    })?;
     let Some(line) = last_whole_line(input)? else {
         return Ok(());
     };
@@ -162,16 +174,13 @@ pub fn run() -> anyhow::Result<()> {
         std::thread::sleep(EXIT_POLL);
     }
     let tls = orders.tls.into_tls()?;
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .enable_all()
-        .build()?;
     let failures = runtime.block_on(orders.resignation.deliver(Some(&tls), None));
     let failures = failures.iter();
     let failures = failures.map(|(id, error)| format!("member {id}: {}", error.root_cause()));
     match failures.collect::<Vec<_>>().join("; ") {
         failures if failures.is_empty() => Ok(()),
         failures => Err(anyhow!(
-            "the leader has ended, and its watchdog could not tell {failures}"
+            "the leader has exited, but its watchdog could not notify {failures}"
         )),
     }
 }

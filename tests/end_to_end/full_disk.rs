@@ -23,7 +23,7 @@ async fn a_master_whose_disk_is_full_waits_and_takes_part_again() -> Result<()> 
     disk.fill()?;
     eventually("the master to step back", async || {
         let log = cluster.masters[0].log();
-        let waits = log.contains("takes no part until there is room");
+        let waits = log.contains("this member is suspended until space is freed");
         waits.then_some(()).ok_or(log)
     })
     .await;

@@ -32,6 +32,7 @@ const FRAMEWORK: Acl = PerObject(&[
 pub const ROUTES: &[Route] = &[
     local(GET, "/", E::Ui, Public, Open, "Web page. It loads its data from the other routes"),
     local(ANY, "/health", E::Health, Public, Open, "200 while the process is running"),
+    local(GET, "/ready", E::Ready, Public, Open, "200 if in contact with a leader and caught up"),
     local(GET, "/version", E::Version, Public, Open, "Versions of Caprock and the Mesos API"),
     local(ANY, "/redirect", E::Redirect, Public, Open, "307 to the leader"),
     local(ANY, "/system/stats.json", E::SystemStats, Public, Open, "Load and memory of the host"),

@@ -111,6 +111,25 @@ impl Agents {
         }
     }
 
+    /// Sends a changed list of members to the agents that have an earlier one. The others would
+    /// ignore it: they get it when this leader announces itself to them.
+    pub fn update_members(&mut self, stamp: Stamp, members: &Arc<Members>) {
+        let streams = self.streams.iter();
+        let informed = streams.filter(|(_, stream)| !stream.members.addresses.is_empty());
+        let sessions: Vec<AgentSessionId> = informed.map(|(session, _)| *session).collect();
+        for session in sessions {
+            self.tell_members(session, stamp, members);
+        }
+    }
+
+    /// Forgets which lists were sent, because another leader may send different ones.
+    pub fn forget_members(&mut self) {
+        let none = Arc::<Members>::default();
+        for stream in self.streams.values_mut() {
+            stream.members = Arc::clone(&none);
+        }
+    }
+
     /// The sessions from this one on.
     pub fn sessions_from(&self, first: AgentSessionId) -> impl Iterator<Item = AgentSessionId> {
         self.streams.range(first..).map(|(session, _)| *session)

@@ -9,7 +9,7 @@ use caprock_leader::{
     AgentSessionId, Caller, Effect, Effects, Input, Leader, LeaderView, LogLevel, Reply, RequestId,
     SessionId, Term, TimerKey,
 };
-use caprock_model::{DurationMs, Millis};
+use caprock_model::Millis;
 use caprock_proto::caprock::session;
 use caprock_proto::mesos::v1::scheduler::{self, Event};
 use caprock_raft_store::Leadership;
@@ -58,7 +58,7 @@ pub struct Driver {
     agents: Agents,
     /// The quorum, as agents are told.
     members: Arc<session::Members>,
-    members_until: Millis,
+    member_addresses: watch::Receiver<Vec<String>>,
     announcements: Announcements,
     timers: Timers,
     proposer: Proposer,
@@ -75,6 +75,7 @@ pub struct Driver {
 #[expect(clippy::large_enum_variant, reason = "there is one at a time")]
 enum Wakeup {
     Leadership,
+    Members,
     Command(Command),
     Ended(Vec<Ended>),
     Closed(SessionId),
@@ -94,6 +95,8 @@ impl Driver {
         let mut leadership = store.leadership();
         // This member may have been elected already.
         leadership.mark_changed();
+        let mut member_addresses = store.member_addresses();
+        let addresses = member_addresses.borrow_and_update().clone();
         let (proposer, ended) = Proposer::start(store.clone());
         let (closed_sender, closed) = mpsc::unbounded_channel();
         Self {
@@ -109,8 +112,8 @@ impl Driver {
             serial: 0,
             effects: Effects::new(),
             agents: Agents::default(),
-            members: Arc::default(),
-            members_until: Millis::default(),
+            members: Arc::new(session::Members { addresses }),
+            member_addresses,
             timers: Timers::default(),
             proposer,
             next_request: 1,
@@ -149,6 +152,7 @@ impl Driver {
                 Ok(()) => Wakeup::Leadership,
                 Err(_) => Wakeup::Stop,
             },
+            Ok(()) = self.member_addresses.changed() => Wakeup::Members,
             Some(ended) = self.ended.recv() => Wakeup::Ended(ended),
             Some(session) = self.closed.recv() => Wakeup::Closed(session),
             () = sleep(timer.unwrap_or_default()), if timer.is_some() => Wakeup::Timer,
@@ -179,6 +183,7 @@ impl Driver {
             Wakeup::Command(command) => self.take_command(command),
             Wakeup::Ended(ended) => self.take_ended(ended),
             Wakeup::Closed(session) => self.take_closed(session),
+            Wakeup::Members => self.members_changed(),
             Wakeup::Reannounce if self.term.is_none() => self.announce_leader(),
             Wakeup::Reannounce | Wakeup::Leadership | Wakeup::Timer | Wakeup::Stop => {}
         }
@@ -453,6 +458,7 @@ impl Driver {
         }
         self.effects.clear();
         self.term = None;
+        self.agents.forget_members();
         self.proposer.forget_all();
         self.timers.clear();
         self.sessions
@@ -495,17 +501,14 @@ impl Driver {
         }
     }
 
-    /// Who belongs to the quorum; looked up once a second at most.
-    fn members(&mut self) -> Arc<session::Members> {
-        let now = clock::now();
-        if now >= self.members_until {
-            let addresses = self.store.status().members.into_iter().map(|m| m.address);
-            self.members = Arc::new(session::Members {
-                addresses: addresses.collect(),
-            });
-            self.members_until = now + DurationMs(1_000);
+    /// Sends agents a new list of members immediately: if this leader dies, they must already know
+    /// the member that succeeds it.
+    fn members_changed(&mut self) {
+        let addresses = self.member_addresses.borrow_and_update().clone();
+        self.members = Arc::new(session::Members { addresses });
+        if self.term.is_some() {
+            self.agents.update_members(self.stamp(), &self.members);
         }
-        Arc::clone(&self.members)
     }
 
     fn announce_leader(&mut self) {
@@ -543,8 +546,8 @@ impl Driver {
                 if !self.agents.send(session, self.stamp(), *message) {
                     self.agent_closed(session);
                 } else if members_follow {
-                    let members = self.members();
-                    self.agents.tell_members(session, self.stamp(), &members);
+                    self.agents
+                        .tell_members(session, self.stamp(), &self.members);
                 }
             }
             Effect::CloseAgent(session) => {

@@ -50,6 +50,7 @@ impl AdminService {
         };
         let members = members.into_iter().map(|status| Member {
             last_contact_ms: contact(status.id),
+            rolled_back: self.master.store.is_rolled_back(status.id),
             ..member(status)
         });
         members.collect()
@@ -94,6 +95,7 @@ impl Admin for AdminService {
     ) -> Result<Response<QuorumStatusResponse>, Status> {
         let status = self.master.store.status();
         let reading = self.master.health.reading(&self.master.store);
+        let not_ready = self.master.store.readiness().err();
         Ok(Response::new(QuorumStatusResponse {
             member: Some(Member {
                 member_id: self.master.identity.member_id,
@@ -116,6 +118,8 @@ impl Admin for AdminService {
             fsync_p99_ms: Some(ms(reading.fsync)),
             loop_delay_p99_ms: Some(ms(reading.loop_delay)),
             epoch: status.epoch,
+            not_ready: Some(not_ready.map(|it| it.to_string()).unwrap_or_default()),
+            failure_tolerance: self.master.store.failure_tolerance(),
         }))
     }
 
@@ -255,6 +259,7 @@ fn member(status: MemberStatus) -> Member {
         lag_entries: status.lag_entries,
         last_contact_ms: None,
         vote_changes: status.vote_changes,
+        rolled_back: false,
     }
 }
 

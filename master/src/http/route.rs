@@ -16,6 +16,7 @@ pub enum Endpoint {
     SchedulerApi,
     OperatorApi,
     Health,
+    Ready,
     Version,
     Redirect,
     Flags,

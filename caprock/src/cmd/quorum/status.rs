@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use crate::block_on;
 use crate::cli::QueryFlags;
-use crate::output::{self, Row};
+use crate::output::{self, Format, Row};
 
 /// One member.
 #[derive(Debug, Default, Serialize)]
@@ -31,6 +31,13 @@ struct MemberRow {
     cluster_id: Option<String>,
     version: Option<String>,
     serving: bool,
+    /// The result of `/ready`; unknown for members that are down or of an older version.
+    ready: Option<bool>,
+    not_ready_reason: Option<String>,
+    /// The member stopped because its disk was rolled back.
+    rolled_back: bool,
+    /// How many more voters can fail before the quorum is lost. Only the leader's row has it.
+    failure_tolerance: Option<u32>,
     error: Option<String>,
 }
 
@@ -60,6 +67,9 @@ impl Row for MemberRow {
 
 impl MemberRow {
     fn remark(&self) -> String {
+        if self.rolled_back {
+            return "stopped because its disk was rolled back; replace this member".to_owned();
+        }
         if let Some(error) = &self.error {
             return error.clone();
         }
@@ -67,7 +77,10 @@ impl MemberRow {
             (Some(voter), true) => return vote_change(voter).to_owned(),
             (Some(false), false) => "has no vote",
             (None, _) if self.leader_id.is_some() => "is not a member",
-            (Some(true) | None, _) => "",
+            (Some(true) | None, _) => match &self.not_ready_reason {
+                Some(reason) => return format!("not ready: {reason}"),
+                None => "",
+            },
         };
         remark.to_owned()
     }
@@ -79,6 +92,16 @@ pub fn vote_change(voter: bool) -> &'static str {
         true => "is getting a vote (change under way)",
         false => "is losing its vote (change under way)",
     }
+}
+
+/// The summary below the table.
+fn tolerance_summary(tolerance: u32) -> String {
+    let consequence = match tolerance {
+        0 => "the cluster stops if one more voter fails",
+        1 => "one more voter can fail without losing the quorum",
+        _ => "that many more voters can fail without losing the quorum",
+    };
+    format!("\nFailure tolerance: {tolerance} ({consequence})\n")
 }
 
 /// `120ms`, `15s`, `2m`.
@@ -94,6 +117,10 @@ pub fn run(query: &QueryFlags) -> anyhow::Result<ExitCode> {
     let rows = block_on(all_members(query))?;
     let has_leader = rows.iter().any(|row| row.serving);
     output::print(query.output, &rows, "members")?;
+    let tolerance = rows.iter().find_map(|row| row.failure_tolerance);
+    if let (Format::Table, Some(tolerance)) = (query.output, tolerance) {
+        output::write_out(tolerance_summary(tolerance).as_bytes())?;
+    }
     if !has_leader {
         eprintln!(
             "no member leads: a majority of the members has to be up and to reach each other; if \
@@ -159,6 +186,7 @@ fn add_members(rows: &mut [MemberRow], members: &[Member]) {
         row.member_id = Some(member.member_id);
         row.voter = Some(member.voter);
         row.vote_changes = member.vote_changes;
+        row.rolled_back = member.rolled_back;
         if !row.serving {
             row.lag_entries = member.lag_entries;
             row.last_contact_ms = member.last_contact_ms;
@@ -182,6 +210,9 @@ fn row(address: String, answer: Result<QuorumStatusResponse, ClientError>) -> Me
             cluster_id: Some(status.cluster_id),
             version: Some(status.version),
             serving: status.serving,
+            ready: status.not_ready.as_ref().map(String::is_empty),
+            not_ready_reason: status.not_ready.filter(|reason| !reason.is_empty()),
+            failure_tolerance: status.failure_tolerance,
             error: Some(status.failure).filter(|failure| !failure.is_empty()),
             ..MemberRow::default()
         },

@@ -24,6 +24,14 @@ pub(super) fn flags(master: &Master) -> Value {
     json!({"flags": master.config.flags()})
 }
 
+/// 200 if this member is in contact with a leader and caught up, else 503 with the reason.
+pub(super) fn ready(master: &Master) -> Reply {
+    match master.store.readiness() {
+        Ok(()) => reply::text(StatusCode::OK, "ready\n"),
+        Err(reason) => reply::text(StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")),
+    }
+}
+
 /// 307 to the leader, which may be this member.
 pub(super) fn redirect(master: &Master) -> Reply {
     match master.leadership() {

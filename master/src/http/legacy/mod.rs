@@ -51,6 +51,7 @@ pub async fn handle(
     };
     match endpoint {
         Endpoint::Health => reply::empty(StatusCode::OK),
+        Endpoint::Ready => local::ready(master),
         Endpoint::Redirect => local::redirect(master),
         Endpoint::Version => json(parts, &parameters, &local::version()),
         Endpoint::Flags => json(parts, &parameters, &local::flags(master)),

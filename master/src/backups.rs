@@ -1,0 +1,247 @@
+//! Scheduled snapshots: writes the file that `caprock snapshot save` writes to `--snapshot-dir`.
+//!
+//! Every master with that flag writes its own files, so a backup does not depend on which member
+//! leads. The names of the files are the only state: a restart does not reset the schedule.
+
+use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::time::{Duration, SystemTime};
+
+use bytes::Bytes;
+use caprock_http::metrics::Values;
+use caprock_http::version::CAPROCK_VERSION;
+use caprock_raft_store::{FileError, ProposeError, SnapshotFile};
+use chrono::{DateTime, NaiveDateTime, Utc};
+use clap::Args;
+use futures::TryStreamExt;
+
+use crate::config::milliseconds;
+use crate::context::Master;
+
+/// The longest time between two checks of the schedule, and before a retry.
+const CHECK_INTERVAL: Duration = Duration::from_secs(60);
+const READY_POLL: Duration = Duration::from_millis(500);
+const TIME_FORMAT: &str = "%Y%m%dT%H%M%SZ";
+const EXTENSION: &str = ".snapshot";
+
+/// The flags of scheduled snapshots.
+#[derive(Debug, Clone, Args)]
+pub struct BackupFlags {
+    /// Directory for scheduled snapshots; without it, none are written
+    #[arg(long, value_name = "DIR", help_heading = "Backups")]
+    pub snapshot_dir: Option<PathBuf>,
+    /// Interval between scheduled snapshots
+    #[arg(long = "snapshot-interval", default_value = "1hrs", value_parser = interval)]
+    #[arg(value_name = "DURATION", help_heading = "Backups")]
+    pub snapshot_interval_ms: u64,
+    /// Number of scheduled snapshots that this master keeps
+    #[arg(long, default_value_t = 24, value_name = "N", help_heading = "Backups")]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..))]
+    pub snapshot_retain: u32,
+}
+
+fn interval(text: &str) -> Result<u64, String> {
+    match milliseconds(text)? {
+        0..1_000 => Err("the interval must be at least 1secs".to_owned()),
+        interval_ms => Ok(interval_ms),
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+enum BackupError {
+    #[error("cannot take a snapshot: {0}")]
+    Take(#[from] ProposeError),
+    #[error("cannot read the snapshot from the data directory: {0:#}")]
+    Read(anyhow::Error),
+    #[error("{0}; check the permissions and the free space of --snapshot-dir")]
+    Io(#[from] io::Error),
+    #[error("the written file failed verification: {0}")]
+    Verify(#[from] FileError),
+    #[error("the write was interrupted: {0}")]
+    Interrupted(#[from] tokio::task::JoinError),
+}
+
+/// The results of scheduled snapshots, for metrics.
+#[derive(Debug, Default)]
+pub struct Backups {
+    last_success_secs: AtomicI64,
+    failures: AtomicU64,
+}
+
+impl Backups {
+    pub(crate) fn counters(&self, values: &mut Values) {
+        let failures = self.failures.load(Ordering::Relaxed);
+        values.set("caprock/snapshots/failures", failures as f64);
+    }
+
+    pub(crate) fn gauges(&self, flags: &BackupFlags, values: &mut Values) {
+        let last_success = self.last_success_secs.load(Ordering::Relaxed);
+        values.set("caprock/snapshots/last_success_secs", last_success as f64);
+        let interval_ms = match flags.snapshot_dir {
+            Some(_) => flags.snapshot_interval_ms,
+            None => 0,
+        };
+        values.set("caprock/snapshots/interval_secs", interval_ms as f64 / 1e3);
+    }
+}
+
+/// The snapshot files of one member of one cluster. Other files in the directory are never touched.
+#[derive(Debug, Clone)]
+struct Series {
+    dir: PathBuf,
+    prefix: String,
+}
+
+impl Series {
+    fn new(dir: &Path, cluster_id: &str, member: u64) -> Self {
+        let cluster: String = cluster_id.chars().take(8).collect();
+        Self {
+            dir: dir.to_owned(),
+            prefix: format!("caprock-{cluster}-m{member}-"),
+        }
+    }
+
+    /// The files with their times in seconds, oldest first.
+    fn list(&self) -> io::Result<Vec<(i64, PathBuf)>> {
+        let time_of = |name: &str| {
+            let time = name.strip_prefix(&self.prefix)?.strip_suffix(EXTENSION)?;
+            let time = NaiveDateTime::parse_from_str(time, TIME_FORMAT).ok()?;
+            Some(time.and_utc().timestamp())
+        };
+        let entries = match fs::read_dir(&self.dir) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+            entries => entries?,
+        };
+        let mut files = Vec::new();
+        for entry in entries {
+            let entry = entry?;
+            if let Some(time) = entry.file_name().to_str().and_then(time_of) {
+                files.push((time, entry.path()));
+            }
+        }
+        files.sort();
+        Ok(files)
+    }
+
+    /// The time of the newest file. A file from the future, written before the clock was
+    /// corrected, must not postpone the next snapshot.
+    fn newest(&self, now_secs: i64) -> io::Result<Option<i64>> {
+        let mut times = self.list()?.into_iter().map(|(time, _)| time);
+        Ok(times.rfind(|time| *time <= now_secs))
+    }
+
+    /// Writes and verifies a file before it gets its final name.
+    fn write(&self, at: DateTime<Utc>, pieces: &[Bytes]) -> Result<PathBuf, BackupError> {
+        let mut builder = DirBuilder::new();
+        builder.recursive(true).mode(0o700).create(&self.dir)?;
+        let partial = self.dir.join(format!(".{}partial", self.prefix));
+        let name = format!("{}{}{EXTENSION}", self.prefix, at.format(TIME_FORMAT));
+        let path = self.dir.join(name);
+        // A crash may have left one behind.
+        remove_if_present(&partial)?;
+        let written = write_verified(&partial, pieces);
+        if written.is_err() {
+            remove_if_present(&partial)?;
+        }
+        written?;
+        fs::rename(&partial, &path)?;
+        File::open(&self.dir)?.sync_all()?;
+        Ok(path)
+    }
+
+    /// Deletes the oldest files so that `retain` remain, but never the one that was just written.
+    fn prune(&self, retain: u32, written: &Path) -> io::Result<()> {
+        let files = self.list()?;
+        let excess = files.len().saturating_sub(retain as usize);
+        let older = files.iter().filter(|(_, path)| path != written);
+        older
+            .take(excess)
+            .try_for_each(|(_, path)| remove_if_present(path))
+    }
+}
+
+fn write_verified(path: &Path, pieces: &[Bytes]) -> Result<(), BackupError> {
+    let mut options = OpenOptions::new();
+    let mut file = options
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(path)?;
+    for piece in pieces {
+        file.write_all(piece)?;
+    }
+    file.sync_all()?;
+    SnapshotFile::read(path)?;
+    Ok(())
+}
+
+fn remove_if_present(path: &Path) -> io::Result<()> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        result => result,
+    }
+}
+
+/// Writes snapshots on schedule until the task is aborted.
+pub(crate) async fn run(master: Arc<Master>) {
+    let flags = &master.config.backups;
+    let Some(dir) = &flags.snapshot_dir else {
+        return;
+    };
+    let interval = Duration::from_millis(flags.snapshot_interval_ms);
+    loop {
+        let pause = match save_if_due(&master, dir, interval).await {
+            Ok(pause) => pause,
+            Err(error) => {
+                master.backups.failures.fetch_add(1, Ordering::Relaxed);
+                tracing::error!(dir = %dir.display(), %error, "scheduled snapshot failed");
+                interval
+            }
+        };
+        tokio::time::sleep(pause.min(CHECK_INTERVAL)).await;
+    }
+}
+
+/// Returns how long to wait before the next call.
+async fn save_if_due(
+    master: &Master,
+    dir: &Path,
+    interval: Duration,
+) -> Result<Duration, BackupError> {
+    let Some(cluster_id) = master.store.cluster_id() else {
+        return Ok(READY_POLL);
+    };
+    let series = Series::new(dir, &cluster_id, master.identity.member_id);
+    let now = DateTime::<Utc>::from(SystemTime::now());
+    let last_success = &master.backups.last_success_secs;
+    let listed = series.clone();
+    let newest = tokio::task::spawn_blocking(move || listed.newest(now.timestamp())).await??;
+    // The file may be gone because another program moves snapshots to a different place.
+    let written = Some(last_success.load(Ordering::Relaxed)).filter(|at| *at <= now.timestamp());
+    let newest = newest.max(written).unwrap_or(0);
+    last_success.store(newest, Ordering::Relaxed);
+    let age = Duration::from_secs((now.timestamp() - newest).unsigned_abs());
+    if age < interval {
+        return Ok(interval - age);
+    }
+    // A member that is cut off must not replace its history with copies of an outdated state.
+    if master.store.readiness().is_err() {
+        return Ok(READY_POLL);
+    }
+    let version = CAPROCK_VERSION.to_owned();
+    let saved_at_ms = now.timestamp_millis();
+    let pieces = master.store.save_snapshot(true, saved_at_ms, version);
+    let pieces = pieces.await?.try_collect::<Vec<Bytes>>().await;
+    let pieces = pieces.map_err(BackupError::Read)?;
+    let writer = series.clone();
+    let path = tokio::task::spawn_blocking(move || writer.write(now, &pieces)).await??;
+    last_success.store(now.timestamp(), Ordering::Relaxed);
+    tracing::info!(path = %path.display(), "scheduled snapshot written");
+    let retain = master.config.backups.snapshot_retain;
+    tokio::task::spawn_blocking(move || series.prune(retain, &path)).await??;
+    Ok(Duration::ZERO)
+}
