@@ -11,7 +11,7 @@ use caprock_agent_core::recovery::{self, Recovered};
 use caprock_agent_core::{Agent, Input};
 use caprock_http::{acl, open_files, server, version};
 use caprock_identity::keeper::Start;
-use caprock_identity::{Applicant, Folder, Keeper};
+use caprock_identity::{Applicant, Folder, Keeper, MasterList};
 use caprock_model::attribute;
 use caprock_proto::mesos::v1::AgentInfo;
 use caprock_tls::Role;
@@ -100,8 +100,9 @@ async fn serve(mut config: AgentConfig, mut signals: Signals) -> anyhow::Result<
     tracing::info!("listening on {} as {advertised}", config.listen);
 
     let (restored, survivors) = restore(&store, &containerizer).await?;
-    let identity = own_identity(&config, &restored)?;
+    let identity = own_identity(&config, &restored, &advertised)?;
     let (masters, followed) = mpsc::unbounded_channel();
+    let followed = identity.masters.watch(followed);
     let driver = Driver {
         agent: Agent::new(core),
         store,
@@ -153,7 +154,13 @@ async fn serve(mut config: AgentConfig, mut signals: Signals) -> anyhow::Result<
 }
 
 /// How the agent proves who it is.
-fn own_identity(config: &AgentConfig, restored: &Recovered) -> anyhow::Result<Start> {
+fn own_identity(
+    config: &AgentConfig,
+    restored: &Recovered,
+    advertised: &str,
+) -> anyhow::Result<Start> {
+    let hostname = config.hostname.clone().unwrap_or_else(machine::hostname);
+    let (host, _) = advertised.rsplit_once(':').unwrap_or((advertised, ""));
     // Whose identity is damaged starts as a new agent.
     let id = recovery::agent_id_in(&restored.records).ok().flatten();
     Ok(Start {
@@ -162,9 +169,9 @@ fn own_identity(config: &AgentConfig, restored: &Recovered) -> anyhow::Result<St
         applicant: Applicant {
             role: Role::Agent,
             id,
-            names: Vec::new(),
+            names: vec![hostname, host.trim_matches(['[', ']']).to_owned()],
         },
-        masters: config.masters.clone(),
+        masters: MasterList::new(config.masters.clone()),
         is_certified: config.tls.tls_cert.is_some(),
     })
 }

@@ -2,7 +2,7 @@
 //! it may be a master's own, too, on its machine, if this user can read it.
 
 use std::path::PathBuf;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use anyhow::Context;
 use caprock_identity::{Folder, IdentityError, Own};
@@ -17,6 +17,8 @@ use crate::cmd::patience::until_answered;
 
 /// Names another folder than the usual ones; `none` is for clusters that know nothing of this user.
 const VARIABLE: &str = "CAPROCK_IDENTITY";
+/// How often a running command checks for a new login.
+const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 /// Where the packages keep the data of a master.
 pub const MASTER: &str = "/var/lib/caprock/master";
 
@@ -46,7 +48,7 @@ fn of_login() -> anyhow::Result<Option<Own>> {
         .as_ref()
         .is_some_and(|own| own.is_valid(SystemTime::now()));
     if own.is_some() && !valid {
-        eprintln!("your certificate has ended: `caprock login` gets a new one");
+        eprintln!("your certificate is expired or not valid yet: run `caprock login`");
     }
     Ok(own.filter(|_| valid))
 }
@@ -84,18 +86,45 @@ fn tls() -> anyhow::Result<Tls> {
 /// Has all clients of this process show the certificate of a login. Once, before the first of them.
 /// Not that of a master: with it they would refuse gateways and members that have none yet.
 pub fn share() -> anyhow::Result<()> {
-    share_own(of_login().context("the certificate of this user")?)
+    let Some(own) = of_login().context("the certificate of this user")? else {
+        return Ok(());
+    };
+    let (tls, folder) = (share_certificate(&own)?, folder()?);
+    let reloader = std::thread::Builder::new().name("login".to_owned());
+    reloader.spawn(move || reload(&folder, &tls, own))?;
+    Ok(())
+}
+
+/// Follows new logins of the same user. Masters close a connection when its certificate expires or
+/// its CA is retired, and a command such as `caprock run` has to reconnect then.
+fn reload(folder: &Folder, tls: &Tls, mut current: Own) {
+    loop {
+        std::thread::sleep(RELOAD_INTERVAL);
+        // The current certificate stays in use while the stored one is missing or unreadable.
+        let Ok(Some(stored)) = folder.load() else {
+            continue;
+        };
+        let is_new = stored.serial != current.serial || stored.authorities != current.authorities;
+        if is_new && stored.identity == current.identity {
+            if let Err(error) = tls.replace(stored.material()) {
+                eprintln!("warning: cannot use the new certificate: {error}");
+            }
+            current = stored;
+        }
+    }
 }
 
 /// The same with this certificate, if there is one.
 pub fn share_own(own: Option<Own>) -> anyhow::Result<()> {
-    let Some(own) = own else {
-        return Ok(());
-    };
+    own.map_or(Ok(()), |own| share_certificate(&own).map(drop))
+}
+
+fn share_certificate(own: &Own) -> anyhow::Result<Tls> {
     let tls = Tls::new(Mode::Allow)?;
     tls.replace(own.material())?;
-    let shared = caprock_client::tls::share(tls);
-    shared.map_err(|_| anyhow::anyhow!("the clients have certificates already"))
+    let shared = caprock_client::tls::share(tls.clone());
+    shared.map_err(|_| anyhow::anyhow!("the clients have certificates already"))?;
+    Ok(tls)
 }
 
 /// Asks the masters, whichever of them leads, and waits while there is no leader.

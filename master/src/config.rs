@@ -295,11 +295,20 @@ pub struct MasterConfig {
     pub tls: caprock_tls::Flags,
     #[command(flatten)]
     pub join: JoinFlags,
-    /// A file that opens the key of the cluster's authority, the same on each master; by default
-    /// every master keeps such a key in its data directory
+    /// File with the key that encrypts the CA's private key, the same on every master. By default
+    /// each master stores such a key in its data directory
     #[arg(long, value_name = "FILE", help_heading = "TLS")]
     pub unlock_key_file: Option<PathBuf>,
-    /// For how long the cluster's certificates count; each is renewed after half of that
+    /// Additional DNS names or IP addresses for this master's certificate, such as a load
+    /// balancer's
+    #[arg(
+        long,
+        value_delimiter = ',',
+        value_name = "NAME,...",
+        help_heading = "TLS"
+    )]
+    pub tls_extra_names: Vec<String>,
+    /// Lifetime of the cluster's certificates; each is renewed after half of it
     #[arg(long = "certificate-lifetime", default_value = "30days", value_parser = milliseconds)]
     #[arg(value_name = "DURATION", help_heading = "TLS")]
     pub certificate_lifetime_ms: u64,

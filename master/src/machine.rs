@@ -34,6 +34,14 @@ impl RegistryMachine {
         }
     }
 
+    /// A registry in the form that is written to a snapshot.
+    pub(crate) fn frozen(registry: Registry, published: Arc<Published>) -> Box<dyn FrozenState> {
+        Box::new(FrozenRegistry {
+            registry,
+            published,
+        })
+    }
+
     /// Applies entries and publishes the result. From the first one on that may take long, the
     /// thread of the log is left to its heartbeats.
     fn apply_all(

@@ -1,5 +1,5 @@
-//! Snapshot files and the directories of stopped members, as an operator's tools see them: the
-//! replicated log knows bytes, here they are a registry.
+//! Offline operations on snapshot files and on the data directories of stopped members. The
+//! replicated log stores bytes; this module interprets them as a registry.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -10,13 +10,14 @@ use caprock_leader::cluster_view_of;
 use caprock_model::Millis;
 use caprock_proto::caprock::registry::snapshot_chunk::Chunk;
 use caprock_proto::caprock::registry::{Entry, SnapshotChunk};
-use caprock_raft_store::StateMachine;
+pub use caprock_raft_store::offline::survey;
 pub use caprock_raft_store::offline::{Recovered, RestoreTarget, Survey, TailEntry, next_epoch};
-pub use caprock_raft_store::offline::{restore, survey};
 pub use caprock_raft_store::{FileError, OpenError, SnapshotFile, SnapshotInfo};
+use caprock_raft_store::{LogIndex, StateMachine};
 use caprock_registry::Registry;
 use prost::Message;
 
+use crate::identities::restore::{self as ca, Ca, Keys};
 use crate::machine::RegistryMachine;
 use crate::published::{Published, Shown};
 
@@ -46,6 +47,8 @@ pub struct Contents {
     pub digest: String,
     /// How many of each noun.
     pub counts: Vec<(&'static str, u64)>,
+    /// The encrypted private key of the signing CA, if there is one.
+    pub sealed_ca_key: Option<Bytes>,
 }
 
 /// Rebuilds the registry of a snapshot file, which verifies its digest, and counts.
@@ -56,6 +59,33 @@ pub fn contents(file: &SnapshotFile) -> anyhow::Result<Contents> {
     let (mut machine, published) = machine();
     machine.restore(&mut file.chunks.iter().map(|chunk| Ok(chunk.clone())))?;
     Ok(count(&published.registry()))
+}
+
+/// Creates the data directory of a member from a snapshot file, with its keys and certificate.
+/// Returns the index at which the log continues.
+///
+/// # Errors
+/// The snapshot or its key is unusable, or the directory is not empty. Both are checked before
+/// anything is written.
+pub fn restore(
+    mut file: SnapshotFile,
+    target: &RestoreTarget,
+    keys: &Keys,
+) -> anyhow::Result<(LogIndex, Ca)> {
+    let (mut machine, published) = machine();
+    machine.restore(&mut file.chunks.iter().map(|chunk| Ok(chunk.clone())))?;
+    let mut registry = Registry::clone(&published.registry());
+    let prepared = ca::prepare(&mut registry, target, keys)?;
+    if prepared.changed_registry {
+        file.chunks.clear();
+        RegistryMachine::frozen(registry, published).write(&mut |piece| {
+            file.chunks.push(piece);
+            Ok(())
+        })?;
+    }
+    let index = caprock_raft_store::offline::restore(&file, target)?;
+    prepared.write(&target.data_dir)?;
+    Ok((index, prepared.ca))
 }
 
 /// What an allocator would see of a snapshot file: see `caprock_leader::cluster_view_of`.
@@ -126,6 +156,11 @@ fn count(registry: &Registry) -> Contents {
         }
     }
     Contents {
+        sealed_ca_key: registry
+            .identities()
+            .authorities()
+            .last()
+            .map(|ca| ca.sealed_key.clone()),
         digest: registry.digest().to_string(),
         counts,
     }

@@ -18,14 +18,14 @@ pub struct TokenFlags {
 
 #[derive(Debug, Subcommand)]
 pub enum TokenCommand {
-    /// Print a token with which processes join the cluster
+    /// Create a join token for processes or operators
     ///
     /// For example: caprock token create --role agent --uses 20 > token, then
     /// caprock agent --join-token-file token on 20 machines.
     Create(CreateTokenFlags),
     /// List the tokens that can still be used
     List(QueryFlags),
-    /// Make a token worthless; who has joined with it keeps the certificate
+    /// Revoke a join token. Certificates already issued stay valid
     Revoke {
         #[command(flatten)]
         target: Target,
@@ -39,17 +39,21 @@ pub enum TokenCommand {
 pub struct CreateTokenFlags {
     #[command(flatten)]
     pub target: Target,
-    /// What joins with it: master, agent, gateway or operator
+    /// Role that can join with the token: master, agent, gateway or operator
     #[arg(long, required_unless_present = "new_cluster")]
     pub role: Option<Role>,
-    /// For how long it can be used
+    /// Bind the token to this operator name, agent id or member id. Without it, an operator can
+    /// only choose a name that is unused and has no rights of its own
+    #[arg(long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub name: Option<String>,
+    /// Lifetime of the token
     #[arg(long, default_value = "1hrs", value_parser = duration, value_name = "DURATION")]
     pub ttl: Duration,
-    /// How many processes can join with it
+    /// Maximum number of times the token can be used
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     pub uses: u32,
-    /// For the first masters of a new cluster: start each with the same token. Needs no cluster
-    #[arg(long, conflicts_with_all = ["role", "uses"])]
+    /// Create the token that all initial masters of a new cluster start with. Works offline
+    #[arg(long, conflicts_with_all = ["role", "uses", "name"])]
     pub new_cluster: bool,
     /// Output format
     #[arg(short, long, value_enum, default_value_t)]
@@ -64,33 +68,33 @@ pub struct CertFlags {
 
 #[derive(Debug, Subcommand)]
 pub enum CertCommand {
-    /// List the certificates that have not ended
+    /// List the certificates that have not expired
     List {
         #[command(flatten)]
         query: QueryFlags,
-        /// Only the authorities that have signed them
+        /// List the CAs instead
         #[arg(long)]
         authorities: bool,
     },
-    /// Make certificates worthless at once, such as those of a stolen machine
+    /// Revoke certificates and close their connections
     ///
     /// The process can join again with a new token.
     Revoke {
         #[command(flatten)]
         target: Target,
-        /// Whose: ROLE/ID, such as agent/1f0a-S3 or master/4; or a serial number
+        /// ROLE/ID, such as agent/1f0a-S3 or master/4, or a serial number
         #[arg(value_name = "ROLE/ID|SERIAL")]
         whose: String,
     },
-    /// Replace the authority of the cluster, and with it every certificate
+    /// Replace the cluster's CA and every certificate
     ///
-    /// Processes get their new certificates by themselves, and go on meanwhile. The old authority
-    /// is trusted until all have one.
+    /// Processes renew their certificates automatically and tasks keep running. The old CA stays
+    /// trusted until every certificate is replaced, including those of unreachable agents.
     RotateCa {
         #[command(flatten)]
         target: Target,
-        /// For how long the old one is trusted at most: after that, processes that were not there
-        /// have to join again
+        /// Maximum time for which the old CA stays trusted. Processes that are offline for longer
+        /// need a new join token
         #[arg(long, default_value = "7days", value_parser = duration, value_name = "DURATION")]
         keep_old: Duration,
     },
@@ -102,20 +106,20 @@ pub struct LoginFlags {
     pub target: Target,
     #[command(flatten)]
     pub join: JoinFlags,
-    /// The name in the certificate, and in the log; by default that of this user
+    /// Name in the certificate and the audit trail; by default the token's name or the user name
     #[arg(long)]
     pub name: Option<String>,
-    /// On a master's machine: its data directory, which takes the place of a token
+    /// Data directory of a master on this machine, instead of a token
     #[arg(long, value_name = "DIR", conflicts_with_all = ["join_token", "join_token_file"])]
     pub data_dir: Option<PathBuf>,
-    /// Principal of the masters' --credentials, which takes the place of a token
+    /// Principal from the masters' --credentials, instead of a token
     #[arg(long, requires = "secret_file")]
     #[arg(conflicts_with_all = ["join_token", "join_token_file", "data_dir", "name"])]
     pub principal: Option<String>,
-    /// A file with the secret of the principal
+    /// File with the secret of the principal
     #[arg(long, value_name = "FILE", requires = "principal")]
     pub secret_file: Option<PathBuf>,
-    /// The authority of the cluster, by which the masters are known before the secret is sent
+    /// Fingerprint of the cluster's CA, to verify the masters before the secret is sent
     #[arg(long, value_name = "SHA256", requires = "principal")]
     pub authority: Option<String>,
 }

@@ -17,32 +17,38 @@ pub struct SnapshotFlags {
 
 #[derive(Debug, Subcommand)]
 pub enum SnapshotCommand {
-    /// Save the state of a running cluster to a file
+    /// Save the state of a running cluster to FILE, and the key of its CA to FILE.key
     ///
-    /// Any member may be named: the leader writes it, and it holds everything that was accepted
-    /// before. Frameworks and agents notice nothing. The file is checked before it gets its name.
+    /// The snapshot contains every change that was accepted before the command started. A restore
+    /// needs both files. They contain secrets, so only their owner can read them.
     Save(SaveFlags),
-    /// Check a file and show what is in it
+    /// Verify a snapshot file and show its contents
     ///
-    /// Exits with 1 if the file is damaged, or of a newer version.
+    /// Exits with 1 if the file is damaged or was written in a newer format.
     Inspect(InspectFlags),
-    /// Make the data directory of a new cluster from a file
+    /// Create a master's data directory from a snapshot file
     ///
-    /// For when every disk is lost, or to go back. The cluster keeps its id and gets a new epoch:
-    /// agents go on with it and obey the old masters no more, which have to be stopped. What was
-    /// accepted after the snapshot is lost, except for what agents still run. Start the master
-    /// with the same --data-dir, --id and --listen, then add members with `caprock quorum add`.
+    /// The cluster keeps its id and starts a new epoch, so agents reject the old masters. Changes
+    /// made after the snapshot are lost, but tasks that still run are adopted. Stop all old
+    /// masters, start this one with the same --data-dir, --id and --listen, then add members with
+    /// `caprock quorum add`.
     Restore(RestoreFlags),
 }
 
 #[derive(Debug, Args)]
 pub struct SaveFlags {
-    /// The file to write; it must not exist
+    /// Snapshot file to write; it must not exist
     #[arg(value_name = "FILE")]
     pub file: PathBuf,
     #[command(flatten)]
     pub target: Target,
-    /// Take what the first master has, also without a leader: it may be behind
+    /// Write the CA's key to this file instead of FILE.key, and fail if the key is unavailable
+    #[arg(long, value_name = "FILE")]
+    pub key_file: Option<PathBuf>,
+    /// Do not save the CA's key
+    #[arg(long, conflicts_with = "key_file")]
+    pub no_key: bool,
+    /// Save the state of the first master even without a leader; it may be out of date
     #[arg(long)]
     pub stale: bool,
     /// Output format
@@ -52,7 +58,7 @@ pub struct SaveFlags {
 
 #[derive(Debug, Args)]
 pub struct InspectFlags {
-    /// The file
+    /// Snapshot file
     #[arg(value_name = "FILE")]
     pub file: PathBuf,
     /// Output format
@@ -62,22 +68,35 @@ pub struct InspectFlags {
 
 #[derive(Debug, Args)]
 pub struct RestoreFlags {
-    /// The file
+    /// Snapshot file
     #[arg(value_name = "FILE")]
     pub file: PathBuf,
-    /// The directory to make; it must be empty or not exist
+    /// Data directory to create; it must be empty or not exist
     #[arg(long, value_name = "DIR")]
     pub data_dir: PathBuf,
-    /// Number of the member in the new cluster
+    /// Id of this member in the restored cluster
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
     pub id: u64,
-    /// Where the member will listen: makes a cluster of one, to which others are added
+    /// Address of this member; restores a single-member cluster
     #[arg(long, value_name = "HOST:PORT", required_unless_present = "quorum")]
     pub listen: Option<SocketAddr>,
-    /// All members of the new cluster; each is restored with the same file, list and --epoch
+    /// All members of the restored cluster; restore each with the same file, list and --epoch
     #[arg(long, value_name = "ID=HOST:PORT,...", value_parser = quorum)]
     pub quorum: Option<Quorum>,
-    /// The epoch of the new cluster; by default the time in seconds, printed for the others
+    /// Epoch of the restored cluster; by default the current time in seconds
     #[arg(long, value_name = "N")]
     pub epoch: Option<u64>,
+    /// Key file from `snapshot save`, or a master's tls/unlock.key; by default FILE.key
+    #[arg(long, value_name = "FILE")]
+    pub key_file: Option<PathBuf>,
+    /// The masters' --unlock-key-file, if they use one
+    #[arg(long, value_name = "FILE")]
+    pub unlock_key_file: Option<PathBuf>,
+    /// Create a new CA, because the key is lost or compromised. Agents and gateways then need new
+    /// join tokens, and operators log in again
+    #[arg(long, conflicts_with = "key_file")]
+    pub new_ca: bool,
+    /// Output format
+    #[arg(short, long, value_enum, default_value_t)]
+    pub output: Format,
 }

@@ -1,4 +1,4 @@
-//! `caprock cert`: who has a certificate, and who shall have none any more.
+//! `caprock cert`: lists and revokes certificates, and rotates the CA.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -32,7 +32,7 @@ struct CertificateRow {
 }
 
 impl Row for CertificateRow {
-    const TITLES: &'static [&'static str] = &["ROLE", "ID", "SERIAL", "ENDS", "REMARK"];
+    const TITLES: &'static [&'static str] = &["ROLE", "ID", "SERIAL", "EXPIRES", "REMARK"];
 
     fn cells(&self) -> Vec<String> {
         vec![
@@ -152,7 +152,7 @@ fn revoke(target: &Target, text: &str) -> anyhow::Result<ExitCode> {
     println!("{text} is revoked");
     if request.role() == caprock_proto::caprock::registry::IdentityRole::Master {
         eprintln!(
-            "A master could also make certificates. If its disk is in the wrong hands, remove it \
+            "A master also holds the CA key. If its disk may be compromised, remove it \
              with `caprock quorum remove`, then run `caprock cert rotate-ca --keep-old 1mins`."
         );
     }
@@ -169,7 +169,8 @@ fn rotate(target: &Target, keep_old: Duration) -> anyhow::Result<ExitCode> {
     let authority = answer.authority.unwrap_or_default();
     println!("{} signs from now on", fingerprint(&authority.certificate));
     eprintln!(
-        "Processes renew their certificates now; `caprock cert list` shows how far they are."
+        "Processes are renewing their certificates; `caprock cert list` shows the progress. Log \
+         in again and save a new snapshot: older snapshots contain the previous CA."
     );
     Ok(ExitCode::SUCCESS)
 }

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use caprock_identity::client::{Proof, describe};
-use caprock_identity::{AnyToken, Applicant, Folder, Masters, Own, Request};
+use caprock_identity::{AnyToken, Applicant, Folder, IdentityError, Masters, Own, Request};
 use caprock_proto::caprock::identity::RenewRequest;
 use caprock_tls::{Mode, Role, Tls};
 
@@ -17,7 +17,7 @@ pub fn run(flags: &LoginFlags) -> anyhow::Result<ExitCode> {
     let folder = operator::folder()?;
     folder.store(&own)?;
     println!(
-        "you are {} until {}; the certificate is in {}",
+        "logged in as {} until {}; the certificate is in {}",
         describe(&own.identity),
         crate::output::utc(ms(own.ends)),
         folder.path().display()
@@ -43,7 +43,21 @@ async fn log_in(flags: &LoginFlags) -> anyhow::Result<Own> {
         return join(flags, addresses, None, proof).await;
     }
     match flags.join.token().context("the join token")? {
-        Some(AnyToken::Join(token)) => join(flags, addresses, name, Proof::Token(&token)).await,
+        Some(AnyToken::Join(token)) => {
+            let proof = Proof::Token(&token);
+            // A token that is bound to a name supplies it. A refusal does not use up the token.
+            let joined = join(flags, addresses, flags.name.clone(), proof).await;
+            let is_refused = matches!(
+                joined
+                    .as_ref()
+                    .map_err(|error| error.downcast_ref::<IdentityError>()),
+                Err(Some(IdentityError::Refused(_)))
+            );
+            match is_refused && name != flags.name {
+                true => join(flags, addresses, name, proof).await,
+                false => joined,
+            }
+        }
         Some(AnyToken::New(_)) => anyhow::bail!(
             "this token is for the first masters of a new cluster; on a master's machine log in \
              with --data-dir, elsewhere with a token of `caprock token create --role operator`"
@@ -70,7 +84,7 @@ async fn join(
     Ok(own.await?)
 }
 
-/// Whoever can read the data of a master may do all that it may.
+/// A user who can read a master's data directory has that master's rights.
 async fn as_master(flags: &LoginFlags, name: Option<String>) -> anyhow::Result<Own> {
     let data_dir = flags
         .data_dir

@@ -3,18 +3,22 @@
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context, ensure};
 use caprock_client::Admin;
+use caprock_identity::UnlockKey;
+use caprock_master::identities::restore::{self, Ca, Keys};
 use caprock_master::offline::{self, Contents, RestoreTarget, SnapshotFile};
+use caprock_proto::caprock::identity::SnapshotKeyRequest;
 use serde::Serialize;
 
-use crate::block_on;
 use crate::cli::{RestoreFlags, SaveFlags, SnapshotCommand, SnapshotFlags};
 use crate::cmd::patience::patiently;
 use crate::output::{self, Fact, Format};
+use crate::{block_on, operator};
 
 /// A snapshot file, as it is shown.
 #[derive(Debug, Serialize)]
@@ -35,6 +39,10 @@ struct Inspection {
     /// The state was rebuilt, and has the digest that was saved with it.
     digest_verified: bool,
     counts: BTreeMap<&'static str, u64>,
+    /// Whether the snapshot has a CA, which a restore can open only with its key.
+    has_ca: bool,
+    /// The file that holds this key.
+    key_file: Option<PathBuf>,
 }
 
 #[derive(Debug, Serialize)]
@@ -57,24 +65,70 @@ fn save(flags: &SaveFlags) -> anyhow::Result<()> {
     let path = &flags.file;
     let exists = || format!("{} exists already; choose another name", path.display());
     ensure!(!path.exists(), exists());
-    let partial = beside(path, "partial");
-    let written = write_partial(flags, &partial).and_then(|()| {
+    ensure!(
+        flags.key_file.as_ref() != Some(path),
+        "--key-file must differ from the snapshot file"
+    );
+    let partial = path.with_added_extension(format!("{}.partial", std::process::id()));
+    let mut options = File::options();
+    let file = options
+        .write(true)
+        .create_new(true)
+        .mode(0o600)
+        .open(&partial);
+    let file = file.with_context(|| format!("cannot write {}", path.display()))?;
+    let saved = download(flags, file).and_then(|()| {
         let file = SnapshotFile::read(&partial)?;
-        offline::contents(&file).context("the snapshot that was received is not usable")?;
-        // Fails if somebody else made the file meanwhile.
+        let contents = offline::contents(&file).context("the received snapshot is unusable")?;
+        let key_file = save_key(flags, &contents)?;
+        // Unlike a rename, this fails if another process has created the file meanwhile.
         std::fs::hard_link(&partial, path)
-            .with_context(|| format!("cannot write {}", path.display()))
+            .with_context(|| format!("cannot write {}", path.display()))?;
+        Ok(Inspection {
+            key_file,
+            ..describe(path, &file, contents)?
+        })
     });
-    // On success it has a second name; on failure it is worth nothing.
     let removed = std::fs::remove_file(&partial);
-    written?;
+    let inspection = saved?;
     removed.with_context(|| format!("cannot remove {}", partial.display()))?;
-    inspect(path, flags.output)
+    print(&inspection, flags.output)
 }
 
-fn write_partial(flags: &SaveFlags, partial: &Path) -> anyhow::Result<()> {
-    let cannot = || format!("cannot write {}", partial.display());
-    let mut file = File::create(partial).with_context(cannot)?;
+/// Saves the key of the snapshot's CA, or warns that a restore will need it.
+fn save_key(flags: &SaveFlags, contents: &Contents) -> anyhow::Result<Option<PathBuf>> {
+    let Some(sealed_key) = contents.sealed_ca_key.clone().filter(|_| !flags.no_key) else {
+        return Ok(None);
+    };
+    let request = SnapshotKeyRequest { sealed_key };
+    let answer = operator::ask(&flags.target, &request, |mut client, request| async move {
+        client.snapshot_key(request).await
+    });
+    let problem = match answer.map(|answer| UnlockKey::from_bytes(&answer.key)) {
+        Ok(Some(key)) => {
+            let path = flags.key_file.clone();
+            let path = path.unwrap_or_else(|| restore::key_file_of(&flags.file));
+            restore::save_key(key, &path)?;
+            return Ok(Some(path));
+        }
+        Ok(None) => "the masters use --unlock-key-file. Keep a copy of that file: `snapshot \
+                     restore` needs it"
+            .to_owned(),
+        Err(error) => format!(
+            "{error:#}. Keep a copy of tls/unlock.key from a master's data directory: `snapshot \
+             restore --key-file` needs it"
+        ),
+    };
+    ensure!(
+        flags.key_file.is_none(),
+        "cannot save the CA's key: {problem}"
+    );
+    eprintln!("warning: the CA's key was not saved: {problem}");
+    Ok(None)
+}
+
+fn download(flags: &SaveFlags, mut file: File) -> anyhow::Result<()> {
+    let cannot = || format!("cannot write {}", flags.file.display());
     let admin = Admin::new(flags.target.masters.clone());
     block_on(async {
         let opened = patiently(&flags.target, async || {
@@ -89,20 +143,25 @@ fn write_partial(flags: &SaveFlags, partial: &Path) -> anyhow::Result<()> {
     file.sync_all().with_context(cannot)
 }
 
-fn beside(path: &Path, ending: &str) -> PathBuf {
-    let mut name = path.as_os_str().to_owned();
-    name.push(format!(".{ending}"));
-    PathBuf::from(name)
-}
-
 fn inspect(path: &Path, format: Format) -> anyhow::Result<()> {
     let file = SnapshotFile::read(path)?;
     let contents = offline::contents(&file)
         .with_context(|| format!("the snapshot {} cannot be used", path.display()))?;
-    let inspection = describe(path, &file, contents)?;
+    let sealed = contents.sealed_ca_key.clone();
+    let mut inspection = describe(path, &file, contents)?;
+    let beside = restore::key_file_of(path);
+    // An unreadable key file is reported like a missing one: the snapshot itself is intact.
+    let keys = UnlockKey::load(&beside).unwrap_or_default();
+    if sealed.is_some_and(|sealed| keys.iter().any(|key| key.open(&sealed).is_ok())) {
+        inspection.key_file = Some(beside);
+    }
+    print(&inspection, format)
+}
+
+fn print(inspection: &Inspection, format: Format) -> anyhow::Result<()> {
     match format {
-        Format::Json => output::print_one(&inspection)?,
-        Format::Table => output::print(format, &facts(&inspection), "facts")?,
+        Format::Json => output::print_one(inspection)?,
+        Format::Table => output::print(format, &facts(inspection), "facts")?,
     }
     Ok(())
 }
@@ -127,6 +186,8 @@ fn describe(path: &Path, file: &SnapshotFile, contents: Contents) -> anyhow::Res
         index: info.index.0,
         members: members.collect(),
         used_member_ids: info.used_members.clone(),
+        has_ca: contents.sealed_ca_key.is_some(),
+        key_file: None,
         digest: contents.digest,
         digest_verified: true,
         counts: contents.counts.into_iter().collect(),
@@ -141,8 +202,14 @@ fn facts(shown: &Inspection) -> Vec<Fact> {
     let members: Vec<String> = shown.members.iter().map(member).collect();
     let used: Vec<String> = shown.used_member_ids.iter().map(u64::to_string).collect();
     let size = format!("{} ({} bytes)", shown.file.display(), shown.file_bytes);
+    let key = match (&shown.key_file, shown.has_ca) {
+        (Some(path), _) => path.display().to_string(),
+        (None, true) => "not beside the snapshot; a restore needs it".to_owned(),
+        (None, false) => "not needed".to_owned(),
+    };
     let mut facts = vec![
         Fact::new("file", &size),
+        Fact::new("CA key", &key),
         Fact::new("format", &format!("{}, checksum good", shown.format)),
         Fact::new(
             "saved",
@@ -167,8 +234,6 @@ fn facts(shown: &Inspection) -> Vec<Fact> {
 
 fn restore(flags: &RestoreFlags) -> anyhow::Result<()> {
     let file = SnapshotFile::read(&flags.file)?;
-    offline::contents(&file)
-        .with_context(|| format!("the snapshot {} cannot be used", flags.file.display()))?;
     let members = match (&flags.quorum, flags.listen) {
         (Some(quorum), _) => quorum.clone(),
         (None, Some(listen)) => BTreeMap::from([(flags.id, listen.to_string())]),
@@ -184,25 +249,79 @@ fn restore(flags: &RestoreFlags) -> anyhow::Result<()> {
         members,
         epoch,
     };
-    let index = offline::restore(&file, &target)?;
+    let (cluster_id, snapshot_index) = (file.info.cluster_id.clone(), file.info.index.0);
+    let (index, ca) = offline::restore(file, &target, &keys(flags)?)
+        .with_context(|| format!("cannot restore {}", flags.file.display()))?;
+    let (ca, advice) = describe_ca(ca);
     let (dir, id) = (flags.data_dir.display(), flags.id);
+    if matches!(flags.output, Format::Json) {
+        output::print_one(&serde_json::json!({
+            "cluster_id": cluster_id,
+            "member_id": id,
+            "epoch": epoch,
+            "snapshot_index": snapshot_index,
+            "index": index.0,
+            "ca": ca,
+        }))?;
+        return Ok(());
+    }
     println!(
-        "restored index {} of cluster {} into {dir}: member {id}, epoch {epoch}, going on at \
-         index {index}",
-        file.info.index, file.info.cluster_id
+        "restored index {snapshot_index} of cluster {cluster_id} into {dir}: member {id}, epoch \
+         {epoch}, continuing at index {index}"
     );
-    let others: Vec<u64> = target
-        .members
-        .keys()
-        .copied()
-        .filter(|other| *other != id)
-        .collect();
-    for other in &others {
+    println!("{advice}");
+    for other in target.members.keys().filter(|other| **other != id) {
         println!("for member {other}: the same command with --id {other} --epoch {epoch}");
     }
     println!("stop every master of the old cluster, then start this one with --id {id}");
-    if others.is_empty() {
+    if target.members.len() == 1 {
         println!("then add members with `caprock quorum add ID=HOST:PORT`");
     }
     Ok(())
+}
+
+fn keys(flags: &RestoreFlags) -> anyhow::Result<Keys> {
+    let saved = match &flags.key_file {
+        Some(path) => {
+            ensure!(
+                path.exists(),
+                "--key-file: {} does not exist",
+                path.display()
+            );
+            UnlockKey::load(path).context("--key-file")?
+        }
+        None if flags.new_ca => Vec::new(),
+        None => UnlockKey::load(&restore::key_file_of(&flags.file))?,
+    };
+    let external = flags.unlock_key_file.as_deref().map(UnlockKey::from_file);
+    Ok(Keys {
+        saved,
+        external: external.transpose().context("--unlock-key-file")?,
+        new_ca: flags.new_ca,
+    })
+}
+
+/// The value for JSON, and the line for users.
+fn describe_ca(ca: Ca) -> (&'static str, &'static str) {
+    match ca {
+        Ca::Absent => ("absent", "the snapshot has no CA"),
+        Ca::Restored => (
+            "restored",
+            "restored the CA: existing certificates stay valid",
+        ),
+        Ca::RestoredWithExternalKey => (
+            "restored",
+            "restored the CA: start every master with the same --unlock-key-file",
+        ),
+        Ca::Replaced => (
+            "new",
+            "created a new CA: log in with `caprock login --data-dir`, and restart agents and \
+             gateways that had a certificate with a new join token",
+        ),
+        Ca::Locked => (
+            "locked",
+            "the CA's key is missing: start the masters with --tls allow, then run `caprock cert \
+             rotate-ca` on the leader",
+        ),
+    }
 }

@@ -1,4 +1,4 @@
-//! `caprock token`: what processes join the cluster with.
+//! `caprock token`: creates, lists and revokes join tokens.
 
 use std::process::ExitCode;
 
@@ -16,13 +16,15 @@ use crate::output::{self, Format, Row};
 struct TokenRow {
     id: String,
     role: &'static str,
+    /// The only id that may join with it.
+    name: Option<String>,
     uses: u32,
     created_ms: i64,
     ends_ms: i64,
 }
 
 impl Row for TokenRow {
-    const TITLES: &'static [&'static str] = &["ID", "ROLE", "USES LEFT", "ENDS"];
+    const TITLES: &'static [&'static str] = &["ID", "ROLE", "USES LEFT", "EXPIRES", "NAME"];
 
     fn cells(&self) -> Vec<String> {
         vec![
@@ -30,6 +32,7 @@ impl Row for TokenRow {
             self.role.to_owned(),
             self.uses.to_string(),
             output::utc(self.ends_ms),
+            self.name.clone().unwrap_or_default(),
         ]
     }
 }
@@ -40,6 +43,7 @@ impl From<JoinTokenRecord> for TokenRow {
         Self {
             role: role.map_or("unknown", caprock_tls::Role::as_str),
             id: record.id,
+            name: Some(record.name).filter(|name| !name.is_empty()),
             uses: record.uses,
             created_ms: record.created_ms,
             ends_ms: record.ends_ms,
@@ -79,8 +83,8 @@ fn create_for_new_cluster(flags: &CreateTokenFlags) -> anyhow::Result<ExitCode> 
         token: NewCluster::new(flags.ttl)?.token(),
         row: None,
     };
-    let hint = "Start each of the first masters with it: --tls require --join-token-file FILE. Who \
-                has it can pass for a master until the cluster is formed.";
+    let hint = "Start each initial master with --tls require --join-token-file FILE. Keep the \
+                token secret: it authenticates as a master until the cluster is formed.";
     print(flags.output, &created, hint)
 }
 
@@ -92,10 +96,16 @@ fn create(flags: &CreateTokenFlags) -> anyhow::Result<ExitCode> {
         role: role_to_proto(role).into(),
         lifetime_ms: u64::try_from(flags.ttl.as_millis()).unwrap_or(u64::MAX),
         uses: flags.uses,
+        name: flags.name.clone().unwrap_or_default(),
     };
     let answer = operator::ask(&flags.target, &request, |mut client, request| async move {
         client.create_token(request).await
     })?;
+    let bound = answer.record.as_ref().map(|record| record.name.as_str());
+    anyhow::ensure!(
+        bound.unwrap_or_default() == request.name,
+        "the leader runs an older version that ignores --name: upgrade all masters first"
+    );
     let created = Created {
         token: answer.token,
         row: answer.record.map(TokenRow::from),
@@ -127,6 +137,6 @@ fn revoke(target: &Target, id: &str) -> anyhow::Result<ExitCode> {
     operator::ask(target, &request, |mut client, request| async move {
         client.revoke_token(request).await
     })?;
-    println!("nobody can join with token {id} any more");
+    println!("revoked join token {id}");
     Ok(ExitCode::SUCCESS)
 }

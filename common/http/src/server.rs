@@ -287,8 +287,8 @@ impl<S: Service> Connections<S> {
         tokio::select! {
             () = self.stopping.cancelled() => {}
             () = probation.failed() => {}
-            () = self.tls.revoked(peer) => {
-                tracing::warn!("{} is cut off: its certificate was revoked", peer.address);
+            reason = self.tls.distrusted(peer) => {
+                tracing::info!(peer = %peer.address, reason, "closing a connection");
             }
         }
     }

@@ -1,4 +1,4 @@
-//! The authority of a cluster: it signs the certificates of its processes.
+//! The certificate authority (CA) of a cluster.
 
 use std::net::IpAddr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -11,16 +11,16 @@ use rcgen::{
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 
 use crate::request::PublicKey;
-use crate::{IdentityError, UnlockKey, hex, random, sha256};
+use crate::{IdentityError, Own, Request, UnlockKey, hex, random, sha256};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
-/// An authority is replaced by an operator, not by the calendar.
-const LIFETIME: Duration = DAY.saturating_mul(20 * 365);
-/// Clocks of machines differ, by hours if one is set to local time: a certificate counts from
-/// earlier on.
+/// A CA is valid from 1970 until long after its creation, so that it stays usable even if it was
+/// created while the clock was wrong. Operators replace it with `caprock cert rotate-ca`.
+const LIFETIME: Duration = DAY.saturating_mul(100 * 365);
+/// Certificates are backdated, because clocks differ by hours if one is set to local time.
 const CLOCKS_DIFFER: Duration = DAY;
-/// Hosts and addresses in one certificate.
-const NAMES_MAX: usize = 32;
+/// Maximum number of host names and addresses in one certificate.
+pub const NAMES_MAX: usize = 32;
 
 /// An authority with its private key.
 #[derive(Debug)]
@@ -43,7 +43,7 @@ pub struct Signed {
 }
 
 impl Authority {
-    /// A new one. Who trusts only the `former` one trusts it too.
+    /// Creates a CA. It is cross-signed by `former`, for clients that trust only that one.
     ///
     /// # Errors
     /// The system gives no random numbers.
@@ -55,9 +55,11 @@ impl Authority {
         // Authorities are told apart by their names.
         let number: [u8; 4] = random()?;
         let name = format!("Caprock {cluster} {}", hex::encode(&number));
-        let params = params(&name, now - CLOCKS_DIFFER, now + LIFETIME);
+        let mut params = params(&name, UNIX_EPOCH, now + LIFETIME);
         let key = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?;
         let certificate = params.self_signed(&key)?.into();
+        // Strict verifiers, such as Python 3.13, require this of every intermediate certificate.
+        params.use_authority_key_identifier_extension = true;
         let cross = former.map(|former| params.signed_by(&key, &former.issuer));
         Ok(Self {
             certificate,
@@ -123,8 +125,23 @@ impl Authority {
         self.cross.as_ref()
     }
 
-    /// Signs the key in a request. Who it is for and which `names` it is reached at does not come
-    /// from there.
+    /// Issues a certificate for a new key, for a process that holds the CA's private key itself.
+    ///
+    /// # Errors
+    /// A name is not a host name, or the system provides no random numbers.
+    pub fn issue_own(
+        &self,
+        identity: &Identity,
+        names: &[String],
+        lifetime: Duration,
+    ) -> Result<Own, IdentityError> {
+        let request = Request::new()?;
+        let now = SystemTime::now();
+        let signed = self.sign(request.as_bytes(), identity, names, now, lifetime)?;
+        Own::new(request.signed(signed.chain), vec![self.certificate.clone()])
+    }
+
+    /// Signs the key in a request. The identity and the names never come from the request.
     ///
     /// # Errors
     /// The request is none, or names something that is no host.
@@ -138,7 +155,7 @@ impl Authority {
     ) -> Result<Signed, IdentityError> {
         if names.len() > NAMES_MAX {
             let text = format!(
-                "a certificate can name {NAMES_MAX} hosts, not {}",
+                "a certificate can have at most {NAMES_MAX} host names, not {}",
                 names.len()
             );
             return Err(IdentityError::Refused(text));
@@ -205,7 +222,6 @@ mod tests {
     use caprock_tls::Role;
 
     use super::*;
-    use crate::Request;
 
     const HOUR: Duration = Duration::from_secs(3_600);
 
@@ -218,6 +234,16 @@ mod tests {
         let signed = second.sign(request.as_bytes(), &identity, &[], now, 30 * DAY);
         for link in signed.unwrap().chain {
             assert!(caprock_tls::Certificate::read(&link).unwrap().not_before < now - 23 * HOUR);
+        }
+    }
+
+    #[test]
+    fn a_ca_created_under_a_wrong_clock_is_valid_after_the_correction() {
+        let now = SystemTime::now();
+        for wrong in [UNIX_EPOCH + HOUR, now + 400 * DAY] {
+            let authority = Authority::new("c", None, wrong).unwrap();
+            let read = Certificate::read(authority.certificate()).unwrap();
+            assert!(read.not_before < now && now < read.not_after);
         }
     }
 

@@ -132,7 +132,7 @@ impl Masters {
         proof: Proof<'_>,
         request: &Request,
     ) -> Result<Own, IdentityError> {
-        let tls = trusting(pinned(addresses, proof).await?)?;
+        let tls = trusting(vec![pinned(addresses, proof).await?])?;
         let masters = Self {
             addresses: addresses.to_vec(),
             tls,
@@ -174,7 +174,7 @@ impl Masters {
             match Self::join(addresses, applicant, proof, request).await {
                 Err(IdentityError::Unreachable(cause)) => {
                     if told.is_none_or(|told| told.elapsed() > REMIND) {
-                        tracing::info!("waiting for a master, to join: {cause}");
+                        tracing::info!(cause, "waiting for a master to join the cluster");
                         told = Some(Instant::now());
                     }
                     tokio::time::sleep(RETRY).await;
@@ -184,7 +184,36 @@ impl Masters {
         }
     }
 
-    /// The next certificate of this process, which shows its present one.
+    /// Replaces a certificate that is dated in the future. Masters reject it in a handshake, so
+    /// the request presents none and is signed with its key instead.
+    ///
+    /// # Errors
+    /// The masters refuse, or do not answer.
+    pub async fn reissue(
+        addresses: &[String],
+        present: &Own,
+        names: &[String],
+    ) -> Result<Own, IdentityError> {
+        let masters = Self {
+            addresses: addresses.to_vec(),
+            tls: trusting(present.authorities.clone())?,
+        };
+        let request = Request::again(&present.certificate.key)?;
+        let ask = JoinRequest {
+            role: role_to_proto(present.identity.role()).into(),
+            request: request.as_bytes().to_vec().into(),
+            id: present.identity.id().to_owned(),
+            names: names.to_vec(),
+            ..JoinRequest::default()
+        };
+        let issued = masters.ask_leader(
+            &ask,
+            |mut client, ask| async move { client.join(ask).await },
+        );
+        own(&request, issued.await?)
+    }
+
+    /// Renews the certificate that this process presents.
     ///
     /// # Errors
     /// The masters refuse, or do not answer.
@@ -231,12 +260,12 @@ pub fn own(request: &Request, issued: Issued) -> Result<Own, IdentityError> {
     )
 }
 
-/// TLS that speaks only to masters of this authority.
-fn trusting(authority: CertificateDer<'static>) -> Result<Tls, IdentityError> {
+/// TLS without a client certificate that accepts only servers of these CAs.
+fn trusting(authorities: Vec<CertificateDer<'static>>) -> Result<Tls, IdentityError> {
     let refused = |error: caprock_tls::TlsError| IdentityError::Refused(error.to_string());
     let tls = Tls::new(Mode::Require).map_err(refused)?;
     let material = Material {
-        authorities: vec![authority],
+        authorities,
         ..Material::default()
     };
     tls.replace(material).map_err(refused)?;
@@ -275,7 +304,7 @@ async fn pinned(
         }
         match bundle.authorities.last() {
             Some(signs) => others = Some(fingerprint(signs)),
-            None => last = format!("{address}: the cluster has no authority yet"),
+            None => last = format!("{address}: the cluster has no CA yet"),
         }
     }
     let Some(found) = others else {
@@ -283,13 +312,13 @@ async fn pinned(
     };
     Err(IdentityError::Refused(match proof {
         Proof::Token(_) => {
-            "the join token is of another cluster, or of an authority that has been \
-                            replaced: make a new one with `caprock token create`"
+            "the join token belongs to another cluster or to a retired CA: create a new one with \
+             `caprock token create`"
                 .to_owned()
         }
         Proof::Credentials { .. } => format!(
-            "the authority of this cluster is {found}. If `caprock cert list` on a master's \
-             machine says the same, log in with --authority {found}"
+            "the CA fingerprint of this cluster is {found}. If `caprock cert list --authorities` \
+             on a master shows the same, log in with --authority {found}"
         ),
     }))
 }

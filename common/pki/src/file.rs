@@ -19,12 +19,13 @@ pub(crate) fn read(path: &Path) -> Result<Option<Vec<u8>>, IdentityError> {
 /// Replaces the file as a whole, or not at all. Its folder is made if it is not there.
 pub(crate) fn write(path: &Path, bytes: &[u8]) -> Result<(), IdentityError> {
     let written = || {
-        let folder = path.parent().unwrap_or(Path::new("."));
+        let folder = path.parent().filter(|it| !it.as_os_str().is_empty());
+        let folder = folder.unwrap_or(Path::new("."));
         DirBuilder::new()
             .recursive(true)
             .mode(0o700)
             .create(folder)?;
-        let new = path.with_extension("new");
+        let new = path.with_added_extension("new");
         // One that a dead process left may have another mode.
         match fs::remove_file(&new) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),

@@ -11,11 +11,11 @@ use crate::{AnyToken, IdentityError};
 /// Where the join token is.
 #[derive(Debug, Clone, Default, Args)]
 pub struct JoinFlags {
-    /// Join token that `caprock token create` has printed; only for the first start. Others see it
-    /// in the list of processes: better use --join-token-file or the variable
+    /// Join token from `caprock token create`, needed for the first start only. It is visible in
+    /// the process list: prefer --join-token-file or the environment variable
     #[arg(long, value_name = "TOKEN", help_heading = "TLS")]
     pub join_token: Option<SecretText>,
-    /// A file with the join token; it may be gone once the process has joined
+    /// File with the join token; it can be deleted once the process has joined
     #[arg(long, value_name = "FILE", help_heading = "TLS")]
     #[arg(conflicts_with = "join_token")]
     pub join_token_file: Option<PathBuf>,

@@ -1,12 +1,13 @@
-//! Where a process keeps its certificate: a folder that only its user can read.
+//! The directory in which a process stores its certificate. Only the owner can read it.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use caprock_tls::{Certificate, Identity, Material, OwnCertificate};
+use caprock_tls::certificate::names_issuer;
+use caprock_tls::{Certificate, Identity, Material, OwnCertificate, Serial};
 use pem::Pem;
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
-use yasna::{BERReaderSeq, Tag};
 
 use crate::{IdentityError, file};
 
@@ -19,6 +20,9 @@ pub struct Own {
     pub identity: Identity,
     pub certificate: OwnCertificate,
     pub authorities: Vec<CertificateDer<'static>>,
+    pub serial: Serial,
+    /// The host names, in lower case, and IP addresses in the certificate.
+    pub hosts: BTreeSet<String>,
     pub begins: SystemTime,
     pub ends: SystemTime,
 }
@@ -34,36 +38,37 @@ impl Own {
         let read = first.and_then(|der| Certificate::read(der).ok());
         let read = read.and_then(|read| Some((read.identity.clone()?, read)));
         let (identity, read) = read.ok_or_else(|| {
-            IdentityError::Refused("the certificate does not say whose it is".to_owned())
+            IdentityError::Refused("the certificate has no Caprock identity".to_owned())
         })?;
         Ok(Self {
             identity,
             certificate,
             authorities,
+            serial: read.serial,
+            hosts: read.hosts,
             begins: read.not_before,
             ends: read.not_after,
         })
     }
 
-    /// Whether it can still be used.
+    /// Whether `now` is within the validity period.
     pub fn is_valid(&self, now: SystemTime) -> bool {
-        now < self.ends
+        self.begins <= now && now < self.ends
     }
 
-    /// Whether to renew it: half of its time is over, or another authority signs now.
+    /// Whether to renew it: it is dated in the future, half of its lifetime has passed, or `signs`
+    /// is another CA than its issuer.
     pub fn is_old(&self, now: SystemTime, signs: Option<&CertificateDer<'_>>) -> bool {
         let life = self.ends.duration_since(self.begins).unwrap_or_default();
-        now >= self.begins + life / 2 || signs.is_some_and(|signs| !self.is_signed_by(signs))
+        now < self.begins
+            || now >= self.begins + life / 2
+            || signs.is_some_and(|signs| !self.is_signed_by(signs))
     }
 
-    /// Whether this authority has signed it.
+    /// Whether this CA issued it.
     pub fn is_signed_by(&self, authority: &CertificateDer<'_>) -> bool {
         let own = self.certificate.chain.first();
-        let own = own.and_then(|der| names(der).ok());
-        match (own, names(authority)) {
-            (Some((issuer, _)), Ok((_, subject))) => issuer == subject,
-            _ => false,
-        }
+        own.is_some_and(|own| names_issuer(own, authority))
     }
 
     /// What TLS needs of it.
@@ -74,33 +79,6 @@ impl Own {
             ..Material::default()
         }
     }
-}
-
-/// Who has signed a certificate, and whose it is, in DER (RFC 5280, section 4.1).
-fn names(certificate: &[u8]) -> yasna::ASN1Result<(Vec<u8>, Vec<u8>)> {
-    let rest = |reader: &mut BERReaderSeq<'_, '_>| {
-        while reader.read_optional(|it| it.read_der())?.is_some() {}
-        Ok(())
-    };
-    yasna::parse_der(certificate, |reader| {
-        reader.read_sequence(|reader| {
-            let names = reader.next().read_sequence(|reader| {
-                let version = Tag::context(0);
-                reader.read_optional(|it| it.read_tagged(version, |it| it.read_der()))?;
-                // The serial number and the algorithm.
-                reader.next().read_der()?;
-                reader.next().read_der()?;
-                let issuer = reader.next().read_der()?;
-                // The dates.
-                reader.next().read_der()?;
-                let subject = reader.next().read_der()?;
-                rest(reader)?;
-                Ok((issuer, subject))
-            })?;
-            rest(reader)?;
-            Ok(names)
-        })
-    })
 }
 
 /// The folder.
@@ -261,6 +239,7 @@ mod tests {
         assert!(!own.is_old(now, Some(signs.certificate())));
         assert!(own.is_old(now + HOUR / 2, Some(signs.certificate())));
         assert!(own.is_valid(now + HOUR / 2) && !own.is_valid(now + HOUR));
+        assert!(!own.is_valid(now - HOUR) && own.is_old(now - HOUR, None));
         let next = crate::Authority::new("c", Some(&signs), now).unwrap();
         assert!(own.is_old(now, Some(next.certificate())));
     }

@@ -1,182 +1,315 @@
-//! Keeps the certificate of an agent or a gateway: gets it, renews it long before it ends, and
-//! follows whom the masters trust.
+//! Maintains the certificate of an agent or a gateway: obtains it, renews it well before it
+//! expires, and follows the CAs and revocations that the masters publish.
 
-use std::time::{Duration, SystemTime};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant, SystemTime};
 
 use caprock_proto::caprock::identity::{RenewRequest, TrustBundle, TrustRequest};
-use caprock_tls::{Mode, Role, Tls, TlsError};
+use caprock_tls::{Material, Mode, Role, Tls, TlsError};
 use rustls::pki_types::CertificateDer;
+use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tonic::Status;
 
 use crate::client::{Proof, describe, material};
 use crate::{AnyToken, Applicant, Folder, IdentityError, JoinToken, Masters, Own, Request, random};
 
-/// Before a master is asked again.
+/// Delay before a master is asked again.
 const PAUSE: Duration = Duration::from_secs(1);
-/// Many processes learn of a new authority at once, and shall not all ask the leader at once.
+/// Maximum random delay of a renewal, because all processes learn of a new CA at the same time.
 const SPREAD: Duration = Duration::from_secs(4);
-/// After a refusal.
-const LATER: Duration = Duration::from_secs(60);
+/// How often the certificate is compared with the clock.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// Delay after a refusal, and between warnings.
+const BACKOFF: Duration = Duration::from_secs(60);
+/// Maximum number of remembered master addresses.
+const MASTERS_MAX: usize = 64;
 
-/// What a process is started with.
+/// The `host:port` of every known master, the most recently reported first. Clones share the list.
+#[derive(Debug, Clone, Default)]
+pub struct MasterList(Arc<Mutex<Vec<String>>>);
+
+impl MasterList {
+    /// Starts with the addresses of `--masters`.
+    pub fn new(addresses: Vec<String>) -> Self {
+        Self(Arc::new(Mutex::new(addresses)))
+    }
+
+    /// Adds the members that arrive on this channel, and passes them on to the returned one.
+    pub fn watch(
+        &self,
+        mut reported: UnboundedReceiver<Vec<String>>,
+    ) -> UnboundedReceiver<Vec<String>> {
+        let (sender, receiver) = unbounded_channel();
+        let list = self.clone();
+        tokio::spawn(async move {
+            while let Some(addresses) = reported.recv().await {
+                list.add(&addresses);
+                if sender.send(addresses).is_err() {
+                    return;
+                }
+            }
+        });
+        receiver
+    }
+
+    fn add(&self, addresses: &[String]) {
+        let mut known = self.lock();
+        known.retain(|address| !addresses.contains(address));
+        *known = [addresses, known.as_slice()].concat();
+        known.truncate(MASTERS_MAX);
+    }
+
+    fn addresses(&self) -> Vec<String> {
+        self.lock().clone()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Vec<String>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The settings of a [`Keeper`].
 #[derive(Debug)]
 pub struct Start {
     pub folder: Folder,
     pub token: Option<AnyToken>,
     pub applicant: Applicant,
-    /// `host:port` of the masters.
-    pub masters: Vec<String>,
-    /// Its certificate comes from another PKI.
+    pub masters: MasterList,
+    /// Whether the certificate comes from an external PKI.
     pub is_certified: bool,
 }
 
-/// Keeps one certificate.
+impl Start {
+    /// Returns the stored certificate or a new one, or the reason why there is none.
+    async fn certificate(&self, tls: &Tls) -> Result<Own, IdentityError> {
+        // A gateway needs no directory, and may be started in one that it cannot enter.
+        let stored = match self.folder.path().exists() {
+            true => self.folder.load()?,
+            false => None,
+        };
+        let mut refusal = None;
+        let mut token = match &self.token {
+            Some(AnyToken::Join(token)) => Some(token),
+            Some(AnyToken::New(_)) | None => None,
+        };
+        // An unused token asks the process to join again, for example after a revocation.
+        if let Some(unused) = token.take_if(|it| self.folder.joined_with() != Some(it.id())) {
+            match self.join(unused, stored.as_ref()).await {
+                Err(IdentityError::Refused(reason)) => refusal = Some(reason),
+                joined => return joined,
+            }
+        }
+        let problem = match self.resume(stored.clone(), tls).await {
+            Err(IdentityError::Refused(problem)) => problem,
+            resumed => {
+                if let Some(reason) = refusal {
+                    tracing::warn!(
+                        reason,
+                        "ignoring the join token; using the stored certificate"
+                    );
+                }
+                return resumed;
+            }
+        };
+        // A token that was used before may have uses left.
+        if let Some(used) = token {
+            match self.join(used, stored.as_ref()).await {
+                Err(IdentityError::Refused(reason)) => tracing::debug!(reason, "token is spent"),
+                joined => return joined,
+            }
+        }
+        let role = self.applicant.role;
+        let problem = match self.token {
+            Some(AnyToken::New(_)) => "a new-cluster token is only for the initial masters",
+            Some(AnyToken::Join(_)) | None => &problem,
+        };
+        Err(IdentityError::Refused(refusal.unwrap_or_else(|| {
+            format!(
+                "{problem}: create a token with `caprock token create --role {role}` and start \
+                 this {role} with it in --join-token-file"
+            )
+        })))
+    }
+
+    /// Continues with the stored certificate, if the masters will accept it.
+    async fn resume(&self, stored: Option<Own>, tls: &Tls) -> Result<Own, IdentityError> {
+        let refused = |problem: &str| Err(IdentityError::Refused(problem.to_owned()));
+        let Some(mut own) = stored else {
+            return refused("there is no certificate");
+        };
+        let names = &self.applicant.names;
+        if SystemTime::now() >= own.ends {
+            return refused("the certificate has expired");
+        }
+        if SystemTime::now() < own.begins {
+            let present = &own;
+            let reissue = |addresses: Vec<String>| async move {
+                Masters::reissue(&addresses, present, names).await
+            };
+            match self.until_answered(reissue).await {
+                Ok(reissued) => own = reissued,
+                // If it is the local clock that is wrong, the masters accept the certificate.
+                Err(error) => tracing::warn!(%error, "the certificate is not valid yet"),
+            }
+            self.folder.store(&own)?;
+        }
+        if self.applicant.role == Role::Agent && self.applicant.id.is_none() {
+            // Without checkpoints this process must not pass for a registered agent.
+            tls.replace(own.material()).map_err(unusable)?;
+            let wanted = &RenewRequest {
+                names: names.clone(),
+                as_new_agent: true,
+                ..RenewRequest::default()
+            };
+            let renew = |addresses| {
+                let masters = Masters {
+                    addresses,
+                    tls: tls.clone(),
+                };
+                async move { masters.renew(wanted).await }
+            };
+            let renewed = self.until_answered(renew).await;
+            tls.replace(Material::default()).map_err(unusable)?;
+            own = renewed?;
+            self.folder.store(&own)?;
+        }
+        Ok(own)
+    }
+
+    async fn join(&self, token: &JoinToken, stored: Option<&Own>) -> Result<Own, IdentityError> {
+        let request = &match stored {
+            Some(own) => Request::again(&own.certificate.key)?,
+            None => Request::new()?,
+        };
+        let mut applicant = self.applicant.clone();
+        if applicant.role != Role::Agent && applicant.id.is_none() {
+            applicant.id = stored.map(|own| own.identity.id().to_owned());
+        }
+        let applicant = &applicant;
+        let join = |addresses: Vec<String>| async move {
+            Masters::join(&addresses, applicant, Proof::Token(token), request).await
+        };
+        let own = self.until_answered(join).await?;
+        self.folder.store(&own)?;
+        self.folder.note_token(&token.id())?;
+        tracing::info!(identity = describe(&own.identity), "joined the cluster");
+        Ok(own)
+    }
+
+    /// Repeats a request, with the addresses known at that moment, until a master answers.
+    async fn until_answered<F>(&self, ask: impl Fn(Vec<String>) -> F) -> Result<Own, IdentityError>
+    where
+        F: Future<Output = Result<Own, IdentityError>>,
+    {
+        let mut logged: Option<Instant> = None;
+        loop {
+            match Box::pin(ask(self.masters.addresses())).await {
+                Err(IdentityError::Unreachable(cause)) => {
+                    if logged.is_none_or(|at| at.elapsed() > CHECK_INTERVAL) {
+                        tracing::info!(cause, "waiting for a master to issue a certificate");
+                        logged = Some(Instant::now());
+                    }
+                }
+                answered => return answered,
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+}
+
+/// Maintains one certificate.
 #[derive(Debug)]
 pub struct Keeper {
-    masters: Masters,
+    masters: MasterList,
+    tls: Tls,
     folder: Folder,
     own: Own,
     names: Vec<String>,
     trust: TrustBundle,
-    /// The masters do not know yet that the first certificate of a new authority has arrived. They
-    /// trust the old one until it is shown to them in another renewal.
-    unconfirmed: bool,
+    /// A renewal is due regardless of the dates: the host names have changed, or the masters have
+    /// not seen the first certificate of a new CA in use and keep the old CA until they do.
+    renewal_requested: bool,
+    next_attempt: Instant,
 }
 
 impl Keeper {
-    /// Takes the certificate in the folder, or joins with the token and waits until a master
-    /// answers. Without both there is none, as for a process whose certificate comes from another
-    /// PKI.
+    /// Loads the stored certificate, or joins with the token and waits until a master answers.
+    /// Returns `None` if the process runs without a certificate of the cluster's CA.
     ///
     /// # Errors
-    /// The masters refuse, or TLS is required and there is no way to get a certificate.
+    /// The token is refused or TLS is required, and there is no usable certificate.
     pub async fn start(start: Start, tls: Tls) -> Result<Option<Self>, IdentityError> {
-        let Start {
-            folder,
-            token,
-            applicant,
-            masters,
-            is_certified,
-        } = start;
-        let role = applicant.role;
-        if tls.mode() == Mode::Off || is_certified {
+        if tls.mode() == Mode::Off || start.is_certified {
             return Ok(None);
         }
-        // A gateway needs no folder, and may be started in a directory that it cannot enter.
-        let stored = if folder.path().exists() {
-            folder.load()?
-        } else {
-            None
-        };
-        let token = match token {
-            Some(AnyToken::Join(token)) => Some(token),
-            Some(AnyToken::New(_)) => {
-                return Err(IdentityError::Refused(format!(
-                    "this token is for the first masters of a new cluster; make one for this \
-                     {role} with `caprock token create --role {role}`"
-                )));
-            }
-            None => None,
-        };
-        let now = SystemTime::now();
-        // One that this process has not joined with means that it shall join again.
-        let fresh = token.filter(|token| folder.joined_with().as_deref() != Some(&token.id()));
-        // It has lost its checkpoints, and must not pass for the agent that it was.
-        let as_new = role == Role::Agent && applicant.id.is_none() && fresh.is_none();
-        let own = match (stored, fresh) {
-            (stored, Some(token)) => {
-                let own = join(&masters, &applicant, &token, stored).await?;
-                folder.store(&own)?;
-                folder.note_token(&token.id())?;
-                tracing::info!("joined as {}", describe(&own.identity));
-                own
-            }
-            (Some(own), None) if own.is_valid(now) => own,
-            (stored, None) => {
-                let cause = match stored {
-                    Some(_) => "its certificate has ended",
-                    None => "it has no certificate",
-                };
-                let text = format!(
-                    "{cause}: make a token with `caprock token create --role {role}`, and start \
-                     this {role} with it in --join-token-file"
-                );
-                if tls.mode() == Mode::Require {
-                    return Err(IdentityError::Refused(text));
-                }
-                if cause.contains("ended") {
-                    tracing::warn!("this {role} cannot prove who it is: {text}");
+        let had_certificate = start.folder.identity().exists();
+        let is_optional = tls.mode() != Mode::Require && (had_certificate || start.token.is_none());
+        let own = match Box::pin(start.certificate(&tls)).await {
+            Err(IdentityError::Refused(reason)) if is_optional => {
+                if had_certificate {
+                    tracing::warn!(reason, "continuing without a certificate");
                 }
                 return Ok(None);
             }
+            own => own?,
         };
         tls.replace(own.material()).map_err(unusable)?;
-        let mut keeper = Self {
-            masters: Masters {
-                addresses: masters,
-                tls,
-            },
-            folder,
+        let names = start.applicant.names;
+        let is_missing = |name: &String| !own.hosts.contains(&name.to_ascii_lowercase());
+        Ok(Some(Self {
+            renewal_requested: names.iter().any(is_missing),
+            masters: start.masters,
+            tls,
+            folder: start.folder,
             own,
-            names: applicant.names,
+            names,
             trust: TrustBundle::default(),
-            unconfirmed: false,
-        };
-        if as_new {
-            keeper.become_new_agent().await?;
-        }
-        Ok(Some(keeper))
+            next_attempt: Instant::now(),
+        }))
     }
 
-    /// Who this process is.
+    /// The identity in the certificate.
     pub fn identity(&self) -> &caprock_tls::Identity {
         &self.own.identity
     }
 
-    /// Runs until the process ends.
+    /// Runs until the process exits.
     pub async fn run(mut self) {
         loop {
-            for address in self.masters.addresses.clone() {
-                if let Err(status) = self.follow(&address).await {
-                    tracing::debug!(address, %status, "does not say whom to trust");
+            for address in self.masters.addresses() {
+                if let Err(status) = Box::pin(self.follow(&address)).await {
+                    tracing::debug!(address, %status, "cannot follow the trusted CAs");
                 }
+                Box::pin(self.renew_if_due()).await;
                 tokio::time::sleep(PAUSE).await;
             }
         }
     }
 
+    fn client(&self) -> Masters {
+        Masters {
+            addresses: self.masters.addresses(),
+            tls: self.tls.clone(),
+        }
+    }
+
     async fn follow(&mut self, address: &str) -> Result<(), Status> {
-        let mut client = self.masters.connect(address).await?;
+        let mut client = self.client().connect(address).await?;
         let mut changes = client.trust(TrustRequest {}).await?.into_inner();
-        let mut pause = Duration::ZERO;
         loop {
+            let pause = match self.is_due() {
+                true => PAUSE,
+                false => CHECK_INTERVAL,
+            };
             tokio::select! {
                 bundle = changes.message() => match bundle? {
                     Some(bundle) => self.take(bundle),
                     None => return Ok(()),
                 },
-                () = tokio::time::sleep(pause.max(PAUSE)) => {}
+                () = tokio::time::sleep(pause) => {}
             }
-            pause = LATER;
-            if self.unconfirmed || self.own.is_old(SystemTime::now(), self.signs().as_ref()) {
-                let spread = random::<1>().map_or(0, |[byte]| u32::from(byte));
-                tokio::time::sleep(SPREAD * spread / 255).await;
-                if let Err(error) = self.renew(false).await {
-                    self.complain(&error);
-                    if !matches!(error, IdentityError::Refused(_)) {
-                        pause = SPREAD;
-                    }
-                } else if self.unconfirmed {
-                    pause = PAUSE;
-                }
-            }
+            self.renew_if_due().await;
         }
-    }
-
-    /// The authority that signs now, as far as is known.
-    fn signs(&self) -> Option<CertificateDer<'static>> {
-        let signs = self.trust.authorities.last()?;
-        Some(CertificateDer::from(signs.to_vec()))
     }
 
     fn take(&mut self, bundle: TrustBundle) {
@@ -189,86 +322,102 @@ impl Keeper {
         self.own.authorities = authorities;
         self.trust = bundle;
         if is_new && let Err(error) = self.folder.store_authorities(&self.own.authorities) {
-            tracing::warn!("the authorities were not kept: {error}");
+            tracing::warn!(%error, "cannot store the CA certificates");
         }
         if let Err(error) = self.apply() {
-            tracing::warn!("what the masters say of whom to trust is unusable: {error}");
+            tracing::warn!(%error, "cannot use the CA certificates that the masters sent");
         }
     }
 
     fn apply(&self) -> Result<(), IdentityError> {
         let material = material(&self.own, &self.trust.revoked);
-        self.masters.tls.replace(material).map_err(unusable)
+        self.tls.replace(material).map_err(unusable)
     }
 
-    async fn renew(&mut self, as_new_agent: bool) -> Result<(), IdentityError> {
-        let wanted = RenewRequest {
-            names: self.names.clone(),
-            as_new_agent,
-            ..RenewRequest::default()
+    fn is_due(&self) -> bool {
+        self.renewal_requested
+            || self.trust.unrecorded_serial == self.own.serial.as_bytes()
+            || self
+                .own
+                .is_old(SystemTime::now(), self.own.authorities.last())
+    }
+
+    async fn renew_if_due(&mut self) {
+        if !self.is_due() || Instant::now() < self.next_attempt {
+            return;
+        }
+        let spread = random::<1>().map_or(0, |[byte]| u32::from(byte));
+        tokio::time::sleep(SPREAD * spread / 255).await;
+        let delay = match self.renew().await {
+            // A wrong local clock makes every new certificate look due for renewal.
+            Ok(()) if self.own.is_old(SystemTime::now(), None) => BACKOFF,
+            Ok(()) => Duration::ZERO,
+            Err(error) => {
+                self.log_failure(&error);
+                match error {
+                    IdentityError::Unreachable(_) => SPREAD,
+                    _ => BACKOFF,
+                }
+            }
         };
-        let own = self.masters.renew(&wanted).await?;
+        self.next_attempt = Instant::now() + delay;
+    }
+
+    async fn renew(&mut self) -> Result<(), IdentityError> {
+        let masters = self.client();
+        let own = if SystemTime::now() < self.own.begins {
+            Masters::reissue(&masters.addresses, &self.own, &self.names).await?
+        } else {
+            let wanted = RenewRequest {
+                names: self.names.clone(),
+                ..RenewRequest::default()
+            };
+            masters.renew(&wanted).await?
+        };
         self.folder.store(&own)?;
-        self.unconfirmed = own
-            .authorities
-            .last()
-            .is_some_and(|signs| !self.own.is_signed_by(signs));
+        let signing = own.authorities.last();
+        self.renewal_requested = signing.is_some_and(|ca| !self.own.is_signed_by(ca));
         self.own = own;
         self.apply()?;
         tracing::info!(
-            "renewed the certificate of {}",
-            describe(&self.own.identity)
+            identity = describe(&self.own.identity),
+            "renewed the certificate"
         );
         Ok(())
     }
 
-    async fn become_new_agent(&mut self) -> Result<(), IdentityError> {
-        while let Err(error) = self.renew(true).await {
-            if !matches!(error, IdentityError::Unreachable(_)) {
-                return Err(error);
+    fn log_failure(&self, error: &IdentityError) {
+        match self.own.ends.duration_since(SystemTime::now()) {
+            Ok(left) => {
+                let minutes_left = left.as_secs() / 60;
+                tracing::warn!(%error, minutes_left, "cannot renew the certificate");
             }
-            tracing::debug!("{error}");
-            tokio::time::sleep(PAUSE).await;
-        }
-        Ok(())
-    }
-
-    fn complain(&self, error: &IdentityError) {
-        let role = self.own.identity.role();
-        let left = self.own.ends.duration_since(SystemTime::now());
-        match left {
-            Ok(left) => tracing::warn!(
-                "the certificate was not renewed, and ends in {} minutes: {error}",
-                left.as_secs() / 60
-            ),
             Err(_) => tracing::error!(
-                "the certificate has ended: make a token with `caprock token create --role \
-                 {role}`, and start this {role} again with it in --join-token-file ({error})"
+                %error,
+                role = %self.own.identity.role(),
+                "the certificate has expired; create a token with `caprock token create` and \
+                 restart this process with it in --join-token-file"
             ),
         }
     }
 }
 
-async fn join(
-    masters: &[String],
-    applicant: &Applicant,
-    token: &JoinToken,
-    stored: Option<Own>,
-) -> Result<Own, IdentityError> {
-    let request = match &stored {
-        Some(own) => Request::again(&own.certificate.key)?,
-        None => Request::new()?,
-    };
-    let mut applicant = applicant.clone();
-    if applicant.role != Role::Agent {
-        applicant.id = applicant
-            .id
-            .or(stored.map(|own| own.identity.id().to_owned()));
-    }
-    Masters::join_when_there(masters, &applicant, Proof::Token(token), &request).await
-}
-
-#[allow(clippy::needless_pass_by_value, reason = "`map_err` hands it over")]
+#[allow(
+    clippy::needless_pass_by_value,
+    reason = "`map_err` passes it by value"
+)]
 fn unusable(error: TlsError) -> IdentityError {
     IdentityError::Refused(error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reported_masters_are_tried_first_and_listed_once() {
+        let list = MasterList::new(vec!["a:1".to_owned(), "b:1".to_owned()]);
+        list.add(&["b:1".to_owned(), "c:1".to_owned()]);
+        assert_eq!(list.addresses(), ["b:1", "c:1", "a:1"]);
+    }
 }

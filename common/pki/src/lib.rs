@@ -29,7 +29,7 @@ pub use authority::{Authority, Signed};
 pub use client::{Applicant, Masters};
 pub use flags::JoinFlags;
 pub use folder::{Folder, Own};
-pub use keeper::Keeper;
+pub use keeper::{Keeper, MasterList};
 pub use new_cluster::NewCluster;
 pub use request::Request;
 pub use token::{AnyToken, JoinToken};
@@ -58,13 +58,13 @@ pub fn random<const N: usize>() -> Result<[u8; N], IdentityError> {
 /// Why there is no certificate.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
-    #[error("the system gives no random numbers")]
+    #[error("the system provides no random numbers")]
     NoRandomness,
-    #[error("a certificate could not be made: {0}")]
+    #[error("cannot create a certificate: {0}")]
     Certificate(#[from] rcgen::Error),
-    #[error("the key of the authority cannot be opened: it was sealed with another unlock key")]
+    #[error("cannot open the CA's private key: it was sealed with a different unlock key")]
     OtherUnlockKey,
-    #[error("{0} holds no certificate with its key")]
+    #[error("{0} is damaged: it does not contain the expected keys or certificates")]
     Damaged(std::path::PathBuf),
     #[error("cannot use {path}: {error}")]
     File {
@@ -74,6 +74,6 @@ pub enum IdentityError {
     /// In a line that says what to do.
     #[error("{0}")]
     Refused(String),
-    #[error("no master could be asked for a certificate: {0}")]
+    #[error("no master answered: {0}")]
     Unreachable(String),
 }

@@ -82,8 +82,8 @@ impl NewCluster {
         let now = SystemTime::now();
         let left = self.until().duration_since(now).map_err(|_| {
             IdentityError::Refused(
-                "the token of the new cluster has ended: make another with `caprock token create \
-                 --new-cluster`, and start all first masters with it"
+                "the new-cluster token has expired: create another with `caprock token create \
+                 --new-cluster` and start all initial masters with it"
                     .to_owned(),
             )
         })?;

@@ -58,6 +58,14 @@ impl Request {
     }
 }
 
+/// The SHA-256 of the public key in a request, as the registry records it.
+///
+/// # Errors
+/// The request is malformed or not signed by that key.
+pub fn key_hash(request: &[u8]) -> Result<[u8; 32], IdentityError> {
+    Ok(crate::sha256(&PublicKey::read(request)?.0))
+}
+
 /// The public key in a request.
 #[derive(Debug)]
 pub(crate) struct PublicKey(Vec<u8>);
@@ -65,7 +73,7 @@ pub(crate) struct PublicKey(Vec<u8>);
 impl PublicKey {
     /// The key in a request, if whoever made that has the private one.
     pub fn read(request: &[u8]) -> Result<Self, IdentityError> {
-        let refused = || IdentityError::Refused("this is no request for a certificate".to_owned());
+        let refused = || IdentityError::Refused("the certificate request is malformed".to_owned());
         let (public, signature) = request.split_at_checked(KEY_BYTES).ok_or_else(refused)?;
         let key = UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, public);
         key.verify(&[PURPOSE, public].concat(), signature)

@@ -14,6 +14,7 @@ use crate::explain;
 use crate::handle::{Mode, Tls};
 use crate::peer::Peer;
 use crate::stream::Stream;
+use crate::trust::Side;
 
 /// The first byte of every connection with TLS; no request in plain text begins with it.
 const HANDSHAKE: u8 = 22;
@@ -85,8 +86,11 @@ impl Tls {
             }
             None => None,
         };
+        let chain = shown.zip(certificate.as_deref());
+        let chain = chain.map(|(all, first)| settings.trust.remember(Side::Client, all, first));
         let peer = Peer {
             is_encrypted: true,
+            chain: chain.map(Arc::new),
             certificate,
             ..peer.clone()
         };

@@ -1,16 +1,19 @@
-//! What a certificate says of its owner.
+//! The fields of an X.509 certificate that identify its owner. rustls verifies the signatures.
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::time::SystemTime;
+use std::net::IpAddr;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustls::CertificateError;
+use x509_parser::certificate::X509Certificate;
+use x509_parser::extensions::GeneralName;
+use x509_parser::time::ASN1Time;
 
 use crate::identity::Identity;
 use crate::roles::Roles;
-use crate::x509::{Fields, Name};
 
-/// The number that an authority gave a certificate: big-endian, without leading zeros.
+/// The serial number of a certificate: big-endian, without leading zeros.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Serial(Vec<u8>);
 
@@ -37,14 +40,14 @@ impl fmt::Debug for Serial {
     }
 }
 
-/// A certificate that was read, not yet checked.
+/// A parsed certificate. Parsing does not verify it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Certificate {
     /// None for a certificate that has nothing to do with Caprock.
     pub identity: Option<Identity>,
-    /// Its common name, or what else names the owner best.
+    /// The common name, or else the id, mail address or first host name.
     pub name: String,
-    /// The names and addresses of hosts that it is for.
+    /// The DNS names, in lower case, and IP addresses among its subject alternative names.
     pub hosts: BTreeSet<String>,
     pub serial: Serial,
     pub not_before: SystemTime,
@@ -52,48 +55,56 @@ pub struct Certificate {
 }
 
 impl Certificate {
+    /// Parses a certificate in DER.
+    ///
     /// # Errors
-    /// It is no certificate, or claims an identity that is none.
+    /// The encoding is invalid, or the certificate has a malformed or ambiguous identity.
     pub fn read(der: &[u8]) -> Result<Self, CertificateError> {
         let bad = || CertificateError::BadEncoding;
-        let fields = Fields::read(der).map_err(|_| bad())?;
+        let parsed = parse(der).ok_or_else(bad)?;
+        let names = parsed.subject_alternative_name().map_err(|_| bad())?;
         let mut identity = None;
         let mut hosts = BTreeSet::new();
         let mut mail = None;
-        for name in fields.names {
+        for name in names.iter().flat_map(|names| &names.value.general_names) {
             match name {
-                Name::Uri(uri) if Identity::is_claimed_by(&uri) => {
+                GeneralName::URI(uri) if Identity::is_claimed_by(uri) => {
                     let named: Identity = uri.parse().map_err(|_| bad())?;
-                    // With two it would be for the reader to choose who somebody is.
+                    // Two identities would let each reader choose a different one.
                     if identity.replace(named).is_some() {
                         return Err(bad());
                     }
                 }
-                Name::Host(host) => drop(hosts.insert(host.to_ascii_lowercase())),
-                Name::Address(address) => drop(hosts.insert(address.to_string())),
-                Name::Mail(address) => mail = mail.or(Some(address)),
-                Name::Uri(_) => {}
+                GeneralName::DNSName(host) => drop(hosts.insert(host.to_ascii_lowercase())),
+                GeneralName::IPAddress(bytes) => {
+                    hosts.insert(address(bytes).ok_or_else(bad)?.to_string());
+                }
+                GeneralName::RFC822Name(address) => mail = mail.or(Some(*address)),
+                GeneralName::Invalid(..) => return Err(bad()),
+                _ => {}
             }
         }
-        let common = fields.common_name.map(|name| name.trim().to_owned());
+        let mut common = parsed.subject().iter_common_name();
+        let common = common.find_map(|name| std::str::from_utf8(name.as_slice()).ok());
         let name = common
+            .map(str::trim)
             .filter(|name| !name.is_empty())
-            .or_else(|| Some(identity.as_ref()?.id().to_owned()))
+            .or_else(|| identity.as_ref().map(Identity::id))
             .or(mail)
-            .or_else(|| hosts.first().cloned());
+            .or_else(|| hosts.first().map(String::as_str))
+            .unwrap_or("nobody")
+            .to_owned();
         Ok(Self {
             identity,
-            name: name.unwrap_or_else(|| "nobody".to_owned()),
+            name,
             hosts,
-            serial: Serial::new(&fields.serial),
-            not_before: fields.not_before,
-            not_after: fields.not_after,
+            serial: Serial::new(parsed.raw_serial()),
+            not_before: time(parsed.validity().not_before),
+            not_after: time(parsed.validity().not_after),
         })
     }
-}
 
-impl Certificate {
-    /// Gives it the identity that it has by these rules, if it names none itself.
+    /// Applies `--tls-roles` to a certificate that has no identity of its own.
     pub(crate) fn identify(&mut self, roles: &Roles) {
         if self.identity.is_none() {
             self.identity = roles.identity(self);
@@ -111,6 +122,29 @@ impl Certificate {
             not_after: SystemTime::UNIX_EPOCH,
         }
     }
+}
+
+/// Whether the issuer name of a certificate is the subject name of this CA. It verifies no
+/// signature, so it is only for certificates that this process already trusts, such as its own.
+pub fn names_issuer(certificate: &[u8], authority: &[u8]) -> bool {
+    let both = parse(certificate).zip(parse(authority));
+    both.is_some_and(|(leaf, ca)| leaf.issuer().as_raw() == ca.subject().as_raw())
+}
+
+fn parse(der: &[u8]) -> Option<X509Certificate<'_>> {
+    let (rest, parsed) = x509_parser::parse_x509_certificate(der).ok()?;
+    rest.is_empty().then_some(parsed)
+}
+
+/// Dates before 1970 become 1970.
+fn time(at: ASN1Time) -> SystemTime {
+    UNIX_EPOCH + Duration::from_secs(u64::try_from(at.timestamp()).unwrap_or(0))
+}
+
+fn address(bytes: &[u8]) -> Option<IpAddr> {
+    let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+    v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from))
+        .ok()
 }
 
 impl fmt::Display for Certificate {
@@ -156,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_has_two_identities_or_half_of_one() {
+    fn ambiguous_and_malformed_identities_are_rejected() {
         for uris in [
             &["caprock://c/master/1", "caprock://c/agent/1"][..],
             &["caprock://c/master"],
@@ -170,7 +204,18 @@ mod tests {
     }
 
     #[test]
-    fn others_have_a_name() {
+    fn truncated_and_padded_encodings_are_rejected() {
+        let made = rcgen::generate_simple_self_signed(["::1".to_owned()]).unwrap();
+        let der = made.cert.der().to_vec();
+        assert!(Certificate::read(&der).unwrap().hosts.contains("::1"));
+        for length in 0..der.len() {
+            assert!(Certificate::read(&der[..length]).is_err(), "{length} bytes");
+        }
+        assert!(Certificate::read(&[&der[..], &[0]].concat()).is_err());
+    }
+
+    #[test]
+    fn certificates_without_an_identity_have_a_name() {
         let named = read(|params| {
             params.distinguished_name.push(DnType::CommonName, "alice");
         });

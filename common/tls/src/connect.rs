@@ -21,7 +21,7 @@ use tower::Service;
 use crate::explain;
 use crate::handle::{Mode, Settings, Tls};
 use crate::stream::Stream;
-use crate::trust::Expected;
+use crate::trust::{Expected, Side};
 
 /// How long a connection may take by default, and the handshake again.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -136,13 +136,20 @@ impl Connector {
         language: Language,
         tcp: TcpStream,
     ) -> io::Result<Stream> {
+        let trust = Arc::clone(&self.tls.settings().trust);
         let config = self.config(address, language).map_err(io::Error::other)?;
         let host = to.host().unwrap_or_default();
         let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());
         let name = name.map_err(io::Error::other)?;
         let stream = TlsConnector::from(config).connect(name, tcp).await?;
+        let chain = stream.get_ref().1.peer_certificates().and_then(|chain| {
+            let first = crate::Certificate::read(chain.first()?).ok()?;
+            let was_verified =
+                language == Language::Tls || (first.identity.is_some() && trust.has_authorities());
+            was_verified.then(|| trust.remember(Side::Server, chain, &first))
+        });
         let shared = Arc::clone(&self.tls.shared);
-        Ok(Stream::called(stream, address.to_owned(), shared))
+        Ok(Stream::called(stream, address.to_owned(), shared, chain))
     }
 
     fn language(&self, to: &Uri, address: &str) -> io::Result<Language> {

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, SystemTime};
 
 use rustls::client::Resumption;
 use rustls::crypto::ring;
@@ -24,6 +25,8 @@ use crate::trust::{Clients, Expected, Servers, Trust};
 const PROTOCOLS: [&[u8]; 2] = [b"http/1.1", b"h2"];
 /// Sessions with one server that can be resumed.
 const SESSIONS: usize = 8;
+/// Timers do not follow a step of the wall clock, so expiry is also checked at this interval.
+const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(60 * 60);
 
 /// What a process speaks, and asks of others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -103,7 +106,7 @@ pub(crate) struct Settings {
 
 impl Tls {
     /// TLS with a certificate that this process makes for itself: until there is a better one,
-    /// connections are encrypted, and nobody proves who he is.
+    /// connections are encrypted but not authenticated.
     ///
     /// # Errors
     /// The system gives no random numbers.
@@ -149,7 +152,7 @@ impl Tls {
     }
 
     /// Uses the certificates that the cluster has given from now on; those of files stay in force
-    /// beside them. Open connections stay, but for those of peers whose certificates are revoked.
+    /// beside them. Connections stay open unless their peer is no longer trusted.
     ///
     /// # Errors
     /// They are no certificates, or the key is that of another one. Nothing has changed then.
@@ -183,15 +186,24 @@ impl Tls {
         Ok(())
     }
 
-    /// Returns when the certificate of this peer is revoked.
-    pub async fn revoked(&self, peer: &Peer) {
-        let Some(certificate) = &peer.certificate else {
+    /// Returns, with the reason, when the certificate of this peer is revoked or expires, or when
+    /// its CA is retired.
+    pub async fn distrusted(&self, peer: &Peer) -> &'static str {
+        let Some(chain) = &peer.chain else {
             return std::future::pending().await;
         };
-        let mut now = self.shared.now.subscribe();
-        let revoked = now.wait_for(|now| now.trust.has_revoked(certificate));
-        // Never fails: this handle has the sender.
-        let _ = revoked.await;
+        let mut settings = self.shared.now.subscribe();
+        loop {
+            let trust = Arc::clone(&settings.borrow_and_update().trust);
+            if let Some(reason) = trust.reason_to_close(chain) {
+                return reason;
+            }
+            drop(trust);
+            let left = chain.expires.duration_since(SystemTime::now());
+            let wait = left.unwrap_or_default().min(EXPIRY_CHECK_INTERVAL);
+            // A change and a timeout both lead to another check. This handle owns the sender.
+            drop(tokio::time::timeout(wait, settings.changed()).await);
+        }
     }
 
     /// Logs once in a while that a peer was refused something.

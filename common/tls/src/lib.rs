@@ -28,7 +28,6 @@ pub mod stream;
 #[cfg(test)]
 mod tests;
 mod trust;
-mod x509;
 
 pub use accept::NotAccepted;
 pub use certificate::{Certificate, Serial};
@@ -40,3 +39,4 @@ pub use material::{Material, OwnCertificate};
 pub use peer::{NotAllowed, Peer};
 pub use roles::Roles;
 pub use stream::Stream;
+pub use trust::VerifiedChain;

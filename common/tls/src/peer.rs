@@ -6,6 +6,7 @@ use std::sync::Arc;
 use crate::certificate::Certificate;
 use crate::handle::Mode;
 use crate::identity::{Identity, Role};
+use crate::trust::VerifiedChain;
 
 /// The other end of a connection that was accepted. It is an extension of each of its requests.
 #[derive(Debug, Clone)]
@@ -17,7 +18,9 @@ pub struct Peer {
     pub is_encrypted: bool,
     /// Its certificate, which an authority of this process has signed.
     pub certificate: Option<Arc<Certificate>>,
-    /// What this process asks of others.
+    /// The chain of that certificate.
+    pub chain: Option<Arc<VerifiedChain>>,
+    /// The TLS mode of this process.
     pub mode: Mode,
 }
 
@@ -41,6 +44,7 @@ impl Peer {
             is_local: ip.is_loopback() || ip == own.to_canonical(),
             is_encrypted: false,
             certificate: None,
+            chain: None,
             mode,
         }
     }

@@ -10,10 +10,12 @@ use hyper_util::client::legacy::connect::{Connected, Connection};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::runtime::Handle;
+use tokio::sync::watch;
 use tokio_rustls::TlsStream;
 
 use crate::explain;
-use crate::handle::Shared;
+use crate::handle::{Settings, Shared};
+use crate::trust::VerifiedChain;
 
 /// One connection.
 #[derive(Debug)]
@@ -31,6 +33,29 @@ struct Encrypted {
     /// Who was called. Only when something comes from there it shows whether our certificate was
     /// good enough.
     called: Option<(String, Arc<Shared>)>,
+    /// Present on the client side of a connection to an authenticated server.
+    server: Option<ServerGuard>,
+}
+
+/// Fails all further I/O once the server's certificate is revoked or its CA is retired.
+#[derive(Debug)]
+struct ServerGuard {
+    chain: VerifiedChain,
+    settings: watch::Receiver<Arc<Settings>>,
+    reason_to_close: Option<&'static str>,
+}
+
+impl ServerGuard {
+    fn check(&mut self) -> io::Result<()> {
+        if self.reason_to_close.is_none() && self.settings.has_changed().unwrap_or(false) {
+            let trust = Arc::clone(&self.settings.borrow_and_update().trust);
+            self.reason_to_close = trust.reason_to_close(&self.chain);
+        }
+        match self.reason_to_close {
+            Some(reason) => Err(io::Error::new(io::ErrorKind::ConnectionAborted, reason)),
+            None => Ok(()),
+        }
+    }
 }
 
 impl Stream {
@@ -40,18 +65,36 @@ impl Stream {
 
     pub(crate) fn accepted(stream: tokio_rustls::server::TlsStream<TcpStream>) -> Self {
         let stream = stream.into();
-        let called = None;
-        Self(Kind::Tls(Box::new(Encrypted { stream, called })))
+        Self(Kind::Tls(Box::new(Encrypted {
+            stream,
+            called: None,
+            server: None,
+        })))
     }
 
     pub(crate) fn called(
         stream: tokio_rustls::client::TlsStream<TcpStream>,
         address: String,
         shared: Arc<Shared>,
+        chain: Option<VerifiedChain>,
     ) -> Self {
+        let server = chain.map(|chain| {
+            let mut settings = shared.now.subscribe();
+            // Trust may have changed during the handshake.
+            settings.mark_changed();
+            ServerGuard {
+                chain,
+                settings,
+                reason_to_close: None,
+            }
+        });
         let stream = stream.into();
         let called = Some((address, shared));
-        Self(Kind::Tls(Box::new(Encrypted { stream, called })))
+        Self(Kind::Tls(Box::new(Encrypted {
+            stream,
+            called,
+            server,
+        })))
     }
 
     /// Whether it speaks TLS.
@@ -84,6 +127,14 @@ impl Stream {
 }
 
 impl Encrypted {
+    /// The stream, if the server is still trusted.
+    fn checked(&mut self) -> io::Result<Pin<&mut TlsStream<TcpStream>>> {
+        if let Some(server) = &mut self.server {
+            server.check()?;
+        }
+        Ok(Pin::new(&mut self.stream))
+    }
+
     fn explain(&mut self, error: io::Error) -> io::Error {
         let Some(cause) = explain::of_tls(&error).map(explain::cause) else {
             return error;
@@ -105,7 +156,8 @@ impl AsyncRead for Stream {
     ) -> Poll<io::Result<()>> {
         match &mut self.get_mut().0 {
             Kind::Plain(stream) => Pin::new(stream).poll_read(context, buffer),
-            Kind::Tls(tls) => Pin::new(&mut tls.stream)
+            Kind::Tls(tls) => tls
+                .checked()?
                 .poll_read(context, buffer)
                 .map_err(|error| tls.explain(error)),
         }
@@ -120,7 +172,7 @@ impl AsyncWrite for Stream {
     ) -> Poll<io::Result<usize>> {
         match &mut self.get_mut().0 {
             Kind::Plain(stream) => Pin::new(stream).poll_write(context, bytes),
-            Kind::Tls(tls) => Pin::new(&mut tls.stream).poll_write(context, bytes),
+            Kind::Tls(tls) => tls.checked()?.poll_write(context, bytes),
         }
     }
 
@@ -131,7 +183,7 @@ impl AsyncWrite for Stream {
     ) -> Poll<io::Result<usize>> {
         match &mut self.get_mut().0 {
             Kind::Plain(stream) => Pin::new(stream).poll_write_vectored(context, bytes),
-            Kind::Tls(tls) => Pin::new(&mut tls.stream).poll_write_vectored(context, bytes),
+            Kind::Tls(tls) => tls.checked()?.poll_write_vectored(context, bytes),
         }
     }
 

@@ -322,7 +322,7 @@ async fn certificates_are_replaced_under_open_connections() {
     agent.replace(trusting).unwrap();
     assert!(server.link(&agent).await.is_ok());
 
-    let revoked = server.tls.revoked(&peer);
+    let revoked = server.tls.distrusted(&peer);
     tokio::pin!(revoked);
     let unchanged = tokio::time::timeout(Duration::from_millis(10), revoked.as_mut());
     assert!(unchanged.await.is_err());
@@ -333,6 +333,63 @@ async fn certificates_are_replaced_under_open_connections() {
     server.tls.replace(material).unwrap();
     tokio::time::timeout(PATIENCE, revoked).await.unwrap();
     assert!(server.link(&agent).await.is_err());
+}
+
+#[tokio::test]
+async fn a_server_closes_connections_of_a_retired_ca_only() {
+    let (old, new) = (Authority::new(), Authority::new());
+    let mut both = new.material(MASTER);
+    both.authorities.push(old.certificate.der().clone());
+    let server = Server::new(tls(Mode::Require, both.clone())).await;
+    let client = |authority: &Authority| {
+        let own = authority.material(AGENT).own;
+        tls(
+            Mode::Require,
+            Material {
+                own,
+                ..both.clone()
+            },
+        )
+    };
+    let (_, _, of_old) = server.link(&client(&old)).await.unwrap();
+    let (_, _, of_new) = server.link(&client(&new)).await.unwrap();
+    server.tls.replace(new.material(MASTER)).unwrap();
+    let reason = tokio::time::timeout(PATIENCE, server.tls.distrusted(&of_old));
+    assert!(reason.await.unwrap().contains("CA"));
+    let kept = tokio::time::timeout(Duration::from_millis(10), server.tls.distrusted(&of_new));
+    assert!(kept.await.is_err());
+}
+
+#[tokio::test]
+async fn a_server_closes_a_connection_when_its_certificate_expires() {
+    let authority = Authority::new();
+    let server = Server::new(authority.tls(Mode::Require, MASTER)).await;
+    let short = authority.changed(AGENT, |params| {
+        params.not_after = (SystemTime::now() + Duration::from_secs(5)).into();
+    });
+    let (_, _, peer) = server.link(&tls(Mode::Require, short)).await.unwrap();
+    let reason = tokio::time::timeout(PATIENCE, server.tls.distrusted(&peer));
+    assert!(reason.await.unwrap().contains("expired"));
+}
+
+#[tokio::test]
+async fn a_client_stops_reading_from_a_revoked_server_or_a_retired_ca() {
+    let authority = Authority::new();
+    let server = Server::new(authority.tls(Mode::Require, MASTER)).await;
+    let mut revoking = authority.material(AGENT);
+    revoking.revoked.insert(Serial::new(&[7]));
+    for (material, stays_open) in [
+        (authority.material(AGENT), true),
+        (revoking, false),
+        (Authority::new().material(AGENT), false),
+    ] {
+        let agent = authority.tls(Mode::Require, AGENT);
+        let (mut client, mut accepted, _) = server.link(&agent).await.unwrap();
+        agent.replace(material).unwrap();
+        accepted.write_all(b"order").await.unwrap();
+        accepted.flush().await.unwrap();
+        assert_eq!(client.read_exact(&mut [0; 5]).await.is_ok(), stays_open);
+    }
 }
 
 #[tokio::test]

@@ -1,8 +1,8 @@
-//! Checks the certificate of the other side.
+//! Verifies the certificate of the peer, during the handshake and when trust changes later.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
@@ -24,7 +24,7 @@ use crate::roles::Roles;
 #[derive(Debug)]
 pub(crate) struct Trust {
     provider: Arc<CryptoProvider>,
-    authorities: Vec<CertificateDer<'static>>,
+    authorities: Arc<[CertificateDer<'static>]>,
     roots: Arc<RootCertStore>,
     /// Checks the chains of clients; none without authorities.
     clients: Option<Arc<dyn ClientCertVerifier>>,
@@ -51,9 +51,22 @@ pub(crate) struct OtherRole {
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Side {
+pub(crate) enum Side {
     Client,
     Server,
+}
+
+/// The certificate chain that a peer presented, kept for the life of the connection so that it can
+/// be verified again.
+#[derive(Debug)]
+pub struct VerifiedChain {
+    side: Side,
+    chain: Vec<CertificateDer<'static>>,
+    serial: Serial,
+    pub(crate) expires: SystemTime,
+    verified_at: UnixTime,
+    /// The CAs that were trusted during the handshake.
+    authorities: Arc<[CertificateDer<'static>]>,
 }
 
 impl Trust {
@@ -78,7 +91,7 @@ impl Trust {
         };
         Ok(Self {
             provider,
-            authorities: material.authorities.clone(),
+            authorities: material.authorities.as_slice().into(),
             roots,
             clients,
             revoked: material.revoked.clone(),
@@ -94,7 +107,7 @@ impl Trust {
         roots.add_parsable_certificates(authorities);
         Self {
             provider,
-            authorities: Vec::new(),
+            authorities: Arc::from([]),
             roots: Arc::new(roots),
             clients: None,
             revoked: BTreeSet::new(),
@@ -107,7 +120,44 @@ impl Trust {
         !self.authorities.is_empty()
     }
 
-    pub(crate) fn has_revoked(&self, certificate: &Certificate) -> bool {
+    /// Remembers a chain that the handshake has verified. `certificate` is its first one.
+    pub(crate) fn remember(
+        &self,
+        side: Side,
+        chain: &[CertificateDer<'static>],
+        certificate: &Certificate,
+    ) -> VerifiedChain {
+        VerifiedChain {
+            side,
+            chain: chain.to_vec(),
+            serial: certificate.serial.clone(),
+            expires: certificate.not_after,
+            verified_at: UnixTime::now(),
+            authorities: Arc::clone(&self.authorities),
+        }
+    }
+
+    /// Why an open connection has to be closed, if it has to.
+    pub(crate) fn reason_to_close(&self, peer: &VerifiedChain) -> Option<&'static str> {
+        if self.revoked.contains(&peer.serial) {
+            return Some("the peer's certificate was revoked");
+        }
+        // The cluster forgets a revocation after the certificate has expired.
+        if SystemTime::now() > peer.expires {
+            return Some("the peer's certificate has expired");
+        }
+        let is_trusted = |authority| self.authorities.contains(authority);
+        if peer.authorities.iter().all(is_trusted) {
+            return None;
+        }
+        let (end, rest) = peer.chain.split_first()?;
+        let checked = self.check(peer.side, end, rest, peer.verified_at);
+        checked
+            .is_err()
+            .then_some("the peer's CA is no longer trusted")
+    }
+
+    fn has_revoked(&self, certificate: &Certificate) -> bool {
         self.revoked.contains(&certificate.serial)
     }
 
@@ -118,7 +168,7 @@ impl Trust {
         Ok(certificate)
     }
 
-    /// What was true when a session began need not be so when it is resumed.
+    /// A resumed session skips verification, but its certificate may be expired or revoked by now.
     pub(crate) fn check_again(&self, certificate: &Certificate) -> Result<(), CertificateError> {
         self.check_dates(certificate, UnixTime::now())?;
         match self.has_revoked(certificate) {
@@ -136,7 +186,7 @@ impl Trust {
     ) -> Result<Certificate, Error> {
         let certificate = self.read(end)?;
         if self.authorities.iter().any(|authority| authority == end) {
-            // Somebody made a single certificate, and gave it out to be trusted.
+            // A self-signed certificate that is trusted directly.
             self.check_dates(&certificate, now)?;
         } else {
             self.check_chain(side, end, chain, now)?;
@@ -287,7 +337,7 @@ pub(crate) enum Expected {
 pub(crate) struct Servers {
     pub(crate) trust: Arc<Trust>,
     pub(crate) expected: Expected,
-    /// Whether one that proves nothing is good enough, too.
+    /// Whether an unauthenticated server is accepted.
     pub(crate) anybody: bool,
 }
 
@@ -301,7 +351,7 @@ impl ServerCertVerifier for Servers {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         if self.anybody {
-            // Whoever says who he is has to prove it, if there is a way to check.
+            // A certificate that claims an identity is verified whenever there is a CA for it.
             let claims = Certificate::read(end)?.identity.is_some();
             if !claims || !self.trust.has_authorities() {
                 return Ok(ServerCertVerified::assertion());

@@ -14,6 +14,7 @@ mod schedules;
 mod status;
 mod submit;
 mod versions;
+mod wall_clock;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -111,6 +112,8 @@ pub struct Jobs {
     live: BTreeSet<(JobId, Index)>,
     /// The next start of each schedule.
     starts: BTreeSet<(Millis, JobId)>,
+    /// The wall clock, which `starts` refers to, minus the steady clock.
+    wall_offset: Option<DurationMs>,
     /// When each service has to be evaluated again.
     rollouts: BTreeSet<(Millis, JobId)>,
     /// When the next task reaches its `lost_after`.
@@ -196,7 +199,7 @@ impl Jobs {
     pub fn next_tick(&self, now: Millis) -> Option<Millis> {
         let times = [
             self.delayed.first().map(|(at, ..)| *at),
-            self.starts.first().map(|(at, _)| *at),
+            self.starts.first().map(|(at, _)| self.steady_time(*at)),
             self.rollouts.first().map(|(at, _)| now.max(*at)),
             self.next_lost,
             self.hosts_changed.then_some(now),

@@ -25,7 +25,10 @@ impl Registry {
         for record in &entry.audit {
             self.put_audit_record(AuditRecord {
                 index,
-                time_ms: entry.time_ms,
+                time_ms: match record.time_ms {
+                    0 => entry.time_ms,
+                    wall_clock => wall_clock,
+                },
                 ..record.clone()
             });
         }
@@ -79,6 +82,18 @@ mod tests {
         }
         let kept = registry.audit_records().map(|it| (it.index, it.time_ms));
         assert_eq!(kept.collect::<Vec<_>>(), [(1, 7)]);
+    }
+
+    #[test]
+    fn a_record_keeps_its_wall_clock_time_once_all_members_do() {
+        for (revision, expected) in [(4, 7), (5, 3_600_007)] {
+            let mut entry = audited("quota");
+            entry.audit[0].time_ms = 3_600_007;
+            to_revision(&mut entry, revision);
+            let mut registry = Registry::new(Limits::default());
+            registry.apply(1, &entry).unwrap();
+            assert_eq!(registry.audit_records().next().unwrap().time_ms, expected);
+        }
     }
 
     #[test]

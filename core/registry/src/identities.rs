@@ -218,6 +218,28 @@ impl Registry {
         &self.identities
     }
 
+    /// For an offline restore: makes this the only CA, and drops all certificates and join tokens,
+    /// which belong to the previous ones.
+    pub fn reset_identities(&mut self, authority: AuthorityRecord) {
+        self.identities = Arc::new(Identities {
+            generation: self.identities.generation + 1,
+            authorities: vec![authority].into(),
+            ..Identities::default()
+        });
+    }
+
+    /// For an offline restore that reuses the id of a removed member: drops its revoked
+    /// certificates, which would keep it from getting a new one. Returns whether there were any.
+    pub fn reinstate_member(&mut self, id: &str) -> bool {
+        let own = self.identities.certificates_of(IdentityRole::Master, id);
+        let own: Vec<_> = own.cloned().collect();
+        let is_revoked = !own.is_empty() && own.iter().all(|it| it.revoked_ms.is_some());
+        if is_revoked {
+            Arc::make_mut(&mut self.identities).forget_certificates(own);
+        }
+        is_revoked
+    }
+
     /// A machine that is gone may not come back with what it has.
     pub(crate) fn revoke_certificates_of_agent(&mut self, id: &AgentId, why: &str, now: Millis) {
         self.revoke_certificates(IdentityRole::Agent, id.as_str(), &[], why, now);

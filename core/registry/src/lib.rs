@@ -99,6 +99,13 @@ pub const JOBS_REVISION: u32 = 2;
 /// The revision from which on members know authorities, join tokens and certificates.
 pub const IDENTITY_REVISION: u32 = 3;
 
+/// The revision from which on members enforce the name in a join token, and do not identify an
+/// agent by a host name in a certificate of the cluster's own CA.
+pub const CERTIFIED_NAMES_REVISION: u32 = 5;
+
+/// The revision from which on an audit record has a time of its own.
+pub const AUDIT_TIME_REVISION: u32 = 5;
+
 /// Persistent ordered map: its clone costs O(1).
 pub type Map<K, V> = rpds::RedBlackTreeMapSync<K, V>;
 

@@ -43,7 +43,13 @@ pub(crate) fn check_entry(entry: &Entry) -> Result<(), Unsupported> {
 /// | 3 | authorities, join tokens and certificates; not proposed before either |
 /// | 4 | the audit trail |
 /// | 5 | `scheduler_id` and `resumes` of a subscription |
+/// | 5 | wall-clock times in audit records; names in join tokens, not proposed before |
 pub fn to_revision(entry: &mut Entry, revision: u32) {
+    if revision < crate::AUDIT_TIME_REVISION {
+        for record in &mut entry.audit {
+            record.time_ms = 0;
+        }
+    }
     if revision < 4 {
         entry.audit.clear();
     }

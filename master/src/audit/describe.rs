@@ -88,10 +88,11 @@ pub(super) fn changes(command: &Command) -> Vec<Change> {
         ),
         Command::CreateJoinToken(create) => {
             let token = create.token.clone().unwrap_or_default();
-            (
-                Kind::Token,
-                format!("created {} for role {}", token.id, role(token.role())),
-            )
+            let mut text = format!("created {} for role {}", token.id, role(token.role()));
+            if !token.name.is_empty() {
+                text = format!("{text} and name {}", token.name);
+            }
+            (Kind::Token, text)
         }
         Command::RevokeJoinToken(revoke) => (Kind::Token, format!("revoked {}", revoke.id)),
         Command::IssueCertificate(issue) => {

@@ -62,7 +62,9 @@ fn filter(query: &str) -> Result<impl Fn(&AuditRecord) -> bool, String> {
     for (name, value) in query::parse(query) {
         let bad = |example: &str| format!("'{value}' is no value of '{name}', such as {example}");
         match name.as_str() {
-            "since" => since_ms = (clock::now() - parse_duration(&value).map_err(|_| bad("1h"))?).0,
+            "since" => {
+                since_ms = (clock::wall() - parse_duration(&value).map_err(|_| bad("1h"))?).0
+            }
             "after" => after = value.parse().map_err(|_| bad("1234"))?,
             "what" => what = Some(Kind::from_str(&value, true).map_err(|_| bad("quota"))?),
             "who" => who = Some(value),

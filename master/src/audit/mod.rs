@@ -101,6 +101,7 @@ impl Requester {
 
 fn record(principal: &str, origin: Option<Origin>, kind: Kind, text: &str) -> AuditRecord {
     AuditRecord {
+        time_ms: clock::wall().0,
         principal: clipped(principal),
         origin,
         kind: kind.to_string(),

@@ -14,7 +14,7 @@ use caprock_http::open_files::{self, Rank};
 use caprock_http::server::{self, AnyBody, any_body};
 use caprock_http::{Reply, body, reply};
 use caprock_identity::keeper::Start;
-use caprock_identity::{Applicant, JoinFlags, Keeper};
+use caprock_identity::{Applicant, JoinFlags, Keeper, MasterList};
 use caprock_proto::caprock::admin::admin_client::AdminClient;
 use caprock_proto::caprock::admin::{LeaderChange, WatchLeaderRequest};
 use caprock_raft_store::{Leader, Leadership};
@@ -194,7 +194,7 @@ fn own_identity(config: &GatewayConfig) -> anyhow::Result<Start> {
             id: None,
             names: identities::names_of(&config.listen.to_string(), None),
         },
-        masters: config.masters.clone(),
+        masters: MasterList::new(config.masters.clone()),
         is_certified: config.tls.tls_cert.is_some(),
     })
 }

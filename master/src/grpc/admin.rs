@@ -68,7 +68,7 @@ impl Admin for AdminService {
         let stale = request.into_inner().stale;
         let version = CAPROCK_VERSION.to_owned();
         let store = &self.master.store;
-        let pieces = store.save_snapshot(stale, clock::now().0, version).await;
+        let pieces = store.save_snapshot(stale, clock::wall().0, version).await;
         let pieces = pieces.map_err(|error| Status::unavailable(error.to_string()))?;
         let pieces = pieces.map(|piece| match piece {
             Ok(bytes) => Ok(SnapshotPiece { bytes }),

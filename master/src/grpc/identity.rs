@@ -1,7 +1,5 @@
-//! Certificates and whom to trust: for processes that join or renew, for other masters, and for
-//! operators.
+//! The gRPC service for certificates, join tokens and CAs. `crate::identities` makes the decisions.
 
-use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -15,14 +13,14 @@ use caprock_proto::caprock::identity::{
     CreateTokenRequest, CreateTokenResponse, Issued, JoinRequest, ListCertificatesRequest,
     ListCertificatesResponse, ListTokensRequest, ListTokensResponse, RenewRequest,
     RevokeCertificatesRequest, RevokeCertificatesResponse, RevokeTokenRequest, RevokeTokenResponse,
-    RotateAuthorityRequest, RotateAuthorityResponse, TrustBundle, TrustRequest, UnlockKeyRequest,
-    UnlockKeyResponse,
+    RotateAuthorityRequest, RotateAuthorityResponse, SnapshotKeyRequest, SnapshotKeyResponse,
+    TrustBundle, TrustRequest, UnlockKeyRequest, UnlockKeyResponse,
 };
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::{
-    AuthorityRecord, CreateJoinToken, IdentityRole, JoinTokenRecord, RevokeCertificates,
-    RevokeJoinToken,
+    AuthorityRecord, CreateJoinToken, JoinTokenRecord, RevokeCertificates, RevokeJoinToken,
 };
+use caprock_registry::CERTIFIED_NAMES_REVISION;
 use caprock_tls::{Identity, Peer, Role};
 use futures::{Stream, StreamExt};
 use tokio_stream::wrappers::WatchStream;
@@ -30,6 +28,7 @@ use tonic::{Request, Response, Status};
 
 use crate::context::Master;
 use crate::identities::issue::{Wanted, bundle, check_leads, issue, propose, refused};
+use crate::identities::{self, admission, names};
 
 /// How long a token may be used at most.
 const TOKEN_LIFETIME_MAX: DurationMs = DurationMs::from_secs(366 * 24 * 60 * 60);
@@ -44,85 +43,6 @@ impl IdentityService {
     /// The service of this master.
     pub fn new(master: Arc<Master>) -> Self {
         Self { master }
-    }
-
-    /// The role, id and secret of a token that fits the request.
-    fn check_token(&self, request: &JoinRequest) -> Result<Role, Status> {
-        let registry = self.master.published.registry();
-        let token = registry.identities().token(&request.token_id);
-        let known =
-            token.filter(|it| it.secret_hash == sha256(request.token_secret.as_bytes())[..]);
-        let role = role_from_proto(request.role())
-            .ok_or_else(|| Status::invalid_argument("the request does not name a role"))?;
-        let Some(token) = known else {
-            return Err(Status::permission_denied(format!(
-                "the join token is unknown, has ended or was revoked: make a new one with `caprock \
-                 token create --role {role}`"
-            )));
-        };
-        match role_from_proto(token.role()) {
-            Some(other) if other != role => Err(Status::permission_denied(format!(
-                "the join token is for the role {other}, not for {role}: make one with `caprock \
-                 token create --role {role}`"
-            ))),
-            _ => Ok(role),
-        }
-    }
-
-    /// The id of somebody who joins.
-    fn id_for(role: Role, request: &JoinRequest) -> Result<String, Status> {
-        let wanted = &request.id;
-        match role {
-            Role::Master => match wanted.parse::<u64>() {
-                Ok(id) if id > 0 => Ok(id.to_string()),
-                _ => Err(Status::invalid_argument("a master joins with its number")),
-            },
-            Role::Operator if wanted.is_empty() => {
-                Err(Status::invalid_argument("an operator joins with a name"))
-            }
-            _ if !wanted.is_empty() => Ok(wanted.clone()),
-            // As the leader numbers agents that have no certificate.
-            Role::Agent => Ok(format!("{}-S0", uuid::Uuid::new_v4())),
-            _ => Ok(uuid::Uuid::new_v4().to_string()),
-        }
-    }
-
-    /// Checks credentials of the masters; returns the id for the certificate.
-    fn log_in(&self, request: &JoinRequest) -> Result<(), Status> {
-        let JoinRequest {
-            principal, secret, ..
-        } = request;
-        if request.role() != IdentityRole::Operator {
-            return Err(Status::permission_denied(
-                "with credentials only operators can log in; everything else joins with a token of \
-                 `caprock token create`",
-            ));
-        }
-        if !self.master.authenticator.knows(principal, secret) {
-            return Err(Status::unauthenticated(
-                "the masters know no such principal with this secret: see their --credentials",
-            ));
-        }
-        match self.master.config.operators.contains(principal) {
-            true => Ok(()),
-            false => Err(Status::permission_denied(format!(
-                "'{principal}' is no operator: start the masters with it in --operators, or log in \
-                 with a token of `caprock token create --role operator`"
-            ))),
-        }
-    }
-
-    /// Whether somebody without a certificate is at the address of a member: while TLS is not
-    /// required, that is all there is to go by.
-    async fn is_at_member(&self, address: IpAddr) -> bool {
-        for member in self.master.store.status().members {
-            let found = tokio::net::lookup_host(&member.address).await;
-            let mut found = found.into_iter().flatten();
-            if found.any(|known| known.ip().to_canonical() == address.to_canonical()) {
-                return true;
-            }
-        }
-        false
     }
 }
 
@@ -172,11 +92,26 @@ impl identities_server::Identities for IdentityService {
 
     async fn trust(
         &self,
-        _request: Request<TrustRequest>,
+        request: Request<TrustRequest>,
     ) -> Result<Response<Self::TrustStream>, Status> {
         let master = Arc::clone(&self.master);
+        let shown = peer(&request)?.certificate.clone();
         let changes = WatchStream::new(master.published.identities());
-        let bundles = changes.map(move |_| Ok(bundle(&master)));
+        let bundles = changes.map(move |logged| {
+            let mut bundle = bundle(&master);
+            if let Some(certificate) = &shown
+                && let Some(identity) = &certificate.identity
+            {
+                let (role, serial) = (
+                    role_to_proto(identity.role()),
+                    certificate.serial.as_bytes(),
+                );
+                if logged.certificate(role, identity.id(), serial).is_none() {
+                    bundle.unrecorded_serial = Bytes::copy_from_slice(serial);
+                }
+            }
+            Ok(bundle)
+        });
         Ok(Response::new(Box::pin(bundles)))
     }
 
@@ -184,77 +119,81 @@ impl identities_server::Identities for IdentityService {
         let address = peer(&request)?.address.ip();
         let request = request.into_inner();
         check_leads(&self.master)?;
-        let role = match request.principal.is_empty() {
-            true => self.check_token(&request)?,
-            false => {
-                self.log_in(&request)?;
-                Role::Operator
-            }
-        };
-        let id = match request.principal.is_empty() {
-            true => Self::id_for(role, &request)?,
-            false => request.principal.clone(),
-        };
+        let role = role_from_proto(request.role())
+            .ok_or_else(|| Status::invalid_argument("the request does not name a role"))?;
+        let id = admission::admit(&self.master, role, &request).await?;
+        let names = names::granted(&self.master, role, &request.names, address).await;
         let wanted = Wanted {
             role,
             id: &id,
-            names: &names(role, &request.names, address),
+            names: &names,
             request: &request.request,
             token: &request.token_id,
             renews: None,
             principal: &request.principal,
         };
         let issued = issue(&self.master, wanted).await?;
-        tracing::info!(from = %address, "{role} {id} has joined");
+        tracing::info!(from = %address, %role, id, "issued a certificate for a join request");
         Ok(Response::new(issued))
     }
 
     async fn renew(&self, request: Request<RenewRequest>) -> Result<Response<Issued>, Status> {
+        let master = &*self.master;
         let peer = peer(&request)?.clone();
         let (Some(certificate), Some(identity)) = (&peer.certificate, peer.identity()) else {
             return Err(Status::unauthenticated(
-                "a certificate is renewed for whoever shows it, and none was shown",
+                "renewal requires the current certificate, but none was presented",
             ));
         };
-        check_leads(&self.master)?;
+        check_leads(master)?;
         let (role, id) = (identity.role(), identity.id());
-        let known = {
-            let registry = self.master.published.registry();
-            let serial = certificate.serial.as_bytes();
-            let record = registry
-                .identities()
-                .certificate(role_to_proto(role), id, serial);
-            record
-                .filter(|record| record.revoked_ms.is_none())
-                .map(|record| record.authority.clone())
-        };
-        // Masters sign for themselves until they are asked here for the first time.
-        if known.is_none() && role != Role::Master {
-            return Err(Status::permission_denied(format!(
-                "the log does not have the certificate of {identity}: join again with a token of \
-                 `caprock token create --role {role}`"
-            )));
+        let registry = master.published.registry_to_keep();
+        let serial = certificate.serial.as_bytes();
+        let record = registry
+            .identities()
+            .certificate(role_to_proto(role), id, serial);
+        match record {
+            Some(record) if record.revoked_ms.is_none() => {}
+            // Masters sign their first certificates themselves.
+            None if role == Role::Master => {}
+            None if identities::is_own(master, identity) => {
+                admission::adopt(master, identity, certificate).await?;
+            }
+            _ => {
+                return Err(Status::permission_denied(format!(
+                    "the certificate of {identity} is revoked or from an external PKI: join again \
+                     with a token from `caprock token create --role {role}`"
+                )));
+            }
         }
         let request = request.into_inner();
         let (new_role, new_id) = match (role, request.operator.as_str()) {
             (Role::Master, "") => (role, id.to_owned()),
             (Role::Master, operator) => (Role::Operator, operator.to_owned()),
             (Role::Agent, _) if request.as_new_agent => {
-                (role, Self::id_for(role, &JoinRequest::default())?)
+                (role, admission::successor_of(&registry, id)?)
             }
             _ => (role, id.to_owned()),
         };
+        let names = names::granted(master, new_role, &request.names, peer.address.ip()).await;
+        let previous_ca = record.map(|it| it.authority.clone()).unwrap_or_default();
         let wanted = Wanted {
             role: new_role,
             id: &new_id,
-            names: &names(new_role, &request.names, peer.address.ip()),
+            names: &names,
             request: &request.request,
             token: "",
-            // Operators renew by hand, and see whether it has worked.
-            renews: (new_role != Role::Operator).then(|| known.unwrap_or_default()),
+            // Operators renew manually and see whether it worked.
+            renews: (new_role != Role::Operator).then_some(previous_ca),
             principal: &principal(identity),
         };
-        Ok(Response::new(issue(&self.master, wanted).await?))
+        let issued = issue(master, wanted).await?;
+        if role == Role::Agent && new_id != id {
+            // One certificate must not yield a second new agent.
+            let cause = format!("succeeded by agent {new_id}");
+            admission::revoke(master, role_to_proto(role), id, Bytes::new(), &cause).await?;
+        }
+        Ok(Response::new(issued))
     }
 
     async fn unlock_key(
@@ -264,13 +203,13 @@ impl identities_server::Identities for IdentityService {
         let peer = peer(&request)?;
         let denied = |text: String| Status::permission_denied(text);
         if !peer.is_encrypted {
-            return Err(denied(
-                "the key of the authority is given over TLS only".to_owned(),
-            ));
+            return Err(denied("the unlock key is sent over TLS only".to_owned()));
         }
         peer.check_role(&[Role::Master])
             .map_err(|error| denied(error.to_string()))?;
-        if peer.identity().is_none() && !self.is_at_member(peer.address.ip()).await {
+        // While TLS is not required, the address is all that identifies a member.
+        let from = peer.address.ip().to_canonical().to_string();
+        if peer.identity().is_none() && !names::member_hosts(&self.master).await.contains(&from) {
             return Err(denied(format!(
                 "no member of the quorum has the address {}: start this master with a token of \
                  `caprock token create --role master`",
@@ -281,14 +220,36 @@ impl identities_server::Identities for IdentityService {
         let keys = keys.map_err(refused)?;
         if keys.is_empty() {
             return Err(Status::failed_precondition(
-                "this master has no key to give; if operators hold it, start every master with the \
-                 same --unlock-key-file",
+                "this master stores no unlock key; if it is held externally, start every master \
+                 with the same --unlock-key-file",
             ));
         }
         let keys = keys.iter();
         let keys = keys.map(|key| Bytes::copy_from_slice(key.as_bytes()));
         let keys = keys.collect();
         Ok(Response::new(UnlockKeyResponse { keys }))
+    }
+
+    async fn snapshot_key(
+        &self,
+        request: Request<SnapshotKeyRequest>,
+    ) -> Result<Response<SnapshotKeyResponse>, Status> {
+        let principal = operator(&request)?;
+        if !peer(&request)?.is_encrypted {
+            return Err(Status::permission_denied(
+                "the unlock key is sent over TLS only",
+            ));
+        }
+        let key = self
+            .master
+            .identities
+            .key_for_backup(&request.get_ref().sealed_key);
+        let key = key.map_err(refused)?;
+        if key.is_some() {
+            tracing::info!(principal, "exported the unlock key for a snapshot");
+        }
+        let key = key.map_or_else(Bytes::new, |key| Bytes::copy_from_slice(key.as_bytes()));
+        Ok(Response::new(SnapshotKeyResponse { key }))
     }
 
     async fn create_token(
@@ -299,17 +260,27 @@ impl identities_server::Identities for IdentityService {
         let CreateTokenRequest {
             lifetime_ms, uses, ..
         } = *request.get_ref();
-        let role = request.get_ref().role();
+        let (role, name) = (request.get_ref().role(), request.get_ref().name.clone());
         check_leads(&self.master)?;
+        if !name.is_empty() {
+            let valid = Identity::of_any_cluster(Role::Operator, &name);
+            valid.map_err(|error| Status::invalid_argument(error.to_string()))?;
+            if self.master.store.common_revision() < CERTIFIED_NAMES_REVISION {
+                return Err(Status::invalid_argument(
+                    "a master runs an older version that ignores names in join tokens: upgrade \
+                     all masters first",
+                ));
+            }
+        }
         let authority = self.master.identities.signing(&self.master).await;
         let authority = authority.map_err(refused)?;
         let lifetime = i64::try_from(lifetime_ms).map_or(TOKEN_LIFETIME_MAX, DurationMs);
         if lifetime > TOKEN_LIFETIME_MAX || lifetime <= DurationMs::ZERO || uses == 0 {
-            let text = "a token counts for more than no time and at most a year, and once at least";
+            let text = "a token needs at least one use and a lifetime between 1 ms and one year";
             return Err(Status::invalid_argument(text));
         }
         let token = JoinToken::new(authority.certificate()).map_err(refused)?;
-        let now = clock::now();
+        let now = clock::wall();
         let record = JoinTokenRecord {
             id: token.id(),
             secret_hash: sha256(token.secret().as_bytes()).to_vec().into(),
@@ -317,6 +288,7 @@ impl identities_server::Identities for IdentityService {
             created_ms: now.0,
             ends_ms: (now + lifetime).0,
             uses,
+            name,
         };
         let create = CreateJoinToken {
             token: Some(record.clone()),
@@ -334,7 +306,7 @@ impl identities_server::Identities for IdentityService {
     ) -> Result<Response<ListTokensResponse>, Status> {
         operator(&request)?;
         let registry = self.master.published.registry_to_keep();
-        let now = clock::now().0;
+        let now = clock::wall().0;
         let tokens = registry.identities().tokens();
         let tokens = tokens.filter(|token| token.ends_ms > now);
         let tokens = tokens.map(|token| JoinTokenRecord {
@@ -364,7 +336,7 @@ impl identities_server::Identities for IdentityService {
         operator(&request)?;
         let registry = self.master.published.registry_to_keep();
         let identities = registry.identities();
-        let now = clock::now().0;
+        let now = clock::wall().0;
         let certificates = identities.certificates();
         let certificates = certificates.filter(|record| record.ends_ms > now);
         let authorities = identities.authorities().iter().map(without_key);
@@ -409,15 +381,5 @@ impl identities_server::Identities for IdentityService {
         let registry = self.master.published.registry_to_keep();
         let authority = registry.identities().authorities().last().map(without_key);
         Ok(Response::new(RotateAuthorityResponse { authority }))
-    }
-}
-
-/// The names in a certificate. Only masters and gateways serve clients that check them; an agent is
-/// known by the address from which it asks, lest it pass for another host.
-fn names(role: Role, wanted: &[String], from: IpAddr) -> Vec<String> {
-    match role {
-        Role::Master | Role::Gateway => wanted.to_vec(),
-        Role::Agent => vec![from.to_canonical().to_string()],
-        Role::Operator => Vec::new(),
     }
 }

@@ -1,8 +1,8 @@
-//! The authorities of the cluster: the first leader makes one, an operator replaces it, and an old
-//! one is taken away when nobody needs it any more.
+//! The CAs of the cluster: the first leader creates one, an operator rotates it, and an old one is
+//! retired when no certificate depends on it any more.
 
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::SystemTime;
 
 use anyhow::anyhow;
 use bytes::Bytes;
@@ -21,14 +21,14 @@ use super::issue::{propose, refused};
 use crate::context::Master;
 
 impl Identities {
-    /// The authority that signs, with its key.
+    /// The signing CA, with its private key.
     pub(crate) async fn signing(&self, master: &Master) -> Result<Arc<Authority>, IdentityError> {
         let registry = master.published.registry_to_keep();
         let Some(record) = registry.identities().authorities().last() else {
             return Err(IdentityError::Refused(match self.managed {
-                true => "the cluster has no authority yet: try again in a moment".to_owned(),
-                false => "this master makes no certificates: it runs with --tls off, or with \
-                          --tls-cert of another PKI"
+                true => "the cluster has no CA yet: try again in a moment".to_owned(),
+                false => "this master issues no certificates: it runs with --tls off or with \
+                          --tls-cert from an external PKI"
                     .to_owned(),
             }));
         };
@@ -43,7 +43,7 @@ impl Identities {
         Ok(authority)
     }
 
-    /// Makes the first authority.
+    /// Creates the first CA.
     pub(super) async fn make_authority(&self, master: &Master) -> Result<(), Status> {
         let mut former = Vec::new();
         let mut before = None;
@@ -51,25 +51,25 @@ impl Identities {
             let authority = forming.authority().map_err(refused)?;
             former.push(AuthorityRecord {
                 certificate: Bytes::copy_from_slice(authority.certificate()),
-                trusted_until_ms: Some(millis(forming.until())),
+                trusted_until_ms: Some(clock::millis(forming.until()).0),
                 ..AuthorityRecord::default()
             });
             before = Some(authority);
         }
         self.put_authority(master, "", former, before.as_ref())
             .await?;
-        tracing::info!("made the authority that signs the certificates of this cluster");
+        tracing::info!("created the cluster's CA");
         Ok(())
     }
 
-    /// Makes another authority. The present one is trusted for `keep_old` at most.
+    /// Creates a new CA. The current one is trusted for `keep_old` at most.
     pub(crate) async fn rotate(
         &self,
         master: &Master,
         principal: &str,
         keep_old: DurationMs,
     ) -> Result<(), Status> {
-        let now = clock::now();
+        let now = clock::wall();
         let registry = master.published.registry_to_keep();
         let mut former = registry.identities().authorities().to_vec();
         for record in &mut former {
@@ -81,7 +81,7 @@ impl Identities {
         let before = match self.signing(master).await {
             Ok(before) => Some(before),
             Err(error) => {
-                tracing::warn!("the new authority is not signed by the old one: {error}");
+                tracing::warn!(%error, "the old CA cannot cross-sign the new one");
                 None
             }
         };
@@ -116,7 +116,7 @@ impl Identities {
         propose(master, principal, command).await
     }
 
-    /// Seals the key of the authority anew if operators hold the key for that outside by now.
+    /// Seals the CA's private key again after the masters were given `--unlock-key-file`.
     pub(super) async fn seal_outside(&self, master: &Master) -> Result<(), Status> {
         let registry = master.published.registry_to_keep();
         let mut authorities = registry.identities().authorities().to_vec();
@@ -136,7 +136,7 @@ impl Identities {
         propose(master, "", command).await
     }
 
-    /// Takes away authorities whose time is over, or whom nobody needs.
+    /// Retires old CAs that have passed `--keep-old` or that no certificate depends on.
     pub(super) async fn retire_authorities(&self, master: &Master) -> Result<(), Status> {
         let registry = master.published.registry_to_keep();
         let identities = registry.identities();
@@ -147,7 +147,7 @@ impl Identities {
         }
         let members = master.store.status().members;
         let members: Vec<String> = members.iter().map(|it| it.id.to_string()).collect();
-        let now = clock::now();
+        let now = clock::wall();
         let done = all_have_new_ones(&registry, &members, now);
         let stays = |record: &&AuthorityRecord| {
             let until = record.trusted_until_ms;
@@ -167,18 +167,13 @@ impl Identities {
             authorities: left,
         });
         propose(master, "", command).await?;
-        tracing::info!("an old authority is trusted no more");
+        tracing::info!("retired an old CA");
         Ok(())
     }
 }
 
-fn millis(at: SystemTime) -> i64 {
-    let since = at.duration_since(UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
-}
-
-/// Whether every member, and everybody else who may be alive, has a certificate of the authority
-/// that signs now. An agent that is not there has to join again anyway, if it stays away for long.
+/// Whether every member, and every other holder of a valid certificate, has one from the signing
+/// CA. Unreachable agents count: they are the reason for `--keep-old`.
 fn all_have_new_ones(registry: &Registry, members: &[String], now: Millis) -> bool {
     let identities = registry.identities();
     let Some(signs) = identities.authorities().last() else {
@@ -192,10 +187,9 @@ fn all_have_new_ones(registry: &Registry, members: &[String], now: Millis) -> bo
     };
     let is_alive = |record: &CertificateRecord| match record.role() {
         IdentityRole::Master => members.contains(&record.id),
-        IdentityRole::Agent => {
-            let agent = registry.agent(&AgentId::from(record.id.as_str()));
-            agent.is_some_and(|agent| agent.is_reachable())
-        }
+        IdentityRole::Agent => registry
+            .removed_agent(&AgentId::from(record.id.as_str()))
+            .is_none(),
         IdentityRole::Gateway | IdentityRole::Operator => true,
         IdentityRole::UnknownRole => false,
     };

@@ -1,4 +1,4 @@
-//! Signs certificates on the leader, and notes each in the log before it is handed out.
+//! Signs certificates on the leader, and records each in the log before it is handed out.
 
 use std::time::SystemTime;
 
@@ -44,7 +44,7 @@ pub async fn issue(master: &Master, wanted: Wanted<'_>) -> Result<Issued, Status
     let lifetime = master.identities.lifetime;
     let signed = authority.sign(wanted.request, &identity, wanted.names, now, lifetime);
     let signed = signed.map_err(|error| Status::invalid_argument(error.to_string()))?;
-    let issued = clock::now();
+    let issued = clock::wall();
     let signer = Bytes::from(sha256(authority.certificate()).to_vec());
     let record = CertificateRecord {
         serial: signed.serial.clone().into(),
@@ -62,7 +62,7 @@ pub async fn issue(master: &Master, wanted: Wanted<'_>) -> Result<Issued, Status
     let command = Command::IssueCertificate(IssueCertificate { certificate });
     propose(master, wanted.principal, command).await?;
     let chain = signed.chain.iter().map(|der| Bytes::copy_from_slice(der));
-    // Whoever has missed several rotations needs a link from each authority to the one before.
+    // A peer that has missed several rotations needs a link from each CA to the previous one.
     let registry = master.published.registry();
     let between = registry
         .identities()
@@ -80,7 +80,7 @@ pub async fn issue(master: &Master, wanted: Wanted<'_>) -> Result<Issued, Status
     })
 }
 
-/// Whom to trust, as far as this member knows.
+/// The CAs and revocations that this member knows.
 pub fn bundle(master: &Master) -> TrustBundle {
     let registry = master.published.registry();
     let identities = registry.identities();
@@ -90,6 +90,7 @@ pub fn bundle(master: &Master) -> TrustBundle {
         authorities: authorities.map(|it| it.certificate.clone()).collect(),
         revoked: identities.revoked().cloned().collect(),
         log_index: registry.applied(),
+        ..TrustBundle::default()
     }
 }
 
@@ -100,11 +101,12 @@ pub fn bundle(master: &Master) -> TrustBundle {
 pub async fn propose(master: &Master, principal: &str, command: Command) -> Result<(), Status> {
     if master.store.common_revision() < IDENTITY_REVISION {
         return Err(Status::failed_precondition(
-            "a master of this cluster is of an older version, and knows no certificates: upgrade \
-             all of them first; `caprock quorum status` shows their versions",
+            "a master runs an older version without certificate support: upgrade all masters \
+             first; `caprock quorum status` shows their versions",
         ));
     }
-    let mut entry = caprock_registry::entry(clock::now(), command);
+    // The registry compares this time with the expiry of tokens and certificates.
+    let mut entry = caprock_registry::entry(clock::wall(), command);
     principal.clone_into(&mut entry.principal);
     Requester::current().stamp(&mut entry);
     let proposed = master
@@ -117,7 +119,7 @@ pub async fn propose(master: &Master, principal: &str, command: Command) -> Resu
             _ => Ok(()),
         },
         Err(ProposeError::NotLeader { .. }) => check_leads(master).and(Err(Status::unavailable(
-            "this member leads no more: try again",
+            "this member is no longer the leader: try again",
         ))),
         Err(error) => Err(Status::unavailable(error.to_string())),
     }

@@ -1,9 +1,10 @@
-//! What every master does as long as it runs: trust whom the log says, have a certificate that is
-//! not old, and, while it leads, look after the authorities.
+//! The background task of every master: it applies the CAs and revocations in the log, keeps this
+//! master's certificate current and, on the leader, manages the CAs.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
+use anyhow::ensure;
 use caprock_identity::client::material;
 use caprock_identity::{Masters, Own, Request, sha256};
 use caprock_proto::caprock::identity::RenewRequest;
@@ -18,39 +19,41 @@ use super::issue::{Wanted, issue};
 use super::removed::Removals;
 use crate::context::Master;
 
-/// Between two looks if nothing has happened.
+/// Interval between checks while nothing changes.
 const PAUSE: Duration = Duration::from_secs(2);
-/// After something did not work.
+/// Delay after a failure.
 const RETRY: Duration = Duration::from_secs(1);
-/// How long that may last before the log is told: members start one after the other.
-const PATIENCE: Duration = Duration::from_secs(10);
-/// How often the log is told.
-const REMIND: Duration = Duration::from_secs(60);
+/// Shorter failures are not logged, because members start one after another.
+const QUIET_PERIOD: Duration = Duration::from_secs(10);
+/// Interval between warnings, and between renewals while clocks disagree.
+const BACKOFF: Duration = Duration::from_secs(60);
+const CLOCK_SKEW: &str = "the leader's certificates are not valid by this machine's clock: \
+                          synchronize the clocks of all masters";
 
-/// Runs until the process ends.
+/// Runs until the process exits.
 pub async fn keep(master: Arc<Master>) {
     if !master.identities.are_managed() {
         return;
     }
     let mut identities = master.published.identities();
     let mut leadership = master.store.leadership();
-    // Since when something does not work, and when the log was told.
-    let mut trouble: Option<(Instant, Option<Instant>)> = None;
+    // When the current run of failures began, and when it was last logged.
+    let mut failing: Option<(Instant, Option<Instant>)> = None;
     let mut removals = Removals::default();
     loop {
         identities.mark_unchanged();
         leadership.mark_unchanged();
-        let pause = match Box::pin(master.identities.look(&master, &mut removals)).await {
+        let pause = match Box::pin(master.identities.reconcile(&master, &mut removals)).await {
             Ok(()) => {
-                trouble = None;
+                failing = None;
                 PAUSE
             }
             Err(error) => {
-                let (since, told) = trouble.get_or_insert((Instant::now(), None));
-                let is_due = told.is_none_or(|told| told.elapsed() > REMIND);
-                if since.elapsed() > PATIENCE && is_due {
-                    tracing::warn!("certificates: {error}");
-                    *told = Some(Instant::now());
+                let (since, logged) = failing.get_or_insert((Instant::now(), None));
+                let is_due = logged.is_none_or(|at| at.elapsed() > BACKOFF);
+                if since.elapsed() > QUIET_PERIOD && is_due {
+                    tracing::warn!(%error, "cannot maintain this master's certificate");
+                    *logged = Some(Instant::now());
                 }
                 RETRY
             }
@@ -64,14 +67,14 @@ pub async fn keep(master: Arc<Master>) {
 }
 
 impl Identities {
-    async fn look(&self, master: &Master, removals: &mut Removals) -> anyhow::Result<()> {
-        // A new member reads the log from its beginning. With the authorities of that time it would
-        // refuse the leader, and never hear of the present ones.
+    async fn reconcile(&self, master: &Master, removals: &mut Removals) -> anyhow::Result<()> {
+        // A new member reads the log from its beginning. With the CAs of that time it would reject
+        // the leader and never learn of the current ones.
         if !master.store.has_applied_its_admission() {
             return Ok(());
         }
         self.apply(master)?;
-        removals.look(master).await?;
+        removals.reconcile(master).await?;
         let registry = master.published.registry_to_keep();
         let leads = master.leads();
         let Some(record) = registry.identities().authorities().last().cloned() else {
@@ -82,28 +85,10 @@ impl Identities {
             }
             return Ok(());
         };
-        let signs = CertificateDer::from(record.certificate.to_vec());
-        let own = self.state().own.clone();
-        let id = self.member.to_string();
-        let signer = sha256(&signs);
-        let is_confirmed = |logged: &Arc<caprock_registry::Identities>| {
-            let mut own = logged.certificates_of(IdentityRole::Master, &id);
-            own.any(|it| it.authority == signer[..] && !it.unconfirmed)
-        };
-        if !is_confirmed(registry.identities())
-            || own.is_none_or(|own| own.is_old(SystemTime::now(), Some(&signs)))
-        {
-            let own = match leads {
-                true => self.sign_own(master).await?,
-                false => self.ask_leader(master).await?,
-            };
-            self.folder.store(&own)?;
-            self.state().own = Some(own);
-            self.apply(master)?;
-            tracing::info!("this master has a new certificate");
-            // A follower applies the log a moment later, and would ask for another meanwhile.
-            let mut logged = master.published.identities();
-            drop(tokio::time::timeout(RETRY, logged.wait_for(is_confirmed)).await);
+        self.reissue_if_unusable(master).await?;
+        let signing = CertificateDer::from(record.certificate.to_vec());
+        if self.needs_renewal(registry.identities(), &signing) {
+            self.renew(master, &signing).await?;
         }
         if leads {
             let sealed = self.seal_outside(master).await;
@@ -113,12 +98,86 @@ impl Identities {
         } else if !self.is_sealed_inside(&record) {
             self.forget_unlock_keys()?;
         }
-        // Gets the unlock key while the master that made it is there.
+        // This fetches the unlock key while the master that created it is still available.
         self.signing(master).await?;
         Ok(())
     }
 
-    /// Trusts whom the log says, and shows the own certificate.
+    /// Signs a certificate locally if peers would reject the current one. This needs no leader:
+    /// after a long outage none can be elected until a majority has done so.
+    async fn reissue_if_unusable(&self, master: &Master) -> anyhow::Result<()> {
+        let is_usable = |own: &Own| {
+            own.is_valid(SystemTime::now()) && own.authorities.iter().any(|ca| own.is_signed_by(ca))
+        };
+        if self.state().own.as_ref().is_some_and(is_usable) {
+            return Ok(());
+        }
+        let authority = self.signing(master).await?;
+        let registry = master.published.registry_to_keep();
+        let cluster = registry.cluster_id().unwrap_or_default();
+        let identity = Identity::new(cluster, Role::Master, &self.member.to_string())?;
+        let own = authority.issue_own(&identity, &self.names(), self.lifetime)?;
+        tracing::info!("signed a certificate locally with the CA key");
+        self.install(master, own, false)
+    }
+
+    fn needs_renewal(
+        &self,
+        logged: &caprock_registry::Identities,
+        signing: &CertificateDer<'_>,
+    ) -> bool {
+        let state = self.state();
+        let Some(own) = &state.own else {
+            return true;
+        };
+        let id = self.member.to_string();
+        let record = logged.certificate(IdentityRole::Master, &id, own.serial.as_bytes());
+        (record.is_none() && !state.is_from_leader)
+            || !self.is_confirmed(logged, signing)
+            || own.is_old(SystemTime::now(), Some(signing))
+            || own.hosts != self.names
+    }
+
+    /// Whether the log shows that this master no longer depends on an older CA.
+    fn is_confirmed(&self, logged: &caprock_registry::Identities, signing: &[u8]) -> bool {
+        let (id, signer) = (self.member.to_string(), sha256(signing));
+        let mut own = logged.certificates_of(IdentityRole::Master, &id);
+        own.any(|it| it.authority == signer[..] && !it.unconfirmed)
+    }
+
+    /// Gets a certificate that is recorded in the log.
+    async fn renew(&self, master: &Master, signing: &[u8]) -> anyhow::Result<()> {
+        let skew_seen_at = self.state().skew_seen_at;
+        ensure!(
+            skew_seen_at.is_none_or(|at| at.elapsed() > BACKOFF),
+            CLOCK_SKEW
+        );
+        let own = match master.leads() {
+            true => self.sign_own(master).await?,
+            false => self.ask_leader(master).await?,
+        };
+        if own.is_old(SystemTime::now(), None) {
+            self.state().skew_seen_at = Some(Instant::now());
+            ensure!(own.is_valid(SystemTime::now()), CLOCK_SKEW);
+        }
+        self.install(master, own, true)?;
+        tracing::info!("this master has a new certificate");
+        // A follower applies the log a moment later, and would request another one meanwhile.
+        let mut logged = master.published.identities();
+        let confirmed = logged.wait_for(|logged| self.is_confirmed(logged, signing));
+        drop(tokio::time::timeout(RETRY, confirmed).await);
+        Ok(())
+    }
+
+    fn install(&self, master: &Master, own: Own, is_from_leader: bool) -> anyhow::Result<()> {
+        self.folder.store(&own)?;
+        let mut state = self.state();
+        (state.own, state.is_from_leader) = (Some(own), is_from_leader);
+        drop(state);
+        self.apply(master)
+    }
+
+    /// Configures TLS with the CAs and revocations in the log, and this master's certificate.
     fn apply(&self, master: &Master) -> anyhow::Result<()> {
         let registry = master.published.registry_to_keep();
         let identities = registry.identities();
@@ -153,10 +212,10 @@ impl Identities {
         let wanted = Wanted {
             role: Role::Master,
             id: &self.member.to_string(),
-            names: &self.names,
+            names: &self.names(),
             request: request.as_bytes(),
             token: "",
-            // A leader has the key of the authority, and can sign for itself again.
+            // The leader receives its certificate directly, so there is nothing to confirm.
             renews: None,
             principal: "",
         };
@@ -166,43 +225,15 @@ impl Identities {
     }
 
     async fn ask_leader(&self, master: &Master) -> anyhow::Result<Own> {
-        self.have_one_to_show(master).await?;
         let members = master.store.status().members;
         let masters = Masters {
             addresses: members.into_iter().map(|member| member.address).collect(),
             tls: self.tls.clone(),
         };
         let wanted = RenewRequest {
-            names: self.names.clone(),
+            names: self.names(),
             ..RenewRequest::default()
         };
         Ok(masters.renew(&wanted).await?)
-    }
-
-    /// A master that never had a certificate, or whose own has ended, proves what it is by having
-    /// the key of the authority.
-    async fn have_one_to_show(&self, master: &Master) -> anyhow::Result<()> {
-        let own = self.state().own.clone();
-        let trusted = |own: &Own| own.authorities.iter().any(|it| own.is_signed_by(it));
-        if own.is_some_and(|own| own.is_valid(SystemTime::now()) && trusted(&own)) {
-            return Ok(());
-        }
-        let authority = self.signing(master).await?;
-        let registry = master.published.registry_to_keep();
-        let cluster = registry.cluster_id().unwrap_or_default();
-        let identity = Identity::new(cluster, Role::Master, &self.member.to_string())?;
-        let request = Request::new()?;
-        let now = SystemTime::now();
-        let signed = authority.sign(
-            request.as_bytes(),
-            &identity,
-            &self.names,
-            now,
-            self.lifetime,
-        )?;
-        let authorities = vec![authority.certificate().clone()];
-        let own = Own::new(request.signed(signed.chain), authorities)?;
-        self.state().own = Some(own);
-        self.apply(master)
     }
 }

@@ -1,66 +1,83 @@
-//! Certificates of the cluster. Every master keeps one of its own and follows whom to trust; the
-//! one that leads also makes the authority, signs for others, and takes old authorities away.
+//! The cluster's own PKI. Every master maintains its certificate and follows the trusted CAs. The
+//! leader also creates the CA, issues certificates and retires old CAs.
 //!
 //! ```text
 //!   log ──► registry ── Identities ──► keep ──► Tls of this process
-//!    ▲                                  │ leads: authority (make, replace, retire)
-//!    └────────── issue ◄── grpc ◄───────┴─ others ask for certificates
+//!    ▲                                  │ leader: authority (create, rotate, retire)
+//!    └── issue ◄── admission ◄── grpc ◄─┴─ other processes request certificates
 //! ```
+//!
+//! `names` decides which host names a certificate contains, `unlock` holds the key that encrypts
+//! the CA's private key, and [`restore`] prepares both for a restored cluster.
 
+pub(crate) mod admission;
 pub(crate) mod authority;
 pub(crate) mod issue;
 mod keep;
+pub(crate) mod names;
 mod removed;
+pub mod restore;
 mod unlock;
 
-use std::net::{IpAddr, ToSocketAddrs};
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, SystemTime};
+use std::time::{Duration, Instant, SystemTime};
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
 use caprock_identity::client::Proof;
 use caprock_identity::{
-    AnyToken, Applicant, Authority, Folder, Masters, NewCluster, Own, Request, UnlockKey,
+    AnyToken, Applicant, Authority, Folder, JoinToken, Masters, NewCluster, Own, Request, UnlockKey,
 };
-use caprock_tls::{Mode, Role, Tls};
+use caprock_tls::{Identity, Material, Mode, Role, Tls};
 use rustls::pki_types::CertificateDer;
 
 use crate::config::MasterConfig;
+use crate::context::Master;
 pub use keep::keep;
+pub(crate) use names::names_of;
 
-/// Below the data directory.
+/// The directory for certificates and keys, below the data directory.
 const FOLDER: &str = "tls";
-/// How long a cluster of one may take to make its authority.
+/// How long a single-member cluster may take to create its CA.
 const FORMING: Duration = Duration::from_secs(60 * 60);
+/// How long a master that already has a certificate tries an unused join token. The other masters
+/// may all be doing the same, and then none of them answers.
+const REJOIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// What this master knows and has of certificates.
+/// The certificate, keys and PKI settings of this master.
 #[derive(Debug)]
 pub struct Identities {
     tls: Tls,
     folder: Folder,
     member: u64,
-    /// Hosts and addresses at which clients reach this master.
-    names: Vec<String>,
-    /// Held by operators instead of in the data directory.
+    /// Host names and addresses at which clients reach this master.
+    names: BTreeSet<String>,
+    /// The key of `--unlock-key-file`.
     outside: Option<UnlockKey>,
-    /// While the cluster is formed.
+    /// Present if this process started with a new-cluster token.
     forming: Option<NewCluster>,
     lifetime: Duration,
-    /// False where the certificates come from another PKI, or TLS is off.
+    /// False if the certificates come from an external PKI, or TLS is off.
     managed: bool,
+    reserved: admission::ReservedNames,
     state: Mutex<State>,
 }
 
 #[derive(Debug, Default)]
 struct State {
     own: Option<Own>,
+    /// Whether the leader issued `own` to this process. The log then has it, even if this member
+    /// has not applied that entry yet.
+    is_from_leader: bool,
+    /// When the leader last issued a certificate that does not fit this machine's clock.
+    skew_seen_at: Option<Instant>,
     /// The newest first.
     unlock: Vec<UnlockKey>,
-    /// The authority that signs, by its certificate.
+    /// The signing CA, with its certificate.
     opened: Option<(Bytes, Arc<Authority>)>,
-    /// What TLS was given last: whom the log trusts, and the own certificate.
+    /// What TLS was last configured with: the registry's state and this master's certificate.
     applied: Option<(
         Arc<caprock_registry::Identities>,
         Option<CertificateDer<'static>>,
@@ -68,26 +85,25 @@ struct State {
 }
 
 impl Identities {
-    /// Finds the certificate of this master, or gets one with its join token.
+    /// Loads the certificate of this master, or obtains one with its join token.
     ///
     /// # Errors
-    /// TLS is required and there is no way to a certificate, or the masters refuse.
+    /// TLS is required and there is no way to get a certificate, or the masters refuse.
     pub async fn start(config: &MasterConfig, tls: Tls) -> anyhow::Result<Self> {
         let managed = tls.mode() != Mode::Off && config.tls.tls_cert.is_none();
-        let folder = Folder::new(config.data_dir.join(FOLDER));
         let outside = config.unlock_key_file.as_deref();
         let outside = outside.map(UnlockKey::from_file).transpose();
-        let outside = outside.context("--unlock-key-file")?;
         let mut identities = Self {
             tls,
+            folder: folder_in(&config.data_dir),
             member: config.id,
-            names: names_of(&config.advertised_address(), config.hostname.as_deref()),
-            outside,
+            names: names::of_master(config)?,
+            outside: outside.context("--unlock-key-file")?,
             forming: None,
             lifetime: Duration::from_millis(config.certificate_lifetime_ms),
             managed,
+            reserved: admission::ReservedNames::new(config)?,
             state: Mutex::default(),
-            folder,
         };
         if managed {
             identities.begin(config).await?;
@@ -96,61 +112,93 @@ impl Identities {
     }
 
     async fn begin(&mut self, config: &MasterConfig) -> anyhow::Result<()> {
-        let stored = self
-            .folder
-            .load()?
-            .filter(|own| own.is_valid(SystemTime::now()));
         let token = config.join.token().context("the join token")?;
-        let alone = config.initial_members().len() == 1;
-        let own = match (stored, token) {
-            (Some(own), Some(AnyToken::Join(token)))
-                if self.folder.joined_with().as_deref() != Some(&token.id()) =>
-            {
-                Some(self.join(config, &token, Some(&own)).await?)
-            }
-            (Some(own), _) => Some(own),
-            (None, Some(AnyToken::New(cluster))) => {
-                let own = cluster.certificate(self.member)?;
-                self.forming = Some(cluster);
-                Some(own)
-            }
-            (None, Some(AnyToken::Join(token))) => Some(self.join(config, &token, None).await?),
-            (None, None) if self.tls.mode() == Mode::Require && alone => {
-                let cluster = NewCluster::new(FORMING)?;
-                let own = cluster.certificate(self.member)?;
-                self.forming = Some(cluster);
-                Some(own)
-            }
-            (None, None) if self.tls.mode() == Mode::Require => bail!(
-                "--tls is require, and this master has no certificate. For a new cluster run \
-                 `caprock token create --new-cluster` once, for one that is there `caprock token \
-                 create --role master`; start this master with the token in --join-token-file. \
-                 Masters that have run in plain text start with --tls allow first"
-            ),
-            (None, None) => None,
+        let own = match self.folder.load()? {
+            Some(stored) => Some(Box::pin(self.rejoin(config, token, stored)).await),
+            None => Box::pin(self.first_certificate(config, token)).await?,
         };
-        if let Some(own) = own {
+        let Some(own) = own else {
+            return Ok(());
+        };
+        if own.is_valid(SystemTime::now()) {
             self.tls.replace(own.material())?;
             self.state().own = Some(own);
+            return Ok(());
+        }
+        // `keep` replaces it as soon as the local log, which holds the CA, has been read.
+        tracing::warn!("the stored certificate is expired or not valid yet; reissuing it");
+        if self.tls.mode() == Mode::Require {
+            self.tls.replace(Material {
+                authorities: own.authorities,
+                ..Material::default()
+            })?;
         }
         Ok(())
+    }
+
+    /// Joins again if there is an unused token. A token that fails never stops a master that has a
+    /// certificate.
+    async fn rejoin(&self, config: &MasterConfig, token: Option<AnyToken>, stored: Own) -> Own {
+        let token = match token {
+            Some(AnyToken::Join(it)) if self.folder.joined_with() != Some(it.id()) => it,
+            _ => return stored,
+        };
+        let joining = self.join(config, &token, Some(&stored));
+        let error = match tokio::time::timeout(REJOIN_TIMEOUT, joining).await {
+            Ok(Ok(own)) => return own,
+            Ok(Err(error)) => format!("{error:#}"),
+            Err(_) => "no other master answered".to_owned(),
+        };
+        tracing::warn!(
+            error,
+            "ignoring the join token; using the stored certificate"
+        );
+        stored
+    }
+
+    async fn first_certificate(
+        &mut self,
+        config: &MasterConfig,
+        token: Option<AnyToken>,
+    ) -> anyhow::Result<Option<Own>> {
+        let has_log = config.data_dir.join("raft").exists();
+        let can_reissue = has_log && (self.outside.is_some() || self.folder.unlock_key().exists());
+        let cluster = match token {
+            Some(AnyToken::Join(token)) if !can_reissue => {
+                return self.join(config, &token, None).await.map(Some);
+            }
+            Some(AnyToken::New(it)) if !can_reissue || it.until() > SystemTime::now() => it,
+            _ if self.tls.mode() != Mode::Require => return Ok(None),
+            _ if config.initial_members().len() == 1 => NewCluster::new(FORMING)?,
+            _ if can_reissue => return Ok(None),
+            _ => bail!(
+                "--tls is require, but this master has no certificate. For a new cluster run \
+                 `caprock token create --new-cluster` once, for an existing one `caprock token \
+                 create --role master`, and start this master with the token in \
+                 --join-token-file. Masters that ran without TLS start with --tls allow first"
+            ),
+        };
+        let own = cluster.certificate(self.member)?;
+        self.forming = Some(cluster);
+        Ok(Some(own))
     }
 
     async fn join(
         &self,
         config: &MasterConfig,
-        token: &caprock_identity::JoinToken,
+        token: &JoinToken,
         stored: Option<&Own>,
     ) -> anyhow::Result<Own> {
         let others = config.quorum.iter().filter(|(id, _)| **id != self.member);
         let others: Vec<String> = others.map(|(_, address)| address.clone()).collect();
-        if others.is_empty() {
-            bail!("a master joins with a token only if --quorum names the members that are there");
-        }
+        ensure!(
+            !others.is_empty(),
+            "to join with a token, --quorum must name the existing members"
+        );
         let applicant = Applicant {
             role: Role::Master,
             id: Some(self.member.to_string()),
-            names: self.names.clone(),
+            names: self.names(),
         };
         let request = match stored {
             Some(own) => Request::again(&own.certificate.key)?,
@@ -160,19 +208,24 @@ impl Identities {
         let own = Masters::join_when_there(&others, &applicant, proof, &request).await?;
         self.folder.store(&own)?;
         self.folder.note_token(&token.id())?;
+        self.state().is_from_leader = true;
         tracing::info!(member = self.member, "joined the cluster with a token");
         Ok(own)
     }
 
-    /// The id of a cluster that is formed with the join token.
+    /// The id of the cluster that the new-cluster token forms.
     pub fn new_cluster_id(&self) -> Option<String> {
         let forming = self.forming.as_ref()?;
         Some(forming.cluster())
     }
 
-    /// Whether the certificates of this cluster are its own.
+    /// Whether this master uses the cluster's own CA.
     pub fn are_managed(&self) -> bool {
         self.managed
+    }
+
+    fn names(&self) -> Vec<String> {
+        self.names.iter().cloned().collect()
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -180,33 +233,14 @@ impl Identities {
     }
 }
 
-/// What clients call a master or gateway: for those that check the names of hosts.
-pub(crate) fn names_of(address: &str, hostname: Option<&str>) -> Vec<String> {
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    let host = host.trim_matches(['[', ']']);
-    let own = crate::hostname::of_this_machine();
-    let named = ["localhost", "127.0.0.1", "::1", host, &own];
-    let mut names: Vec<String> = named.map(str::to_owned).to_vec();
-    names.extend(hostname.map(str::to_owned));
-    if let Ok(resolved) = address.to_socket_addrs() {
-        names.extend(resolved.map(|address| address.ip().to_string()));
-    }
-    names.retain(|name| is_host(name));
-    names.sort();
-    names.dedup();
-    names
+/// Whether the cluster's own CA issued this identity, rather than an external PKI.
+pub(crate) fn is_own(master: &Master, identity: &Identity) -> bool {
+    let registry = master.published.registry();
+    !registry.identities().authorities().is_empty()
+        && registry.cluster_id() == Some(identity.cluster())
 }
 
-fn is_host(name: &str) -> bool {
-    let sound = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
-    let unspecified = |ip: IpAddr| ip.is_unspecified();
-    match name.parse::<IpAddr>() {
-        Ok(ip) => !unspecified(ip),
-        Err(_) => !name.is_empty() && name.chars().all(sound),
-    }
-}
-
-/// Where a process with this data directory keeps its certificate.
+/// Where a process with this data directory stores its certificate.
 pub fn folder_in(data_dir: &Path) -> Folder {
     Folder::new(data_dir.join(FOLDER))
 }

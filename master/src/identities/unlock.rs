@@ -1,5 +1,5 @@
-//! The key that opens the authorities' private keys: from a file that operators hold outside, or
-//! one that each master keeps in its data directory and gives to the others.
+//! The unlock key, which encrypts the CA's private key. It comes from `--unlock-key-file`, or each
+//! master stores it in its data directory and shares it with the other masters.
 
 use caprock_identity::{Authority, IdentityError, Masters, UnlockKey};
 use caprock_proto::caprock::identity::UnlockKeyRequest;
@@ -27,8 +27,19 @@ impl Identities {
         }
     }
 
-    /// The key for a new authority: another one than before, since who has that shall not open it.
-    /// It is kept before anything is sealed with it, beside the old one, in case that stays in use.
+    /// The key that opens this sealed CA key, for a backup. `Ok(None)` if it is that of
+    /// `--unlock-key-file`, which never leaves this process.
+    pub(crate) fn key_for_backup(&self, sealed: &[u8]) -> Result<Option<UnlockKey>, IdentityError> {
+        let key = self
+            .unlock_keys()?
+            .into_iter()
+            .find(|key| key.open(sealed).is_ok());
+        let key = key.ok_or(IdentityError::OtherUnlockKey)?;
+        Ok((self.outside.as_ref() != Some(&key)).then_some(key))
+    }
+
+    /// The key for a new CA. It differs from the previous one, which may have been stolen. It is
+    /// stored before it is used, beside the previous one in case the rotation fails.
     pub(super) fn next_unlock_key(&self) -> Result<UnlockKey, IdentityError> {
         if let Some(key) = &self.outside {
             return Ok(key.clone());
@@ -97,8 +108,8 @@ impl Identities {
             }
         }
         let cause = match self.outside {
-            Some(_) => "--unlock-key-file holds another key than the authority was sealed with",
-            None => "no master gave this one the key of the authority",
+            Some(_) => "--unlock-key-file is not the key that the CA was sealed with",
+            None => "this master lacks the CA's unlock key and could not fetch it",
         };
         Err(IdentityError::Refused(format!("{cause} ({last})")))
     }
@@ -114,13 +125,16 @@ impl Identities {
     pub(super) fn forget_unlock_keys(&self) -> Result<(), IdentityError> {
         if self.outside.is_some() && !UnlockKey::load(&self.folder.unlock_key())?.is_empty() {
             self.keep_unlock_keys(Vec::new())?;
-            tracing::info!("the key of the authority is in --unlock-key-file only from now on");
+            tracing::info!("removed the stored unlock key in favour of --unlock-key-file");
         }
         Ok(())
     }
 }
 
-fn open(record: &AuthorityRecord, unlock: &UnlockKey) -> Result<Authority, IdentityError> {
+pub(super) fn open(
+    record: &AuthorityRecord,
+    unlock: &UnlockKey,
+) -> Result<Authority, IdentityError> {
     let AuthorityRecord {
         certificate,
         cross_certificate,

@@ -145,6 +145,7 @@ impl<'a> Session<'a> {
             }
             let wakeup = self.wait(leadership, requests).await;
             let now = clock::now();
+            self.jobs.set_wall_clock(now, clock::wall());
             let mut answers = Vec::new();
             if matches!(wakeup, Wakeup::Work(_)) || Instant::now() >= self.refresh_at {
                 self.refresh(now);

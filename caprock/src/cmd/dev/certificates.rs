@@ -73,6 +73,7 @@ async fn make_token(
         role: IdentityRole::Agent.into(),
         lifetime_ms: u64::try_from(LIFETIME.as_millis())?,
         uses: u32::try_from(agents.max(1))?,
+        ..CreateTokenRequest::default()
     };
     let answer = masters.ask_leader(&request, |mut client, request| async move {
         client.create_token(request).await

@@ -118,10 +118,11 @@ impl Jobs {
     }
 
     fn set_paused(&mut self, now: Millis, id: JobId, paused: bool) {
+        let wall = self.wall_time(now);
         let job = self.jobs.get_mut(&id);
         if let Some(job) = job.filter(|job| job.schedule.paused != paused) {
             job.schedule.paused = paused;
-            job.scheduled_to = job.scheduled_to.max(Some(now));
+            job.scheduled_to = job.scheduled_to.max(Some(wall));
             self.plan_start(id);
         }
     }

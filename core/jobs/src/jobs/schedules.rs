@@ -26,15 +26,16 @@ impl Jobs {
 
     /// Starts the schedules that are due. Several missed times lead to one run.
     pub(super) fn start_scheduled(&mut self, now: Millis) {
+        let wall = self.wall_time(now);
         while let Some((at, id)) = self.starts.first().copied()
-            && at <= now
+            && at <= wall
         {
             self.starts.pop_first();
             let started = self.start_run(now, id);
             let Some(job) = self.jobs.get_mut(&id) else {
                 continue;
             };
-            let due = timetable(job).and_then(|times| times.last_until(now));
+            let due = timetable(job).and_then(|times| times.last_until(wall));
             job.scheduled_to = Some(due.unwrap_or(at).max(at));
             job.schedule.skipped += u64::from(started.is_err());
             job.schedule.skip_reason = started.err().unwrap_or_default();

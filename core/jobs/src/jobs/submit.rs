@@ -84,6 +84,7 @@ impl Jobs {
                     false => Phase::Active,
                 },
                 after,
+                scheduled_to: spec.schedule.is_some().then_some(self.wall_time(now)),
                 ..Job::new(Arc::new(spec), now)
             });
         }

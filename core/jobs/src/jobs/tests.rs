@@ -131,6 +131,24 @@ fn a_schedule_starts_jobs_once_each_time_and_catches_up_once() {
 }
 
 #[test]
+fn a_schedule_follows_steps_of_the_wall_clock() {
+    let mut world = World::new(&[4]);
+    world.jobs.set_wall_clock(world.now, world.now);
+    let id = world.submit("tick", "ok 5", |spec| {
+        spec.schedule = Some("* * * * *".to_owned());
+    });
+    // The step forward adds one catch-up run; the step back must not stall the schedule.
+    for (offset, starts) in [(3_600, 3), (-3_600, 5)] {
+        let offset = DurationMs::from_secs(offset);
+        world.jobs.set_wall_clock(world.now, world.now + offset);
+        world.run(121);
+        assert_eq!(world.starts("tick"), starts);
+        let wait = world.jobs.jobs[&id].next_start.unwrap() - (world.now + offset);
+        assert!((0..=60_000).contains(&wait.0), "{wait}");
+    }
+}
+
+#[test]
 fn a_schedule_does_not_overlap_unless_it_may() {
     let mut world = World::new(&[4]);
     let every_minute = |spec: &mut Spec| spec.schedule = Some("* * * * *".to_owned());

@@ -29,6 +29,7 @@ pub(crate) fn create_token(id: &str, role: IdentityRole, uses: u32) -> Command {
         created_ms: 0,
         ends_ms: 3_600_000,
         uses,
+        ..JoinTokenRecord::default()
     };
     Command::CreateJoinToken(CreateJoinToken { token: Some(token) })
 }
