@@ -11,6 +11,7 @@ mod agent;
 mod agent_life;
 mod audit;
 mod bench;
+mod boundaries;
 mod certificate_lifecycle;
 mod certificates;
 mod cli;

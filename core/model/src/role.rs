@@ -9,6 +9,10 @@ text_newtype!(
 
 /// The role of resources that nobody has reserved.
 pub const ANY: &str = "*";
+/// Maximum length of a role name.
+const BYTES_MAX: usize = 4_096;
+/// Maximum number of path components in a role name.
+const LEVELS_MAX: usize = 64;
 
 impl Role {
     /// Whether this is `*`.
@@ -41,8 +45,28 @@ pub fn ancestors(role: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// Whether `name` may be a role (Mesos: src/common/roles.cpp).
+/// Checks a role name in a request: its size and its syntax.
 pub fn validate(name: &str) -> Result<(), String> {
+    validate_size(name)?;
+    validate_syntax(name)
+}
+
+/// Checks the size limits. Every ancestor of a role is a role too, so the memory that a role takes
+/// grows with the product of its length and its depth.
+pub fn validate_size(name: &str) -> Result<(), String> {
+    let (bytes, levels) = (name.len(), name.split('/').count());
+    if bytes <= BYTES_MAX && levels <= LEVELS_MAX {
+        return Ok(());
+    }
+    Err(format!(
+        "Role name has {bytes} bytes and {levels} levels; the maximum is {BYTES_MAX} bytes and \
+         {LEVELS_MAX} levels"
+    ))
+}
+
+/// Checks the syntax alone (Mesos: src/common/roles.cpp). Stored reservations are read with this
+/// check, because earlier releases had no size limits.
+pub fn validate_syntax(name: &str) -> Result<(), String> {
     if name == ANY {
         return Ok(());
     }
@@ -113,6 +137,16 @@ mod tests {
         }
         for name in ["a b", "a\tb", "a/b\x7f", "\n"] {
             assert!(validate(name).is_err(), "{name:?}");
+        }
+    }
+
+    #[test]
+    fn size_limits_apply_one_above_the_maximum() {
+        for (largest, suffix) in [(["a"; 64].join("/"), "/a"), ("a".repeat(4_096), "a")] {
+            assert_eq!(validate(&largest), Ok(()));
+            let larger = largest + suffix;
+            assert!(validate(&larger).unwrap_err().contains("the maximum is"));
+            assert_eq!(validate_syntax(&larger), Ok(()));
         }
     }
 

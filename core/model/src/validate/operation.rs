@@ -14,6 +14,7 @@ use crate::capabilities::{AgentCapabilities, Capabilities};
 use crate::framework::roles_of;
 use crate::operation::strip_volume;
 use crate::resources::{Resource, Resources, Scalar};
+use crate::role;
 
 /// Who asks for an operation, and where.
 #[derive(Debug, Clone, Copy)]
@@ -103,6 +104,11 @@ fn collected(entries: &[Resource]) -> Resources {
 }
 
 fn reserve(reserve: &operation::Reserve, asker: &Asker<'_>) -> Validity {
+    for proto in &reserve.resources {
+        role::validate_size(proto.role())?;
+        let mut reservations = proto.reservations.iter();
+        reservations.try_for_each(|reservation| role::validate_size(reservation.role()))?;
+    }
     let entries = listed(&reserve.resources)?;
     if !reserve.source.is_empty() {
         moved(&reserve.source, &entries)?;

@@ -130,7 +130,7 @@ fn reservations(proto: &Resource) -> Validity {
 }
 
 fn old_format(proto: &Resource) -> Validity {
-    role::validate(proto.role())?;
+    role::validate_syntax(proto.role())?;
     let Some(reservation) = &proto.reservation else {
         return Ok(());
     };
@@ -161,7 +161,7 @@ fn new_format(proto: &Resource) -> Validity {
         )?;
         let role = reservation.role.as_deref();
         let role = role.ok_or("'Resource.ReservationInfo.role' field must be set")?;
-        role::validate(role)?;
+        role::validate_syntax(role)?;
         ensure(
             role != role::ANY,
             "Invalid reservation: role \"*\" cannot be reserved",
