@@ -276,7 +276,7 @@ async fn the_next_leader_revokes_a_member_that_was_removed() -> Result<()> {
 /// The steps of docs/security.md.
 #[tokio::test]
 async fn a_released_cluster_moves_to_tls_while_a_task_runs() -> Result<()> {
-    let release = fixtures::releases()?.remove(0);
+    let release = fixtures::release("a58e68a");
     let dir = test_dir()?;
     fixtures::unpack(&release.join("masters.tar.gz"), dir.path())?;
     let members = fixtures::expected(&release)?["members"]

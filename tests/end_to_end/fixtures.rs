@@ -1,4 +1,4 @@
-//! Today's program goes on with what released versions have stored: see `caprock_tests::fixtures`.
+//! The current binary opens what released versions stored: see `caprock_tests::fixtures`.
 
 use std::path::Path;
 
@@ -6,9 +6,9 @@ use anyhow::{Context, Result, ensure};
 use caprock_proto::MesosMessage;
 use caprock_proto::mesos::v1::{FrameworkInfo, TaskState};
 use caprock_tests::cluster::{free_ports, test_dir};
-use caprock_tests::fixtures::{self, WORKER, WORKER_PORT};
+use caprock_tests::fixtures::{self, WORKER, WORKER_PORT, secure};
 use caprock_tests::operations::{ROLE, accept, launch, offer_with, volume};
-use caprock_tests::{Cluster, Framework};
+use caprock_tests::{Cluster, Framework, eventually};
 use serde_json::Value;
 
 fn compare(release: &Path, what: &str, old: &Value, new: &Value) -> Result<()> {
@@ -57,6 +57,57 @@ async fn a_cluster_of_a_released_version_goes_on() -> Result<()> {
 
         cluster.start_agent_at(WORKER_PORT, &[&format!("--attributes=name:{WORKER}")])?;
         tasks_come_to_their_ends(&cluster, &answers).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn jobs_certificates_and_audit_trail_of_a_release_survive_an_upgrade() -> Result<()> {
+    // The first release had none of them.
+    let first = fixtures::release("a58e68a");
+    for release in fixtures::releases()?
+        .iter()
+        .filter(|release| **release != first)
+    {
+        let expected: Value = serde_json::from_slice(&std::fs::read(release.join("secure.json"))?)?;
+        let dir = test_dir()?;
+        fixtures::unpack(&release.join("secure.tar.gz"), dir.path())?;
+        let member = fixtures::read_directory(&dir.path().join("master-1"))?;
+        compare(release, "the member", &expected["member"], &member)?;
+        let snapshot = fixtures::read_snapshot(&release.join("secure.snapshot"))?;
+        compare(release, "the snapshot", &expected["snapshot"], &snapshot)?;
+
+        let mut cluster = secure::start_master(dir, free_ports(1)?[0])?;
+        let (old, mut new) = (&expected["report"], secure::report(&cluster).await?);
+        // The running master may already have appended to these lists.
+        for list in ["audit", "certificates"] {
+            let old = old[list].as_array().context(list)?;
+            let is_kept = |entry: &Value| {
+                old.iter()
+                    .any(|old| fixtures::missing(old, entry).is_empty())
+            };
+            new[list].as_array_mut().context(list)?.retain(is_kept);
+        }
+        compare(release, "the report", old, &new)?;
+
+        // The agent's certificate and the CA still work, and so do the jobs.
+        let before = secure::running_tasks(&cluster, "web", 2, &[]).await;
+        cluster.start_agent_at(secure::AGENT_PORT, &["--tls=require"])?;
+        secure::running_tasks(&cluster, "web", 2, &before).await;
+        let token = secure::run(&cluster, &["token", "create", "--role=agent"]).await;
+        let token = format!("--join-token={token}");
+        cluster.start_agent(&["--tls=require", &token])?;
+        eventually("a second agent", async || {
+            let agents = secure::query(&cluster, &["agents"]).await?;
+            ensure!(
+                agents.as_array().is_some_and(|agents| agents.len() == 2),
+                "{agents}"
+            );
+            Ok(())
+        })
+        .await;
+        secure::run(&cluster, &["job", "cancel", "queued"]).await;
+        secure::run(&cluster, &["job", "wait", "blocked"]).await;
     }
     Ok(())
 }

@@ -8,6 +8,9 @@
 //! | `expected.json` | what the version itself reads there, and answered |
 //!
 //! `script/make-fixtures` makes them; `end_to_end/fixtures.rs` opens them with today's program.
+//! Releases that have jobs and certificates also have the files of [`secure`].
+
+pub mod secure;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -50,11 +53,19 @@ const PATHS: [&str; 8] = [
     "/maintenance/status",
 ];
 
-/// The folder of each release.
+/// Returns the directory of the release with this commit.
+pub fn release(commit: &str) -> PathBuf {
+    root().join(commit)
+}
+
+fn root() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures")
+}
+
+/// Returns the directory of each release.
 pub fn releases() -> Result<Vec<PathBuf>> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures");
     let mut found = Vec::new();
-    for entry in std::fs::read_dir(root)? {
+    for entry in std::fs::read_dir(root())? {
         found.push(entry?.path());
     }
     found.sort();

@@ -17,6 +17,7 @@
 
 mod executor;
 mod frameworks;
+mod secure;
 
 use std::path::{Path, PathBuf};
 
@@ -42,7 +43,10 @@ async fn main() -> Result<()> {
     let argument = std::env::args().nth(1);
     match argument.context("usage: caprock-make-fixtures FOLDER")? {
         word if word == "executor" => executor::run().await,
-        folder => Box::pin(make(Path::new(&folder))).await,
+        folder => {
+            Box::pin(make(Path::new(&folder))).await?;
+            Box::pin(secure::make(Path::new(&folder))).await
+        }
     }
 }
 
