@@ -175,8 +175,8 @@ pub struct SubmitFlags {
     /// User to run as; defaults to the current user
     #[arg(long)]
     pub user: Option<String>,
-    /// CPUs of each task
-    #[arg(long, requires = "command")]
+    /// CPUs per task, such as 2, 0.5 or 500m
+    #[arg(long, requires = "command", value_parser = caprock_jobs::spec::parse_cpus)]
     pub cpus: Option<f64>,
     /// Memory of each task, such as 512 (MB) or 2GB
     #[arg(long, requires = "command", value_parser = Megabytes::parse)]

@@ -323,14 +323,14 @@ mod tests {
             ),
             (
                 |spec| spec.schedule = Some("x".to_owned()),
-                "schedule: 'x' is no time",
+                "schedule: invalid cron expression 'x'",
             ),
             (
                 |spec| {
                     spec.schedule = Some("@daily".to_owned());
                     spec.time_zone = Some("Mars".to_owned());
                 },
-                "time_zone: 'Mars' is no time zone",
+                "time_zone: 'Mars' is not a known time zone",
             ),
             (
                 |spec| {

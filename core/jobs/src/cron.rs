@@ -1,11 +1,12 @@
-//! Times as in a crontab, in a time zone.
+//! Cron expressions in a time zone.
 
 use caprock_model::Millis;
 use chrono::{DateTime, Utc};
 use chrono_tz::Tz;
 use croner::Cron;
+use croner::parser::{CronParser, FixedTimeRule};
 
-/// When a scheduled job starts.
+/// The times at which a scheduled job starts.
 #[derive(Clone, Debug)]
 pub(crate) struct Timetable {
     pattern: Cron,
@@ -13,34 +14,42 @@ pub(crate) struct Timetable {
 }
 
 impl Timetable {
-    /// Reads five fields of a crontab (six with seconds), or `@daily` and the like.
+    /// Parses five crontab fields, six with leading seconds, or a name such as `@daily`.
+    ///
+    /// A schedule that runs in every hour keeps its interval across a daylight saving change. Any
+    /// other schedule follows the wall clock: a skipped time runs right after the change, and a
+    /// repeated time runs once.
     pub fn parse(pattern: &str, zone: Option<&str>) -> Result<Self, String> {
         let zone = zone.unwrap_or("UTC");
         let zone = zone.parse::<Tz>().map_err(|_| {
             format!(
-                "'{zone}' is no time zone: write one as in Europe/Berlin, or leave it out for UTC"
+                "'{zone}' is not a known time zone: write a name such as Europe/Berlin, or omit it \
+                 for UTC"
             )
         })?;
-        let parsed = pattern.parse::<Cron>().map_err(|error| {
-            format!(
-                "'{pattern}' is no time as in a crontab ({error}): write five fields, minute hour \
-                 day month weekday, such as '0 3 * * *' for 03:00 every day"
-            )
-        })?;
+        let parse = |rule| {
+            let parser = CronParser::builder().sloppy_ranges(true);
+            let parsed = parser.fixed_time_rule(rule).build().parse(pattern);
+            parsed.map_err(|_| invalid(pattern))
+        };
+        let mut cron = parse(FixedTimeRule::All)?;
+        if (0..24).all(|hour| cron.pattern.hour_match(hour).unwrap_or(false)) {
+            cron = parse(FixedTimeRule::SingleValue)?;
+        }
         Ok(Self {
-            pattern: parsed,
+            pattern: cron,
             zone,
         })
     }
 
-    /// The first time after this one; none if there is none any more.
+    /// Returns the first start after `time`, if there is one.
     pub fn after(&self, time: Millis) -> Option<Millis> {
         let time = self.moment(time)?;
         let next = self.pattern.find_next_occurrence(&time, false).ok()?;
         Some(Millis(next.timestamp_millis()))
     }
 
-    /// The last time that is not after this one.
+    /// Returns the last start at or before `time`.
     pub fn last_until(&self, time: Millis) -> Option<Millis> {
         let time = self.moment(time)?;
         let last = self.pattern.find_previous_occurrence(&time, true).ok()?;
@@ -53,6 +62,39 @@ impl Timetable {
     }
 }
 
+fn invalid(pattern: &str) -> String {
+    let remedy = match pattern.trim_start() {
+        text if text.starts_with("TZ=") || text.starts_with("CRON_TZ=") => {
+            "write the zone in the field 'time_zone'"
+        }
+        text if text.starts_with("@every") => "write an interval as a step, such as '*/5 * * * *'",
+        _ => {
+            "write five fields, minute (0-59), hour (0-23), day (1-31), month (1-12) and weekday \
+             (0-7), such as '0 3 * * *' for 03:00 every day"
+        }
+    };
+    format!("invalid cron expression '{pattern}': {remedy}")
+}
+
+/// Explains a valid schedule that probably does not mean what its author expects.
+pub fn schedule_warning(pattern: &str) -> Option<String> {
+    let fields: Vec<&str> = pattern.split_whitespace().collect();
+    if Timetable::parse(pattern, None)
+        .ok()?
+        .after(Millis(0))
+        .is_none()
+    {
+        return Some(format!("the schedule '{pattern}' never matches a date"));
+    }
+    (fields.len() == 6).then(|| {
+        format!(
+            "the schedule '{pattern}' has six fields, so the first is the second of the minute. \
+             If the last is a year, as in Nomad, write '{}'",
+            fields[..5].join(" ")
+        )
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -61,40 +103,95 @@ mod tests {
         Millis(text.parse::<DateTime<Utc>>().unwrap().timestamp_millis())
     }
 
-    #[test]
-    fn times_come_in_order_and_in_their_zone() {
-        let daily = Timetable::parse("0 3 * * *", Some("Europe/Berlin")).unwrap();
-        assert_eq!(
-            daily.after(at("2026-01-10T01:30:00Z")),
-            Some(at("2026-01-10T02:00:00Z"))
-        );
-        assert_eq!(
-            daily.after(at("2026-07-10T01:00:00Z")),
-            Some(at("2026-07-11T01:00:00Z")),
-            "not the same time again, and summer time"
-        );
-        assert_eq!(
-            daily.last_until(at("2026-01-10T02:00:00Z")),
-            Some(at("2026-01-10T02:00:00Z"))
-        );
-        let hourly = Timetable::parse("@hourly", None).unwrap();
-        assert_eq!(
-            hourly.after(at("2026-01-01T00:59:59Z")),
-            Some(at("2026-01-01T01:00:00Z"))
-        );
+    /// Returns the next starts as UTC times of day, and checks that a backward search agrees.
+    fn starts(pattern: &str, zone: &str, from: &str, count: usize) -> String {
+        let timetable = Timetable::parse(pattern, Some(zone)).unwrap();
+        let times = std::iter::successors(Some(at(from)), |time| timetable.after(*time));
+        let times = times.skip(1).take(count).map(|time| {
+            assert_eq!(
+                timetable.last_until(Millis(time.0 + 5)),
+                Some(time),
+                "{pattern}"
+            );
+            let minutes = time.0 / 60_000;
+            format!("{:02}:{:02}", minutes / 60 % 24, minutes % 60)
+        });
+        times.collect::<Vec<_>>().join(" ")
     }
 
     #[test]
-    fn mistakes_say_how_it_is_written() {
-        let error = Timetable::parse("every day", None).unwrap_err();
-        assert!(error.contains("five fields"), "{error}");
-        let error = Timetable::parse("0 3 * * *", Some("Berlin")).unwrap_err();
-        assert!(error.contains("Europe/Berlin"), "{error}");
+    fn starts_follow_the_time_zone() {
+        let berlin = |from| starts("0 3 * * *", "Europe/Berlin", from, 1);
+        assert_eq!(berlin("2026-01-10T01:30:00Z"), "02:00");
+        assert_eq!(berlin("2026-07-10T01:00:00Z"), "01:00");
     }
 
     #[test]
-    fn a_time_that_never_comes_is_none() {
-        let never = Timetable::parse("0 0 30 2 *", None).unwrap();
-        assert_eq!(never.after(at("2026-01-01T00:00:00Z")), None);
+    fn forms_of_other_schedulers_are_accepted() {
+        for (pattern, expected) in [
+            ("0/15 * * * *", "00:15 00:30"),
+            ("20 1/6 * * *", "01:20 07:20"),
+            ("@hourly", "01:00 02:00"),
+            ("@midnight", "00:00 00:00"),
+            ("0 0 12 ? * MON-FRI", "12:00 12:00"),
+        ] {
+            assert_eq!(starts(pattern, "UTC", "2026-01-01T00:00:00Z", 2), expected);
+        }
+    }
+
+    #[test]
+    fn time_skipped_by_daylight_saving_runs_right_after_the_change() {
+        // At 01:00 UTC the clocks in Berlin jump from 02:00 to 03:00.
+        for (pattern, expected) in [
+            ("30 2 * * *", "01:00 00:30"),
+            ("30 2,14 * * *", "01:00 12:30"),
+            ("15 */2 * * *", "01:00 02:15"),
+            ("*/20 2 * * *", "01:00 00:00"),
+            ("45 * * * *", "00:45 01:45"),
+        ] {
+            let found = starts(pattern, "Europe/Berlin", "2026-03-29T00:30:00Z", 2);
+            assert_eq!(found, expected, "{pattern}");
+        }
+        // In Santiago the change skips midnight.
+        let found = starts("@daily", "America/Santiago", "2026-09-05T12:00:00Z", 2);
+        assert_eq!(found, "04:00 03:00");
+    }
+
+    #[test]
+    fn time_repeated_by_daylight_saving_runs_once() {
+        // At 01:00 UTC the clocks in Berlin go back from 03:00 to 02:00.
+        for (pattern, expected) in [
+            ("30 2 * * *", "00:30 01:30 01:30"),
+            ("30 2,14 * * *", "00:30 13:30 01:30"),
+            ("15 */2 * * *", "00:15 03:15 05:15"),
+            ("45 * * * *", "00:45 01:45 02:45"),
+            ("*/30 * * * *", "00:30 01:00 01:30"),
+        ] {
+            let found = starts(pattern, "Europe/Berlin", "2026-10-25T00:00:00Z", 3);
+            assert_eq!(found, expected, "{pattern}");
+        }
+    }
+
+    #[test]
+    fn errors_say_what_to_write() {
+        for (pattern, zone, remedy) in [
+            ("every day", None, "five fields"),
+            ("60 * * * *", None, "minute (0-59)"),
+            ("*/0 * * * *", None, "five fields"),
+            ("@every 5m", None, "*/5"),
+            ("CRON_TZ=UTC 0 3 * * *", None, "time_zone"),
+            ("0 3 * * *", Some("Berlin"), "Europe/Berlin"),
+        ] {
+            let error = Timetable::parse(pattern, zone).unwrap_err();
+            assert!(error.contains(remedy), "{error}");
+        }
+    }
+
+    #[test]
+    fn surprising_schedules_get_a_warning() {
+        let warning = schedule_warning("15 4 * * * *").unwrap();
+        assert!(warning.ends_with("write '15 4 * * *'"), "{warning}");
+        assert!(schedule_warning("0 0 30 2 *").unwrap().contains("never"));
+        assert_eq!(schedule_warning("15 4 * * *"), None);
     }
 }

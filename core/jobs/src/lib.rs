@@ -35,6 +35,7 @@ mod task;
 pub mod view;
 
 pub use check::{Problem, check};
+pub use cron::schedule_warning;
 pub use job::{JobId, Phase};
 pub use jobs::{Action, Effects, Jobs, KnownTask, Record, Refusal, RestoreError, Submission};
 pub use queue::{Order, Rules};

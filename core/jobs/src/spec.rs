@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::de::Deserializer;
 
-use crate::fields::number;
-pub use crate::fields::{Megabytes, Span};
+use crate::fields::{self, number};
+pub use crate::fields::{Megabytes, Span, parse_cpus};
 pub use crate::options::{Fetch, Port};
 
 /// A job as it is submitted.
@@ -14,15 +14,15 @@ pub struct Spec {
     /// By which it can be called instead of by its number.
     pub name: String,
     /// A shell command. If it is empty, the entrypoint of the image runs.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "fields::command")]
     pub command: String,
     /// Name of a container image, as `docker pull` takes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image: Option<String>,
     /// Who runs it on the agents.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "fields::text")]
     pub user: String,
-    #[serde(default = "default_cpus", deserialize_with = "number")]
+    #[serde(default = "default_cpus", deserialize_with = "fields::cpus")]
     pub cpus: f64,
     #[serde(default = "default_mem")]
     pub mem: Megabytes,
@@ -45,11 +45,14 @@ pub struct Spec {
     #[serde(default = "one", deserialize_with = "number")]
     pub count: u32,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(deserialize_with = "fields::environment")]
     pub env: BTreeMap<String, String>,
     /// URIs that are fetched into the sandbox first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(deserialize_with = "fields::one_or_many")]
     pub fetch: Vec<Fetch>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(deserialize_with = "fields::environment")]
     pub labels: BTreeMap<String, String>,
     /// Higher ones are first.
     #[serde(
@@ -79,6 +82,7 @@ pub struct Spec {
     pub lost_after: Option<Span>,
     /// Jobs that have to succeed before it starts; `NAME:any` has only to end.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(deserialize_with = "fields::one_or_many")]
     pub after: Vec<String>,
     /// Starts it again and again, at the times of this line of a crontab.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -91,9 +95,11 @@ pub struct Spec {
     pub overlap: bool,
     /// It never ends: its tasks are replaced when they do.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "fields::section")]
     pub service: Option<Service>,
     /// Arguments for the entrypoint of the image.
     #[serde(default, skip_serializing_if = "is_default")]
+    #[serde(deserialize_with = "fields::one_or_many")]
     pub args: Vec<String>,
     /// Additional ports, available as `$PORT_NAME`.
     #[serde(default, skip_serializing_if = "is_default")]
@@ -110,6 +116,7 @@ pub struct Spec {
     pub max_running: u32,
     /// Conditions that an agent has to meet, such as `rack == r1`.
     #[serde(default, skip_serializing_if = "is_default")]
+    #[serde(deserialize_with = "fields::one_or_many")]
     pub constraints: Vec<String>,
     /// The agent attribute over whose values the tasks are distributed evenly.
     #[serde(default, skip_serializing_if = "is_default")]

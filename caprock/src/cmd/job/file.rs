@@ -1,4 +1,6 @@
-//! Files with jobs: YAML, and so JSON. Mistakes are shown with their line and how to mend them.
+//! Job files in YAML or JSON. An error names the file, the line and a remedy.
+
+mod yaml;
 
 use std::io::ErrorKind;
 use std::path::Path;
@@ -10,7 +12,7 @@ use caprock_jobs::{Spec, check};
 use serde::{Deserialize, Deserializer};
 use serde_saphyr::Spanned;
 
-/// A job, and the fields that no job has.
+/// A job and its unknown fields.
 struct Found {
     spec: Spec,
     unknown: Vec<String>,
@@ -23,14 +25,16 @@ impl<'de> Deserialize<'de> for Found {
     }
 }
 
-/// Reads the jobs of a file. Those that name no user run as this one.
+/// Reads the jobs of a file. A job without a `user` field runs as `user`.
 pub fn read(path: &Path, user: &str) -> anyhow::Result<Vec<Spec>> {
     let (file, name) = match path.as_os_str() == "-" {
         true => (Path::new("/dev/stdin"), "standard input".to_owned()),
         false => (path, path.display().to_string()),
     };
     let text = source::read_file(file).map_err(|error| match error.kind() {
-        ErrorKind::NotFound => anyhow!("{error}; a command stands behind --command"),
+        ErrorKind::NotFound => {
+            anyhow!("{error}; to submit a command instead of a file, use --command")
+        }
         _ => error.into(),
     })?;
     parse(&text, user).map_err(|error| anyhow!("{name}{error}"))
@@ -38,28 +42,10 @@ pub fn read(path: &Path, user: &str) -> anyhow::Result<Vec<Spec>> {
 
 /// Errors begin with `:LINE: `.
 fn parse(text: &str, user: &str) -> anyhow::Result<Vec<Spec>> {
-    let found = match is_list(text) {
-        true => serde_saphyr::from_str::<Vec<Spanned<Found>>>(text),
-        false => serde_saphyr::from_multiple::<Spanned<Found>>(text),
-    };
-    let found = found.map_err(|error| {
-        let line = error.location().map_or(1, |location| location.line());
-        let reason = error.original_error().to_string();
-        let place = usize::try_from(line).unwrap_or(1).saturating_sub(1);
-        let found = text.lines().nth(place).unwrap_or_default().trim();
-        let reason = match without_place(&reason) {
-            reason if reason.contains("deserialize null") => "there is no value",
-            reason => reason,
-        };
-        // The usual cause, which the parser's words hide well.
-        let cure = match reason.contains("mapping values are not allowed") {
-            true => "; a text with ': ' in it is written in quotes, or in lines below 'command: |'",
-            false => "",
-        };
-        anyhow!(":{line}: {reason} in '{found}'{cure}")
-    })?;
+    let found = yaml::parse::<Found>(text)
+        .map_err(|mistake| anyhow!(":{}: {}", mistake.line, mistake.text))?;
     if found.is_empty() {
-        bail!(": there is no job in it");
+        bail!(": the file contains no job");
     }
     let mut specs = Vec::new();
     for Spanned {
@@ -82,23 +68,7 @@ fn parse(text: &str, user: &str) -> anyhow::Result<Vec<Spec>> {
     Ok(specs)
 }
 
-/// Whether the file is one list of jobs.
-fn is_list(text: &str) -> bool {
-    let lines = text.lines().map(str::trim_start);
-    let mut lines = lines.filter(|line| {
-        !line.is_empty() && !line.starts_with(['#', '%']) && line.trim_end() != "---"
-    });
-    let first = lines.next().unwrap_or_default();
-    first.starts_with('[') || first == "-" || first.starts_with("- ")
-}
-
-/// The parser's messages say the place again, in words of their own.
-fn without_place(reason: &str) -> &str {
-    let first = reason.lines().next().unwrap_or_default();
-    first.split(" at line ").next().unwrap_or(first)
-}
-
-/// The line of a field such as `service.health.http`, in the job that begins at this line.
+/// Finds a field such as `service.health.http` in the job that starts at line `begins`.
 fn line_of(text: &str, begins: usize, field: &str) -> usize {
     let name = field.rsplit('.').next().unwrap_or(field);
     let lines = text.lines().enumerate().skip(begins.saturating_sub(1));
@@ -134,50 +104,93 @@ mod tests {
         assert_eq!(count("{\"name\": \"a\", \"command\": \"x\"}"), 1);
     }
 
-    #[test]
-    fn what_people_write_without_quotes_is_text_where_text_belongs() {
-        let text = "name: a\ncommand: x\nenv:\n  PORT: 8080\n  DEBUG: true\n  VERSION: 1.10\n";
-        let spec = &parse(text, "me").unwrap()[0];
-        let values: Vec<&str> = spec.env.values().map(String::as_str).collect();
-        assert_eq!(values, ["true", "8080", "1.10"]);
-        assert_eq!(spec.user, "me");
+    fn job(fields: &str) -> Spec {
+        let text = format!("name: a\n{fields}\n");
+        parse(&text, "me").unwrap().remove(0)
     }
 
     #[test]
-    fn mistakes_have_their_line_and_a_cure() {
-        for (text, expected) in [
-            (
-                "name: a\ncommand: x\ncpu: 2\n",
-                ":3: there is no field 'cpu': did you mean 'cpus'?",
-            ),
-            (
-                "name: a\ncommand: x\n\ncpus: 0\n",
-                ":4: cpus: 0 is too little",
-            ),
-            ("name: a\ncommand: x\ntime_limit: 90\n", ":3: "),
-            (
-                "name: a\ncommand: x\ncount: many\n",
-                ":3: 'many' is no number",
-            ),
-            ("name:\ncommand: x\n", ":1: there is no value in 'name:'"),
-            (
-                "name: a\ncommand: echo \"a: b\"\n",
-                ":2: mapping values are not allowed in this context in 'command: echo \"a: b\"'; a",
-            ),
-            ("name: a\n", ":1: missing field"),
-            (
-                "- name: a\n  command: x\n- name: b\n  command: x\n  mem: 0\n",
-                ":5: mem: 0",
-            ),
-            (
-                "name: a\ncommand: x\nservice:\n  health:\n    htpp: /\n",
-                ":5: there is no field",
-            ),
-            ("", ": there is no job in it"),
+    fn unquoted_values_stay_as_written() {
+        let spec = job("command: x\nenv:\n  A: 8080\n  B: true\n  C: 1.10\n  D:\n  E: ~\n  F: no");
+        let values: Vec<&str> = spec.env.values().map(String::as_str).collect();
+        assert_eq!(values, ["8080", "true", "1.10", "", "~", "no"]);
+        assert_eq!(spec.user, "me");
+        assert_eq!(job("command: x\nuser: null").user, "me");
+        assert_eq!(job("# é\ncommand: yes # comment").command, "yes");
+        assert_eq!(job("command: [ls, ~, 010, no]").command, "ls '~' 010 no");
+        assert_eq!(job("command: true\nafter: 17").after, ["17"]);
+        let second = parse("name: a\ncommand: on\n---\nname: b\ncommand: yes\n", "me").unwrap();
+        assert_eq!(second[1].command, "yes");
+    }
+
+    #[test]
+    fn alternative_forms_give_the_same_job() {
+        for (written, canonical) in [
+            ("cpus: 500m\nmem: 1Gi", "cpus: 0.5\nmem: 1024"),
+            ("time_limit: 01:30:00", "time_limit: 90m"),
+            ("after: b\nfetch: /a.tgz", "after: [b]\nfetch: [/a.tgz]"),
+            ("env:\n  - A=b", "env: {A: b}"),
+            ("env:\nafter:\nlabels:", ""),
+            ("service: true", "service: {}"),
         ] {
-            let error = parse(text, "me").unwrap_err().to_string();
-            assert!(error.starts_with(expected), "{text}\n{error}");
-            assert_eq!(error.lines().count(), 1, "{error}");
+            let [written, canonical] =
+                [written, canonical].map(|f| job(&format!("command: x\n{f}")));
+            assert_eq!(written, canonical);
         }
+    }
+
+    #[test]
+    fn file_may_fill_the_whole_queue() {
+        let documents = (0..10_000).map(|n| format!("name: j{n}\ncommand: x\n---\n"));
+        assert_eq!(
+            parse(&documents.collect::<String>(), "me").unwrap().len(),
+            10_000
+        );
+        let merged: String = (0..500)
+            .map(|n| format!("- {{<<: *base, name: j{n}}}\n"))
+            .collect();
+        let text = format!("- &base {{name: a, command: yes}}\n{merged}");
+        assert_eq!(parse(&text, "me").unwrap()[500].command, "yes");
+    }
+
+    #[test]
+    fn errors_name_the_line_and_a_remedy() {
+        let mut wrong = Vec::new();
+        for (fields, line, remedy) in [
+            ("command: x\ncpu: 2", 3, "did you mean 'cpus'?"),
+            ("command: x\n\ncpus: 0", 4, "cpus: "),
+            ("command: x\ntime_limit: 90", 3, "such as 90s"),
+            ("command: x\ncount: many", 3, "write a whole number"),
+            ("command: x\noverlap: maybe", 3, "write true or false"),
+            ("command: x\ncommand: y", 3, "set twice"),
+            ("command: echo \"a: b\"", 2, "contains ': ' in quotes"),
+            ("command: [ -f x ]", 2, "the whole command in quotes"),
+            ("command: x\nschedule: */5 * * * *", 3, "in quotes"),
+            ("command: x\nschedule: @daily", 3, "in quotes"),
+            ("command: x\nimage: [a]", 3, "expected a single value"),
+            ("command: x\nenv:\n\tA: b", 4, "instead of tabs"),
+            (
+                "command: x\nservice:\n  health:\n    htpp: /",
+                5,
+                "did you mean 'http'?",
+            ),
+            (
+                "command: x\n---\nname: b\ncommand: x\ncount: -1",
+                6,
+                "whole number",
+            ),
+        ] {
+            let error = parse(&format!("name: a\n{fields}\n"), "me")
+                .unwrap_err()
+                .to_string();
+            let is_right = error.starts_with(&format!(":{line}: ")) && error.contains(remedy);
+            if !is_right || error.lines().count() != 1 {
+                wrong.push(error);
+            }
+        }
+        assert_eq!(wrong, [""; 0]);
+        let error = |text| parse(text, "me").unwrap_err().to_string();
+        assert!(error("command: x\n").starts_with(":1: the job has no 'name'"));
+        assert_eq!(error(""), ": the file contains no job");
     }
 }

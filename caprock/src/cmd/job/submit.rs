@@ -5,7 +5,7 @@ use std::process::ExitCode;
 
 use anyhow::bail;
 use caprock_jobs::spec::{Health, Service};
-use caprock_jobs::{Spec, check};
+use caprock_jobs::{Spec, check, schedule_warning};
 use http::Method;
 use serde::Deserialize;
 
@@ -37,6 +37,11 @@ pub fn run(flags: &SubmitFlags) -> anyhow::Result<ExitCode> {
             specs
         }
     };
+    for spec in &specs {
+        if let Some(warning) = spec.schedule.as_deref().and_then(schedule_warning) {
+            eprintln!("warning: job '{}': {}", spec.name, output::visible_lines(&warning));
+        }
+    }
     if flags.dry_run {
         output::print_one(&specs)?;
         return Ok(ExitCode::SUCCESS);

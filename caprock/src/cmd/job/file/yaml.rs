@@ -1,0 +1,152 @@
+//! The YAML parser, configured for job files, with its errors reworded to name a remedy.
+
+use std::collections::BTreeSet;
+
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use serde_saphyr::{Error, Spanned};
+
+/// A mistake in a file.
+#[derive(Debug)]
+pub struct Mistake {
+    pub line: usize,
+    pub text: String,
+}
+
+/// Parses one job, a list of jobs, or documents separated by `---`.
+pub fn parse<T: DeserializeOwned>(text: &str) -> Result<Vec<Spanned<T>>, Mistake> {
+    documents(&quote_literals(text)).map_err(|error| explain(text, &error))
+}
+
+fn documents<T: DeserializeOwned>(text: &str) -> Result<Vec<T>, Box<Error>> {
+    let options = serde_saphyr::options! {
+        // Empty values and `~` in `env` and in argument lists are text.
+        null_as_string: true,
+        // The defaults are lower than the limits of the job queue.
+        budget: serde_saphyr::budget! {
+            max_documents: 100_000,
+            max_merge_keys: 100_000,
+            max_nodes: 5_000_000,
+            max_events: 10_000_000,
+            enforce_alias_anchor_ratio: false,
+        },
+    };
+    match is_list(text) {
+        true => serde_saphyr::from_str_with_options(text, options),
+        false => serde_saphyr::from_multiple_with_options(text, options),
+    }
+    .map_err(Box::new)
+}
+
+/// Returns whether the file is one list of jobs.
+fn is_list(text: &str) -> bool {
+    let lines = text.lines().map(str::trim_start);
+    let mut lines = lines.filter(|line| {
+        !line.is_empty() && !line.starts_with(['#', '%']) && line.trim_end() != "---"
+    });
+    let first = lines.next().unwrap_or_default();
+    first.starts_with('[') || first == "-" || first.starts_with("- ")
+}
+
+/// The fields that take a string or a list. YAML has to guess their type.
+#[derive(Deserialize)]
+struct Untyped {
+    command: Option<Spanned<Value>>,
+    after: Option<Spanned<Value>>,
+    fetch: Option<Spanned<Value>>,
+}
+
+/// Puts quotes around the values that YAML would read as booleans or numbers, so that the command
+/// `yes` does not become `true`. Line numbers do not change.
+fn quote_literals(text: &str) -> String {
+    // The typed pass reports a file that cannot be parsed.
+    let jobs = documents::<Untyped>(text).unwrap_or_default();
+    let values = jobs
+        .iter()
+        .flat_map(|job| [&job.command, &job.after, &job.fetch]);
+    let literals = values.flatten();
+    let literals = literals.filter(|one| one.value.is_boolean() || one.value.is_number());
+    let ranges = literals.filter_map(|literal| {
+        let span = literal.defined.span();
+        let start = usize::try_from(span.byte_offset()?).ok()?;
+        Some([start, start + usize::try_from(span.byte_len()?).ok()?])
+    });
+    let (mut quoted, mut copied) = (String::with_capacity(text.len()), 0);
+    for position in ranges.flatten().collect::<BTreeSet<usize>>() {
+        let Some(part) = text.get(copied..position) else {
+            return text.to_owned();
+        };
+        quoted.extend([part, "\""]);
+        copied = position;
+    }
+    quoted + &text[copied..]
+}
+
+fn explain(text: &str, error: &Error) -> Mistake {
+    let line = error.location().map_or(1, |location| location.line());
+    let line = usize::try_from(line).unwrap_or(1).max(1);
+    let source = text.lines().nth(line - 1).unwrap_or_default();
+    let error = error.original_error();
+    let message = error.to_string();
+    let message = message.lines().next().unwrap_or_default();
+    // The parser repeats the location.
+    let message = message.split(" at line ").next().unwrap_or(message);
+    let reason = match error {
+        Error::SerdeMissingField { field, .. } => {
+            let text = format!("the job has no '{field}': add a line '{field}: ...'");
+            return Mistake { line, text };
+        }
+        Error::Budget { .. } => {
+            let text = "the file is too large or too deeply nested: split it".to_owned();
+            return Mistake { line, text };
+        }
+        Error::DuplicateMappingKey { .. } => {
+            "this field is set twice: remove one, or write '---' between two jobs".to_owned()
+        }
+        Error::MultipleDocuments { .. } => {
+            "a list of jobs must be the only document: remove the '---' lines".to_owned()
+        }
+        Error::InvalidScalar { ty: "boolean", .. } => "write true or false".to_owned(),
+        Error::Unexpected { expected, .. } => wrong_shape(expected).to_owned(),
+        Error::Message { .. } | Error::SerdeInvalidType { .. } => {
+            match message
+                .strip_prefix("invalid type: ")
+                .and_then(|m| m.split_once(", expected "))
+            {
+                Some((_, expected)) => format!("expected {expected}"),
+                None => message.to_owned(),
+            }
+        }
+        _ => format!("invalid YAML: {}", syntax_remedy(source)),
+    };
+    let source: String = source.trim().chars().take(120).collect();
+    let text = format!("{reason} (in '{source}')");
+    Mistake { line, text }
+}
+
+fn wrong_shape(expected: &str) -> &'static str {
+    match expected {
+        text if text.contains("mapping") => {
+            "expected fields written as 'name: value', one per line"
+        }
+        text if text.contains("sequence") => "expected a list such as [first, second]",
+        _ => "expected a single value: write it in quotes if it contains brackets or ': '",
+    }
+}
+
+/// Guesses the cause of a syntax error from the line that contains it.
+fn syntax_remedy(line: &str) -> &'static str {
+    let indentation = &line[..line.len() - line.trim_start().len()];
+    let value = line.split_once(": ").map_or("", |(_, value)| value.trim());
+    if indentation.contains('\t') {
+        "write spaces instead of tabs to indent"
+    } else if value.starts_with(['*', '@', '`', '%', '&', '!']) {
+        "write a value that starts with this character in quotes"
+    } else if value.contains(": ") || value.ends_with(':') {
+        "write a value that contains ': ' in quotes, or on the lines below 'command: |'"
+    } else {
+        "check the indentation, brackets and quotes here and on the line above, and write a value \
+         with special characters in quotes"
+    }
+}

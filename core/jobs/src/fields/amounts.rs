@@ -1,0 +1,171 @@
+//! Numbers and amounts of resources: `3`, `500m`, `512`, `2Gi`.
+
+use std::fmt;
+use std::str::FromStr;
+
+use serde::de::{Deserialize, Deserializer, Error, Visitor};
+use serde::{Serialize, Serializer};
+
+/// Passes a number or a string to a parser as text.
+struct Scalar<T> {
+    expected: &'static str,
+    parse: fn(&str) -> Result<T, String>,
+}
+
+impl<T> Visitor<'_> for Scalar<T> {
+    type Value = T;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.expected)
+    }
+
+    fn visit_str<E: Error>(self, text: &str) -> Result<T, E> {
+        (self.parse)(text.trim()).map_err(E::custom)
+    }
+
+    fn visit_u64<E: Error>(self, number: u64) -> Result<T, E> {
+        self.visit_str(&number.to_string())
+    }
+
+    fn visit_i64<E: Error>(self, number: i64) -> Result<T, E> {
+        self.visit_str(&number.to_string())
+    }
+
+    fn visit_f64<E: Error>(self, number: f64) -> Result<T, E> {
+        self.visit_str(&number.to_string())
+    }
+}
+
+/// Deserializes a whole number, with or without quotes.
+pub(crate) fn number<'de, D, T>(deserializer: D) -> Result<T, D::Error>
+where
+    D: Deserializer<'de>,
+    T: FromStr,
+{
+    deserializer.deserialize_any(Scalar {
+        expected: "a whole number, such as 3",
+        parse: |text| {
+            let invalid = |_| format!("invalid number '{text}': write a whole number, such as 3");
+            text.parse().map_err(invalid)
+        },
+    })
+}
+
+/// Parses a number of CPUs: `2`, `0.5`, or millicores as in Kubernetes (`500m`).
+///
+/// # Errors
+/// The text has none of these forms.
+pub fn parse_cpus(text: &str) -> Result<f64, String> {
+    let cpus = match text.trim().strip_suffix('m') {
+        Some(millicores) => millicores.trim().parse().map(|milli: f64| milli / 1000.0),
+        None => text.trim().parse(),
+    };
+    cpus.map_err(|_| format!("invalid number of CPUs '{text}': write it such as 2, 0.5 or 500m"))
+}
+
+/// Deserializes a number of CPUs; see [`parse_cpus`].
+pub(crate) fn cpus<'de, D: Deserializer<'de>>(deserializer: D) -> Result<f64, D::Error> {
+    deserializer.deserialize_any(Scalar {
+        expected: "a number of CPUs, such as 2, 0.5 or 500m",
+        parse: parse_cpus,
+    })
+}
+
+/// An amount of memory or disk space in MB. As in Mesos, an MB has 1,048,576 bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, PartialOrd)]
+pub struct Megabytes(pub f64);
+
+impl Megabytes {
+    /// Parses `512` (MB), `512MB`, `512Mi`, `2G` and `1.5 GiB`. All units are powers of 1024.
+    ///
+    /// # Errors
+    /// The text has none of these forms.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        let lower = text.trim().to_ascii_lowercase();
+        let (number, unit) = lower.split_at(lower.find(char::is_alphabetic).unwrap_or(lower.len()));
+        let factor = match unit {
+            "k" | "kb" | "ki" | "kib" => Some(1.0 / 1024.0),
+            "m" | "mb" | "mi" | "mib" | "" => Some(1.0),
+            "g" | "gb" | "gi" | "gib" => Some(1024.0),
+            "t" | "tb" | "ti" | "tib" => Some(1024.0 * 1024.0),
+            _ => None,
+        };
+        match (number.trim().parse::<f64>(), factor) {
+            (Ok(number), Some(factor)) if number >= 0.0 => Ok(Self(number * factor)),
+            _ => Err(format!(
+                "invalid amount '{text}': write a number of MB, or a number with a unit, such as \
+                 512Mi or 2GB"
+            )),
+        }
+    }
+}
+
+impl Serialize for Megabytes {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_f64(self.0)
+    }
+}
+
+impl<'de> Deserialize<'de> for Megabytes {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_any(Scalar {
+            expected: "an amount such as 512 (MB) or 2GB",
+            parse: Self::parse,
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn numbers_may_be_quoted_and_must_fit_their_field() {
+        fn read<T: FromStr>(text: &str) -> Result<T, String> {
+            let mut deserializer = serde_json::Deserializer::from_str(text);
+            number(&mut deserializer).map_err(|error| error.to_string())
+        }
+        assert_eq!(read::<u32>("\"5\""), Ok(5));
+        assert_eq!(read::<u32>("2.0"), Ok(2));
+        assert_eq!(read::<i32>("-3"), Ok(-3));
+        for text in ["-1", "1.5", "\"many\"", "true", "4294967296"] {
+            assert!(read::<u32>(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn cpus_accept_millicores() {
+        assert_eq!(
+            ["500m", "0.5", "2"].map(parse_cpus),
+            [Ok(0.5), Ok(0.5), Ok(2.0)]
+        );
+        for text in ["0,5", "500M", "500MHz", "m", ""] {
+            assert!(parse_cpus(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn megabytes_are_numbers_or_have_a_unit() {
+        for (text, mb) in [
+            ("512", 512.0),
+            ("1.5", 1.5),
+            ("\"512 MB\"", 512.0),
+            ("\"512Mi\"", 512.0),
+            ("\"1Gi\"", 1024.0),
+            ("\"2GB\"", 2048.0),
+        ] {
+            let read: Megabytes = serde_json::from_str(text).unwrap();
+            assert_eq!(read.0, mb, "{text}");
+        }
+        for text in [
+            "\"much\"",
+            "\"2 parsecs\"",
+            "\"\"",
+            "\"-1\"",
+            "\"1,024\"",
+            "true",
+        ] {
+            assert!(serde_json::from_str::<Megabytes>(text).is_err(), "{text}");
+        }
+    }
+}
