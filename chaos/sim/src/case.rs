@@ -4,6 +4,7 @@
 use std::fmt;
 
 use crate::fault::{self, Fault};
+use crate::jobs::{self, Request};
 use crate::operator::{self, Operation};
 use crate::pace::Pace;
 use crate::rng::Rng;
@@ -30,6 +31,8 @@ pub struct Case {
     pub trouble: i64,
     pub faults: Vec<Planned<Fault>>,
     pub operations: Vec<Planned<Operation>>,
+    /// The requests to the job runner. Without any, the runner is not started.
+    pub job_requests: Vec<Planned<Request>>,
     /// A member writes a snapshot every so many entries.
     pub snapshot_every: usize,
 }
@@ -40,6 +43,7 @@ pub struct Cut {
     /// The faults to keep, by number; all if none is said.
     pub faults: Option<Vec<usize>>,
     pub operations: Option<Vec<usize>>,
+    pub job_requests: Option<Vec<usize>>,
     pub frameworks: Option<Vec<usize>>,
     pub agents: Option<usize>,
     pub trouble: Option<i64>,
@@ -68,10 +72,12 @@ impl Case {
             trouble,
             faults: Vec::new(),
             operations: Vec::new(),
+            job_requests: Vec::new(),
             snapshot_every,
         };
         case.faults = fault::plan(&case, &mut Rng::new(seed, 2));
         case.operations = operator::plan(&case, &mut Rng::new(seed, 3));
+        case.job_requests = jobs::plan(&case, &mut Rng::new(seed, 20));
         case
     }
 
@@ -83,6 +89,9 @@ impl Case {
         if let Some(keep) = &cut.operations {
             self.operations.retain(|one| keep.contains(&one.number));
         }
+        if let Some(keep) = &cut.job_requests {
+            self.job_requests.retain(|one| keep.contains(&one.number));
+        }
         if let Some(keep) = &cut.frameworks {
             self.frameworks.retain(|number| keep.contains(number));
         }
@@ -93,6 +102,7 @@ impl Case {
             self.trouble = trouble;
             self.faults.retain(|fault| fault.at <= trouble);
             self.operations.retain(|one| one.at <= trouble);
+            self.job_requests.retain(|one| one.at <= trouble);
         }
         self
     }
@@ -112,6 +122,7 @@ impl fmt::Display for Cut {
         let lists = [
             ("faults", &self.faults),
             ("operations", &self.operations),
+            ("job-requests", &self.job_requests),
             ("frameworks", &self.frameworks),
         ];
         for (name, numbers) in lists {

@@ -106,6 +106,13 @@ pub enum Event {
         framework: usize,
         life: u32,
     },
+    /// The job runner of a leader has input, or a timer is due.
+    RunnerActs {
+        member: usize,
+        life: u32,
+    },
+    /// The user of the job runner sends or repeats a request.
+    UserActs,
     /// An operation of the plan, at its nth attempt.
     Operate {
         number: usize,

@@ -12,7 +12,7 @@
 //! ```
 //!
 //! Reading order: `case` and `fault` are what a seed means; `world` is the loop; `event`
-//! lists what can happen in it; `quorum` and `member`, `agent`, `framework` and
+//! lists what can happen in it; `quorum` and `member`, `agent`, `framework`, `jobs` and
 //! `operator` are who takes part, with the `certificates` of agents; `network` and `node` are
 //! between them; `oracle` judges; `run` and `shrink` are about many runs, and `mutants` about the
 //! judges themselves.
@@ -29,6 +29,7 @@ pub mod certificates;
 pub mod event;
 pub mod fault;
 pub mod framework;
+pub mod jobs;
 pub mod member;
 #[cfg(feature = "fault-injection")]
 pub mod mutants;

@@ -12,6 +12,7 @@ use caprock_proto::mesos::v1::{Address, MasterInfo};
 use caprock_registry::{LogIndex, Outcome, Registry};
 
 use crate::event::Event;
+use crate::jobs::Runner;
 use crate::network::{End, Payload, PipeId};
 use crate::node::{Node, Process};
 use crate::oracle::property;
@@ -26,6 +27,8 @@ pub struct Member {
     pub present: bool,
     pub leader: Leader,
     pub registry: Registry,
+    /// The job runner, while this member leads.
+    pub runner: Option<Box<Runner>>,
     /// Length of the log as far as it is applied.
     pub applied: usize,
     /// Length of the log as far as it is on disk.
@@ -54,6 +57,7 @@ impl Member {
             present: true,
             leader,
             registry,
+            runner: None,
             applied: 0,
             stored: 0,
             snapshot: None,
@@ -77,6 +81,7 @@ impl Member {
     /// Everything in memory is gone.
     pub fn forget(&mut self) {
         self.office = None;
+        self.runner = None;
         self.waiting.clear();
         self.answered_at = 0;
         self.timers.clear();
@@ -121,6 +126,7 @@ impl World {
                 self.observe_applied(member, index, &entry, &outcome);
                 self.log_applied(member, index, outcome);
             }
+            self.runner_sees_entry(member);
             self.snapshot_if_due(member);
         }
     }
@@ -174,11 +180,13 @@ impl World {
             let session = AgentSessionId(pipe);
             self.step_member(member, Input::AgentConnected { session, hello });
         }
+        self.start_runner(member);
         self.observe_office(member);
     }
 
     /// All streams and requests end; the sessions of agents stay.
     pub fn leave_office(&mut self, member: usize) {
+        self.members[member].runner = None;
         self.step_member(member, Input::Deposed);
         self.members[member].office = None;
         self.members[member].waiting.clear();
@@ -276,6 +284,7 @@ impl World {
         state.leader.step(&state.registry, now, input, &mut out);
         self.stats.steps += 1;
         self.observe_step(member, &out);
+        self.runner_receives(member, &out);
         for effect in out {
             self.note(|| format!("member {member} -> {effect:?}"));
             match effect {

@@ -30,6 +30,7 @@ pub fn shrink(seed: u64, limit: usize) -> Option<Shrunk> {
     let best = Cut {
         faults: Some(whole.faults.iter().map(|one| one.number).collect()),
         operations: Some(whole.operations.iter().map(|one| one.number).collect()),
+        job_requests: Some(whole.job_requests.iter().map(|one| one.number).collect()),
         frameworks: Some(whole.frameworks.clone()),
         agents: Some(whole.agents),
         trouble: Some(whole.trouble),
@@ -46,6 +47,7 @@ pub fn shrink(seed: u64, limit: usize) -> Option<Shrunk> {
         search.shorten();
         search.thin(|cut| &mut cut.faults);
         search.thin(|cut| &mut cut.operations);
+        search.thin(|cut| &mut cut.job_requests);
         search.thin(|cut| &mut cut.frameworks);
         search.fewer_agents();
         if search.best == before || search.runs >= search.limit {

@@ -9,6 +9,7 @@ use crate::agent::AgentHost;
 use crate::case::Case;
 use crate::event::Event;
 use crate::framework::Framework;
+use crate::jobs::User;
 use crate::member::Member;
 use crate::network::{End, Network, Payload, PipeId};
 use crate::node::{Clock, Node, Process};
@@ -32,6 +33,7 @@ pub struct Rngs {
     pub agents: Rng,
     pub frameworks: Rng,
     pub faults: Rng,
+    pub jobs: Rng,
 }
 
 /// What a run was like.
@@ -59,6 +61,7 @@ pub struct World {
     pub members: Vec<Member>,
     pub agents: Vec<AgentHost>,
     pub frameworks: Vec<Framework>,
+    pub user: User,
     pub requests: BTreeMap<RequestId, Request>,
     next_id: u64,
     /// Nothing goes wrong any more.
@@ -81,6 +84,7 @@ impl World {
             agents: Rng::new(seed, 7),
             frameworks: Rng::new(seed, 8),
             faults: Rng::new(seed, 9),
+            jobs: Rng::new(seed, 21),
         };
         let mut process = |skew: i64| Process::running(Clock::ahead_by(setup.between(-skew, skew)));
         let member = |number: usize, process| {
@@ -111,6 +115,7 @@ impl World {
             members,
             agents,
             frameworks,
+            user: User::default(),
             requests: BTreeMap::new(),
             next_id: 0,
             quiet: false,
@@ -128,6 +133,7 @@ impl World {
         self.begin();
         self.run_until(START + self.case.trouble);
         self.calm_down();
+        self.settle_jobs();
         let end = self.now + self.case.pace.quiet();
         self.run_until(end);
         // Certificates are renewed for ever, so an entry may be on its way at any moment.
@@ -157,6 +163,7 @@ impl World {
             let life = 0;
             self.after(tick / 5, Event::SchedulerActs { framework, life });
         }
+        self.request_jobs(self.case.job_requests.clone());
         for fault in &self.case.faults {
             let number = fault.number;
             self.queue.add(START + fault.at, Event::Fault { number });
@@ -168,7 +175,7 @@ impl World {
         }
     }
 
-    fn run_until(&mut self, end: i64) {
+    pub fn run_until(&mut self, end: i64) {
         while self.violation.is_none() {
             let Some((at, event)) = self.queue.pop_until(end) else {
                 break;
@@ -227,6 +234,7 @@ impl World {
             E::Stored { member, .. }
             | E::Apply { member, .. }
             | E::Answer { member, .. }
+            | E::RunnerActs { member, .. }
             | E::Depose { member, .. } => Node::Member(*member),
             E::Wake { node, .. } => *node,
             E::Arrive { pipe, to, .. } | E::Suspect { pipe, end: to } => {
@@ -331,6 +339,8 @@ impl World {
                 connection,
                 event,
             } => self.executor_hears(agent, &container, connection, event.map(|event| *event)),
+            E::RunnerActs { member, life } => self.runner_acts(member, life),
+            E::UserActs => self.user_acts(),
             E::Operate { number, attempt } => self.operate(number, attempt),
             E::Fault { number } => self.begin_fault(number),
             E::Restart { node, life } => self.restart(node, life),

@@ -29,6 +29,7 @@ mod jobs;
 mod options;
 pub mod queue;
 mod record;
+pub mod registry;
 pub mod simulation;
 pub mod spec;
 mod task;

@@ -13,7 +13,6 @@
 mod access;
 mod actions;
 pub(crate) mod http;
-mod registry;
 mod session;
 
 use std::panic::AssertUnwindSafe;

@@ -5,20 +5,18 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use caprock_http::clock;
+use caprock_jobs::registry::{self, AgentTracker};
 use caprock_jobs::{Jobs, Record, RestoreError};
 use caprock_leader::{Caller, Reply, SubscribeError};
 use caprock_model::{FrameworkId, Millis};
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::{AuditRecord, JobRecord, WriteJobs};
-use caprock_proto::mesos::v1::FrameworkInfo;
-use caprock_proto::mesos::v1::framework_info::{Capability, capability};
 use caprock_proto::mesos::v1::scheduler::{Event, call, event};
 use caprock_raft_store::{Leadership, ProposeError};
 use caprock_registry::Outcome;
 use futures::future::join_all;
 use tokio::sync::{mpsc, watch};
 
-use super::registry::{self, AgentTracker};
 use super::{Answer, Work};
 use crate::context::Master;
 use crate::driver::{Answer as CallAnswer, EventStream};
@@ -31,8 +29,6 @@ const RECONCILE_INTERVAL: Duration = Duration::from_secs(60);
 const AGENT_INTERVAL: Duration = Duration::from_secs(1);
 /// The delay after a failed subscription.
 const SUBSCRIBE_PAUSE: Duration = Duration::from_secs(5);
-/// A new leader subscribes immediately, so this only expires if the runner stays disabled.
-const FAILOVER_TIMEOUT_SECONDS: f64 = 7.0 * 24.0 * 3600.0;
 /// The runner's role, for quota and weights.
 pub(super) const ROLE: &str = "jobs";
 /// The registry revision from which members know schema 2 of the job records.
@@ -289,7 +285,11 @@ impl<'a> Session<'a> {
 
     async fn subscribe(&mut self) {
         let framework_id = self.jobs.framework_id();
-        let info = self.framework_info(&framework_id);
+        let user = match self.master.config.root_submissions {
+            true => "root",
+            false => "nobody",
+        };
+        let info = registry::framework_info(&framework_id, user, role(self.master));
         let subscribe = call::Subscribe {
             framework_info: info,
             ..call::Subscribe::default()
@@ -326,34 +326,6 @@ impl<'a> Session<'a> {
             tracing::warn!(error = text, "job runner cannot subscribe");
             self.jobs
                 .set_trouble(format!("the job runner cannot subscribe: {text}"));
-        }
-    }
-
-    fn framework_info(&self, id: &str) -> FrameworkInfo {
-        let config = &self.master.config;
-        let capabilities = [
-            capability::Type::MultiRole,
-            capability::Type::PartitionAware,
-            capability::Type::ReservationRefinement,
-            capability::Type::GpuResources,
-        ];
-        let capability = |kind: capability::Type| Capability {
-            r#type: Some(kind as i32),
-        };
-        FrameworkInfo {
-            // Each task sets its own user.
-            user: match config.root_submissions {
-                true => "root",
-                false => "nobody",
-            }
-            .to_owned(),
-            name: "jobs".to_owned(),
-            id: Some(id.into()),
-            roles: vec![role(self.master).to_owned()],
-            failover_timeout: Some(FAILOVER_TIMEOUT_SECONDS),
-            checkpoint: Some(true),
-            capabilities: capabilities.map(capability).to_vec(),
-            ..FrameworkInfo::default()
         }
     }
 

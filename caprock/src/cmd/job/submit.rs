@@ -39,7 +39,11 @@ pub fn run(flags: &SubmitFlags) -> anyhow::Result<ExitCode> {
     };
     for spec in &specs {
         if let Some(warning) = spec.schedule.as_deref().and_then(schedule_warning) {
-            eprintln!("warning: job '{}': {}", spec.name, output::visible_lines(&warning));
+            eprintln!(
+                "warning: job '{}': {}",
+                spec.name,
+                output::visible_lines(&warning)
+            );
         }
     }
     if flags.dry_run {

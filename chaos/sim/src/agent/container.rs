@@ -6,6 +6,7 @@ use caprock_model::ContainerId;
 
 use super::executor::Executor;
 use crate::event::{Change, Event};
+use crate::jobs::Program;
 use crate::world::World;
 
 /// A process tree.
@@ -14,6 +15,7 @@ pub struct Container {
     pub framework: String,
     /// The task that it runs, unless it is a custom executor's.
     pub task: Option<String>,
+    pub command: String,
     pub pid: u32,
     pub state: State,
     pub executor: Option<Executor>,
@@ -29,6 +31,11 @@ pub enum State {
 }
 
 impl Container {
+    /// Returns how its command behaves, if it belongs to a job.
+    pub fn program(&self) -> Option<Program> {
+        Program::of(&self.command)
+    }
+
     pub fn is_alive(&self) -> bool {
         matches!(self.state, State::Starting | State::Running)
     }
@@ -50,6 +57,7 @@ impl World {
         let container = Container {
             framework: spec.framework_id.clone(),
             task: spec.task_id.clone(),
+            command: spec.command.value().to_owned(),
             pid: 1000 + self.fresh() as u32,
             state: State::Starting,
             executor,
@@ -80,6 +88,7 @@ impl World {
             (State::Starting, Change::Starts) => {
                 container.state = State::Running;
                 let (pid, task) = (container.pid, container.task.clone());
+                let program = container.program();
                 let started = Input::ContainerStarted {
                     container: id.clone(),
                     pid,
@@ -87,10 +96,15 @@ impl World {
                 };
                 self.tell_of_container(agent, started);
                 match task {
+                    Some(_) if program == Some(Program::Serves) => {}
                     Some(_) => {
                         let tick = self.case.pace.tick();
                         let life = self.rngs.agents.between(tick / 10, tick * 30);
-                        let status = if self.rngs.agents.chance(20) { 256 } else { 0 };
+                        let fails = match program {
+                            Some(program) => program == Program::Fails,
+                            None => self.rngs.agents.chance(20),
+                        };
+                        let status = if fails { 256 } else { 0 };
                         self.change_container(agent, id, life, Change::Ends(status));
                     }
                     None => self.executor_acts(agent, id),
@@ -112,6 +126,11 @@ impl World {
             return;
         }
         container.state = State::Ended(status);
+        if let Some(task) = container.task.clone().filter(|_| status == 0) {
+            self.oracles
+                .jobs
+                .note_success(&task, &self.agents[agent].id);
+        }
         self.note(|| format!("agent {agent}: container {id} ends with {status}"));
         let input = Input::ContainerExited {
             container: id.clone(),
@@ -135,6 +154,10 @@ impl World {
     }
 
     pub fn signal(&mut self, agent: usize, id: &ContainerId, signal: Signal) {
+        let container = self.agents[agent].containers.get(id);
+        if let Some(task) = container.and_then(|container| container.task.as_deref()) {
+            self.oracles.jobs.note_signal(task);
+        }
         let (delay, status) = match signal {
             Signal::Kill => (self.rngs.agents.between(0, 10), 9),
             // Some do not listen.

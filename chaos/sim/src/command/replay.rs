@@ -30,6 +30,9 @@ struct CutArgs {
     /// Numbers of the operators' deeds to keep, or none
     #[arg(long, value_name = "NUMBERS")]
     operations: Option<String>,
+    /// Numbers of the job requests to keep, or none
+    #[arg(long, value_name = "NUMBERS")]
+    job_requests: Option<String>,
     /// Numbers of the frameworks to keep, or none
     #[arg(long, value_name = "NUMBERS")]
     frameworks: Option<String>,
@@ -59,6 +62,7 @@ impl CutArgs {
         Ok(Cut {
             faults: list(&self.faults)?,
             operations: list(&self.operations)?,
+            job_requests: list(&self.job_requests)?,
             frameworks: list(&self.frameworks)?,
             agents: self.agents,
             trouble: self.trouble,

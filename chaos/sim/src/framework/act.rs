@@ -23,6 +23,10 @@ impl World {
                 self.subscribe(number);
             }
         } else if self.quiet {
+            // Jobs that are still to run need the resources that this framework hoards.
+            while self.user.needs_offers && !self.frameworks[number].offers.is_empty() {
+                self.decline(number);
+            }
             self.wind_up(number);
         } else {
             self.do_something(number);

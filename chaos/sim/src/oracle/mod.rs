@@ -8,6 +8,7 @@ mod digests;
 mod end;
 mod harm;
 mod health;
+mod jobs;
 mod launches;
 mod offers;
 mod once;
@@ -37,6 +38,7 @@ pub mod property {
     pub const DEADLINES: &str = "deadlines";
     pub const DIGESTS: &str = "digests";
     pub const HEALTH: &str = "health";
+    pub const JOBS: &str = "jobs";
     pub const LAUNCHES: &str = "launches";
     pub const LIVENESS: &str = "liveness";
     pub const OFFERS: &str = "offers";
@@ -67,6 +69,7 @@ pub struct Oracles {
     answers: answers::Answers,
     digests: digests::Digests,
     pub harm: harm::Harm,
+    pub jobs: jobs::JobHistory,
     once: once::Once,
     pub terms: terms::Terms,
     pub updates: updates::Updates,
@@ -191,6 +194,7 @@ impl World {
     pub fn observe_start(&mut self, agent: usize, spec: &LaunchSpec) {
         if let Some(task) = &spec.task_id {
             self.observe_task_start(agent, &spec.framework_id, task);
+            self.judge_job_start(task);
         }
     }
 }

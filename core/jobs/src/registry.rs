@@ -1,20 +1,48 @@
-//! Describes the runner's tasks, the agents and the quota from the registry.
+//! The runner as a framework: its description, and its tasks, agents and quota in the registry.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use caprock_jobs::cluster::{self, Host, HostState, Quota};
-use caprock_jobs::{Jobs, KnownTask};
 use caprock_leader::LeaderView;
 use caprock_model::role::is_within;
 use caprock_model::task::is_terminal;
 use caprock_model::{AgentId, FrameworkId, Millis, Quantities, Resources, Role};
-use caprock_proto::mesos::v1::{TaskState, TaskStatus};
+use caprock_proto::mesos::v1::framework_info::{Capability, capability};
+use caprock_proto::mesos::v1::{FrameworkInfo, TaskState, TaskStatus};
 use caprock_registry::{Agent, Registry, Task};
+
+use crate::cluster::{self, Host, HostState, Quota};
+use crate::{Jobs, KnownTask};
+
+/// A new leader subscribes immediately, so this only expires if the runner stays disabled.
+const FAILOVER_TIMEOUT_SECONDS: f64 = 7.0 * 24.0 * 3600.0;
+
+/// Returns the description with which the runner subscribes. Each task sets its own user.
+pub fn framework_info(id: &str, user: &str, role: &str) -> FrameworkInfo {
+    let capabilities = [
+        capability::Type::MultiRole,
+        capability::Type::PartitionAware,
+        capability::Type::ReservationRefinement,
+        capability::Type::GpuResources,
+    ];
+    let capability = |kind: capability::Type| Capability {
+        r#type: Some(kind as i32),
+    };
+    FrameworkInfo {
+        user: user.to_owned(),
+        name: "jobs".to_owned(),
+        id: Some(id.into()),
+        roles: vec![role.to_owned()],
+        failover_timeout: Some(FAILOVER_TIMEOUT_SECONDS),
+        checkpoint: Some(true),
+        capabilities: capabilities.map(capability).to_vec(),
+        ..FrameworkInfo::default()
+    }
+}
 
 /// All tasks of the framework that the registry remembers. A task whose terminal status has not
 /// been forwarded yet counts as live, because the runner will still receive that status.
-pub(super) fn tasks_of(registry: &Registry, framework: &FrameworkId) -> Vec<KnownTask> {
+pub fn tasks_of(registry: &Registry, framework: &FrameworkId) -> Vec<KnownTask> {
     let Some(framework) = registry.framework(framework) else {
         return Vec::new();
     };
@@ -28,7 +56,7 @@ pub(super) fn tasks_of(registry: &Registry, framework: &FrameworkId) -> Vec<Know
         let last = task.statuses.last();
         KnownTask {
             info: Arc::new(task.info.whole()),
-            agent: caprock_jobs::job::Agent {
+            agent: crate::job::Agent {
                 id: task.agent_id.to_string(),
                 address: agent.map_or_else(String::new, |agent| agent.address.to_string()),
             },
@@ -56,8 +84,8 @@ pub(super) fn tasks_of(registry: &Registry, framework: &FrameworkId) -> Vec<Know
 }
 
 /// Remembers what the runner was told about each agent, so that only changes are described again.
-#[derive(Default)]
-pub(super) struct AgentTracker {
+#[derive(Debug, Default)]
+pub struct AgentTracker {
     known: BTreeMap<AgentId, (Arc<Agent>, Option<Millis>)>,
 }
 

@@ -1,0 +1,8 @@
+//! The job runner in the simulated cluster: the real `caprock_jobs::Jobs` in each leader, and a
+//! user who submits dependency graphs, updates services and cancels jobs.
+
+mod runner;
+mod user;
+
+pub use runner::Runner;
+pub use user::{Program, Request, User, plan};

@@ -1,0 +1,310 @@
+//! The shell around `Jobs`, modelled on the one in the master. Each step writes its records, then
+//! answers the user, then makes its calls, and the next step waits until the calls are answered.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use caprock_jobs::registry::{self, AgentTracker};
+use caprock_jobs::{JobId, Jobs, Refusal};
+use caprock_leader::{Caller, Effect, Input, Reply, RequestId, SessionId};
+use caprock_model::Millis;
+use caprock_proto::caprock::registry::entry::Command;
+use caprock_proto::caprock::registry::{JobRecord, WriteJobs};
+use caprock_proto::mesos::v1::scheduler::{self, Call, call, event};
+
+use super::Request;
+use crate::case::Planned;
+use crate::event::Event;
+use crate::oracle::property;
+use crate::world::World;
+
+const ROLE: &str = "jobs";
+
+/// The job runner of one leader.
+#[derive(Debug)]
+pub struct Runner {
+    pub jobs: Jobs,
+    agents: AgentTracker,
+    /// The session that is open, or is being opened.
+    session: Option<SessionId>,
+    is_subscribed: bool,
+    events: VecDeque<Arc<scheduler::Event>>,
+    request: Option<Planned<Request>>,
+    write: Option<Write>,
+    /// The calls that the leader has not answered yet.
+    calls: BTreeSet<RequestId>,
+    /// When to subscribe or to reconcile next, in the time of the world.
+    due_at: i64,
+    wake_at: Option<i64>,
+}
+
+/// The effects of a step that wait until its records are applied.
+#[derive(Debug)]
+struct Write {
+    log_length: usize,
+    answer: Option<(usize, Result<Vec<JobId>, Refusal>)>,
+    calls: Vec<Call>,
+}
+
+impl World {
+    /// Restores the runner from the member's registry.
+    pub fn start_runner(&mut self, member: usize) {
+        if self.case.job_requests.is_empty() {
+            return;
+        }
+        let state = &mut self.members[member];
+        let records = state.registry.job_records();
+        let records = records.map(|(key, value)| (key, &value[..]));
+        let jobs = match Jobs::restore(state.process.clock.read(self.now), records) {
+            Ok(jobs) => jobs,
+            Err(error) => return self.fail(property::JOBS, error.to_string()),
+        };
+        state.runner = Some(Box::new(Runner {
+            jobs,
+            agents: AgentTracker::default(),
+            session: None,
+            is_subscribed: false,
+            events: VecDeque::new(),
+            request: None,
+            write: None,
+            calls: BTreeSet::new(),
+            due_at: self.now,
+            wake_at: None,
+        }));
+        self.wake_runner(member, self.now);
+    }
+
+    /// Hands a request of the user to a member's runner, if it has one.
+    pub fn send_to_runner(&mut self, member: usize, request: Planned<Request>) {
+        if let Some(runner) = &mut self.members[member].runner
+            && runner
+                .write
+                .as_ref()
+                .is_none_or(|write| write.answer.is_none())
+        {
+            runner.request = Some(request);
+            self.wake_runner(member, self.now);
+        }
+    }
+
+    /// Passes the runner its share of the effects of a leader's step.
+    pub fn runner_receives(&mut self, member: usize, effects: &[Effect]) {
+        let Some(runner) = &mut self.members[member].runner else {
+            return;
+        };
+        let mut has_news = false;
+        for effect in effects {
+            match effect {
+                Effect::Reply { request, reply } if runner.calls.remove(request) => match reply {
+                    Reply::Accepted | Reply::Ok => {}
+                    reply if reply.session().is_some() => {}
+                    _ if runner.is_subscribed => runner.due_at = self.now,
+                    _ => runner.session = None,
+                },
+                Effect::Event { session, event } if runner.session == Some(*session) => {
+                    runner.events.push_back(Arc::clone(event));
+                }
+                Effect::Close(session) if runner.session == Some(*session) => {
+                    (runner.session, runner.is_subscribed) = (None, false);
+                    runner.events.clear();
+                }
+                _ => continue,
+            }
+            has_news = true;
+        }
+        if has_news {
+            let delay = self.rngs.jobs.between(0, 3);
+            self.wake_runner(member, self.now + delay);
+        }
+    }
+
+    /// Resumes a runner that waits for the log.
+    pub fn runner_sees_entry(&mut self, member: usize) {
+        let runner = self.members[member].runner.as_ref();
+        if runner.is_some_and(|runner| runner.write.is_some()) {
+            self.wake_runner(member, self.now);
+        }
+    }
+
+    fn wake_runner(&mut self, member: usize, at: i64) {
+        let state = &mut self.members[member];
+        if let Some(runner) = &mut state.runner
+            && runner.wake_at.is_none_or(|armed| at < armed)
+        {
+            runner.wake_at = Some(at);
+            let life = state.process.life;
+            self.at(at, Event::RunnerActs { member, life });
+        }
+    }
+
+    /// Takes the runner's next step, unless it waits for the log or for answers.
+    pub fn runner_acts(&mut self, member: usize, life: u32) {
+        let is_in_office = self.is_in_office(member);
+        let state = &mut self.members[member];
+        let Some(runner) = state.runner.as_mut().filter(|_| state.process.lives(life)) else {
+            return;
+        };
+        if runner.wake_at.take_if(|at| *at <= self.now).is_none() || !runner.calls.is_empty() {
+            return;
+        }
+        if let Some(write) = &runner.write {
+            // A deposed leader's write never completes.
+            if is_in_office && state.applied >= write.log_length {
+                self.complete_write(member);
+            }
+            return;
+        }
+        let now = state.process.clock.read(self.now);
+        let is_due = runner.due_at <= self.now;
+        if runner.session.is_none() && is_due {
+            return self.subscribe_runner(member);
+        }
+        let cluster = (&state.registry, &state.leader.view());
+        runner.agents.refresh(&mut runner.jobs, cluster, ROLE, now);
+        let is_new = runner.session.is_some() && !runner.is_subscribed;
+        if is_new {
+            runner.is_subscribed = true;
+            runner.jobs.subscribed();
+        }
+        let mut answer = None;
+        if is_new || is_due {
+            runner.due_at = self.now + (100 * self.case.pace.tick()).min(60_000);
+            let framework = runner.jobs.framework_id().into();
+            runner
+                .jobs
+                .reconcile(now, registry::tasks_of(&state.registry, &framework));
+        }
+        if let Some(request) = runner.request.take() {
+            answer = Some((request.number, request.apply(&mut runner.jobs, now)));
+        }
+        for event in std::mem::take(&mut runner.events) {
+            match (event.r#type(), &event.offers, &event.update) {
+                (event::Type::Offers, Some(offers), _) => {
+                    runner.jobs.offers(now, offers.offers.clone());
+                }
+                (event::Type::Update, _, Some(update)) => runner.jobs.update(now, &update.status),
+                _ => {}
+            }
+        }
+        runner.jobs.tick(now);
+        self.begin_write(member, now, answer);
+    }
+
+    fn begin_write(
+        &mut self,
+        member: usize,
+        now: Millis,
+        answer: Option<(usize, Result<Vec<JobId>, Refusal>)>,
+    ) {
+        let log_length = self.quorum.log.len() + 1;
+        let Some(runner) = &mut self.members[member].runner else {
+            return;
+        };
+        let effects = runner.jobs.take_effects();
+        runner.write = Some(Write {
+            log_length,
+            answer,
+            calls: effects.calls,
+        });
+        if effects.records.is_empty() {
+            return self.finish_step(member);
+        }
+        let records = effects.records.into_iter().map(|record| JobRecord {
+            key: record.key,
+            value: record.value.into(),
+        });
+        let records = records.collect();
+        let command = Command::WriteJobs(WriteJobs { records });
+        self.append(member, caprock_registry::entry(now, command));
+    }
+
+    fn complete_write(&mut self, member: usize) {
+        if self.quiet || !self.rngs.jobs.chance(2) {
+            return self.finish_step(member);
+        }
+        self.note(|| format!("member {member}: the outcome of a job write is unknown"));
+        let runner = self.members[member].runner.take();
+        if let Some(session) = runner.and_then(|runner| runner.session) {
+            self.step_member(member, Input::SessionClosed(session));
+        }
+        self.start_runner(member);
+    }
+
+    /// Answers the user and makes the calls of a step whose records are durable.
+    fn finish_step(&mut self, member: usize) {
+        let state = &mut self.members[member];
+        let Some(runner) = &mut state.runner else {
+            return;
+        };
+        let Some(write) = runner.write.take() else {
+            return;
+        };
+        let tick = runner.jobs.next_tick(state.process.clock.read(self.now));
+        let tick = tick.map(|at| state.process.clock.when(at));
+        // Drains and lost contact produce no event, so the runner polls for them.
+        let agent_interval = 10 * self.case.pace.tick();
+        let has_input = runner.request.is_some() || !runner.events.is_empty();
+        let next = match has_input {
+            true => self.now,
+            false => tick
+                .unwrap_or(i64::MAX)
+                .min(self.now + agent_interval)
+                .min(runner.due_at)
+                .max(self.now + 1),
+        };
+        let session = runner.session.filter(|_| runner.is_subscribed);
+        self.wake_runner(member, next);
+        if let Some((number, answer)) = write.answer {
+            self.user_answered(number, answer);
+        }
+        let Some(session) = session else { return };
+        for call in write.calls {
+            self.observe_job_call(member, &call);
+            let caller = Caller {
+                stream_id: Some(format!("stream-{}", session.0)),
+                term: self.members[member].office,
+                ..Caller::default()
+            };
+            self.runner_calls(member, |request| Input::Call {
+                request,
+                caller,
+                call,
+            });
+        }
+    }
+
+    fn subscribe_runner(&mut self, member: usize) {
+        let session = SessionId(self.fresh());
+        let state = &mut self.members[member];
+        let Some(runner) = &mut state.runner else {
+            return;
+        };
+        let retry_at = self.now + 5 * self.case.pace.tick();
+        (runner.session, runner.due_at) = (Some(session), retry_at);
+        let id = runner.jobs.framework_id();
+        let subscribe = call::Subscribe {
+            framework_info: registry::framework_info(&id, "user", ROLE),
+            ..call::Subscribe::default()
+        };
+        let caller = Caller {
+            term: state.office,
+            ..Caller::default()
+        };
+        self.runner_calls(member, |request| Input::Subscribe {
+            request,
+            caller,
+            session,
+            stream_id: format!("stream-{}", session.0),
+            framework_id: Some(id),
+            subscribe,
+        });
+    }
+
+    fn runner_calls(&mut self, member: usize, input: impl FnOnce(RequestId) -> Input) {
+        let request = RequestId(self.fresh());
+        if let Some(runner) = &mut self.members[member].runner {
+            runner.calls.insert(request);
+            self.step_member(member, input(request));
+        }
+    }
+}

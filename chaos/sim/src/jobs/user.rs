@@ -1,0 +1,186 @@
+//! The user of `caprock job`. Requests are sent one after the other, and each is repeated with the
+//! same idempotency key until it is answered.
+
+use std::collections::VecDeque;
+
+use caprock_jobs::spec::{Megabytes, Service, Span};
+use caprock_jobs::{JobId, Jobs, Refusal, Spec, Submission};
+use caprock_model::{DurationMs, Millis};
+
+use crate::case::{Case, Planned};
+use crate::event::Event;
+use crate::rng::Rng;
+use crate::world::{START, World};
+
+/// The share of seeds that have jobs.
+const PERCENT_WITH_JOBS: u64 = 50;
+const SERVICES: [&str; 2] = ["web", "db"];
+
+/// What the user asks for.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Request {
+    Submit(Vec<Spec>),
+    Cancel(String),
+    /// Cancels every job. It is the last request of a run.
+    CancelAll,
+}
+
+/// How the command of a job behaves.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Program {
+    Succeeds,
+    Fails,
+    /// Runs until it is killed.
+    Serves,
+}
+
+impl Program {
+    /// Returns the behaviour of a command, or `None` for the commands of other frameworks.
+    pub fn of(command: &str) -> Option<Self> {
+        match command.split(' ').next()? {
+            "succeed" => Some(Self::Succeeds),
+            "fail" => Some(Self::Fails),
+            "serve" => Some(Self::Serves),
+            _ => None,
+        }
+    }
+}
+
+/// The state of the user.
+#[derive(Debug, Default)]
+pub struct User {
+    /// The requests that are still to be answered, in order.
+    pub pending: VecDeque<Planned<Request>>,
+    /// The faults have stopped, and the jobs have not settled yet.
+    pub needs_offers: bool,
+}
+
+/// Generates the requests of a seed.
+pub fn plan(case: &Case, rng: &mut Rng) -> Vec<Planned<Request>> {
+    if !rng.chance(PERCENT_WITH_JOBS) {
+        return Vec::new();
+    }
+    let count = 2 + rng.index(7);
+    let mut times: Vec<i64> = (0..count).map(|_| rng.between(0, case.trouble)).collect();
+    times.sort_unstable();
+    let mut batch_jobs = Vec::new();
+    let requests = times.into_iter().enumerate().map(|(number, at)| {
+        let what = match rng.below(10) {
+            0..=3 => Request::Submit(graph(case, rng, &mut batch_jobs)),
+            4..=7 => Request::Submit(vec![service(case, rng)]),
+            _ => {
+                let service = SERVICES[rng.index(SERVICES.len())];
+                let job = rng.pick(&batch_jobs).cloned().filter(|_| rng.chance(70));
+                Request::Cancel(job.unwrap_or_else(|| service.to_owned()))
+            }
+        };
+        Planned { number, at, what }
+    });
+    requests.collect()
+}
+
+fn small_job(case: &Case, name: &str, command: &str) -> Spec {
+    let ticks = |count: i64| Some(Span(DurationMs(count * case.pace.tick())));
+    let mut spec = Spec::new(name, command);
+    spec.user = "user".to_owned();
+    (spec.cpus, spec.mem) = (0.01, Megabytes(1.0));
+    (spec.backoff, spec.lost_after) = (ticks(2), ticks(40));
+    spec
+}
+
+/// Generates batch jobs that wait for each other and for earlier ones.
+fn graph(case: &Case, rng: &mut Rng, names: &mut Vec<String>) -> Vec<Spec> {
+    let specs = (0..1 + rng.index(4)).map(|_| {
+        let command = if rng.chance(20) { "fail" } else { "succeed" };
+        let mut spec = small_job(case, &format!("batch{}", names.len()), command);
+        spec.count = 1 + rng.below(2) as u32;
+        spec.retries = rng.below(3) as u32;
+        for _ in 0..rng.index(3) {
+            let suffix = if rng.chance(25) { ":any" } else { "" };
+            spec.after
+                .extend(rng.pick(names).map(|name| format!("{name}{suffix}")));
+        }
+        names.push(spec.name.clone());
+        spec
+    });
+    specs.collect()
+}
+
+/// Generates a version of a service. It may differ from the previous one in its count alone.
+fn service(case: &Case, rng: &mut Rng) -> Spec {
+    let name = SERVICES[usize::from(rng.chance(25))];
+    let command = match rng.chance(20) {
+        true => "fail".to_owned(),
+        false => format!("serve {}", rng.below(3)),
+    };
+    let mut spec = small_job(case, name, &command);
+    spec.count = 1 + rng.below(3) as u32;
+    spec.service = Some(Service {
+        parallel: 1 + u32::from(rng.chance(25)),
+        min_healthy_time: Some(Span(DurationMs(rng.between(1, 40) * case.pace.tick()))),
+        progress_deadline: Some(Span(DurationMs(300 * case.pace.tick()))),
+        ..Service::default()
+    });
+    spec
+}
+
+impl Planned<Request> {
+    /// Applies the request as the HTTP handler of a master does, and returns the affected jobs.
+    pub fn apply(&self, jobs: &mut Jobs, now: Millis) -> Result<Vec<JobId>, Refusal> {
+        match &self.what {
+            Request::Submit(specs) => {
+                let submission = Submission {
+                    specs: specs.clone(),
+                    key: format!("request-{}", self.number),
+                    ..Submission::default()
+                };
+                jobs.submit(now, submission)
+            }
+            Request::Cancel(name) => jobs.cancel(now, name).map(|id| vec![id]),
+            Request::CancelAll => {
+                let active = jobs.list(false);
+                active
+                    .iter()
+                    .map(|job| jobs.cancel(now, &job.id.to_string()))
+                    .collect()
+            }
+        }
+    }
+}
+
+impl World {
+    /// Queues requests of the user.
+    pub fn request_jobs(&mut self, requests: Vec<Planned<Request>>) {
+        if self.user.pending.is_empty() && !requests.is_empty() {
+            self.after(1, Event::UserActs);
+        }
+        self.user.pending.extend(requests);
+    }
+
+    /// Sends the first pending request to the leader, if it is due.
+    pub fn user_acts(&mut self) {
+        let Some(request) = self.user.pending.front().cloned() else {
+            return;
+        };
+        let retry_at = self.now + 3 * self.case.pace.tick();
+        if self.now < START + request.at {
+            return self.at(START + request.at, Event::UserActs);
+        }
+        self.at(retry_at, Event::UserActs);
+        if let Some(leader) = self.quorum.leader {
+            self.send_to_runner(leader, request);
+        }
+    }
+
+    /// The runner has answered. While faults are injected the answer may be lost.
+    pub fn user_answered(&mut self, number: usize, answer: Result<Vec<JobId>, Refusal>) {
+        if !self.quiet && self.rngs.jobs.chance(10) {
+            return;
+        }
+        let pending = &mut self.user.pending;
+        if let Some(request) = pending.pop_front_if(|request| request.number == number) {
+            self.note(|| format!("job request {number} is answered {answer:?}"));
+            self.observe_job_answer(&request.what, answer);
+        }
+    }
+}

@@ -1,0 +1,257 @@
+//! Promises of the job runner: an accepted job is neither lost nor duplicated, a job starts only
+//! after its dependencies, finished work is not repeated, a rolling update keeps the old instance
+//! until its replacement runs, and services converge once the faults stop.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use caprock_jobs::view::{Detail, State};
+use caprock_jobs::{JobId, Refusal, Spec};
+use caprock_model::{FrameworkId, Scalar};
+use caprock_proto::mesos::v1::TaskState;
+use caprock_proto::mesos::v1::scheduler::Call;
+
+use super::property::JOBS;
+use crate::case::Planned;
+use crate::jobs::{Program, Request};
+use crate::world::World;
+
+/// One task of an array or one instance of a service: the job and the index.
+type Slot = (JobId, u32);
+
+/// What the user was told, and what really ran.
+#[derive(Debug, Default)]
+pub struct JobHistory {
+    /// The last accepted definition of each job.
+    accepted: BTreeMap<JobId, Spec>,
+    cancelled: BTreeSet<JobId>,
+    /// The slots in which a process exited with status 0, with the job's name.
+    succeeded: BTreeSet<(String, u32)>,
+    /// The agent on which each slot succeeded without having been signalled.
+    undisturbed: BTreeMap<Slot, String>,
+    signalled: BTreeSet<String>,
+    /// The tasks that the runner has asked to kill.
+    killed: BTreeSet<String>,
+}
+
+/// Splits a task ID of the form `NAME.JOB.INDEX.ATTEMPT`.
+fn parse(task: &str) -> Option<(&str, Slot)> {
+    let [name, job, index, _] = task.split('.').collect::<Vec<_>>()[..] else {
+        return None;
+    };
+    Some((name, (job.parse().ok()?, index.parse().ok()?)))
+}
+
+impl JobHistory {
+    /// Records that a task was sent a signal: its agent may report it as killed however it exits.
+    pub fn note_signal(&mut self, task: &str) {
+        self.signalled.insert(task.to_owned());
+    }
+
+    /// Records that the process of a task exited with status 0.
+    pub fn note_success(&mut self, task: &str, agent: &str) {
+        if let Some((name, slot)) = parse(task) {
+            self.succeeded.insert((name.to_owned(), slot.1));
+            if !self.signalled.contains(task) {
+                self.undisturbed.insert(slot, agent.to_owned());
+            }
+        }
+    }
+
+    fn has_succeeded(&self, spec: &Spec) -> bool {
+        (0..spec.count).all(|index| self.succeeded.contains(&(spec.name.clone(), index)))
+    }
+}
+
+impl World {
+    fn planned_job(&self, name: &str) -> Option<&Spec> {
+        let requests = self.case.job_requests.iter();
+        let mut specs = requests.flat_map(|request| match &request.what {
+            Request::Submit(specs) => &specs[..],
+            Request::Cancel(_) | Request::CancelAll => &[],
+        });
+        specs.find(|spec| spec.name == name)
+    }
+
+    pub fn observe_job_answer(&mut self, request: &Request, answer: Result<Vec<JobId>, Refusal>) {
+        let history = &mut self.oracles.jobs;
+        match (request, answer) {
+            (Request::Submit(specs), Ok(ids)) if ids.len() == specs.len() => {
+                history
+                    .accepted
+                    .extend(ids.into_iter().zip(specs.iter().cloned()));
+            }
+            (Request::Submit(_), Ok(ids)) => {
+                self.fail(
+                    JOBS,
+                    format!("{request:?} is answered with the jobs {ids:?}"),
+                );
+            }
+            (_, Ok(ids)) => history.cancelled.extend(ids),
+            (_, Err(_)) => {}
+        }
+    }
+
+    /// Judges the start of a job's task.
+    pub fn judge_job_start(&mut self, task: &str) {
+        let Some((name, slot)) = parse(task) else {
+            return;
+        };
+        let history = &self.oracles.jobs;
+        let dependencies = self
+            .planned_job(name)
+            .into_iter()
+            .flat_map(|job| &job.after);
+        // A name with the suffix `:any` matches no job: it does not have to succeed.
+        let mut required = dependencies.filter_map(|name| self.planned_job(name));
+        if let Some(open) = required.find(|job| !history.has_succeeded(job)) {
+            let text = format!("{task} starts although {} has not succeeded", open.name);
+            return self.fail(JOBS, text);
+        }
+        if let Some(agent) = history.undisturbed.get(&slot)
+            && !self.oracles.harm.may_lose(agent, true)
+        {
+            self.fail(
+                JOBS,
+                format!("{task} repeats work that succeeded on {agent}"),
+            );
+        }
+    }
+
+    /// Judges a call of the runner: it may kill the last running task of an instance only if the
+    /// service was cancelled or scaled down.
+    pub fn observe_job_call(&mut self, member: usize, call: &Call) {
+        let state = &self.members[member];
+        let (Some(kill), Some(runner)) = (&call.kill, &state.runner) else {
+            return;
+        };
+        let task = kill.task_id.value.as_str();
+        let Some((_, slot)) = parse(task) else { return };
+        let is_first_kill = self.oracles.jobs.killed.insert(task.to_owned());
+        let Ok(job) = runner.jobs.detail(&slot.0.to_string()) else {
+            return;
+        };
+        let is_active = matches!(job.summary.state, State::Queued | State::Running);
+        if job.spec.service.is_none() || !is_active || slot.1 >= job.spec.count {
+            return;
+        }
+        let id = FrameworkId::from(runner.jobs.framework_id());
+        let Some(framework) = state.registry.framework(&id) else {
+            return;
+        };
+        let mut containers = self.agents.iter().flat_map(|host| host.containers.values());
+        let serves = containers.any(|one| {
+            one.task.as_deref() == Some(task)
+                && one.is_alive()
+                && one.program() == Some(Program::Serves)
+        });
+        // The runner cannot know that a replacement has died before it receives the update, and a
+        // task that was given up as unreachable is killed when it returns.
+        let all = framework
+            .tasks
+            .values()
+            .chain(framework.unreachable_tasks.values());
+        let mut others = all.filter(|other| other.id.as_str() != task);
+        let is_replaced = others.any(|other| {
+            parse(other.id.as_str()).is_some_and(|(_, other)| other == slot)
+                && other
+                    .statuses
+                    .iter()
+                    .any(|status| status.state() == TaskState::TaskRunning)
+        });
+        let victim = framework.tasks.values().find(|one| one.id.as_str() == task);
+        let is_available = victim.is_some_and(|victim| {
+            victim.state == TaskState::TaskRunning
+                && !self.oracles.harm.may_lose(victim.agent_id.as_str(), true)
+        });
+        if is_first_kill && serves && is_available && !is_replaced {
+            self.fail(
+                JOBS,
+                format!("{task} is killed before its replacement runs"),
+            );
+        }
+    }
+
+    /// Runs until the jobs have settled, judges them, and then cancels those that remain.
+    pub fn settle_jobs(&mut self) {
+        if self.case.job_requests.is_empty() {
+            return;
+        }
+        let (step, deadline) = (
+            10 * self.case.pace.tick(),
+            self.now + 5 * self.case.pace.quiet(),
+        );
+        self.user.needs_offers = true;
+        while self.violation.is_none() {
+            self.run_until(self.now + step);
+            match self.check_jobs() {
+                Ok(()) => break,
+                Err(text) if self.now >= deadline => self.fail(JOBS, text),
+                Err(_) => {}
+            }
+        }
+        self.user.needs_offers = false;
+        let (number, at, what) = (usize::MAX, 0, Request::CancelAll);
+        self.request_jobs(vec![Planned { number, at, what }]);
+    }
+
+    /// Checks the jobs as the leader reports them.
+    fn check_jobs(&self) -> Result<(), String> {
+        let leader = &self.members[self.quorum.leader.ok_or("there is no leader")?];
+        if let Some(request) = self.user.pending.front() {
+            return Err(format!("a request is not answered: {request:?}"));
+        }
+        let jobs = &leader.runner.as_ref().ok_or("there is no runner")?.jobs;
+        let history = &self.oracles.jobs;
+        let stored: Vec<JobId> = jobs.list(true).iter().map(|job| job.id).collect();
+        if !stored.iter().eq(history.accepted.keys()) {
+            return Err(format!("the runner has the jobs {stored:?}: {history:?}"));
+        }
+        // Reservations of other frameworks can leave the jobs without capacity.
+        let has_capacity = leader.registry.agents().any(|agent| {
+            let free = agent.total.available_to("jobs").quantities();
+            agent.is_reachable() && free.get("cpus") >= Scalar::from_f64(0.3)
+        });
+        for (id, spec) in &history.accepted {
+            let job = jobs
+                .detail(&id.to_string())
+                .map_err(|error| error.to_string())?;
+            let state = job.summary.state;
+            if history.cancelled.contains(id) || spec.service.is_none() {
+                if !state.is_over() && (has_capacity || history.cancelled.contains(id)) {
+                    return Err(format!("a job has not finished: {job:?}"));
+                }
+                if state == State::Succeeded && !history.has_succeeded(spec) {
+                    return Err(format!("a job did not really succeed: {job:?}"));
+                }
+            } else if has_capacity {
+                self.check_service(&job, spec)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn check_service(&self, job: &Detail, accepted: &Spec) -> Result<(), String> {
+        let is_rolled_back = job.summary.reason.contains("rolled back");
+        if job.summary.state.is_over() || job.spec.command != accepted.command && !is_rolled_back {
+            return Err(format!(
+                "{accepted:?} was accepted, but the runner has {job:?}"
+            ));
+        }
+        if Program::of(&job.spec.command) != Some(Program::Serves) {
+            return Ok(());
+        }
+        let containers = self.agents.iter().flat_map(|host| host.containers.values());
+        let alive = containers.filter(|container| container.is_alive());
+        let instances = alive.filter_map(|container| {
+            let (_, (id, index)) = parse(container.task.as_deref()?)?;
+            (id == job.summary.id).then_some((index, container.command.as_str()))
+        });
+        let mut instances: Vec<(u32, &str)> = instances.collect();
+        instances.sort_unstable();
+        let expected = (0..job.spec.count).map(|index| (index, job.spec.command.as_str()));
+        match instances.iter().copied().eq(expected) {
+            true => Ok(()),
+            false => Err(format!("the instances are {instances:?}: {job:?}")),
+        }
+    }
+}
