@@ -44,9 +44,6 @@ pub struct Cli {
     pub command: Command,
 }
 
-/// Without the chatter of the Raft library about members that are down.
-pub const LOG_FILTER: &str = "info,openraft=error";
-
 const AFTER_HELP: &str = "\
 Try it on this machine:
   caprock dev                                      three masters and an agent

@@ -1,19 +1,42 @@
-//! Where the log lines go, and how many there are.
+//! Log output of masters, agents and gateways.
 
 use std::io::IsTerminal;
 
+use clap::{Args, ValueEnum};
 use tracing_subscriber::prelude::*;
 use tracing_subscriber::{EnvFilter, fmt};
 
-/// Logs to stderr. `CAPROCK_LOG` takes filters such as `debug` or `caprock_master=trace`.
-pub fn start(filter: &str) -> anyhow::Result<()> {
-    let filter = EnvFilter::try_new(filter)
-        .map_err(|e| anyhow::anyhow!("--log '{filter}' is not a filter: {e}"))?;
-    let stderr = fmt::layer()
-        .with_writer(std::io::stderr)
-        .with_ansi(std::io::stderr().is_terminal())
-        .with_target(false);
-    // Whoever calls READ_LOG is not at that terminal.
+/// The default filter. The Raft library logs every failed call to a member that is down.
+const DEFAULT_FILTER: &str = "info,openraft=error";
+
+#[derive(Debug, Args)]
+pub struct LogFlags {
+    /// Log level or filter, such as debug or info,caprock_master=trace
+    #[arg(long, default_value = DEFAULT_FILTER, value_name = "FILTER")]
+    log: String,
+    /// Format of the log on stderr
+    #[arg(long, default_value = "text", value_name = "FORMAT")]
+    log_format: Format,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Format {
+    /// One line of text per event
+    Text,
+    /// One JSON object per line, with timestamp, level, message and the fields of the event
+    Json,
+}
+
+/// Starts logging to stderr and to the buffer that READ_LOG serves.
+pub fn start(flags: &LogFlags) -> anyhow::Result<()> {
+    let filter = EnvFilter::try_new(&flags.log)
+        .map_err(|error| anyhow::anyhow!("invalid --log filter '{}': {error}", flags.log))?;
+    let stderr = fmt::layer().with_writer(std::io::stderr).with_target(false);
+    let stderr = match flags.log_format {
+        Format::Text => stderr.with_ansi(std::io::stderr().is_terminal()).boxed(),
+        Format::Json => stderr.json().flatten_event(true).boxed(),
+    };
+    // Callers of READ_LOG are not at this terminal, so their copy has no colours.
     let kept = fmt::layer()
         .with_writer(|| caprock_http::own_log::Writer)
         .with_ansi(false)

@@ -1,4 +1,4 @@
-//! `docs/flags.md` is what `--help` says, for readers who have no `caprock` at hand.
+//! `docs/flags.md` is generated from `--help`.
 
 use std::fmt::Write;
 use std::path::Path;
@@ -10,10 +10,10 @@ use crate::cli::Cli;
 const HEAD: &str = "\
 # Commands and flags
 
-What `caprock COMMAND --help` says, in tables. Each flag is also an environment variable
-(`--data-dir` is `CAPROCK_DATA_DIR`, but for `--port`) and, for `master`, `agent` and `gateway`, a
-key of the TOML file that `--config` names. A flag wins over the environment, which wins over the
-file; one without a value is as if not given. Flags may be spelled as in Mesos (`--work_dir`).
+This page is generated from `caprock COMMAND --help`. Each flag except `--port` is also an environment
+variable (`--data-dir` is `CAPROCK_DATA_DIR`) and, for `master`, `agent` and `gateway`, a key in the
+TOML file that `--config` names. A flag overrides the environment, which overrides the file. An empty
+value counts as unset. Flags may be spelled as in Mesos (`--work_dir`).
 ";
 
 fn reference() -> String {
@@ -40,12 +40,9 @@ fn describe(command: &Command, text: &mut String) -> std::fmt::Result {
         for argument in arguments {
             let defaults = argument.get_default_values().iter();
             let defaults: Vec<_> = defaults.map(|value| value.to_string_lossy()).collect();
-            let help = argument.get_help().map(ToString::to_string);
-            let cells = [
-                argument.to_string(),
-                defaults.join(","),
-                help.unwrap_or_default(),
-            ];
+            let short = argument.get_short().map(|short| format!("-{short}, "));
+            let flag = format!("{}{argument}", short.unwrap_or_default());
+            let cells = [flag, defaults.join(","), meaning(argument)];
             let [flag, default, help] = cells.map(|cell| cell.replace('|', "\\|"));
             let default = match default.is_empty() {
                 true => String::new(),
@@ -62,8 +59,21 @@ fn describe(command: &Command, text: &mut String) -> std::fmt::Result {
     Ok(())
 }
 
+/// Returns the help of an argument, followed by its allowed values.
+fn meaning(argument: &Arg) -> String {
+    let help = argument.get_help().map(ToString::to_string);
+    let help = help.unwrap_or_default();
+    let values = argument.get_possible_values();
+    let values = values.iter().filter(|value| !value.is_hide_set());
+    let values: Vec<&str> = values.map(|value| value.get_name()).collect();
+    match values[..] {
+        [] | ["true", "false"] => help,
+        _ => format!("{help}. Values: `{}`", values.join("`, `")),
+    }
+}
+
 #[test]
-fn the_page_of_flags_is_what_help_says() {
+fn flag_reference_matches_help() {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/flags.md");
     let reference = reference();
     if std::env::var_os("CAPROCK_WRITE_DOCS").is_some() {
@@ -72,7 +82,7 @@ fn the_page_of_flags_is_what_help_says() {
     let page = std::fs::read_to_string(&path).unwrap_or_default();
     assert!(
         page == reference,
-        "docs/flags.md is not what --help says; write it again with \
+        "docs/flags.md is out of date; regenerate it with \
          CAPROCK_WRITE_DOCS=1 cargo test -p caprock reference"
     );
 }

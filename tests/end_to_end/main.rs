@@ -36,6 +36,7 @@ mod launch;
 mod leader_health;
 mod libmesos;
 mod limits;
+mod logging;
 mod membership;
 mod metrics;
 mod metrics_page;

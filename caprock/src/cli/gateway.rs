@@ -46,9 +46,8 @@ pub struct GatewayFlags {
     /// A TOML file with these flags as keys
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// Filter of the log lines on stderr, such as info or debug
-    #[arg(long, default_value = super::LOG_FILTER, value_name = "FILTER")]
-    pub log: String,
+    #[command(flatten)]
+    pub log: crate::logging::LogFlags,
 }
 
 impl GatewayFlags {

@@ -4,9 +4,10 @@ use std::process::ExitCode;
 
 use crate::output::write_out;
 
-/// Prints Caprock's version and the level of the Mesos API that it speaks.
+/// Prints Caprock's version, the Mesos API level that it implements, and its Git commit.
 pub fn run() -> anyhow::Result<ExitCode> {
     let (own, mesos) = (env!("CARGO_PKG_VERSION"), caprock_master::MESOS_VERSION);
-    write_out(format!("caprock {own}\nMesos API {mesos}\n").as_bytes())?;
+    let commit = env!("CAPROCK_COMMIT");
+    write_out(format!("caprock {own}\nMesos API {mesos}\ncommit {commit}\n").as_bytes())?;
     Ok(ExitCode::SUCCESS)
 }
