@@ -20,7 +20,7 @@ START_SECONDS = 60
 
 class Cluster:
     def __init__(self, output: str) -> None:
-        found = re.findall(r"^ +master-\d+ +http://(\S+) +pid (\d+)$", output, re.MULTILINE)
+        found = re.findall(r"^ +master-\d+ +https?://(\S+) +pid (\d+)$", output, re.MULTILINE)
         self._pids = {address: int(pid) for address, pid in found}
         assert self._pids, f"no master in: {output}"
         (agent,) = re.findall(r"^ +agent-1 .* pid (\d+)$", output, re.MULTILINE)
@@ -54,12 +54,14 @@ class Cluster:
 
 
 @contextmanager
-def running_cluster(masters: int, directory: Path, **settings: str) -> Iterator[Cluster]:
+def running_cluster(
+    masters: int, directory: Path, *flags: str, **settings: str
+) -> Iterator[Cluster]:
     """`settings` are flags of masters, as environment variables."""
     program = os.environ.get("CAPROCK")
     assert program, "set CAPROCK to the program to test, such as target/debug/caprock"
     log = directory / "dev.log"
-    options = ["--masters", str(masters), "--port", str(free_port(masters))]
+    options = ["--masters", str(masters), "--port", str(free_port(masters)), *flags]
     with log.open("wb") as output:
         process = subprocess.Popen(
             [program, "dev", *options, "--data-dir", str(directory / "data")],

@@ -20,6 +20,7 @@ from .operator import OperatorSession
 from .scheduler import SchedulerCalls, SchedulerSession
 from .steps import Emit, Lost, Message, Open, Pause, Read, Send, Step, Steps
 from .subscription import Subscription
+from .transport import File, Tls
 
 T = TypeVar("T")
 C = TypeVar("C", bound="_Closing")
@@ -50,8 +51,8 @@ class _Closing:
 
 
 class _Caller(_Closing):
-    def __init__(self) -> None:
-        self._client = httpx.Client(**transport.options(transport.ANSWER_SECONDS))
+    def __init__(self, tls: Tls | None = None) -> None:
+        self._client = httpx.Client(**transport.options(transport.ANSWER_SECONDS, tls))
 
     def run(self, steps: Steps[T]) -> T:
         return _run(steps, self._carry_out)
@@ -73,9 +74,11 @@ class _Caller(_Closing):
 class EventStream(_Closing, Iterator[Message]):
     """Events in their order, whoever leads. Each new connection begins with SUBSCRIBED."""
 
-    def __init__(self, subscription: Subscription, silence_seconds: float | None) -> None:
+    def __init__(
+        self, subscription: Subscription, silence_seconds: float | None, tls: Tls | None = None
+    ) -> None:
         self._subscription = subscription
-        self._client = httpx.Client(**transport.options(silence_seconds))
+        self._client = httpx.Client(**transport.options(silence_seconds, tls))
         self._events: queue.Queue[Message | None] = queue.Queue()
         self._error: Exception | None = None
         self._closed = threading.Event()
@@ -154,10 +157,15 @@ class Operator(_Closing):
         masters: Addresses,
         *,
         credentials: tuple[str, str] | None = None,
+        ca_file: File | None = None,
+        cert_file: File | None = None,
+        key_file: File | None = None,
         patience_seconds: float = 30,
     ) -> None:
+        self._tls = Tls(ca_file, cert_file, key_file)
+        masters = self._tls.urls(masters)
         self._session = OperatorSession(masters, credentials, patience_seconds, time.monotonic)
-        self._caller = _Caller()
+        self._caller = _Caller(self._tls)
 
     def call(self, message: Message) -> Message:
         """Any call in the form of Mesos' JSON, and its answer; empty if it has none."""
@@ -169,7 +177,7 @@ class Operator(_Closing):
 
     def subscribe(self) -> EventStream:
         """The events of the cluster. SUBSCRIBED carries its whole state."""
-        return EventStream(self._session.subscription(), transport.SILENCE_SECONDS)
+        return EventStream(self._session.subscription(), transport.SILENCE_SECONDS, self._tls)
 
     def close(self) -> None:
         self._caller.close()
@@ -189,13 +197,18 @@ class Scheduler(_Closing, SchedulerCalls[None]):
         *,
         suppressed_roles: Iterable[str] = (),
         credentials: tuple[str, str] | None = None,
+        ca_file: File | None = None,
+        cert_file: File | None = None,
+        key_file: File | None = None,
         patience_seconds: float = 30,
     ) -> None:
+        self._tls = Tls(ca_file, cert_file, key_file)
+        masters = self._tls.urls(masters)
         self._session = SchedulerSession(
             masters, framework, suppressed_roles, credentials, patience_seconds, time.monotonic
         )
-        self._caller = _Caller()
-        self.events = EventStream(self._session.subscription, transport.SILENCE_SECONDS)
+        self._caller = _Caller(self._tls)
+        self.events = EventStream(self._session.subscription, transport.SILENCE_SECONDS, self._tls)
 
     @property
     def framework_id(self) -> str | None:

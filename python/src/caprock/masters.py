@@ -14,9 +14,10 @@ Addresses = Union[str, Iterable[str]]
 class Masters:
     """Tries one address after another, beginning with the one that worked last."""
 
-    def __init__(self, addresses: Addresses) -> None:
+    def __init__(self, addresses: Addresses, scheme: str = "http") -> None:
+        """`scheme` applies to addresses that have none."""
         parts = addresses.split(",") if isinstance(addresses, str) else addresses
-        self.urls = [_base_url(part.strip()) for part in parts if part.strip()]
+        self.urls = [_base_url(part.strip(), scheme) for part in parts if part.strip()]
         if not self.urls:
             raise BadAddress("no master given; write for example 10.0.0.1:5050,10.0.0.2:5050")
         self._at = 0
@@ -29,8 +30,8 @@ class Masters:
         self._at = (self._at + 1) % len(self.urls)
 
 
-def _base_url(address: str) -> str:
-    url = address if "://" in address else f"http://{address}"
+def _base_url(address: str, scheme: str) -> str:
+    url = address if "://" in address else f"{scheme}://{address}"
     try:
         parts = urlsplit(url)
         sound = parts.scheme in ("http", "https") and parts.hostname and parts.port

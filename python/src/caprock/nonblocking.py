@@ -17,6 +17,7 @@ from .operator import OperatorSession
 from .scheduler import SchedulerCalls, SchedulerSession
 from .steps import Emit, Message, Open, Pause, Read, Send, Step, Steps
 from .subscription import Subscription
+from .transport import File, Tls
 
 T = TypeVar("T")
 C = TypeVar("C", bound="_Closing")
@@ -47,8 +48,8 @@ class _Closing:
 
 
 class _Caller(_Closing):
-    def __init__(self) -> None:
-        self._client = httpx.AsyncClient(**transport.options(transport.ANSWER_SECONDS))
+    def __init__(self, tls: Tls | None = None) -> None:
+        self._client = httpx.AsyncClient(**transport.options(transport.ANSWER_SECONDS, tls))
 
     async def run(self, steps: Steps[T]) -> T:
         return await _run(steps, self._carry_out)
@@ -70,9 +71,11 @@ class _Caller(_Closing):
 class AsyncEventStream(_Closing, AsyncIterator[Message]):
     """Events in their order, whoever leads. Each new connection begins with SUBSCRIBED."""
 
-    def __init__(self, subscription: Subscription, silence_seconds: float | None) -> None:
+    def __init__(
+        self, subscription: Subscription, silence_seconds: float | None, tls: Tls | None = None
+    ) -> None:
         self._subscription = subscription
-        self._client = httpx.AsyncClient(**transport.options(silence_seconds))
+        self._client = httpx.AsyncClient(**transport.options(silence_seconds, tls))
         self._events: asyncio.Queue[Message | None] = asyncio.Queue()
         self._error: Exception | None = None
         self._response: httpx.Response | None = None
@@ -143,10 +146,15 @@ class AsyncOperator(_Closing):
         masters: Addresses,
         *,
         credentials: tuple[str, str] | None = None,
+        ca_file: File | None = None,
+        cert_file: File | None = None,
+        key_file: File | None = None,
         patience_seconds: float = 30,
     ) -> None:
+        self._tls = Tls(ca_file, cert_file, key_file)
+        masters = self._tls.urls(masters)
         self._session = OperatorSession(masters, credentials, patience_seconds, time.monotonic)
-        self._caller = _Caller()
+        self._caller = _Caller(self._tls)
 
     async def call(self, message: Message) -> Message:
         """Any call in the form of Mesos' JSON, and its answer; empty if it has none."""
@@ -158,7 +166,7 @@ class AsyncOperator(_Closing):
 
     def subscribe(self) -> AsyncEventStream:
         """The events of the cluster. SUBSCRIBED carries its whole state."""
-        return AsyncEventStream(self._session.subscription(), transport.SILENCE_SECONDS)
+        return AsyncEventStream(self._session.subscription(), transport.SILENCE_SECONDS, self._tls)
 
     async def close(self) -> None:
         await self._caller.close()
@@ -174,13 +182,20 @@ class AsyncScheduler(_Closing, SchedulerCalls[Awaitable[None]]):
         *,
         suppressed_roles: Iterable[str] = (),
         credentials: tuple[str, str] | None = None,
+        ca_file: File | None = None,
+        cert_file: File | None = None,
+        key_file: File | None = None,
         patience_seconds: float = 30,
     ) -> None:
+        self._tls = Tls(ca_file, cert_file, key_file)
+        masters = self._tls.urls(masters)
         self._session = SchedulerSession(
             masters, framework, suppressed_roles, credentials, patience_seconds, time.monotonic
         )
-        self._caller = _Caller()
-        self.events = AsyncEventStream(self._session.subscription, transport.SILENCE_SECONDS)
+        self._caller = _Caller(self._tls)
+        self.events = AsyncEventStream(
+            self._session.subscription, transport.SILENCE_SECONDS, self._tls
+        )
 
     @property
     def framework_id(self) -> str | None:

@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
-from typing import Any
+import os
+import ssl
+from typing import Any, Union
 
 import httpx
 
+from .errors import CaprockError
+from .masters import Addresses, Masters
 from .steps import Answer, Lost, Request
 
 CONNECT_SECONDS = 2
@@ -17,9 +21,48 @@ SILENCE_SECONDS = 50
 NO_CONNECTION = (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout)
 
 
-def options(read_seconds: float | None) -> dict[str, Any]:
+File = Union[str, "os.PathLike[str]"]
+
+
+class Tls:
+    """The CA that a client trusts, and its own certificate."""
+
+    def __init__(
+        self,
+        ca_file: File | None = None,
+        cert_file: File | None = None,
+        key_file: File | None = None,
+    ) -> None:
+        if key_file is not None and cert_file is None:
+            raise CaprockError("key_file needs the certificate that it belongs to in cert_file")
+        self._has_files = ca_file is not None or cert_file is not None
+        # None: httpx trusts the public CAs of certifi.
+        self.context: ssl.SSLContext | None = None
+        if not (self._has_files or os.getenv("SSL_CERT_FILE") or os.getenv("SSL_CERT_DIR")):
+            return
+        try:
+            self.context = ssl.create_default_context(cafile=ca_file)
+        except OSError as error:
+            raise CaprockError(f"cannot load the CA file {ca_file}: {error}") from error
+        try:
+            if cert_file is not None:
+                self.context.load_cert_chain(cert_file, key_file)
+        except OSError as error:
+            files = f"{cert_file} with the key in {key_file or cert_file}"
+            raise CaprockError(f"cannot load the certificate {files}: {error}") from error
+
+    def urls(self, masters: Addresses) -> list[str]:
+        """With a CA or a certificate, addresses without a scheme use TLS."""
+        return Masters(masters, "https" if self._has_files else "http").urls
+
+
+def options(read_seconds: float | None, tls: Tls | None = None) -> dict[str, Any]:
     """For a client that talks to the cluster itself, whatever proxy the environment names."""
-    return {"timeout": httpx.Timeout(read_seconds, connect=CONNECT_SECONDS), "trust_env": False}
+    return {
+        "timeout": httpx.Timeout(read_seconds, connect=CONNECT_SECONDS),
+        "trust_env": False,
+        "verify": (tls or Tls()).context or True,
+    }
 
 
 def request(client: httpx.Client | httpx.AsyncClient, wanted: Request) -> httpx.Request:

@@ -1,5 +1,10 @@
 """Runs commands on a cluster without a scheduler of one's own."""
 
+import pkgutil
+
 from .client import MesosClient
+
+# Apache's `mesos.interface` may be installed in another directory.
+__path__ = pkgutil.extend_path(__path__, __name__)
 
 __all__ = ["MesosClient"]

@@ -10,8 +10,9 @@ from dataclasses import dataclass
 from typing import Any
 
 from caprock import CaprockError, Scheduler
-from caprock.masters import Addresses, Masters
+from caprock.masters import Addresses
 from caprock.steps import Message
+from caprock.transport import File, Tls
 
 from .constants import TaskState
 
@@ -61,10 +62,14 @@ class MesosClient:
         masters: Addresses,
         *,
         credentials: tuple[str, str] | None = None,
+        ca_file: File | None = None,
+        cert_file: File | None = None,
+        key_file: File | None = None,
         patience_seconds: float = 30,
     ) -> None:
         """Gives up when there has been no leader for `patience_seconds`."""
-        self._masters = Masters(masters).urls
+        self._masters = Tls(ca_file, cert_file, key_file).urls(masters)
+        self._ca_file, self._cert_file, self._key_file = ca_file, cert_file, key_file
         self._credentials = credentials
         self._patience_seconds = patience_seconds
         self._scheduler: Scheduler | None = None
@@ -85,6 +90,9 @@ class MesosClient:
             self._masters,
             framework,
             credentials=self._credentials,
+            ca_file=self._ca_file,
+            cert_file=self._cert_file,
+            key_file=self._key_file,
             patience_seconds=self._patience_seconds,
         )
         self._scheduler = scheduler

@@ -1,0 +1,77 @@
+"""The clients against a cluster that requires TLS."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from cluster import running_cluster, wait_until
+
+from caprock import AsyncOperator, CaprockError, Operator, Refused, Unreachable
+from mesos import MesosClient
+
+
+class SecureCluster:
+    def __init__(self, master: str, identity: Path) -> None:
+        self.master = master
+        self.ca = identity / "authorities.pem"
+        self.cert = identity / "identity.pem"
+
+
+@pytest.fixture(scope="module")
+def secure(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SecureCluster]:
+    directory = tmp_path_factory.mktemp("tls")
+    credentials = '{"credentials": [{"principal": "ann", "secret": "a"}]}'
+    with running_cluster(1, directory, "--tls", CAPROCK_CREDENTIALS=credentials) as cluster:
+        yield SecureCluster(cluster.masters[0], directory / "data" / "master-1" / "tls")
+
+
+def test_a_ca_file_and_a_password_log_in(secure: SecureCluster) -> None:
+    with Operator(secure.master, ca_file=secure.ca, credentials=("ann", "a")) as operator:
+        assert operator.get("GET_AGENTS")["get_agents"]["agents"]
+        with operator.subscribe() as events:
+            assert next(events)["type"] == "SUBSCRIBED"
+    with Operator(secure.master, ca_file=secure.ca) as operator, pytest.raises(Refused) as refused:
+        operator.get("GET_AGENTS")
+    assert refused.value.status == 401
+
+
+def test_a_client_certificate_logs_in(secure: SecureCluster) -> None:
+    async def agents() -> object:
+        operator = AsyncOperator(secure.master, ca_file=secure.ca, cert_file=secure.cert)
+        async with operator:
+            return (await operator.get("GET_AGENTS"))["get_agents"]["agents"]
+
+    assert asyncio.run(agents())
+
+
+def test_mesos_client_runs_a_task(secure: SecureCluster) -> None:
+    client = MesosClient(secure.master, ca_file=secure.ca, cert_file=secure.cert)
+    client.register_framework("tls", "1")
+    try:
+        client.launch({"name": "t", "command": "true", "resources": {"cpus": 0.1, "mem": 32}})
+        wait_until(lambda: client.get_tasks()[0]["state"] == "TASK_FINISHED", "it has finished")
+    finally:
+        client.close()
+
+
+def test_ssl_cert_file_names_the_ca(secure: SecureCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    def version() -> object:
+        url = f"https://{secure.master}"
+        with Operator(url, credentials=("ann", "a"), patience_seconds=1) as operator:
+            return operator.get("GET_VERSION")
+
+    monkeypatch.delenv("SSL_CERT_FILE", raising=False)
+    with pytest.raises(Unreachable, match="CERTIFICATE_VERIFY_FAILED"):
+        version()
+    monkeypatch.setenv("SSL_CERT_FILE", str(secure.ca))
+    assert version()
+
+
+def test_an_unusable_file_is_named(tmp_path: Path) -> None:
+    with pytest.raises(CaprockError, match=r"missing\.pem"):
+        Operator("localhost:1", ca_file=tmp_path / "missing.pem")
+    with pytest.raises(CaprockError, match="cert_file"):
+        Operator("localhost:1", key_file=tmp_path / "key.pem")
