@@ -13,6 +13,7 @@ mod files;
 mod legacy;
 mod metrics;
 mod nested;
+mod on_behalf;
 mod operator;
 mod output;
 mod route;

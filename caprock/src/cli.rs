@@ -3,11 +3,13 @@
 
 mod agent;
 mod bench;
+mod context;
 mod explain;
 mod gateway;
 mod identity;
 mod job;
 mod master;
+pub mod operate;
 mod own_id;
 mod quorum;
 mod snapshot;
@@ -22,6 +24,7 @@ use clap_complete::Shell;
 
 pub use agent::AgentFlags;
 pub use bench::{BenchCommand, BenchFlags, FailoverFlags, ScaleFlags};
+pub use context::{ContextCommand, ContextFlags, SetContextFlags};
 pub use explain::{ExplainFlags, Kind, QuotaCommand, QuotaFlags, SimulateFlags};
 pub use gateway::GatewayFlags;
 pub use identity::{
@@ -39,9 +42,12 @@ use crate::output::Format;
 /// schedulers go on with the next one.
 #[derive(Debug, Parser)]
 #[command(name = "caprock", version, max_term_width = 100, after_help = AFTER_HELP)]
+#[command(mut_subcommands = crate::connection::add_flags)]
 pub struct Cli {
     #[command(subcommand)]
     pub command: Command,
+    #[arg(skip)]
+    pub connection: crate::connection::Connection,
 }
 
 const AFTER_HELP: &str = "\
@@ -63,7 +69,7 @@ pub enum Command {
     /// start together form the cluster. Any member answers any client: followers forward to
     /// the leader.
     Master(Box<MasterFlags>),
-    /// Run an agent: it offers this machine's resources and runs tasks
+    /// Run an agent, which offers this machine's resources and runs tasks, or manage one
     ///
     /// Its work directory holds its identity and what it runs: started again with it, it is
     /// the same agent, and its tasks have gone on meanwhile. SIGTERM stops it and leaves the
@@ -96,6 +102,8 @@ pub enum Command {
     /// With a token of `caprock token create --role operator`; on a master's machine with nothing
     /// but the right to read its data.
     Login(LoginFlags),
+    /// Save the masters and the login of clusters under names, and switch between them
+    Context(ContextFlags),
     /// Make tokens with which processes join the cluster
     Token(TokenFlags),
     /// List and revoke certificates, and replace the authority that signs them
@@ -112,6 +120,28 @@ pub enum Command {
     Frameworks(FrameworksFlags),
     /// List the tasks
     Tasks(TasksFlags),
+    /// Show whether the cluster is healthy
+    ///
+    /// The exit status is that of a monitoring check: 0 healthy, 1 warning, 2 critical, 3 unknown.
+    Status(QueryFlags),
+    /// Show the CPU and memory that running tasks actually use
+    Top(operate::TopFlags),
+    /// Inspect or kill a task, and read its logs and files
+    Task(operate::TaskFlags),
+    /// Remove a framework
+    Framework(operate::FrameworkFlags),
+    /// Schedule, start and finish the maintenance of machines
+    Maintenance(operate::MaintenanceFlags),
+    /// List or set the weights of roles
+    Weight(operate::WeightFlags),
+    /// Reserve resources of an agent for a role
+    ///
+    /// For example: caprock reserve node7 --role db --resources 'cpus:2;disk:10240'
+    Reserve(operate::ReserveFlags),
+    /// Release resources that are reserved for a role
+    Unreserve(operate::UnreserveFlags),
+    /// List, create and destroy persistent volumes
+    Volume(operate::VolumeFlags),
     /// Run a command where a task runs: in its container, with its files and its network
     ///
     /// For example: caprock exec -it web /bin/sh
@@ -150,10 +180,13 @@ pub enum Command {
 impl Command {
     /// Whether it is one for operators and frameworks of a cluster that is there.
     pub fn asks_a_cluster(&self) -> bool {
+        if let Self::Agent(flags) = self {
+            return flags.command.is_some();
+        }
         !matches!(
             self,
             Self::Master(_)
-                | Self::Agent(_)
+                | Self::Context(_)
                 | Self::Gateway(_)
                 | Self::Dev(_)
                 | Self::Bench(_)
@@ -247,16 +280,16 @@ pub struct TasksFlags {
 pub struct ExecFlags {
     #[command(flatten)]
     pub target: Target,
-    /// Pass standard input on to the command
+    /// Pass standard input to the command
     #[arg(short, long)]
     pub interactive: bool,
-    /// Give the command a terminal
+    /// Allocate a terminal for the command
     #[arg(short, long)]
     pub tty: bool,
-    /// Id of the framework, if others have a task of the same id or name
-    #[arg(long, value_name = "ID")]
+    /// Id or name of the framework, if several have such a task
+    #[arg(long, value_name = "FRAMEWORK")]
     pub framework: Option<String>,
-    /// Id or name of the task
+    /// Id, name or unique id prefix of the task
     #[arg(value_name = "TASK")]
     pub task: String,
     /// The program and its arguments

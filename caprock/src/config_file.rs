@@ -33,6 +33,9 @@ pub fn parse_with_file(arguments: impl Iterator<Item = OsString>) -> Result<Cli,
         .clone()
         .try_get_matches_from(&arguments)
         .map_err(Failure::Usage)?;
+    if crate::connection::applies(&command, &matches) {
+        return crate::connection::parse(command, &arguments, &matches);
+    }
     let Some((name, inner)) = matches.subcommand() else {
         return Cli::from_arg_matches(&matches).map_err(Failure::Usage);
     };
@@ -57,11 +60,17 @@ pub fn parse_with_file(arguments: impl Iterator<Item = OsString>) -> Result<Cli,
 
 /// Gives every flag of every command its variable: `--data-dir` is `CAPROCK_DATA_DIR`.
 fn with_environment(command: clap::Command) -> clap::Command {
+    // A variable must not end up in a stored context unnoticed.
+    if command.get_name() == "context" {
+        return command;
+    }
     let is_dev = command.get_name() == "dev";
     command
         .mut_args(|argument| match argument.get_long() {
             // Kubernetes gives CAPROCK_PORT to all neighbours of a service with this name.
             None | Some("port") => argument,
+            // Scripts would never return.
+            Some("watch") => argument,
             // Here they are a number and a switch; the variables are for the processes.
             Some("masters" | "tls") if is_dev => argument,
             Some(name) => {

@@ -8,6 +8,8 @@ mod access_reference;
 mod cli;
 mod cmd;
 mod config_file;
+mod connection;
+mod contexts;
 mod logging;
 mod operator;
 mod output;
@@ -16,11 +18,16 @@ mod reference;
 mod stop;
 mod user;
 
+use std::io::IsTerminal;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use caprock_master::watchdog;
 
 use crate::cli::{Cli, Command};
+
+const WATCH_INTERVAL: Duration = Duration::from_secs(2);
+const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 
 /// A new leader builds its view of the whole cluster in one go, on two threads at least: with the
 /// system's allocator that took twice the time.
@@ -43,22 +50,49 @@ fn main() -> ExitCode {
         Err(config_file::Failure::Usage(error)) => error.exit(),
         Err(config_file::Failure::File(error)) => return failure(&error),
     };
-    match run(cli) {
-        Ok(code) => code,
-        Err(error) => failure(&error),
+    cli.connection.install();
+    let prepared = match cli.command.asks_a_cluster() {
+        true => operator::share(),
+        false => Ok(()),
+    };
+    if let Err(error) = prepared {
+        return failure(&error);
     }
+    if cli.connection.watch {
+        return watch();
+    }
+    run(cli).unwrap_or_else(|error| failure(&connection::explain(error)))
+}
+
+/// `--watch`: repeats the command until Ctrl-C, or until the reader of its output is gone.
+fn watch() -> ExitCode {
+    while let Ok(cli) = config_file::parse_with_file(std::env::args_os()) {
+        if std::io::stdout().is_terminal() {
+            print!("{CLEAR_SCREEN}");
+        }
+        // Also flushes the line above, which has to precede errors.
+        let result = output::write_out(b"").and_then(|()| run(cli));
+        if let Err(error) = result {
+            failure(&connection::explain(error));
+        }
+        if output::is_closed() {
+            return ExitCode::SUCCESS;
+        }
+        std::thread::sleep(WATCH_INTERVAL);
+    }
+    failure(&anyhow::anyhow!("the context is no longer usable"))
 }
 
 /// One clear line on stderr; scripts look at the exit status.
 fn failure(error: &anyhow::Error) -> ExitCode {
-    eprintln!("caprock: {}", output::visible_lines(&format!("{error:#}")));
+    eprintln!(
+        "caprock: {}",
+        output::visible_lines(format!("{error:#}").trim_end())
+    );
     ExitCode::FAILURE
 }
 
 fn run(cli: Cli) -> anyhow::Result<ExitCode> {
-    if cli.command.asks_a_cluster() {
-        operator::share()?;
-    }
     match cli.command {
         Command::Master(flags) => cmd::master::run(&flags),
         Command::Agent(flags) => cmd::agent::run(&flags),
@@ -68,6 +102,7 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Command::Job(flags) => cmd::job::run(&flags),
         Command::Quorum(flags) => cmd::quorum::run(&flags),
         Command::Login(flags) => cmd::login::run(&flags),
+        Command::Context(flags) => cmd::context::run(&flags),
         Command::Token(flags) => cmd::token::run(&flags),
         Command::Audit(flags) => cmd::audit::run(&flags),
         Command::Cert(flags) => cmd::cert::run(&flags),
@@ -75,6 +110,15 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Command::Agents(flags) => cmd::agents::run(&flags),
         Command::Frameworks(flags) => cmd::frameworks::run(&flags),
         Command::Tasks(flags) => cmd::tasks::run(&flags),
+        Command::Status(flags) => cmd::status::run(&flags),
+        Command::Top(flags) => cmd::top::run(&flags),
+        Command::Task(flags) => cmd::task::run(&flags),
+        Command::Framework(flags) => cmd::teardown::run(&flags),
+        Command::Maintenance(flags) => cmd::maintenance::run(&flags),
+        Command::Weight(flags) => cmd::weight::run(&flags),
+        Command::Reserve(flags) => cmd::reservation::reserve(&flags),
+        Command::Unreserve(flags) => cmd::reservation::unreserve(&flags),
+        Command::Volume(flags) => cmd::volume::run(&flags),
         Command::Exec(flags) => cmd::exec::run(&flags),
         Command::Bench(flags) => cmd::bench::run(&flags),
         Command::Roles(flags) => cmd::roles::run(&flags),

@@ -1,46 +1,56 @@
-//! Who runs a command: the certificate that `caprock login` has left. For tokens and certificates,
-//! it may be a master's own, too, on its machine, if this user can read it.
+//! The credentials of a command: a password, or the certificate that `caprock login` stored. On a
+//! master's machine, commands for tokens and certificates may also use the master's certificate.
 
-use std::path::PathBuf;
+use std::sync::OnceLock;
 use std::time::{Duration, SystemTime};
 
 use anyhow::Context;
+use caprock_client::AccessProblem;
+use caprock_client::credentials::authenticated;
 use caprock_identity::{Folder, IdentityError, Own};
 use caprock_proto::caprock::identity::identities_client::IdentitiesClient;
-use caprock_tls::{Mode, Tls};
+use caprock_tls::files::Files;
+use caprock_tls::{Certificate, Mode, Peer, Tls};
 use tonic::transport::Channel;
-use tonic::{Response, Status};
+use tonic::{Request, Response, Status};
 
-use crate::block_on;
 use crate::cli::Target;
 use crate::cmd::patience::until_answered;
+use crate::connection::{self, Connection};
+use crate::{block_on, contexts};
 
-/// Names another folder than the usual ones; `none` is for clusters that know nothing of this user.
-const VARIABLE: &str = "CAPROCK_IDENTITY";
 /// How often a running command checks for a new login.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 /// Where the packages keep the data of a master.
 pub const MASTER: &str = "/var/lib/caprock/master";
 
-/// Where `caprock login` leaves the certificate of this user.
+/// The principal that this process authenticates as.
+static PRINCIPAL: OnceLock<String> = OnceLock::new();
+
+/// The principal of the password or certificate in use; none for an anonymous user.
+pub fn principal() -> Option<&'static str> {
+    PRINCIPAL.get().map(String::as_str)
+}
+
+/// The directory in which `caprock login` stores the certificate of this user.
 pub fn folder() -> anyhow::Result<Folder> {
-    let set = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty());
-    let path = match (set(VARIABLE), set("XDG_CONFIG_HOME"), set("HOME")) {
-        (Some(path), ..) => PathBuf::from(path),
-        (None, Some(config), _) => PathBuf::from(config).join("caprock/identity"),
-        (None, None, Some(home)) => PathBuf::from(home).join(".config/caprock/identity"),
-        _ => anyhow::bail!("there is no place for certificates: set HOME or {VARIABLE}"),
-    };
+    let named = Connection::current().login.identity.clone();
+    let path = named.or_else(|| Some(contexts::directory()?.join("identity")));
+    let path = path.context("cannot store a certificate: set HOME, or pass --identity DIR")?;
     Ok(Folder::new(path))
 }
 
-/// What `caprock login` has left, while it is valid.
+/// Whether `--identity none` turns stored certificates off.
+fn is_anonymous() -> bool {
+    let identity = Connection::current().login.identity.as_ref();
+    identity.is_some_and(|path| path.as_os_str() == "none")
+}
+
+/// The certificate that `caprock login` stored, unless it has expired.
 fn of_login() -> anyhow::Result<Option<Own>> {
-    if std::env::var_os(VARIABLE).is_some_and(|value| value == "none") {
-        return Ok(None);
-    }
     // `HOME` may be that of another user.
-    let Some(folder) = folder().ok().filter(|it| it.path().exists()) else {
+    let folder = folder().ok().filter(|it| it.path().exists());
+    let Some(folder) = folder.filter(|_| !is_anonymous()) else {
         return Ok(None);
     };
     let own = folder.load()?;
@@ -53,18 +63,18 @@ fn of_login() -> anyhow::Result<Option<Own>> {
     Ok(own.filter(|_| valid))
 }
 
-/// What there is to show when the masters are asked for tokens and certificates.
+/// The certificate for calls about tokens and certificates.
 fn own() -> anyhow::Result<Option<Own>> {
     if let Some(own) = of_login()? {
         return Ok(Some(own));
     }
-    if std::env::var_os(VARIABLE).is_some_and(|value| value == "none") {
+    if is_anonymous() || Connection::current().context.is_some() {
         return Ok(None);
     }
     let master = caprock_master::identities::folder_in(MASTER.as_ref());
     match master.load() {
         Ok(own) => Ok(own.filter(|own| own.is_valid(SystemTime::now()))),
-        // That of somebody else.
+        // It belongs to another user.
         Err(IdentityError::File { error, .. })
             if error.kind() == std::io::ErrorKind::PermissionDenied =>
         {
@@ -74,25 +84,57 @@ fn own() -> anyhow::Result<Option<Own>> {
     }
 }
 
-/// TLS for commands.
-fn tls() -> anyhow::Result<Tls> {
-    let tls = Tls::new(Mode::Allow)?;
-    if let Some(own) = own().context("the certificate of this user")? {
-        tls.replace(own.material())?;
+/// The TLS settings of a command: the stored certificate, and the files that flags name.
+fn tls(own: Option<&Own>) -> anyhow::Result<Tls> {
+    let Connection {
+        login,
+        requires_tls,
+        ..
+    } = Connection::current();
+    let files = Files {
+        certificate: login.client_cert.clone(),
+        key: login.client_key.clone(),
+        authorities: login.ca_file.clone(),
+        ..Files::default()
+    };
+    let requires_tls = *requires_tls || !files.is_empty();
+    let mode = match requires_tls {
+        true => Mode::Require,
+        false => Mode::Allow,
+    };
+    let tls = Tls::new(mode)?;
+    let mut stored = own.map(Own::material).unwrap_or_default();
+    // Otherwise a wrong password would silently fall back to the certificate.
+    if login.principal.is_some() {
+        stored.own = None;
     }
+    tls.replace(stored)?;
+    tls.replace_files(files.read()?)?;
     Ok(tls)
 }
 
-/// Has all clients of this process show the certificate of a login. Once, before the first of them.
-/// Not that of a master: with it they would refuse gateways and members that have none yet.
+/// Gives all clients of this process their credentials; call it before the first is created. A
+/// master's certificate is not used here: with it, clients would refuse plaintext gateways.
 pub fn share() -> anyhow::Result<()> {
-    let Some(own) = of_login().context("the certificate of this user")? else {
-        return Ok(());
+    let own = of_login().context("cannot load your certificate")?;
+    let tls = tls(own.as_ref())?;
+    let principal = match Connection::current().password()? {
+        Some((principal, secret)) => {
+            caprock_client::credentials::share(principal, &secret);
+            Some(principal.to_owned())
+        }
+        None => certified_principal(&tls),
     };
-    let (tls, folder) = (share_certificate(&own)?, folder()?);
-    let reloader = std::thread::Builder::new().name("login".to_owned());
-    reloader.spawn(move || reload(&folder, &tls, own))?;
-    Ok(())
+    if let Some(principal) = principal {
+        PRINCIPAL.get_or_init(|| principal);
+    }
+    if let Some(own) = own.filter(|_| Connection::current().login.principal.is_none()) {
+        let (folder, tls) = (folder()?, tls.clone());
+        let reloader = std::thread::Builder::new().name("login".to_owned());
+        reloader.spawn(move || reload(&folder, &tls, own))?;
+    }
+    let shared = caprock_client::tls::share(tls);
+    shared.map_err(|_| anyhow::anyhow!("the clients have certificates already"))
 }
 
 /// Follows new logins of the same user. Masters close a connection when its certificate expires or
@@ -114,33 +156,52 @@ fn reload(folder: &Folder, tls: &Tls, mut current: Own) {
     }
 }
 
-/// The same with this certificate, if there is one.
-pub fn share_own(own: Option<Own>) -> anyhow::Result<()> {
-    own.map_or(Ok(()), |own| share_certificate(&own).map(drop))
+/// The principal that servers derive from the client certificate.
+fn certified_principal(tls: &Tls) -> Option<String> {
+    let own = tls.material().own?;
+    let certificate = Certificate::read(own.chain.first()?).ok()?;
+    let mut peer = Peer::plain(([0; 4], 0).into(), [0; 4].into(), tls.mode());
+    peer.certificate = Some(certificate.into());
+    peer.principal()
 }
 
-fn share_certificate(own: &Own) -> anyhow::Result<Tls> {
+/// Makes all clients of this process use this certificate, if there is one.
+pub fn share_own(own: Option<Own>) -> anyhow::Result<()> {
+    let Some(own) = own else {
+        return Ok(());
+    };
     let tls = Tls::new(Mode::Allow)?;
     tls.replace(own.material())?;
-    let shared = caprock_client::tls::share(tls.clone());
-    shared.map_err(|_| anyhow::anyhow!("the clients have certificates already"))?;
-    Ok(tls)
+    let shared = caprock_client::tls::share(tls);
+    shared.map_err(|_| anyhow::anyhow!("the clients have certificates already"))
 }
 
-/// Asks the masters, whichever of them leads, and waits while there is no leader.
+/// Calls the current leader, and waits while there is none.
 pub fn ask<Q, T, F>(
     target: &Target,
     request: &Q,
-    call: impl Fn(IdentitiesClient<Channel>, Q) -> F,
+    call: impl Fn(IdentitiesClient<Channel>, Request<Q>) -> F,
 ) -> anyhow::Result<T>
 where
     Q: Clone,
     F: Future<Output = Result<Response<T>, Status>>,
 {
+    let own = own().context("cannot load your certificate")?;
     let masters = caprock_identity::Masters {
         addresses: target.masters.addresses().to_vec(),
-        tls: tls()?,
+        tls: tls(own.as_ref())?,
+    };
+    // Without a CA these calls accept any server, so a password would be sent to an unverified one.
+    let is_verified = !masters.tls.material().authorities.is_empty();
+    let call = |client, request: Q| match is_verified {
+        true => call(client, authenticated(Request::new(request))),
+        false => call(client, Request::new(request)),
     };
     let answer = until_answered(target, async || masters.ask_leader(request, &call).await);
-    Ok(block_on(answer)??)
+    match block_on(answer)? {
+        Err(error @ IdentityError::Refused(_)) if !is_verified => {
+            Err(error).context(connection::advice(AccessProblem::TlsRequired))
+        }
+        answer => Ok(answer?),
+    }
 }

@@ -10,10 +10,11 @@ use caprock_proto::caprock::admin::{
     SnapshotPiece, TransferLeaderRequest, TransferLeaderResponse,
 };
 use tonic::Streaming;
+use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::http::in_time;
-use crate::{ClientError, Masters, tls};
+use crate::http::{Http, expect_status, in_time};
+use crate::{ClientError, Masters, credentials, tls};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
@@ -21,6 +22,9 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(150);
 /// One piece of a snapshot file at most: a chunk of 4 MiB.
 const PIECE_BYTES_MAX: usize = 8 * 1024 * 1024;
+
+type Interceptor = fn(tonic::Request<()>) -> Result<tonic::Request<()>, tonic::Status>;
+type Client = AdminClient<InterceptedService<Channel, Interceptor>>;
 
 /// A client of the members themselves, not of the cluster as a whole.
 #[derive(Debug, Clone)]
@@ -46,10 +50,10 @@ impl Admin {
     /// What one member says of itself.
     pub async fn status(&self, address: &str) -> Result<QuorumStatusResponse, ClientError> {
         let mut client = connect(address).await?;
-        let answer = client.quorum_status(QuorumStatusRequest {}).await;
-        answer
-            .map(tonic::Response::into_inner)
-            .map_err(|s| refused(address, &s))
+        match client.quorum_status(QuorumStatusRequest {}).await {
+            Ok(response) => Ok(response.into_inner()),
+            Err(status) => Err(diagnose(address, refused(address, &status)).await),
+        }
     }
 
     /// Digest of one member's registry.
@@ -151,6 +155,7 @@ impl Admin {
         for address in self.masters.addresses() {
             match self.status(address).await {
                 Ok(_) => return Ok(address.clone()),
+                Err(error) if is_denial(&error) => return Err(error),
                 Err(error) => last = error.to_string(),
             }
         }
@@ -173,6 +178,7 @@ impl Admin {
                         return Ok(leader.address);
                     }
                 }
+                Err(e) if is_denial(&e) => return Err(e),
                 Err(e) => last = e.to_string(),
             }
         }
@@ -205,14 +211,29 @@ impl SnapshotPieces {
     }
 }
 
-async fn connect(address: &str) -> Result<AdminClient<Channel>, ClientError> {
+/// Whether a member responded, and denied access.
+fn is_denial(error: &ClientError) -> bool {
+    matches!(error, ClientError::Status { .. }) && error.access_problem().is_some()
+}
+
+/// gRPC reports a refused plaintext connection or a rejected client certificate as a transport
+/// error. A plain HTTP request reveals the cause.
+async fn diagnose(address: &str, error: ClientError) -> ClientError {
+    let probe = async {
+        let (_, response) = Http::default().get(address, "/version").await?;
+        expect_status(address, response, &[http::StatusCode::OK]).await
+    };
+    match Box::pin(in_time(address, CONNECT_TIMEOUT, probe)).await {
+        Err(cause) if cause.access_problem().is_some() => cause,
+        _ => error,
+    }
+}
+
+async fn connect(address: &str) -> Result<Client, ClientError> {
     connect_within(address, CALL_TIMEOUT).await
 }
 
-async fn connect_within(
-    address: &str,
-    limit: Duration,
-) -> Result<AdminClient<Channel>, ClientError> {
+async fn connect_within(address: &str, limit: Duration) -> Result<Client, ClientError> {
     let endpoint = Endpoint::from_shared(tls::url(address, ""))
         .map_err(|_| ClientError::BadAddress(address.to_owned()))?
         .connect_timeout(CONNECT_TIMEOUT)
@@ -224,7 +245,9 @@ async fn connect_within(
             tried: address.to_owned(),
             last: std::error::Error::source(&e).map_or_else(|| e.to_string(), ToString::to_string),
         })?;
-    Ok(AdminClient::new(channel).max_decoding_message_size(PIECE_BYTES_MAX))
+    let interceptor: Interceptor = |request| Ok(credentials::authenticated(request));
+    let client = AdminClient::with_interceptor(channel, interceptor);
+    Ok(client.max_decoding_message_size(PIECE_BYTES_MAX))
 }
 
 fn refused(address: &str, status: &tonic::Status) -> ClientError {
@@ -233,6 +256,8 @@ fn refused(address: &str, status: &tonic::Status) -> ClientError {
         tonic::Code::Unavailable | tonic::Code::Aborted => 503,
         tonic::Code::FailedPrecondition => 412,
         tonic::Code::InvalidArgument => 400,
+        tonic::Code::Unauthenticated => 401,
+        tonic::Code::PermissionDenied => 403,
         tonic::Code::DeadlineExceeded => 504,
         _ => 500,
     };

@@ -27,7 +27,42 @@ pub enum ClientError {
     NotSubscribed,
 }
 
+/// Why a cluster does not let a client in. Retrying does not help with any of these.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AccessProblem {
+    /// The client used plaintext, and the server requires TLS.
+    TlsRequired,
+    /// One side rejected the certificate of the other.
+    Certificate,
+    /// Credentials are missing or wrong.
+    Unauthenticated,
+    /// The caller lacks a permission.
+    Forbidden,
+}
+
 impl ClientError {
+    /// The authentication, authorization or TLS problem behind this error, if any.
+    pub fn access_problem(&self) -> Option<AccessProblem> {
+        match self {
+            ClientError::Status { status: 401, .. } => Some(AccessProblem::Unauthenticated),
+            ClientError::Status { status, text, .. } => match status {
+                400 if text.contains("https://") && text.contains("TLS") => {
+                    Some(AccessProblem::TlsRequired)
+                }
+                403 if !self.is_stream_lost() => Some(AccessProblem::Forbidden),
+                _ => None,
+            },
+            // The variants carry the cause of a failed handshake only as text.
+            ClientError::Unreachable { last: cause, .. }
+            | ClientError::Broken { reason: cause, .. } => {
+                let cause = cause.to_ascii_lowercase();
+                let is_rejected = cause.contains("certificate") || cause.contains("unknownca");
+                is_rejected.then_some(AccessProblem::Certificate)
+            }
+            _ => None,
+        }
+    }
+
     /// True if another try, perhaps at another master, may succeed.
     pub fn is_retryable(&self) -> bool {
         match self {

@@ -95,6 +95,7 @@ impl Http {
                 .body(Full::new(body.clone()))
                 .map_err(|_| ClientError::BadAddress(at.clone()))?;
             request.headers_mut().extend(headers.clone());
+            crate::credentials::add_to(request.headers_mut());
             let response = self
                 .client
                 .request(request)

@@ -9,6 +9,7 @@
 //!      │
 //!      ├── Operator ── call() ──────────────► POST /api/v1
 //!      ├── Scheduler ─ subscribe(), call() ─► POST /api/v1/scheduler   ◄── EventStream
+//!      ├── Agent ───── read(), exec() ──────► /agents/{agent_id}/..., proxied to the agent
 //!      └── Admin ───── quorum status, ... ──► gRPC caprock.admin
 //!   Executor ───────── subscribe(), call() ─► POST /api/v1/executor of the agent
 //!   sandbox::read_bytes ───────────────────► GET /files/download of the agent
@@ -16,9 +17,12 @@
 //! ```
 //!
 //! Reading order: [`masters`], [`http`], [`stream`], [`scheduler`], [`executor`],
-//! [`operator`], [`admin`], [`sandbox`], [`session`], [`tls`], [`error`].
+//! [`operator`], [`admin`], [`agent`], [`sandbox`], [`session`], [`tls`], [`credentials`],
+//! [`error`].
 
 pub mod admin;
+pub mod agent;
+pub mod credentials;
 pub mod error;
 pub mod executor;
 pub mod http;
@@ -31,7 +35,8 @@ pub mod stream;
 pub mod tls;
 
 pub use admin::Admin;
-pub use error::ClientError;
+pub use agent::Agent;
+pub use error::{AccessProblem, ClientError};
 pub use executor::Executor;
 pub use masters::Masters;
 pub use operator::Operator;

@@ -164,14 +164,19 @@ impl Operator {
         let started = Instant::now();
         loop {
             let mut last = String::new();
+            // Waiting does not help if every master rejects the certificate, or is not trusted.
+            let mut may_recover = false;
             for (_, address) in self.masters.in_order() {
                 match self.send_to(address, request).await {
                     Ok(answer) => return Ok(answer),
-                    Err(e) if e.is_retryable() => last = e.to_string(),
+                    Err(e) if e.is_retryable() => {
+                        may_recover |= e.access_problem().is_none();
+                        last = e.to_string();
+                    }
                     Err(e) => return Err(e),
                 }
             }
-            if started.elapsed() >= self.patience {
+            if !may_recover || started.elapsed() >= self.patience {
                 let tried = self.masters.addresses().join(", ");
                 return Err(ClientError::Unreachable { tried, last });
             }

@@ -109,7 +109,7 @@ async fn piece_of(
 }
 
 /// What a path may hold in a query without being taken for something else.
-const PATH: &AsciiSet = &NON_ALPHANUMERIC
+pub(crate) const PATH: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'/')
     .remove(b'-')
     .remove(b'_')

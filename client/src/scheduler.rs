@@ -1,7 +1,5 @@
 //! The scheduler's side of the v1 API: one event stream and calls beside it.
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use caprock_proto::MediaType;
 use caprock_proto::caprock::gateway::{SchedulerView, TrackedSubscribe};
@@ -76,11 +74,7 @@ impl Scheduler {
     /// Sends principal and secret with each request, as HTTP basic authentication.
     pub fn set_credential(&mut self, credential: &Credential) {
         let secret = credential.secret.as_deref().unwrap_or_default();
-        let pair = STANDARD.encode(format!("{}:{secret}", credential.principal));
-        let mut value =
-            HeaderValue::from_str(&format!("Basic {pair}")).expect("base64 is visible ASCII");
-        value.set_sensitive(true);
-        self.authorization = Some(value);
+        self.authorization = Some(crate::credentials::basic(&credential.principal, secret));
     }
 
     fn headers(&self) -> HeaderMap {

@@ -38,6 +38,8 @@ pub struct Session {
     agent: String,
     id: ContainerId,
     output: EventStream<ProcessIo>,
+    /// Receives the error if the input is rejected.
+    rejections: (mpsc::Sender<ClientError>, mpsc::Receiver<ClientError>),
 }
 
 /// Where the input of a session goes.
@@ -83,24 +85,28 @@ impl Session {
             agent: agent.to_owned(),
             id,
             output,
+            rejections: mpsc::channel(1),
         })
     }
 
     /// What the command writes next; none when it has ended.
     ///
     /// # Errors
-    /// The connection broke.
+    /// The connection broke, or the input was rejected.
     pub async fn next(&mut self) -> Result<Option<Data>, ClientError> {
-        while let Some(record) = self.output.next().await? {
-            if let Some(data) = record.data {
-                return Ok(Some(data));
+        loop {
+            let record = tokio::select! {
+                record = self.output.next() => record?,
+                Some(rejection) = self.rejections.1.recv() => return Err(rejection),
+            };
+            match record {
+                Some(ProcessIo { data: None, .. }) => {}
+                record => return Ok(record.and_then(|record| record.data)),
             }
         }
-        Ok(None)
     }
 
-    /// Connects the input. A failure shows as the end of the session, or as input that nobody
-    /// takes.
+    /// Connects the input. If that is denied, [`Self::next`] returns the error.
     pub fn input(&self) -> Input {
         let (records, body) = mpsc::channel(INPUT_CAPACITY);
         let first = AttachContainerInput {
@@ -115,9 +121,17 @@ impl Session {
             .header("message-content-type", PROTOBUF)
             .header(header::ACCEPT, PROTOBUF)
             .body(Records(body));
-        if let Ok(request) = request {
+        if let Ok(mut request) = request {
+            crate::credentials::add_to(request.headers_mut());
             let client = Client::builder(TokioExecutor::new()).build(tls::connector());
-            tokio::spawn(client.request(request));
+            let (agent, rejections) = (self.agent.clone(), self.rejections.0.clone());
+            tokio::spawn(async move {
+                // Other failures also occur when the command has exited without reading its input.
+                let response = client.request(request).await.ok()?;
+                let failure = expect_status(&agent, response, &[StatusCode::OK]).await;
+                let rejection = failure.err().filter(|it| it.access_problem().is_some())?;
+                rejections.send(rejection).await.ok()
+            });
         }
         Input { records }
     }

@@ -41,6 +41,7 @@ pub struct Master {
     pub authenticator: Authenticator,
     pub acls: Arc<Acls>,
     pub gateway: Gateway,
+    pub agent_proxy: crate::agent_proxy::Relay,
     pub identities: Identities,
     pub jobs: JobsHandle,
     pub health: Arc<Health>,

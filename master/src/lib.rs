@@ -21,6 +21,7 @@
 
 mod access;
 mod acl;
+mod agent_proxy;
 pub mod audit;
 mod auth;
 mod backups;

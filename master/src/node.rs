@@ -255,6 +255,7 @@ async fn assemble(
         )
     });
     let gateway = gateway(&config, &store, &tls);
+    let agent_proxy = crate::agent_proxy::Relay::new(tls.link(Peer::Agent));
     let (jobs, job_requests) = JobsHandle::new();
     let master = Arc::new(Master {
         config,
@@ -268,6 +269,7 @@ async fn assemble(
         authenticator,
         acls: Arc::new(acls),
         gateway,
+        agent_proxy,
         identities,
         jobs,
         health: Arc::default(),

@@ -36,7 +36,8 @@ impl server::Service for Context {
         }
     }
 
-    async fn answer(&self, request: Request<Incoming>) -> Response<AnyBody> {
+    async fn answer(&self, mut request: Request<Incoming>) -> Response<AnyBody> {
+        super::on_behalf::unwrap(&mut request);
         let (method, path) = (request.method().clone(), request.uri().path().to_owned());
         let answer = answer(self, request).await;
         let answer = answer.unwrap_or_else(|refused| *refused);

@@ -9,7 +9,10 @@ use clap::Args;
 use super::AddressFlags;
 
 #[derive(Debug, Args)]
+#[command(args_conflicts_with_subcommands = true)]
 pub struct AgentFlags {
+    #[command(subcommand)]
+    pub command: Option<super::operate::AgentCommand>,
     /// All masters of the quorum; the agent finds the leader among them
     #[arg(
         long,

@@ -272,10 +272,13 @@ docs/jobs.md describes every field.";
 pub struct LogsFlags {
     /// Job ID or name
     pub job: String,
-    /// Go on until the job is over
+    /// Keep printing until the job has finished
     #[arg(short, long)]
     pub follow: bool,
-    /// Only of the task at this place, from 0 on
+    /// Print the output of the previous attempt instead, such as the one that failed
+    #[arg(short, long, conflicts_with = "follow")]
+    pub previous: bool,
+    /// Only the task with this index, counted from 0
     #[arg(long, value_name = "N")]
     pub index: Option<u32>,
     #[command(flatten)]

@@ -8,6 +8,9 @@ use crate::cli::AgentFlags;
 
 /// Serves until SIGTERM or Ctrl-C, which leave the tasks running, or SIGUSR1, which ends them.
 pub fn run(flags: &AgentFlags) -> anyhow::Result<ExitCode> {
+    if let Some(command) = &flags.command {
+        return super::manage_agent::run(command);
+    }
     let config = flags.to_config();
     crate::logging::start(&flags.log)?;
     let runtime = caprock_http::threads::runtime()?;

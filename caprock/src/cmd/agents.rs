@@ -83,7 +83,8 @@ fn row(agent: &response::get_agents::Agent) -> AgentRow {
     }
 }
 
-fn state(agent: &response::get_agents::Agent) -> &'static str {
+/// The state of an agent in one word.
+pub fn state(agent: &response::get_agents::Agent) -> &'static str {
     match &agent.drain_info {
         Some(drain) if drain.state() == DrainState::Drained => "drained",
         Some(_) => "draining",

@@ -1,22 +1,21 @@
 //! `caprock exec`: a command in the container of a task.
 
-use std::collections::BTreeMap;
 use std::io::{IsTerminal, Read, Write};
 use std::os::unix::process::ExitStatusExt;
 use std::process::{ExitCode, ExitStatus};
 
 use anyhow::{Context, bail};
 use bytes::Bytes;
-use caprock_client::Operator;
-use caprock_client::session::{Input, Session};
+use caprock_client::Agent;
+use caprock_client::session::Input;
 use caprock_proto::mesos::v1::agent::process_io::data;
-use caprock_proto::mesos::v1::master::call;
 use caprock_proto::mesos::v1::tty_info::WindowSize;
 use caprock_proto::mesos::v1::{CommandInfo, ContainerId, Task, TaskState, TtyInfo};
 use rustix::termios::{OptionalActions, Termios, tcgetattr, tcgetwinsize, tcsetattr};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 
+use super::lookup::{self, State};
 use crate::block_on;
 use crate::cli::ExecFlags;
 
@@ -26,14 +25,14 @@ const PIECE_BYTES: usize = 16 * 1024;
 
 pub fn run(flags: &ExecFlags) -> anyhow::Result<ExitCode> {
     if flags.tty && !std::io::stdin().is_terminal() {
-        bail!("--tty needs a terminal: standard input is none");
+        bail!("--tty requires standard input to be a terminal");
     }
     let status = block_on(exec(flags))??;
     Ok(ExitCode::from(status))
 }
 
 async fn exec(flags: &ExecFlags) -> anyhow::Result<u8> {
-    let (agent, container) = find(flags).await?;
+    let (mut agent, container) = find(flags).await?;
     let size = flags.tty.then(terminal_size).transpose()?;
     let command = CommandInfo {
         shell: Some(false),
@@ -41,7 +40,7 @@ async fn exec(flags: &ExecFlags) -> anyhow::Result<u8> {
         arguments: flags.command.clone(),
         ..CommandInfo::default()
     };
-    let mut session = Session::open(&agent, container, command, size).await?;
+    let mut session = agent.exec(container, command, size).await?;
     let input = session.input();
     let raw = flags.tty.then(Raw::begin).transpose()?;
     if flags.interactive || flags.tty {
@@ -61,68 +60,21 @@ async fn exec(flags: &ExecFlags) -> anyhow::Result<u8> {
     }
     drop(raw);
     let status = session.status().await?;
-    let status = ExitStatus::from_raw(status.context("the agent was stopped meanwhile")?);
+    let status = status.context("the exit status is unknown because the agent was stopped")?;
+    let status = ExitStatus::from_raw(status);
     let signal = status.signal().unwrap_or_default();
     Ok(u8::try_from(status.code().unwrap_or(SIGNALLED + signal))?)
 }
 
 /// The agent of the task, and its container.
-async fn find(flags: &ExecFlags) -> anyhow::Result<(String, ContainerId)> {
-    let operator = Operator::new(flags.target.masters.clone(), flags.target.timeout);
-    let state = operator.get(call::Type::GetState).await?;
-    let state = state.get_state.unwrap_or_default();
-    let tasks = state.get_tasks.unwrap_or_default().tasks;
-    let task = choose(&tasks, flags)?;
-    let agents = state.get_agents.unwrap_or_default().agents;
-    let infos = agents.into_iter().map(|agent| agent.agent_info);
-    let mut infos = infos.filter(|info| info.id.as_ref() == Some(&task.agent_id));
-    let info = infos.next().context("the agent of the task is away")?;
-    let mut statuses = task.statuses.iter().rev();
-    let container =
-        statuses.find_map(|status| status.container_status.as_ref()?.container_id.clone());
-    let container = container.context("the container of the task is not known yet")?;
-    Ok((format!("{}:{}", info.hostname, info.port()), container))
-}
-
-/// The one running task of this id or name.
-fn choose<'t>(tasks: &'t [Task], flags: &ExecFlags) -> anyhow::Result<&'t Task> {
-    let wanted = &flags.task;
-    let running = tasks
-        .iter()
-        .filter(|task| task.state() == TaskState::TaskRunning);
-    let running: Vec<&Task> = running
-        .filter(|task| {
-            let framework = &task.framework_id.value;
-            flags.framework.as_ref().is_none_or(|id| id == framework)
-        })
-        .collect();
-    let by_id = running.iter().filter(|task| task.task_id.value == *wanted);
-    let by_name = running.iter().filter(|task| task.name == *wanted);
-    let found: BTreeMap<(&str, &str), &Task> = by_id
-        .chain(by_name)
-        .map(|task| {
-            (
-                (
-                    task.framework_id.value.as_str(),
-                    task.task_id.value.as_str(),
-                ),
-                *task,
-            )
-        })
-        .collect();
-    let mut found = found.into_values();
-    match (found.next(), found.next()) {
-        (Some(task), None) => Ok(task),
-        (None, _) => bail!("there is no running task '{wanted}': see 'caprock tasks'"),
-        (Some(one), Some(other)) => bail!(
-            "'{wanted}' is more than one task: '{}' of {} and '{}' of {}; name its id, and \
-             --framework",
-            one.task_id.value,
-            one.framework_id.value,
-            other.task_id.value,
-            other.framework_id.value
-        ),
-    }
+async fn find(flags: &ExecFlags) -> anyhow::Result<(Agent, ContainerId)> {
+    let state = State::fetch(&lookup::operator(&flags.target)).await?;
+    let is_running = |task: &Task| task.state() == TaskState::TaskRunning;
+    let framework = flags.framework.as_deref();
+    let task = state.task("running task", &flags.task, framework, is_running)?;
+    let container = lookup::container_of(task);
+    let container = container.context("the task has not reported its container yet; try again")?;
+    Ok((state.agent_of(task, &flags.target), container.clone()))
 }
 
 /// Sends what is typed, and each new size of the window.
@@ -138,10 +90,10 @@ async fn forward(input: Input, is_terminal: bool) {
                 None => std::future::pending().await,
             }
         };
-        let goes_on = tokio::select! {
+        let continues = tokio::select! {
             piece = typed.recv() => {
                 let piece = piece.unwrap_or_default();
-                // Nothing is the end of the input, also for the command.
+                // An empty piece closes the standard input of the command.
                 let is_end = piece.is_empty();
                 input.write(piece).await && !is_end
             }
@@ -150,7 +102,7 @@ async fn forward(input: Input, is_terminal: bool) {
                 Err(_) => true,
             },
         };
-        if !goes_on {
+        if !continues {
             return;
         }
     }
@@ -183,7 +135,7 @@ fn terminal_size() -> std::io::Result<TtyInfo> {
     })
 }
 
-/// While this is there, keys go to the command as they are, Ctrl-C included.
+/// Keeps the terminal in raw mode, so that every key reaches the command, Ctrl-C included.
 struct Raw(Termios);
 
 impl Raw {
@@ -199,7 +151,7 @@ impl Raw {
 impl Drop for Raw {
     fn drop(&mut self) {
         if let Err(error) = tcsetattr(std::io::stdin(), OptionalActions::Now, &self.0) {
-            eprintln!("the terminal stays as it is ('reset' repairs it): {error}");
+            eprintln!("cannot restore the terminal; run 'reset': {error}");
         }
     }
 }

@@ -116,6 +116,7 @@ impl Client {
 /// A refusal says what to do by itself, whoever gave it.
 fn plain(error: ClientError) -> anyhow::Error {
     match error {
+        _ if error.access_problem().is_some() => error.into(),
         ClientError::Status {
             status: 400..500,
             text,

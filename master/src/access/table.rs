@@ -17,6 +17,16 @@ use caprock_tls::Role;
 use crate::http::route::{Endpoint as E, Route};
 
 const STATE: Acl = Filter(&[ViewFrameworks, ViewTasks, ViewExecutors]);
+const SANDBOX: Acl = PerObject(&[AccessSandboxes]);
+const STATISTICS: Acl = PerObject(&[GetEndpoints]);
+const SESSION: Acl = PerObject(&[
+    LaunchSessionsUnderParent,
+    LaunchSessionsAsUser,
+    AttachContainersInput,
+    AttachContainersOutput,
+    WaitNestedContainers,
+    KillNestedContainers,
+]);
 const FRAMEWORK: Acl = PerObject(&[
     RegisterFrameworks,
     RunTasks,
@@ -46,6 +56,21 @@ pub const ROUTES: &[Route] = &[
         "404: a master serves no files"),
     local(GET, "/files/read", E::FilesRead, ReadOnly, Open, "404: a master serves no files"),
     local(GET, "/files/debug", E::FilesDebug, ReadOnly, Path, "Empty list of served files"),
+
+    local(GET, "/agents/{agent_id}/health", E::AgentProxy, ReadOnly, Open,
+        "Proxied: 200 if this master reaches the agent"),
+    local(GET, "/agents/{agent_id}/files/browse", E::AgentProxy, ReadOnly, SANDBOX,
+        "Proxied: list a directory of a sandbox"),
+    local(GET, "/agents/{agent_id}/files/read", E::AgentProxy, ReadOnly, SANDBOX,
+        "Proxied: read a part of a file as text"),
+    local(GET, "/agents/{agent_id}/files/download", E::AgentProxy, ReadOnly, SANDBOX,
+        "Proxied: download a file"),
+    local(GET, "/agents/{agent_id}/containers", E::AgentProxy, ReadOnly, STATISTICS,
+        "Proxied: containers and their usage, filtered by `view_containers`"),
+    local(GET, "/agents/{agent_id}/monitor/statistics", E::AgentProxy, ReadOnly, STATISTICS,
+        "Proxied: usage of executors, filtered by `view_containers`"),
+    local(POST, "/agents/{agent_id}/api/v1", E::AgentProxy, Jobs, SESSION,
+        "Proxied: run a command in a container, attach to it, wait for it or kill it"),
 
     leader(POST, "/api/v1/scheduler", E::SchedulerApi, Scheduler, FRAMEWORK, "Scheduler API"),
     leader(POST, "/api/v1", E::OperatorApi, ReadWrite, PerCall, "Operator API"),

@@ -49,7 +49,7 @@ use crate::http::STREAM_ID;
 use forward::{Forwarder, NoAnswer, Patience};
 use headers::{DRIVER_PROOF, IDEMPOTENCY_KEY, RESUMES, TERM, VOUCHED_ACCEPT};
 use in_flight::InFlight;
-use passed_on::pass_on;
+pub(crate) use passed_on::pass_on;
 use sessions::GatewaySessions;
 use tracked::Subscribe;
 

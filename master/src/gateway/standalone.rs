@@ -29,7 +29,7 @@ use super::libmesos::{self, Drivers};
 use super::{Gateway, GatewaySettings, LeaderAddress};
 use crate::http::route::{self, Endpoint};
 use crate::zookeeper::ZooKeeperFlags;
-use crate::{access, identities};
+use crate::{access, agent_proxy, identities};
 
 /// Wait before a master that cannot be reached is asked again.
 const RETRY: Duration = Duration::from_millis(200);
@@ -85,6 +85,7 @@ impl GatewayConfig {
 struct Service {
     gateway: Gateway,
     drivers: Arc<Drivers>,
+    relay: agent_proxy::Relay,
 }
 
 impl server::Service for Service {
@@ -114,6 +115,13 @@ impl Service {
         // Its own health, not that of the cluster.
         if endpoint == Ok(Endpoint::Health) {
             return reply::empty(StatusCode::OK);
+        }
+        if endpoint == Ok(Endpoint::AgentProxy) {
+            let settings = &self.gateway.settings;
+            let deadline = tokio::time::Instant::now() + settings.hold;
+            let master = self.gateway.leader.by(deadline).await;
+            let name = &settings.name;
+            return agent_proxy::through_master(&self.relay, name, master, &parts, body).await;
         }
         let body = match body::read(&parts.headers, body, &self.gateway.settings.limits).await {
             Ok(body) => body,
@@ -164,6 +172,7 @@ async fn run_until(config: GatewayConfig, shutdown: BoxFuture<'_, ()>) -> anyhow
     let link = tls.link(Role::Master).with_timeout(CONNECT_TIMEOUT);
     let (link, masters) = link.with_addresses(&config.masters);
     let leadership = follow(&masters, &link);
+    let relay = agent_proxy::Relay::new(link.clone());
     let gateway = Gateway::new(settings, LeaderAddress::new(leadership.clone()), link);
     // Gateways without certificates may share a directory, as they do by default.
     let folder = config
@@ -177,7 +186,11 @@ async fn run_until(config: GatewayConfig, shutdown: BoxFuture<'_, ()>) -> anyhow
         gateway.clone(),
         config.listen,
     ));
-    let service = Service { gateway, drivers };
+    let service = Service {
+        gateway,
+        drivers,
+        relay,
+    };
     tracing::info!(listen = %config.listen, masters = ?config.masters, "gateway started");
     let cors = config.cors_allow_origin;
     server::serve(listener, service, tls, cors, shutdown, DRAIN).await;

@@ -51,6 +51,7 @@ pub enum Endpoint {
     Jobs,
     JobQueue,
     Audit,
+    AgentProxy,
 }
 
 /// A row of the access table.

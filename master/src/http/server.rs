@@ -129,6 +129,9 @@ impl Server {
         Ok(match route.endpoint {
             Endpoint::SchedulerApi => scheduler::handle(master, principal, parts, body).await,
             Endpoint::OperatorApi => operator::handle(master, parts, body).await,
+            Endpoint::AgentProxy => {
+                crate::agent_proxy::handle(master, principal.as_deref(), parts, body).await
+            }
             Endpoint::Audit => audit::http::handle(master, principal.as_deref(), parts),
             endpoint @ (Endpoint::Explain | Endpoint::Simulate) => {
                 let body = body::read(&parts.headers, body, limits).await?;

@@ -77,13 +77,18 @@ fn route(row: &Row, sandbox: &str) -> Sample {
         Some("ANY") | None => Method::GET,
         Some(method) => method.parse().expect("a method"),
     };
-    let mut path = pattern.replace("{job}", "1");
+    let mut path = pattern.replace("{job}", "1").replace("{agent_id}", "a");
     let resources = json!([resource()]);
     let body = match pattern {
         "/api/v1/scheduler" => json!({
             "type": "UPDATE_FRAMEWORK",
             "framework_id": {"value": FRAMEWORK},
             "update_framework": {"framework_info": {"user": "root", "name": "n"}},
+        })
+        .to_string(),
+        "/agents/{agent_id}/api/v1" => json!({
+            "type": "ATTACH_CONTAINER_OUTPUT",
+            "attach_container_output": {"container_id": {"value": "c"}},
         })
         .to_string(),
         "/jobs" => job().to_string(),

@@ -1,96 +1,137 @@
-//! `caprock job logs`: what the tasks of a job wrote, read from their sandboxes.
+//! `caprock job logs`: the output of a job's tasks, read from their sandboxes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
+use caprock_client::Agent;
 use caprock_client::http::Http;
 use caprock_jobs::view::{Detail, Task};
 
 use super::Client;
 use crate::block_on;
 use crate::cli::LogsFlags;
-use crate::cmd::run::output::Output;
+use crate::cmd::run::output::{Output, is_not_found};
 
-const PAUSE: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub fn run(flags: &LogsFlags) -> anyhow::Result<ExitCode> {
     block_on(follow(flags))?
 }
 
+/// The output of one task.
+struct Log {
+    output: Output,
+    /// The task is terminal, and its output was read or is lost.
+    is_done: bool,
+    /// The last attempt to read failed.
+    has_failed: bool,
+}
+
 async fn follow(flags: &LogsFlags) -> anyhow::Result<ExitCode> {
     let client = Client::patient(&flags.target);
+    let http = Http::default();
     let mut job = flags.job.clone();
-    let mut outputs: BTreeMap<String, Output> = BTreeMap::new();
-    // Tasks whose output cannot be read any more.
-    let mut gone = BTreeSet::new();
+    let mut logs: BTreeMap<String, Log> = BTreeMap::new();
     loop {
         let detail = client.detail(&job).await?;
         job = detail.summary.id.to_string();
-        if let Some(index) = flags.index
-            && index as usize >= detail.runs.len()
-        {
-            bail!("job {job} has {} tasks, counted from 0", detail.runs.len());
+        let tasks = selected(&detail, flags)?;
+        // An attempt may have been replaced since the last poll, with its last lines unread.
+        for (id, log) in &mut logs {
+            if !log.is_done && !tasks.iter().any(|task| task.id.as_ref() == Some(id)) {
+                log.print(id, true, false).await?;
+            }
         }
-        let wanted = |task: &&Task| flags.index.is_none_or(|index| index == task.index);
-        for task in detail.runs.iter().filter(wanted) {
-            show(&detail, task, &mut outputs, &mut gone).await?;
+        for task in &tasks {
+            let (Some(id), Some(agent)) = (&task.id, &task.agent) else {
+                continue;
+            };
+            let log = logs.entry(id.clone()).or_insert_with(|| {
+                let masters = flags.target.masters.clone();
+                let agent = Agent::new(http.clone(), masters, &agent.id, Some(&agent.address));
+                let several = detail.runs.len() > 1;
+                Log {
+                    output: Output::new(agent, &detail.framework_id, id, several),
+                    is_done: false,
+                    has_failed: false,
+                }
+            });
+            let has_ended = task.ended_at.is_some();
+            let is_starting = !has_ended && task.started_at.is_none();
+            log.print(id, has_ended, is_starting).await?;
         }
-        if outputs.is_empty() && gone.is_empty() && !flags.follow {
-            eprintln!("job {job} has not begun yet");
+        if logs.is_empty() && !flags.follow {
+            eprintln!("job {job} has no task with output");
         }
         if !flags.follow || detail.summary.state.is_over() {
             break;
         }
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
-    for output in outputs.values_mut() {
-        for piece in output.rest() {
-            piece.write().context("the output cannot be written")?;
+    for log in logs.values_mut() {
+        for piece in log.output.rest() {
+            piece.write().context("cannot write the output")?;
         }
     }
-    Ok(match gone.is_empty() {
-        true => ExitCode::SUCCESS,
-        false => ExitCode::FAILURE,
+    Ok(match logs.values().any(|log| log.has_failed) {
+        true => ExitCode::FAILURE,
+        false => ExitCode::SUCCESS,
     })
 }
 
-/// Prints what a task wrote since the last time.
-async fn show(
-    detail: &Detail,
-    task: &Task,
-    outputs: &mut BTreeMap<String, Output>,
-    gone: &mut BTreeSet<String>,
-) -> anyhow::Result<()> {
-    let (Some(id), Some(agent)) = (&task.id, &task.agent) else {
-        return Ok(());
-    };
-    if gone.contains(id) {
-        return Ok(());
+/// The tasks whose output the user asked for.
+fn selected(detail: &Detail, flags: &LogsFlags) -> anyhow::Result<Vec<Task>> {
+    let (job, count) = (detail.summary.id, detail.runs.len());
+    if flags.index.is_some_and(|index| index as usize >= count) {
+        bail!("job {job} has {count} tasks, counted from 0");
     }
-    let several = detail.runs.len() > 1;
-    let output = outputs.entry(id.clone()).or_insert_with(|| {
-        let framework = &detail.framework_id;
-        Output::new(
-            Http::default(),
-            agent.address.clone(),
-            framework,
-            id,
-            several,
-        )
-    });
-    loop {
-        match output.read_next().await {
-            Ok(Some(piece)) => piece.write().context("the output cannot be written")?,
-            Ok(None) => return Ok(()),
-            // It is only being started.
-            Err(_) if task.ended_at.is_none() => return Ok(()),
-            Err(error) => {
-                eprintln!("caprock: the output of {id} cannot be read: {error}");
-                gone.insert(id.clone());
-                return Ok(());
-            }
+    let is_selected = |task: &&Task| flags.index.is_none_or(|index| index == task.index);
+    let tasks = detail.runs.iter().filter(is_selected);
+    if !flags.previous {
+        return Ok(tasks.cloned().collect());
+    }
+    let previous = |task: &Task| {
+        let attempt = task.attempts.last()?;
+        Some(Task {
+            id: Some(attempt.id.clone()),
+            agent: Some(attempt.agent.clone()),
+            ended_at: Some(attempt.ended_at),
+            ..task.clone()
+        })
+    };
+    let tasks: Vec<Task> = tasks.filter_map(previous).collect();
+    if tasks.is_empty() {
+        bail!("job {job} has no previous attempt");
+    }
+    Ok(tasks)
+}
+
+impl Log {
+    /// Prints what the task wrote since the last call. An unreachable agent is reported once, and
+    /// does not hide the output of other tasks.
+    async fn print(&mut self, id: &str, has_ended: bool, is_starting: bool) -> anyhow::Result<()> {
+        if self.is_done {
+            return Ok(());
         }
+        self.is_done = has_ended;
+        let failure = loop {
+            match self.output.read_next().await {
+                Ok(Some(piece)) => piece.write().context("cannot write the output")?,
+                Ok(None) => break None,
+                // The agent has not created the sandbox yet.
+                Err(error) if is_starting && is_not_found(&error) => break None,
+                Err(error) if error.access_problem().is_some() => {
+                    return Err(error).context(format!("cannot read the output of {id}"));
+                }
+                Err(error) => break Some(error),
+            }
+        };
+        if let Some(error) = failure.as_ref().filter(|_| !self.has_failed) {
+            eprintln!("caprock: {}", Output::describe_failure(id, error));
+        }
+        self.has_failed = failure.is_some();
+        Ok(())
     }
 }

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use caprock_client::{Admin, ClientError};
+use caprock_client::{AccessProblem, Admin, ClientError};
 use caprock_proto::caprock::admin::{Member, MemberRole, QuorumStatusResponse};
 use serde::Serialize;
 
@@ -14,6 +14,9 @@ use crate::output::{self, Format, Row};
 #[derive(Debug, Default, Serialize)]
 struct MemberRow {
     address: String,
+    /// Why the member does not let this user in.
+    #[serde(skip)]
+    access_problem: Option<AccessProblem>,
     member_id: Option<u64>,
     role: String,
     epoch: Option<u64>,
@@ -122,13 +125,26 @@ pub fn run(query: &QueryFlags) -> anyhow::Result<ExitCode> {
         output::write_out(tolerance_summary(tolerance).as_bytes())?;
     }
     if !has_leader {
-        eprintln!(
-            "no member leads: a majority of the members has to be up and to reach each other; if \
-             their disks are lost for good, see `caprock quorum recover --help`"
-        );
+        eprintln!("caprock: {}", without_leader(&rows));
         return Ok(ExitCode::FAILURE);
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Explains why no leader was found. From here a connection problem looks like a lost quorum, so
+/// this never suggests a recovery.
+fn without_leader(rows: &[MemberRow]) -> String {
+    if let Some(problem) = rows.iter().find_map(|row| row.access_problem) {
+        return crate::connection::advice(problem);
+    }
+    let text = match rows.iter().any(|row| row.term.is_some()) {
+        true => {
+            "no member leads: a majority of the members must be running and able to reach each \
+             other; see docs/troubleshooting.md"
+        }
+        false => "cannot reach any master: check --masters, the network, and that the masters run",
+    };
+    text.to_owned()
 }
 
 /// Asks the given masters, and the other members that these name.
@@ -218,7 +234,11 @@ fn row(address: String, answer: Result<QuorumStatusResponse, ClientError>) -> Me
         },
         Err(error) => MemberRow {
             address,
-            role: "down".to_owned(),
+            role: error
+                .access_problem()
+                .map_or("down", |_| "unknown")
+                .to_owned(),
+            access_problem: error.access_problem(),
             error: Some(match error {
                 ClientError::Unreachable { last, .. } => format!("does not answer: {last}"),
                 error => error.to_string(),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use caprock_client::http::Http;
-use caprock_client::{ClientError, EventStream, Scheduler};
+use caprock_client::{Agent, ClientError, EventStream, Scheduler};
 use caprock_model::Resources;
 use caprock_model::task::{container_of, is_terminal};
 use caprock_proto::mesos::v1::framework_info::{Capability, capability};
@@ -39,8 +39,8 @@ pub enum Verdict {
 #[derive(Debug)]
 struct Instance {
     state: Option<TaskState>,
-    /// host:port of its agent.
-    agent: Option<String>,
+    /// The id and the host:port of its agent.
+    agent: Option<(String, String)>,
 }
 
 /// The one-off framework.
@@ -54,7 +54,7 @@ pub struct Framework {
     /// Kept open until the end: only a subscribed framework can be torn down.
     stream: Option<EventStream<Event>>,
     outputs: BTreeMap<String, Output>,
-    /// Some output could not be written.
+    /// Some output could not be read or written.
     output_lost: bool,
 }
 
@@ -98,6 +98,7 @@ impl Framework {
         while !self.all_ended() {
             match self.follow().await {
                 Ok(()) => failing_since = None,
+                Err(error) if error.access_problem().is_some() => return Err(error.into()),
                 Err(error) if error.is_retryable() || error.is_stream_lost() => {
                     let since = *failing_since.get_or_insert_with(std::time::Instant::now);
                     if self.scheduler.framework_id().is_none()
@@ -299,7 +300,7 @@ impl Framework {
     }
 
     async fn launch(&mut self, offer: Offer, tasks: Vec<TaskInfo>) -> Result<(), ClientError> {
-        let agent = agent_address(&offer);
+        let agent = (offer.agent_id.value.clone(), agent_address(&offer));
         let ids: Vec<String> = tasks.iter().map(|t| t.task_id.value.clone()).collect();
         let operation = offer::Operation {
             r#type: Some(operation::Type::Launch as i32),
@@ -368,8 +369,8 @@ impl Framework {
         Ok(())
     }
 
-    /// Prints what an instance wrote since the last time. A sandbox that cannot be read is no
-    /// failure of the command; output that cannot be written is.
+    /// Prints what an instance wrote since the last time. Lost output fails the command, because
+    /// a script would otherwise continue with a partial result.
     async fn show_output(&mut self, id: &str, over: bool) {
         let framework = self.scheduler.framework_id().map(|f| f.value.clone());
         let agent = self.instances.get(id).and_then(|i| i.agent.clone());
@@ -377,10 +378,11 @@ impl Framework {
             return;
         };
         let several = self.flags.instances > 1;
-        let output = self
-            .outputs
-            .entry(id.to_owned())
-            .or_insert_with(|| Output::new(self.http.clone(), agent, &framework, id, several));
+        let output = self.outputs.entry(id.to_owned()).or_insert_with(|| {
+            let (masters, (agent, address)) = (self.flags.target.masters.clone(), agent);
+            let agent = Agent::new(self.http.clone(), masters, &agent, Some(&address));
+            Output::new(agent, &framework, id, several)
+        });
         let mut write = |piece: &Piece| {
             let written = self.progress.suspend(|| piece.write());
             if let Err(error) = written {
@@ -389,22 +391,21 @@ impl Framework {
                 self.progress.say(&text);
             }
         };
-        loop {
+        let failure = loop {
             match output.read_next().await {
                 Ok(Some(piece)) => write(&piece),
-                Ok(None) => break,
-                Err(error) => {
-                    // An instance that runs on is read again later.
-                    if over {
-                        let text = format!("the output of {id} cannot be read: {error}");
-                        self.progress.say(&text);
-                    }
-                    break;
-                }
+                Ok(None) => break None,
+                Err(error) => break Some(error),
             }
+        };
+        // The output of a running instance is read again later.
+        if !over {
+            return;
         }
-        if over {
-            output.rest().iter().for_each(write);
+        output.rest().iter().for_each(write);
+        if let Some(error) = failure {
+            self.output_lost = true;
+            self.progress.say(&Output::describe_failure(id, &error));
         }
     }
 }
@@ -491,7 +492,10 @@ fn take(free: &mut Resources, demand: &Resources) -> Option<Vec<Resource>> {
 /// host:port of the agent that an offer is of.
 fn agent_address(offer: &Offer) -> String {
     match offer.url.as_ref().map(|u| &u.address) {
-        Some(a) => format!("{}:{}", a.ip.as_deref().unwrap_or(&offer.hostname), a.port),
+        Some(address) => match address.ip.as_deref().unwrap_or(&offer.hostname) {
+            ip if ip.parse::<std::net::Ipv6Addr>().is_ok() => format!("[{ip}]:{}", address.port),
+            host => format!("{host}:{}", address.port),
+        },
         None => format!("{}:5051", offer.hostname),
     }
 }

@@ -1,11 +1,10 @@
-//! The output of the instances, read from their sandboxes as it grows, and written as it is:
-//! bytes, of which nobody says that they are text.
+//! The output of the instances, read from their sandboxes as it grows. It is written unchanged,
+//! because it need not be text.
 
 use std::io::{self, Write};
 
 use bytes::Bytes;
-use caprock_client::http::Http;
-use caprock_client::{ClientError, sandbox};
+use caprock_client::{Agent, ClientError, sandbox};
 
 /// One file of one instance's sandbox.
 #[derive(Debug)]
@@ -22,8 +21,7 @@ struct Tail {
 /// stdout and stderr of one instance.
 #[derive(Debug)]
 pub struct Output {
-    http: Http,
-    agent: String,
+    agent: Agent,
     prefix: Option<String>,
     tails: [Tail; 2],
 }
@@ -36,9 +34,9 @@ pub struct Piece {
 }
 
 impl Output {
-    /// The output of the command task `task` on the agent at `host:port`; with several
-    /// instances each line is prefixed with the task's id.
-    pub fn new(http: Http, agent: String, framework: &str, task: &str, several: bool) -> Self {
+    /// The output of the command task `task` on an agent. With several instances, each line is
+    /// prefixed with the task's id.
+    pub fn new(agent: Agent, framework: &str, task: &str, several: bool) -> Self {
         let tail = |file: &str, to_stderr: bool| Tail {
             path: sandbox::path_of(framework, task, file),
             offset: 0,
@@ -46,7 +44,6 @@ impl Output {
             started_line: Vec::new(),
         };
         Output {
-            http,
             agent,
             prefix: several.then(|| format!("{task}: ")),
             tails: [tail("stdout", false), tail("stderr", true)],
@@ -59,8 +56,7 @@ impl Output {
     /// The agent does not answer, or the sandbox is gone.
     pub async fn read_next(&mut self) -> Result<Option<Piece>, ClientError> {
         for tail in &mut self.tails {
-            let read = sandbox::read_bytes(&self.http, &self.agent, &tail.path, tail.offset);
-            let data = read.await?;
+            let data = self.agent.read(&tail.path, tail.offset).await?;
             if data.is_empty() {
                 continue;
             }
@@ -76,6 +72,16 @@ impl Output {
         Ok(None)
     }
 
+    /// Explains to the user why the output of a task cannot be read.
+    pub fn describe_failure(task: &str, error: &ClientError) -> String {
+        let cause = match is_not_found(error) {
+            true => "its sandbox does not exist; the agent may have deleted it".to_owned(),
+            false => error.to_string(),
+        };
+        let text = format!("cannot read the output of {task}: {cause}");
+        crate::output::visible(&text).into_owned()
+    }
+
     /// What is left when the instance has ended: lines without an end.
     pub fn rest(&mut self) -> Vec<Piece> {
         let Some(prefix) = &self.prefix else {
@@ -88,6 +94,11 @@ impl Output {
         });
         ended.collect()
     }
+}
+
+/// Whether the agent has no such file or container.
+pub fn is_not_found(error: &ClientError) -> bool {
+    matches!(error, ClientError::Status { status: 404, .. })
 }
 
 impl Tail {
@@ -132,7 +143,9 @@ mod tests {
 
     #[test]
     fn lines_of_several_instances_are_whole_and_have_a_prefix() {
-        let mut output = Output::new(Http::default(), "a:1".into(), "F", "t.1", true);
+        let http = caprock_client::http::Http::default();
+        let agent = Agent::new(http, "m:1".parse().unwrap(), "A", None);
+        let mut output = Output::new(agent, "F", "t.1", true);
         let lines = |output: &mut Output, data: &[u8]| output.tails[0].whole_lines("t.1: ", data);
         assert_eq!(&lines(&mut output, b"gr\xfcn\nha")[..], b"t.1: gr\xfcn\n");
         assert_eq!(&lines(&mut output, b"l")[..], b"");

@@ -1,0 +1,95 @@
+//! Requests that a master proxies for a user arrive below `/on-behalf`. They are served with the
+//! rights of that user, never with those of the master's certificate.
+
+use std::sync::Arc;
+
+use caprock_tls::{Certificate, Identity, Peer, Role};
+use http::{Request, Uri};
+use percent_encoding::percent_decode_str;
+
+const PREFIX: &str = "/on-behalf";
+/// The user's principal, percent-encoded. It is absent for an anonymous user.
+const PRINCIPAL: &str = "caprock-on-behalf-of";
+
+/// Rewrites a proxied request as if the user had sent it. Only a master's certificate can vouch
+/// for a user: any other sender remains who it is.
+pub fn unwrap<B>(request: &mut Request<B>) {
+    let target = request.uri().path_and_query();
+    let inner = target.and_then(|target| target.as_str().strip_prefix(PREFIX));
+    let inner = inner.filter(|inner| inner.starts_with('/'));
+    let Some(Ok(inner)) = inner.map(str::parse::<Uri>) else {
+        return;
+    };
+    *request.uri_mut() = inner;
+    let principal = request.headers_mut().remove(PRINCIPAL).and_then(|value| {
+        let decoded = percent_decode_str(value.to_str().ok()?).decode_utf8();
+        Some(decoded.ok()?.into_owned())
+    });
+    let Some(peer) = request.extensions_mut().get_mut::<Peer>() else {
+        return;
+    };
+    peer.is_local = false;
+    if peer.identity().map(Identity::role) == Some(Role::Master) {
+        let vouched = peer.certificate.take().zip(principal);
+        peer.certificate = vouched.map(|(master, name)| {
+            Arc::new(Certificate {
+                identity: None,
+                name,
+                ..Certificate::clone(&master)
+            })
+        });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+    use std::net::IpAddr;
+    use std::time::SystemTime;
+
+    use caprock_tls::{Mode, Serial};
+
+    use super::*;
+
+    /// The path and the principal of a request after it was unwrapped.
+    fn unwrapped(path: &str, role: Option<Role>, user: Option<&str>) -> (String, Option<String>) {
+        let address = IpAddr::from([10, 0, 0, 1]);
+        let mut peer = Peer::plain((address, 4000).into(), address, Mode::Require);
+        peer.certificate = role.map(|role| {
+            Arc::new(Certificate {
+                identity: Identity::new("c", role, "7").ok(),
+                name: "7".to_owned(),
+                hosts: BTreeSet::new(),
+                serial: Serial::new(&[1]),
+                not_before: SystemTime::UNIX_EPOCH,
+                not_after: SystemTime::UNIX_EPOCH,
+            })
+        });
+        let mut request = Request::get(path).extension(peer).body(()).unwrap();
+        if let Some(user) = user {
+            let user = user.parse().unwrap();
+            request.headers_mut().insert(PRINCIPAL, user);
+        }
+        unwrap(&mut request);
+        let peer = request.extensions().get::<Peer>().unwrap();
+        (request.uri().to_string(), peer.principal())
+    }
+
+    #[test]
+    fn only_a_master_vouches_for_a_user() {
+        for (role, user, principal) in [
+            (Some(Role::Master), Some("j%C3%B6rg"), Some("jörg")),
+            (Some(Role::Master), None, None),
+            (Some(Role::Operator), Some("root"), Some("7")),
+            (Some(Role::Gateway), Some("root"), None),
+            (Some(Role::Agent), Some("root"), None),
+            (None, Some("root"), None),
+        ] {
+            let (path, found) = unwrapped("/on-behalf/files/read?path=x", role, user);
+            assert_eq!(path, "/files/read?path=x");
+            assert_eq!(found.as_deref(), principal, "{role:?} for {user:?}");
+        }
+        let (_, direct) = unwrapped("/state", Some(Role::Master), Some("root"));
+        assert_eq!(direct.as_deref(), Some("master-7"));
+    }
+}

@@ -1,0 +1,84 @@
+//! Flags of `caprock context`.
+
+use std::path::PathBuf;
+
+use caprock_client::Masters;
+use clap::{Args, Subcommand};
+
+use crate::output::Format;
+
+#[derive(Debug, Args)]
+pub struct ContextFlags {
+    #[command(subcommand)]
+    pub command: ContextCommand,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum ContextCommand {
+    /// Create a context, or change the given settings of an existing one
+    ///
+    /// For example: caprock context set prod --masters m1:5050,m2:5050,m3:5050
+    Set(Box<SetContextFlags>),
+    /// Make a context the default of all commands
+    Use {
+        /// Name of the context
+        #[arg(required_unless_present = "none")]
+        name: Option<String>,
+        /// Use no context by default
+        #[arg(long, conflicts_with = "name")]
+        none: bool,
+    },
+    /// List the contexts
+    List {
+        /// Output format
+        #[arg(short, long, value_enum, default_value_t)]
+        output: Format,
+    },
+    /// Delete a context, and the certificate that `caprock login` stored for it
+    Remove {
+        /// Name of the context
+        #[arg(value_parser = name)]
+        name: String,
+        /// Do not ask for confirmation
+        #[arg(short, long)]
+        yes: bool,
+    },
+}
+
+#[derive(Debug, Args)]
+pub struct SetContextFlags {
+    /// Name of the context
+    #[arg(value_parser = name)]
+    pub name: String,
+    /// Masters or gateways of the cluster
+    #[arg(long, value_name = "HOST:PORT,...")]
+    pub masters: Option<Masters>,
+    /// Directory of the certificate [default: one that belongs to this context]
+    #[arg(long, value_name = "DIR")]
+    pub identity: Option<PathBuf>,
+    /// User name for password authentication
+    #[arg(long, value_name = "NAME")]
+    pub principal: Option<String>,
+    /// File with the password. Only its path is stored
+    #[arg(long, value_name = "FILE")]
+    pub secret_file: Option<PathBuf>,
+    /// CA certificates of the masters, in PEM; turns TLS on
+    #[arg(long, value_name = "FILE")]
+    pub ca_file: Option<PathBuf>,
+    /// Client certificate, in PEM
+    #[arg(long, value_name = "FILE")]
+    pub client_cert: Option<PathBuf>,
+    /// Private key of the client certificate [default: in --client-cert]
+    #[arg(long, value_name = "FILE")]
+    pub client_key: Option<PathBuf>,
+}
+
+/// A name is also the name of a directory.
+fn name(text: &str) -> Result<String, String> {
+    let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || "-_.@".contains(letter);
+    let starts_well = text.starts_with(|letter: char| letter.is_ascii_alphanumeric());
+    match starts_well && text.chars().all(is_allowed) {
+        true => Ok(text.to_owned()),
+        false => Err("use letters, digits and -_.@, and start with a letter or digit".to_owned()),
+    }
+}

@@ -1,0 +1,305 @@
+//! Flags of the commands for day-to-day operation: agents, tasks, maintenance and reservations.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{Args, Subcommand, ValueEnum};
+
+use super::{QueryFlags, Target, duration};
+
+#[derive(Debug, Args)]
+pub struct Confirmation {
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    pub yes: bool,
+}
+
+#[derive(Debug, Args)]
+pub struct OneAgent {
+    /// Id, host name or unique id prefix of the agent
+    pub agent: String,
+    #[command(flatten)]
+    pub query: QueryFlags,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum AgentCommand {
+    /// Show the state, resources and tasks of an agent
+    Status(OneAgent),
+    /// Kill all tasks of an agent and stop offering its resources
+    Drain(DrainFlags),
+    /// Stop offering the resources of an agent. Its tasks keep running
+    Deactivate(OneAgent),
+    /// Offer the resources of a deactivated or drained agent again
+    Reactivate(OneAgent),
+    /// Remove an agent permanently, and report its tasks as gone
+    ///
+    /// An unreachable agent must be named by its full id.
+    Gone {
+        #[command(flatten)]
+        agent: OneAgent,
+        #[command(flatten)]
+        confirmation: Confirmation,
+    },
+}
+
+#[derive(Debug, Args)]
+pub struct DrainFlags {
+    #[command(flatten)]
+    pub agent: OneAgent,
+    /// Maximum time that tasks get to exit [default: their own kill policy]
+    #[arg(long, value_parser = duration, value_name = "DURATION")]
+    pub max_grace_period: Option<Duration>,
+    /// Remove the agent permanently once it is drained
+    #[arg(long)]
+    pub mark_gone: bool,
+    /// Show progress until the agent is drained
+    #[arg(long)]
+    pub wait: bool,
+    /// Stop waiting after this time, with exit status 124. The drain continues
+    #[arg(long, value_parser = duration, value_name = "DURATION", requires = "wait")]
+    pub deadline: Option<Duration>,
+    #[command(flatten)]
+    pub confirmation: Confirmation,
+}
+
+#[derive(Debug, Args)]
+pub struct TaskFlags {
+    #[command(subcommand)]
+    pub command: TaskCommand,
+}
+
+#[derive(Debug, Args)]
+pub struct OneTask {
+    /// Id, name or unique id prefix of the task
+    pub task: String,
+    /// Id or name of the framework, if several have such a task
+    #[arg(long)]
+    pub framework: Option<String>,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum TaskCommand {
+    /// Show a task and the history of its states
+    Status {
+        #[command(flatten)]
+        task: OneTask,
+        #[command(flatten)]
+        query: QueryFlags,
+    },
+    /// Print the output of a running or terminal task
+    Logs(TaskLogsFlags),
+    /// Send SIGTERM to a task, and SIGKILL if it does not exit. Its framework may restart it
+    Kill {
+        #[command(flatten)]
+        task: OneTask,
+        /// Time between SIGTERM and SIGKILL
+        #[arg(long, default_value = "10secs", value_parser = duration, value_name = "DURATION")]
+        grace_period: Duration,
+        #[command(flatten)]
+        confirmation: Confirmation,
+        #[command(flatten)]
+        query: QueryFlags,
+    },
+    /// List a directory of a task's sandbox
+    Files {
+        #[command(flatten)]
+        task: OneTask,
+        /// Directory, relative to the sandbox
+        directory: Option<String>,
+        #[command(flatten)]
+        query: QueryFlags,
+    },
+    /// Copy a file out of a task's sandbox
+    Cp {
+        #[command(flatten)]
+        task: OneTask,
+        /// File, relative to the sandbox
+        file: String,
+        /// Local file or directory, or - for standard output
+        destination: PathBuf,
+        #[command(flatten)]
+        target: Target,
+    },
+}
+
+#[derive(Debug, Args)]
+pub struct TaskLogsFlags {
+    #[command(flatten)]
+    pub task: OneTask,
+    /// Keep printing until the task is terminal
+    #[arg(short, long)]
+    pub follow: bool,
+    /// Start with the last N lines
+    #[arg(long, value_name = "N")]
+    pub tail: Option<usize>,
+    /// Print the task's standard error instead of its standard output
+    #[arg(long)]
+    pub stderr: bool,
+    #[command(flatten)]
+    pub target: Target,
+}
+
+#[derive(Debug, Args)]
+pub struct FrameworkFlags {
+    #[command(subcommand)]
+    pub command: FrameworkCommand,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum FrameworkCommand {
+    /// Kill all tasks of a framework and remove it permanently
+    Teardown {
+        /// Id, name or unique id prefix of the framework
+        framework: String,
+        #[command(flatten)]
+        confirmation: Confirmation,
+        #[command(flatten)]
+        query: QueryFlags,
+    },
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Usage {
+    Cpu,
+    Memory,
+}
+
+#[derive(Debug, Args)]
+pub struct TopFlags {
+    /// Only tasks on this agent, by id, host name or unique id prefix
+    #[arg(long)]
+    pub agent: Option<String>,
+    /// Column to sort by
+    #[arg(long, value_enum, default_value = "cpu")]
+    pub sort: Usage,
+    #[command(flatten)]
+    pub query: QueryFlags,
+}
+
+#[derive(Debug, Args)]
+pub struct MaintenanceFlags {
+    #[command(subcommand)]
+    pub command: MaintenanceCommand,
+}
+
+#[derive(Debug, Args)]
+pub struct Machines {
+    /// Host names or IP addresses of the machines
+    #[arg(required = true, value_name = "MACHINE")]
+    pub machines: Vec<String>,
+    #[command(flatten)]
+    pub query: QueryFlags,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum MaintenanceCommand {
+    /// List the machines that are scheduled for maintenance or are down
+    List(QueryFlags),
+    /// Announce a maintenance window to frameworks, or move one
+    Schedule {
+        #[command(flatten)]
+        machines: Machines,
+        /// Time from now until the window starts
+        #[arg(long, default_value = "0secs", value_parser = duration, value_name = "DURATION")]
+        start_in: Duration,
+        /// Length of the window [default: unlimited]
+        #[arg(long, value_parser = duration, value_name = "DURATION")]
+        duration: Option<Duration>,
+    },
+    /// Remove machines from the schedule
+    Cancel(Machines),
+    /// Take scheduled machines down: their agents shut down and their tasks are killed
+    Start {
+        #[command(flatten)]
+        machines: Machines,
+        #[command(flatten)]
+        confirmation: Confirmation,
+    },
+    /// Finish the maintenance, so that agents on the machines can register again
+    Finish(Machines),
+}
+
+#[derive(Debug, Args)]
+pub struct WeightFlags {
+    #[command(subcommand)]
+    pub command: WeightCommand,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum WeightCommand {
+    /// List the weights that are set. All other roles have the weight 1
+    List(QueryFlags),
+    /// Set the weight of a role
+    Set {
+        /// Name of the role
+        role: String,
+        /// A positive number. Twice the weight entitles a role to twice the share
+        weight: f64,
+        #[command(flatten)]
+        query: QueryFlags,
+    },
+}
+
+#[derive(Debug, Args)]
+pub struct ReserveFlags {
+    #[command(flatten)]
+    pub agent: OneAgent,
+    /// Role that the resources are reserved for
+    #[arg(long)]
+    pub role: String,
+    /// Resources, such as cpus:2;mem:1024;ports:[8000-8010]
+    #[arg(long)]
+    pub resources: String,
+}
+
+#[derive(Debug, Args)]
+pub struct UnreserveFlags {
+    #[command(flatten)]
+    pub reservation: ReserveFlags,
+    #[command(flatten)]
+    pub confirmation: Confirmation,
+}
+
+#[derive(Debug, Args)]
+pub struct VolumeFlags {
+    #[command(subcommand)]
+    pub command: VolumeCommand,
+}
+
+#[derive(Debug, Subcommand)]
+pub enum VolumeCommand {
+    /// List the persistent volumes of all agents
+    List(QueryFlags),
+    /// Create a persistent volume from disk that is reserved for a role
+    Create(CreateVolumeFlags),
+    /// Destroy a persistent volume and delete its data. The disk stays reserved
+    Destroy {
+        #[command(flatten)]
+        agent: OneAgent,
+        /// Id of the volume
+        volume: String,
+        /// Role of the volume, if several roles have one with this id
+        #[arg(long)]
+        role: Option<String>,
+        #[command(flatten)]
+        confirmation: Confirmation,
+    },
+}
+
+#[derive(Debug, Args)]
+pub struct CreateVolumeFlags {
+    #[command(flatten)]
+    pub agent: OneAgent,
+    /// Id of the new volume
+    pub volume: String,
+    /// Role that the disk is reserved for
+    #[arg(long)]
+    pub role: String,
+    /// Size in MB
+    #[arg(long, value_name = "MB", value_parser = clap::value_parser!(u32).range(1..))]
+    pub size: u32,
+    /// Where tasks see the volume, relative to their sandbox
+    #[arg(long, default_value = "data", value_name = "PATH")]
+    pub container_path: String,
+}

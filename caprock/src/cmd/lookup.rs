@@ -1,0 +1,250 @@
+//! Finds agents, frameworks and tasks by id, by name or by a unique prefix of the id.
+
+use caprock_client::http::Http;
+use caprock_client::{Agent, ClientError, Operator};
+use caprock_model::task::is_terminal;
+use caprock_proto::mesos::v1::master::call;
+use caprock_proto::mesos::v1::master::response::{get_agents, get_frameworks};
+use caprock_proto::mesos::v1::{ContainerId, Task};
+
+use crate::cli::Target;
+
+/// How many candidates an error lists.
+const LISTED: usize = 5;
+
+pub type AgentState = get_agents::Agent;
+pub type FrameworkState = get_frameworks::Framework;
+
+/// Why a word does not identify one object.
+#[derive(Debug)]
+pub enum NoMatch {
+    Unknown { kind: &'static str, word: String },
+    Ambiguous { word: String, matches: Vec<String> },
+}
+
+impl std::fmt::Display for NoMatch {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Unknown { kind, word } => {
+                let list = kind.rsplit(' ').next().unwrap_or_default();
+                write!(f, "there is no {kind} '{word}': see 'caprock {list}s'")
+            }
+            Self::Ambiguous { word, matches } => {
+                let listed = matches[..matches.len().min(LISTED)].join(", ");
+                let count = matches.len();
+                write!(f, "'{word}' has {count} matches; name one by id: {listed}")
+            }
+        }
+    }
+}
+
+impl std::error::Error for NoMatch {}
+
+/// Something that users name on the command line.
+pub trait Named {
+    fn id(&self) -> &str;
+    fn name(&self) -> &str;
+
+    /// Tells it apart from others with the same name.
+    fn describe(&self) -> String {
+        format!("{} ({})", self.id(), self.name())
+    }
+}
+
+impl Named for AgentState {
+    fn id(&self) -> &str {
+        self.agent_info.id.as_ref().map_or("", |id| &id.value)
+    }
+
+    fn name(&self) -> &str {
+        &self.agent_info.hostname
+    }
+}
+
+impl Named for FrameworkState {
+    fn id(&self) -> &str {
+        self.framework_info.id.as_ref().map_or("", |id| &id.value)
+    }
+
+    fn name(&self) -> &str {
+        &self.framework_info.name
+    }
+}
+
+impl Named for Task {
+    fn id(&self) -> &str {
+        &self.task_id.value
+    }
+
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    fn describe(&self) -> String {
+        format!("{} --framework {}", self.id(), self.framework_id.value)
+    }
+}
+
+/// The objects with this id, or else with this name, or else with this prefix of the id.
+fn matching<'a, T: Named>(word: &str, all: impl Iterator<Item = &'a T>) -> Vec<&'a T> {
+    let rank = |item: &T| {
+        let is_prefix = !word.is_empty() && item.id().starts_with(word);
+        let ways = [item.id() == word, item.name() == word, is_prefix];
+        ways.iter().position(|matches| *matches)
+    };
+    let ranked: Vec<_> = all.filter_map(|item| Some((rank(item)?, item))).collect();
+    let best = ranked.iter().map(|(rank, _)| *rank).min();
+    let best = ranked.into_iter().filter(|(rank, _)| Some(*rank) == best);
+    best.map(|(_, item)| item).collect()
+}
+
+fn only<'a, T: Named>(kind: &'static str, word: &str, found: &[&'a T]) -> Result<&'a T, NoMatch> {
+    let word = word.to_owned();
+    match found {
+        [one] => Ok(one),
+        [] => Err(NoMatch::Unknown { kind, word }),
+        several => Err(NoMatch::Ambiguous {
+            word,
+            matches: several.iter().map(|item| item.describe()).collect(),
+        }),
+    }
+}
+
+/// The one object that a word names.
+pub fn find<'a, T: Named>(kind: &'static str, word: &str, all: &'a [T]) -> Result<&'a T, NoMatch> {
+    only(kind, word, &matching(word, all.iter()))
+}
+
+/// A client of the operator API.
+pub fn operator(target: &Target) -> Operator {
+    Operator::new(target.masters.clone(), target.timeout)
+}
+
+/// All reachable agents.
+pub async fn agents(operator: &Operator) -> Result<Vec<AgentState>, ClientError> {
+    let response = operator.get(call::Type::GetAgents).await?;
+    Ok(response.get_agents.unwrap_or_default().agents)
+}
+
+/// The `host:port` of an agent.
+pub fn address_of(agent: &AgentState) -> Option<&str> {
+    Some(agent.pid.as_deref()?.split_once('@')?.1)
+}
+
+/// The container of a task, once the agent has reported it.
+pub fn container_of(task: &Task) -> Option<&ContainerId> {
+    let mut statuses = task.statuses.iter().rev();
+    statuses.find_map(|status| status.container_status.as_ref()?.container_id.as_ref())
+}
+
+/// The agents, frameworks and tasks of a cluster at one moment.
+#[derive(Debug)]
+pub struct State {
+    pub agents: Vec<AgentState>,
+    /// Completed frameworks included.
+    pub frameworks: Vec<FrameworkState>,
+    /// Unreachable and terminal tasks included.
+    pub tasks: Vec<Task>,
+}
+
+impl State {
+    pub async fn fetch(operator: &Operator) -> Result<Self, ClientError> {
+        let response = operator.get(call::Type::GetState).await?;
+        let state = response.get_state.unwrap_or_default();
+        let found = state.get_frameworks.unwrap_or_default();
+        let mut frameworks = found.frameworks;
+        frameworks.extend(found.completed_frameworks);
+        let found = state.get_tasks.unwrap_or_default();
+        let mut tasks = found.tasks;
+        tasks.extend(found.unreachable_tasks);
+        tasks.extend(found.completed_tasks);
+        Ok(Self {
+            agents: state.get_agents.unwrap_or_default().agents,
+            frameworks,
+            tasks,
+        })
+    }
+
+    /// The tasks that are not terminal.
+    pub fn live_tasks(&self) -> impl Iterator<Item = &Task> {
+        self.tasks.iter().filter(|task| !is_terminal(task.state()))
+    }
+
+    /// The task that a word names. Among several, a live task wins over terminal ones.
+    pub fn task(
+        &self,
+        kind: &'static str,
+        word: &str,
+        framework: Option<&str>,
+        is_eligible: impl Fn(&Task) -> bool,
+    ) -> Result<&Task, NoMatch> {
+        let frameworks = framework.map(|word| matching(word, self.frameworks.iter()));
+        let is_of_framework = |task: &Task| {
+            let is_its = |framework: &&FrameworkState| framework.id() == task.framework_id.value;
+            frameworks.as_ref().is_none_or(|all| all.iter().any(is_its))
+        };
+        let tasks = self.tasks.iter();
+        let tasks = tasks.filter(|task| is_eligible(task) && is_of_framework(task));
+        let mut found = matching(word, tasks);
+        if found.iter().any(|task| !is_terminal(task.state())) {
+            found.retain(|task| !is_terminal(task.state()));
+        }
+        // A framework may reuse an id. Its last task with that id comes last.
+        found.reverse();
+        let mut seen = std::collections::BTreeSet::new();
+        found.retain(|task| seen.insert(task.describe()));
+        only(kind, word, &found)
+    }
+
+    /// The host name of an agent, or its id if it is not reachable.
+    pub fn hostname<'a>(&'a self, id: &'a str) -> &'a str {
+        let agent = self.agents.iter().find(|agent| agent.id() == id);
+        agent.map_or(id, Named::name)
+    }
+
+    /// The name of a framework, or its id if it is unknown.
+    pub fn framework_name<'a>(&'a self, id: &'a str) -> &'a str {
+        let framework = self.frameworks.iter().find(|it| it.id() == id);
+        framework.map_or(id, Named::name)
+    }
+
+    /// A client of the agent of a task.
+    pub fn agent_of(&self, task: &Task, target: &Target) -> Agent {
+        let id = &task.agent_id.value;
+        let agent = self.agents.iter().find(|agent| agent.id() == id);
+        let direct = agent.and_then(address_of);
+        Agent::new(Http::default(), target.masters.clone(), id, direct)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use caprock_proto::mesos::v1::TaskState;
+
+    use super::*;
+
+    #[test]
+    fn an_id_wins_over_a_name_and_a_name_over_a_prefix() {
+        let task = |id: &str, name: &str, state: TaskState| Task {
+            task_id: id.into(),
+            name: name.to_owned(),
+            state: state.into(),
+            ..Task::default()
+        };
+        let state = State {
+            agents: Vec::new(),
+            frameworks: Vec::new(),
+            tasks: vec![
+                task("web.1", "web", TaskState::TaskFailed),
+                task("web.10", "web", TaskState::TaskRunning),
+                task("webhook.1", "hook", TaskState::TaskRunning),
+            ],
+        };
+        let id = |word| state.task("task", word, None, |_| true).map(Named::id);
+        assert_eq!(id("web.1").unwrap(), "web.1");
+        assert_eq!(id("web").unwrap(), "web.10");
+        assert_eq!(id("webh").unwrap(), "webhook.1");
+        assert!(matches!(id("we"), Err(NoMatch::Ambiguous { .. })));
+        assert!(matches!(id(""), Err(NoMatch::Unknown { .. })));
+    }
+}

@@ -1,0 +1,261 @@
+//! `caprock status`: whether the cluster is healthy, on one screen and in the exit status.
+
+use std::collections::BTreeMap;
+use std::process::ExitCode;
+
+use caprock_client::{Admin, ClientError, Operator};
+use caprock_jobs::view::{State as JobState, Summary};
+use caprock_proto::caprock::admin::QuorumStatusResponse;
+use caprock_proto::caprock::identity::ListCertificatesRequest;
+use caprock_proto::caprock::registry::{CertificateRecord, IdentityRole};
+use caprock_proto::mesos::v1::master::{Call, call};
+use serde::Serialize;
+
+use super::agents::state;
+use super::lookup::{self, AgentState};
+use super::patience::patiently;
+use crate::cli::{QueryFlags, Target};
+use crate::output::{self, Format, Row, number};
+use crate::{block_on, connection, operator};
+
+/// A voter that the leader has not heard from for this long counts as down.
+const CONTACT_MAX_MS: u64 = 5_000;
+/// Jobs that failed longer ago are no longer reported.
+const RECENT_MS: i64 = 60 * 60 * 1000;
+/// Certificates are renewed at half of their lifetime. With less than this share left, the
+/// renewal has failed.
+const LIFETIME_LEFT_MIN: f64 = 0.25;
+
+/// The values are the exit statuses of a monitoring plugin.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+enum Health {
+    Ok = 0,
+    Warning = 1,
+    Critical = 2,
+    Unknown = 3,
+}
+
+#[derive(Debug, Serialize)]
+struct Check {
+    name: &'static str,
+    status: Health,
+    detail: String,
+}
+
+impl Row for Check {
+    const TITLES: &'static [&'static str] = &["CHECK", "STATUS", "DETAIL"];
+
+    fn cells(&self) -> Vec<String> {
+        let status = format!("{:?}", self.status).to_lowercase();
+        vec![self.name.to_owned(), status, self.detail.clone()]
+    }
+}
+
+type Finding = (Health, String);
+
+fn check(name: &'static str, finding: anyhow::Result<Finding>) -> Check {
+    let (status, detail) = finding.unwrap_or_else(|error| {
+        let error = connection::explain(error);
+        (Health::Unknown, format!("{error:#}"))
+    });
+    Check {
+        name,
+        status,
+        detail,
+    }
+}
+
+fn warn_if(has_problem: bool) -> Health {
+    match has_problem {
+        true => Health::Warning,
+        false => Health::Ok,
+    }
+}
+
+pub fn run(flags: &QueryFlags) -> anyhow::Result<ExitCode> {
+    let target = &flags.target;
+    let mut checks = vec![check("quorum", block_on(quorum(target))?)];
+    if checks[0].status <= Health::Warning {
+        block_on(Box::pin(workload(&lookup::operator(target), &mut checks)))?;
+        checks.push(check("certificates", certificates(target)));
+    }
+    // A check that this user may not run says nothing against the cluster, unless it is the first.
+    let known = checks.iter().filter(|it| it.status != Health::Unknown);
+    let worst = known.map(|check| check.status).max();
+    let status = worst.unwrap_or(Health::Unknown);
+    match flags.output {
+        Format::Json => output::print_one(&serde_json::json!({"status": status, "checks": checks})),
+        Format::Table => output::print(Format::Table, &checks, "checks"),
+    }?;
+    Ok(ExitCode::from(status as u8))
+}
+
+async fn quorum(target: &Target) -> anyhow::Result<Finding> {
+    let admin = Admin::new(target.masters.clone());
+    let of_leader = patiently(target, async || {
+        let address = admin.leader_address().await?;
+        let status = admin.status(&address).await?;
+        let not_serving = ClientError::Unreachable {
+            tried: address,
+            last: "the leader has lost its quorum".to_owned(),
+        };
+        status.serving.then_some(status).ok_or(not_serving)
+    });
+    match of_leader.await {
+        Ok(status) => Ok(judge_quorum(&status)),
+        Err(error) if error.access_problem().is_some() => Err(error.into()),
+        Err(error) => Ok((Health::Critical, format!("no leader found: {error}"))),
+    }
+}
+
+fn judge_quorum(leader: &QuorumStatusResponse) -> Finding {
+    let own = leader.member.as_ref().map_or(0, |member| member.member_id);
+    let voters = leader.members.iter().filter(|member| member.voter);
+    let count = voters.clone().count();
+    let is_recent = |contact_ms: u64| contact_ms <= CONTACT_MAX_MS;
+    let up = voters
+        .filter(|member| member.member_id == own || member.last_contact_ms.is_some_and(is_recent))
+        .count();
+    let tolerance = up.saturating_sub(count / 2 + 1);
+    let detail =
+        format!("{up} of {count} voters up, member {own} leads, failure tolerance {tolerance}");
+    (warn_if(up < count), detail)
+}
+
+async fn workload(operator: &Operator, checks: &mut Vec<Check>) {
+    match lookup::agents(operator).await {
+        Ok(all) => {
+            checks.push(check("agents", agents(operator, &all).await));
+            checks.push(check("capacity", Ok((Health::Ok, capacity(&all)))));
+        }
+        Err(error) => checks.push(check("agents", Err(error.into()))),
+    }
+    checks.push(check("jobs", jobs(operator).await));
+}
+
+async fn agents(operator: &Operator, agents: &[AgentState]) -> anyhow::Result<Finding> {
+    let call = Call {
+        r#type: Some(call::Type::GetMetrics.into()),
+        get_metrics: Some(call::GetMetrics::default()),
+        ..Call::default()
+    };
+    let metrics = operator.call(call).await?.get_metrics;
+    let metrics = metrics.unwrap_or_default().metrics;
+    let metric = |name: &str| {
+        let metric = metrics.iter().find(|metric| metric.name == name);
+        metric.map_or(0, |metric| metric.value() as usize)
+    };
+    let mut counts = BTreeMap::from([("active", 0)]);
+    for agent in agents {
+        *counts.entry(state(agent)).or_default() += 1;
+    }
+    let unreachable = metric("master/slaves_unreachable");
+    counts.extend((unreachable > 0).then_some(("unreachable", unreachable)));
+    let parts = counts.iter().map(|(state, n)| format!("{n} {state}"));
+    let detail = parts.collect::<Vec<_>>().join(", ");
+    if metric("caprock/alarm_agents_missing") > 0 {
+        let detail = format!("{detail}; many agents went missing at the same time");
+        return Ok((Health::Critical, detail));
+    }
+    let is_missing = counts.contains_key("inactive") || unreachable > 0;
+    Ok((warn_if(is_missing || counts["active"] == 0), detail))
+}
+
+fn capacity(agents: &[AgentState]) -> String {
+    let part = |name: &str| {
+        let (mut allocated, mut total) = (0.0, 0.0);
+        for agent in agents {
+            for (sum, resources) in [
+                (&mut allocated, &agent.allocated_resources),
+                (&mut total, &agent.total_resources),
+            ] {
+                let named = resources.iter().filter(|resource| resource.name == name);
+                *sum += named
+                    .filter_map(|it| Some(it.scalar.as_ref()?.value))
+                    .sum::<f64>();
+            }
+        }
+        format!("{name} {} of {}", number(allocated), number(total))
+    };
+    format!(
+        "allocated: {}",
+        ["cpus", "mem", "disk"].map(part).join(", ")
+    )
+}
+
+async fn jobs(operator: &Operator) -> anyhow::Result<Finding> {
+    let jobs: Vec<Summary> = serde_json::from_slice(&operator.get_path("/jobs?all").await?)?;
+    let count = |state| jobs.iter().filter(|job| job.state == state).count();
+    let (running, queued) = (count(JobState::Running), count(JobState::Queued));
+    let since = output::now_ms() - RECENT_MS;
+    let failed = jobs.iter().filter(|job| {
+        job.state == JobState::Failed && job.ended_at.is_some_and(|ended| ended.0 >= since)
+    });
+    let failed = failed.count();
+    let degraded: Vec<&str> = jobs
+        .iter()
+        .filter(|job| job.kind == "service" && !job.state.is_over() && job.tasks.waiting > 0)
+        .map(|job| job.name.as_str())
+        .collect();
+    let mut detail =
+        format!("{running} running, {queued} queued, {failed} failed in the last hour");
+    if !degraded.is_empty() {
+        detail += &format!("; services with missing instances: {}", degraded.join(", "));
+    }
+    Ok((warn_if(failed > 0 || !degraded.is_empty()), detail))
+}
+
+fn certificates(target: &Target) -> anyhow::Result<Finding> {
+    let request = ListCertificatesRequest {};
+    let listed = operator::ask(target, &request, |mut client, request| async move {
+        client.list_certificates(request).await
+    })?;
+    Ok(judge_certificates(&listed.certificates, output::now_ms()))
+}
+
+/// Looks at the newest certificate of each process. Operators renew theirs by logging in.
+fn judge_certificates(all: &[CertificateRecord], now_ms: i64) -> Finding {
+    let mut newest: BTreeMap<(i32, &str), &CertificateRecord> = BTreeMap::new();
+    let is_of_process = |it: &&CertificateRecord| it.role() != IdentityRole::Operator;
+    let valid = all.iter().filter(|it| it.revoked_ms.is_none());
+    for record in valid.filter(is_of_process) {
+        let kept = newest.entry((record.role, &record.id)).or_insert(record);
+        if record.ends_ms > kept.ends_ms {
+            *kept = record;
+        }
+    }
+    let overdue = newest.values().filter(|it| {
+        ((it.ends_ms - now_ms) as f64) < (it.ends_ms - it.issued_ms) as f64 * LIFETIME_LEFT_MIN
+    });
+    let overdue = overdue.count();
+    let detail = match newest.values().map(|record| record.ends_ms).min() {
+        Some(first) => format!(
+            "{} in use, {overdue} overdue for renewal, the first expires {}",
+            newest.len(),
+            output::utc(first)
+        ),
+        None => "none issued".to_owned(),
+    };
+    (warn_if(overdue > 0), detail)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_certificate_without_a_successor_is_overdue() {
+        let record = |issued_ms| CertificateRecord {
+            role: IdentityRole::Agent.into(),
+            id: "a".to_owned(),
+            issued_ms,
+            ends_ms: issued_ms + 100,
+            ..CertificateRecord::default()
+        };
+        assert_eq!(judge_certificates(&[record(0)], 60).0, Health::Ok);
+        assert_eq!(judge_certificates(&[record(0)], 80).0, Health::Warning);
+        let renewed = [record(50), record(0)];
+        assert_eq!(judge_certificates(&renewed, 80).0, Health::Ok);
+    }
+}

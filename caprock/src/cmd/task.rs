@@ -1,0 +1,219 @@
+//! `caprock task`: the status, output and files of one task, and killing it.
+
+mod files;
+mod logs;
+
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, bail};
+use caprock_client::{Agent, ClientError, Operator};
+use caprock_model::task::is_terminal;
+use caprock_proto::mesos::v1::master::call;
+use caprock_proto::mesos::v1::{Task, TaskStatus};
+use rustix::process::Signal;
+use serde::Serialize;
+
+use super::agents::summary;
+use super::interaction::{confirm, report};
+use super::lookup::{self, Named, State, container_of};
+use super::run::output::is_not_found;
+use crate::block_on;
+use crate::cli::operate::{OneTask, TaskCommand, TaskFlags};
+use crate::cli::{QueryFlags, Target};
+use crate::output::{self, Fact, Format, Row};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// How long a task may take to become terminal after SIGKILL.
+const KILL_TIMEOUT: Duration = Duration::from_secs(30);
+
+pub fn run(flags: &TaskFlags) -> anyhow::Result<ExitCode> {
+    match &flags.command {
+        TaskCommand::Status { task, query } => block_on(status(task, query))?,
+        TaskCommand::Logs(flags) => block_on(logs::run(flags))?,
+        TaskCommand::Kill {
+            task,
+            grace_period,
+            confirmation,
+            query,
+        } => block_on(kill(task, *grace_period, confirmation.yes, query))?,
+        TaskCommand::Files {
+            task,
+            directory,
+            query,
+        } => block_on(files::list(task, directory.as_deref(), query))?,
+        TaskCommand::Cp {
+            task,
+            file,
+            destination,
+            target,
+        } => block_on(files::copy(task, file, destination, target))?,
+    }
+}
+
+/// The task that a command names, with clients of its cluster and its agent.
+struct Found {
+    operator: Operator,
+    cluster: State,
+    task: Task,
+    agent: Agent,
+}
+
+impl Found {
+    async fn new(named: &OneTask, target: &Target) -> anyhow::Result<Box<Self>> {
+        let operator = lookup::operator(target);
+        let cluster = State::fetch(&operator).await?;
+        let framework = named.framework.as_deref();
+        let task = cluster.task("task", &named.task, framework, |_| true)?;
+        Ok(Box::new(Self {
+            agent: cluster.agent_of(task, target),
+            task: task.clone(),
+            operator,
+            cluster,
+        }))
+    }
+
+    /// The virtual path of a file in the task's sandbox.
+    fn path_of(&self, file: &str) -> String {
+        let task = &self.task;
+        let framework = &task.framework_id.value;
+        let executor = task.executor_id.as_ref().map_or(task.id(), |id| &id.value);
+        // The latest run may be another one if the framework has reused the executor's id.
+        let run = match container_of(task) {
+            Some(own) => match &own.parent {
+                Some(pod) => format!("{}/containers/{}", pod.value, own.value),
+                None => own.value.clone(),
+            },
+            None => "latest".to_owned(),
+        };
+        let file = file.trim_start_matches('/');
+        format!("/frameworks/{framework}/executors/{executor}/runs/{run}/{file}")
+    }
+
+    /// The error for a file that cannot be read.
+    fn unreadable(&self, file: &str, error: ClientError) -> anyhow::Error {
+        let id = self.task.id();
+        match is_not_found(&error) {
+            true => anyhow::anyhow!(
+                "there is no '{file}' in the sandbox of task {id}, or the agent has no such sandbox"
+            ),
+            false => anyhow::Error::new(error).context(format!("cannot read {file} of task {id}")),
+        }
+    }
+
+    /// Whether the task is terminal by now.
+    async fn has_ended(&self) -> anyhow::Result<bool> {
+        let response = self.operator.get(call::Type::GetTasks).await?;
+        let tasks = response.get_tasks.unwrap_or_default();
+        let container = container_of(&self.task);
+        let is_same = |task: &&Task| {
+            task.task_id == self.task.task_id
+                && task.framework_id == self.task.framework_id
+                && (container.is_none() || container_of(task) == container)
+        };
+        let mut live = tasks.tasks.iter().chain(&tasks.unreachable_tasks);
+        let live = live.find(is_same);
+        Ok(live.is_none_or(|task| is_terminal(task.state())))
+    }
+}
+
+async fn kill(
+    named: &OneTask,
+    grace_period: Duration,
+    yes: bool,
+    query: &QueryFlags,
+) -> anyhow::Result<ExitCode> {
+    let mut found = Found::new(named, &query.target).await?;
+    let (task, id) = (&found.task, found.task.id().to_owned());
+    if is_terminal(task.state()) {
+        return report(query.output, &id, &id, "already terminal");
+    }
+    let container = container_of(task).cloned();
+    let container = container.context("the task has not reported its container yet; try again")?;
+    let host = found.cluster.hostname(&task.agent_id.value);
+    let action = match task.executor_id.is_some() && container.parent.is_none() {
+        true => format!("kill the executor of task {id} on {host}, with all its tasks"),
+        false => format!("kill task {id} on {host}"),
+    };
+    confirm(yes, &action)?;
+    for (signal, timeout) in [(Signal::TERM, grace_period), (Signal::KILL, KILL_TIMEOUT)] {
+        match found.agent.signal(container.clone(), signal.as_raw()).await {
+            Err(error) if !is_not_found(&error) => return Err(error.into()),
+            _ => {}
+        }
+        let started = Instant::now();
+        while started.elapsed() < timeout {
+            if found.has_ended().await? {
+                return report(query.output, &id, &id, "killed");
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+    bail!("task {id} was sent SIGKILL but is not terminal yet: see `caprock task status {id}`")
+}
+
+#[derive(Serialize)]
+struct StatusRow<'a> {
+    time_ms: Option<i64>,
+    state: &'static str,
+    reason: Option<&'static str>,
+    healthy: Option<bool>,
+    message: &'a str,
+}
+
+impl<'a> StatusRow<'a> {
+    fn new(status: &'a TaskStatus) -> Self {
+        Self {
+            time_ms: status.timestamp.map(|seconds| (seconds * 1000.0) as i64),
+            state: status.state().as_str_name(),
+            reason: status.reason.map(|_| status.reason().as_str_name()),
+            healthy: status.healthy,
+            message: status.message(),
+        }
+    }
+}
+
+impl Row for StatusRow<'_> {
+    const TITLES: &'static [&'static str] = &["TIME", "STATE", "HEALTHY", "REASON", "MESSAGE"];
+
+    fn cells(&self) -> Vec<String> {
+        let healthy = self.healthy.map(|is| if is { "yes" } else { "no" });
+        vec![
+            self.time_ms.map_or_else(|| "-".to_owned(), output::utc),
+            self.state.to_owned(),
+            healthy.unwrap_or("-").to_owned(),
+            self.reason.unwrap_or("-").to_owned(),
+            output::first_paragraph(self.message).to_owned(),
+        ]
+    }
+}
+
+async fn status(named: &OneTask, query: &QueryFlags) -> anyhow::Result<ExitCode> {
+    let found = Found::new(named, &query.target).await?;
+    let (task, cluster) = (&found.task, &found.cluster);
+    let history: Vec<StatusRow<'_>> = task.statuses.iter().map(StatusRow::new).collect();
+    let (framework, agent) = (&*task.framework_id.value, &*task.agent_id.value);
+    let facts = [
+        ("id", task.id()),
+        ("name", task.name()),
+        ("state", task.state().as_str_name()),
+        ("framework_name", cluster.framework_name(framework)),
+        ("framework_id", framework),
+        ("hostname", cluster.hostname(agent)),
+        ("agent_id", agent),
+        ("resources", &summary(&task.resources)),
+    ];
+    if query.output == Format::Json {
+        let mut document = serde_json::json!({ "history": history });
+        for (name, value) in facts {
+            document[name] = value.into();
+        }
+        output::print_one(&document)?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    let facts = facts.map(|(name, value)| Fact::new(&name.replace('_', " "), value));
+    output::print(Format::Table, &facts, "facts")?;
+    output::write_out(b"\n")?;
+    output::print(Format::Table, &history, "status updates")?;
+    Ok(ExitCode::SUCCESS)
+}

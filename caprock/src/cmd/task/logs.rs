@@ -1,0 +1,102 @@
+//! `caprock task logs`.
+
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use caprock_client::{Agent, ClientError};
+use caprock_model::task::is_terminal;
+use caprock_proto::mesos::v1::TaskState;
+
+use super::Found;
+use crate::cli::operate::TaskLogsFlags;
+use crate::cmd::run::output::is_not_found;
+use crate::output;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Listing all tasks costs the leader more than reading a file costs the agent.
+const STATE_INTERVAL: Duration = Duration::from_secs(2);
+/// How long `--follow` waits for an agent that restarts, or for a new leader.
+const OUTAGE_MAX: Duration = Duration::from_secs(60);
+/// `--tail` searches backwards in blocks of this size, which one read returns completely.
+const BLOCK_BYTES: u64 = 256 * 1024;
+
+pub async fn run(flags: &TaskLogsFlags) -> anyhow::Result<ExitCode> {
+    let mut found = Found::new(&flags.task, &flags.target).await?;
+    let mut patient = flags.target.clone();
+    patient.timeout = patient.timeout.max(OUTAGE_MAX);
+    found.operator = crate::cmd::lookup::operator(&patient);
+    let file = if flags.stderr { "stderr" } else { "stdout" };
+    let path = found.path_of(file);
+    // The agent may not have created the sandbox yet, and then there is nothing to skip.
+    let is_staging = found.task.state() == TaskState::TaskStaging;
+    let mut offset = match flags.tail {
+        Some(lines) => match start_of_tail(&mut found.agent, &path, lines).await {
+            Err(error) if !(is_staging && is_not_found(&error)) => {
+                return Err(found.unreadable(file, error));
+            }
+            start => start.unwrap_or_default(),
+        },
+        None => 0,
+    };
+    let mut is_last_pass = !flags.follow || is_terminal(found.task.state());
+    let mut state_checked = Instant::now();
+    let mut failing_since = None;
+    while !output::is_closed() {
+        match found.agent.read(&path, offset).await {
+            Ok(data) if !data.is_empty() => {
+                offset += data.len() as u64;
+                failing_since = None;
+                output::write_out(&data)?;
+                continue;
+            }
+            Ok(_) if is_last_pass => break,
+            Ok(_) => failing_since = None,
+            Err(error) if is_last_pass || error.access_problem().is_some() => {
+                return Err(found.unreadable(file, error));
+            }
+            Err(error) if is_staging && offset == 0 && is_not_found(&error) => {}
+            Err(error) => {
+                let error = found.unreadable(file, error);
+                let since = failing_since.get_or_insert_with(|| {
+                    let text = format!("{error:#}");
+                    eprintln!("caprock: {}; retrying", output::visible(&text));
+                    Instant::now()
+                });
+                if since.elapsed() > OUTAGE_MAX {
+                    return Err(error);
+                }
+            }
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+        if state_checked.elapsed() >= STATE_INTERVAL {
+            is_last_pass = found.has_ended().await?;
+            state_checked = Instant::now();
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// The offset at which the last `lines` lines of a file start.
+async fn start_of_tail(agent: &mut Agent, path: &str, lines: usize) -> Result<u64, ClientError> {
+    let size = agent.size(path).await?;
+    if lines == 0 {
+        return Ok(size);
+    }
+    // A newline at the very end does not start another line.
+    let mut end = size.saturating_sub(1);
+    let mut missing = lines;
+    while end > 0 {
+        let start = end.saturating_sub(BLOCK_BYTES);
+        let block = agent.read(path, start).await?;
+        let newlines = block.iter().enumerate().filter(|(_, byte)| **byte == b'\n');
+        let offsets = newlines.map(|(index, _)| start + index as u64);
+        for offset in offsets.rev().filter(|offset| *offset < end) {
+            missing -= 1;
+            if missing == 0 {
+                return Ok(offset + 1);
+            }
+        }
+        end = start;
+    }
+    Ok(0)
+}

@@ -1,0 +1,38 @@
+//! `caprock framework teardown`.
+
+use std::process::ExitCode;
+
+use caprock_proto::mesos::v1::master::{Call, call};
+
+use super::interaction::{confirm, report};
+use super::lookup::{self, Named};
+use crate::block_on;
+use crate::cli::operate::{FrameworkCommand, FrameworkFlags};
+
+pub fn run(flags: &FrameworkFlags) -> anyhow::Result<ExitCode> {
+    let FrameworkCommand::Teardown {
+        framework,
+        confirmation,
+        query,
+    } = &flags.command;
+    block_on(async {
+        let operator = lookup::operator(&query.target);
+        let response = operator.get(call::Type::GetFrameworks).await?;
+        let frameworks = response.get_frameworks.unwrap_or_default().frameworks;
+        let framework = lookup::find("framework", framework, &frameworks)?;
+        let action = format!(
+            "remove framework {} and kill its tasks",
+            framework.describe()
+        );
+        confirm(confirmation.yes, &action)?;
+        let call = Call {
+            r#type: Some(call::Type::Teardown.into()),
+            teardown: Some(call::Teardown {
+                framework_id: framework.id().into(),
+            }),
+            ..Call::default()
+        };
+        operator.call(call).await?;
+        report(query.output, framework.id(), framework.name(), "removed")
+    })?
+}

@@ -1,0 +1,155 @@
+//! `caprock top`: the CPU and memory that containers use, measured by their agents.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use caprock_client::http::Http;
+use caprock_client::{Agent, ClientError};
+use serde::{Deserialize, Serialize};
+use tokio::task::JoinSet;
+
+use super::lookup::{self, AgentState, Named, State};
+use crate::block_on;
+use crate::cli::operate::{TopFlags, Usage};
+use crate::output::{self, Row, number};
+
+/// CPU use is the difference between two samples that are this far apart.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// How many agents are sampled concurrently.
+const CONCURRENCY: usize = 64;
+const BYTES_PER_MB: f64 = 1_048_576.0;
+
+/// An entry of `/containers`.
+#[derive(Deserialize)]
+struct Container {
+    container_id: String,
+    framework_id: String,
+    executor_id: String,
+    statistics: Option<Statistics>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Statistics {
+    timestamp: f64,
+    cpus_user_time_secs: f64,
+    cpus_system_time_secs: f64,
+    cpus_soft_limit: f64,
+    mem_rss_bytes: f64,
+    mem_limit_bytes: f64,
+}
+
+#[derive(Serialize)]
+struct UsageRow {
+    /// The id of the task, or of the executor that runs several.
+    id: String,
+    framework_id: String,
+    framework_name: String,
+    agent_id: String,
+    hostname: String,
+    /// None for a container that started between the samples.
+    cpus_used: Option<f64>,
+    cpus_allocated: f64,
+    mem_used_mb: f64,
+    mem_limit_mb: f64,
+}
+
+impl Row for UsageRow {
+    const TITLES: &'static [&'static str] = &[
+        "TASK",
+        "FRAMEWORK",
+        "AGENT",
+        "CPUS USED",
+        "ALLOCATED",
+        "MEMORY (MB)",
+        "LIMIT (MB)",
+    ];
+
+    fn cells(&self) -> Vec<String> {
+        let cpus = self.cpus_used.map(|cpus| format!("{cpus:.2}"));
+        vec![
+            self.id.clone(),
+            self.framework_name.clone(),
+            self.hostname.clone(),
+            cpus.unwrap_or_else(|| "-".to_owned()),
+            number(self.cpus_allocated),
+            format!("{:.1}", self.mem_used_mb),
+            number(self.mem_limit_mb),
+        ]
+    }
+}
+
+pub fn run(flags: &TopFlags) -> anyhow::Result<ExitCode> {
+    block_on(top(flags))?
+}
+
+async fn top(flags: &TopFlags) -> anyhow::Result<ExitCode> {
+    let target = &flags.query.target;
+    let cluster = State::fetch(&lookup::operator(target)).await?;
+    let is_busy = |agent: &&AgentState| !agent.allocated_resources.is_empty();
+    let mut waiting: Vec<&AgentState> = match &flags.agent {
+        Some(word) => vec![lookup::find("agent", word, &cluster.agents)?],
+        None => cluster.agents.iter().filter(is_busy).collect(),
+    };
+    let http = Http::default();
+    let mut sampling = JoinSet::new();
+    let mut rows = Vec::new();
+    let mut code = ExitCode::SUCCESS;
+    loop {
+        while sampling.len() < CONCURRENCY
+            && let Some(agent) = waiting.pop()
+        {
+            let (id, direct) = (agent.id().to_owned(), lookup::address_of(agent));
+            let agent = Agent::new(http.clone(), target.masters.clone(), &id, direct);
+            sampling.spawn(async move { (id, sample(agent).await) });
+        }
+        let Some(sampled) = sampling.join_next().await else {
+            break;
+        };
+        match sampled? {
+            (id, Ok([before, after])) => {
+                let usage = |now: &Container| row(&cluster, &id, &before, now);
+                rows.extend(after.iter().filter_map(usage));
+            }
+            (id, Err(error)) => {
+                let text = format!("no statistics from {}: {error}", cluster.hostname(&id));
+                eprintln!("caprock: {}", output::visible(&text));
+                code = ExitCode::FAILURE;
+            }
+        }
+    }
+    let key = |row: &UsageRow| match flags.sort {
+        Usage::Cpu => row.cpus_used.unwrap_or_default(),
+        Usage::Memory => row.mem_used_mb,
+    };
+    rows.sort_by(|a, b| key(b).total_cmp(&key(a)).then_with(|| a.id.cmp(&b.id)));
+    output::print(flags.query.output, &rows, "running tasks")?;
+    Ok(code)
+}
+
+async fn sample(mut agent: Agent) -> Result<[Vec<Container>; 2], ClientError> {
+    let before = agent.get_json("/containers").await?;
+    tokio::time::sleep(INTERVAL).await;
+    Ok([before, agent.get_json("/containers").await?])
+}
+
+fn row(cluster: &State, agent: &str, before: &[Container], now: &Container) -> Option<UsageRow> {
+    let used = now.statistics.as_ref()?;
+    let before = before.iter().find(|it| it.container_id == now.container_id);
+    let before = before.and_then(|before| before.statistics.as_ref());
+    let before = before.filter(|before| before.timestamp < used.timestamp);
+    let seconds = |of: &Statistics| of.cpus_user_time_secs + of.cpus_system_time_secs;
+    Some(UsageRow {
+        id: now.executor_id.clone(),
+        framework_id: now.framework_id.clone(),
+        framework_name: cluster.framework_name(&now.framework_id).to_owned(),
+        agent_id: agent.to_owned(),
+        hostname: cluster.hostname(agent).to_owned(),
+        cpus_used: before.map(|before| {
+            (seconds(used) - seconds(before)).max(0.0) / (used.timestamp - before.timestamp)
+        }),
+        cpus_allocated: used.cpus_soft_limit,
+        mem_used_mb: used.mem_rss_bytes / BYTES_PER_MB,
+        mem_limit_mb: used.mem_limit_bytes / BYTES_PER_MB,
+    })
+}

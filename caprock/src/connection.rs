@@ -1,0 +1,301 @@
+//! The flags that every command with `--masters` has: which context, and which credentials.
+//!
+//! A flag overrides the environment, which overrides the current context. A context that is named
+//! with `--context` overrides the environment, so that a forgotten variable cannot redirect it.
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::sync::OnceLock;
+
+use anyhow::{Context as _, bail};
+use caprock_client::{AccessProblem, ClientError, Masters};
+use clap::builder::Resettable;
+use clap::parser::ValueSource;
+use clap::{Arg, ArgAction, ArgMatches, Command, FromArgMatches, value_parser};
+
+use crate::cli::Cli;
+use crate::config_file::Failure;
+use crate::contexts::{self, Context, Contexts, Login};
+
+const CONTEXT: &str = "context";
+const MASTERS: &str = "masters";
+const WATCH: &str = "watch_output";
+/// The password has no flag, because other users can read the arguments of a process.
+const SECRET_VARIABLE: &str = "CAPROCK_SECRET";
+/// The commands that only display something and so can be repeated with `--watch`.
+const WATCHABLE: [&str; 8] = [
+    "agents",
+    "frameworks",
+    "list",
+    "offers",
+    "roles",
+    "status",
+    "tasks",
+    "top",
+];
+
+static CURRENT: OnceLock<Connection> = OnceLock::new();
+
+/// How this command reaches its cluster.
+#[derive(Debug, Clone, Default)]
+pub struct Connection {
+    /// The name of the context in use.
+    pub context: Option<String>,
+    pub login: Login,
+    /// A master is given as `https://`, so all others that it names must use TLS, too.
+    pub requires_tls: bool,
+    /// Repeat the command.
+    pub watch: bool,
+}
+
+impl Connection {
+    /// The settings of this process.
+    pub fn current() -> &'static Self {
+        CURRENT.get_or_init(Self::default)
+    }
+
+    /// Makes these the settings of this process. Later calls have no effect.
+    pub fn install(&self) {
+        CURRENT.get_or_init(|| self.clone());
+    }
+
+    /// The principal and its password, if there is a principal.
+    pub fn password(&self) -> anyhow::Result<Option<(&str, String)>> {
+        let Some(principal) = &self.login.principal else {
+            return Ok(None);
+        };
+        let secret = match (&self.login.secret_file, std::env::var(SECRET_VARIABLE)) {
+            (Some(file), _) => caprock_http::source::read_file(file)
+                .with_context(|| format!("cannot read the password file {}", file.display()))?,
+            (None, Ok(secret)) if !secret.is_empty() => secret,
+            (None, _) => bail!(
+                "principal '{principal}' has no password: pass --secret-file FILE, or set \
+                 {SECRET_VARIABLE}"
+            ),
+        };
+        let secret = secret.trim_end_matches(['\r', '\n']).to_owned();
+        Ok(Some((principal, secret)))
+    }
+}
+
+/// Adds the flags to a command, and to its subcommands, if it talks to a cluster.
+pub fn add_flags(command: Command) -> Command {
+    if command.get_name() == "bench" {
+        return command;
+    }
+    let command = command.mut_subcommands(add_flags);
+    if !has(&command, MASTERS) || !has(&command, "timeout") {
+        return command;
+    }
+    let flag = |id: &'static str, value: &'static str, help: &'static str| {
+        let flag = Arg::new(id).long(id.replace('_', "-")).value_name(value);
+        flag.help(help).help_heading("Cluster and login")
+    };
+    let path = |id, value, help| flag(id, value, help).value_parser(value_parser!(PathBuf));
+    let mut flags = vec![
+        flag(CONTEXT, "NAME", "Cluster to use; see `caprock context`"),
+        path(
+            "identity",
+            "DIR",
+            "Directory of the certificate from `caprock login`, or none",
+        ),
+    ];
+    // `login` has flags of its own for the credentials that it exchanges for a certificate.
+    if command.get_name() != "login" {
+        flags.extend([
+            flag("principal", "NAME", "User name for password authentication"),
+            path(
+                "secret_file",
+                "FILE",
+                "File with the password [default: the variable CAPROCK_SECRET]",
+            ),
+            path(
+                "ca_file",
+                "FILE",
+                "CA certificates of the masters, in PEM; turns TLS on",
+            ),
+            path("client_cert", "FILE", "Client certificate, in PEM"),
+            path(
+                "client_key",
+                "FILE",
+                "Private key of the client certificate [default: in --client-cert]",
+            ),
+        ]);
+    }
+    if WATCHABLE.contains(&command.get_name()) && !has(&command, "watch") {
+        let watch = Arg::new(WATCH).long("watch").action(ArgAction::SetTrue);
+        flags.push(watch.help("Refresh the output every 2 seconds until Ctrl-C"));
+    }
+    command.args(flags)
+}
+
+fn has(command: &Command, id: &str) -> bool {
+    command.get_arguments().any(|flag| flag.get_id() == id)
+}
+
+/// The matches of a command line, from the last subcommand to the first.
+struct Given<'a>(Vec<&'a ArgMatches>);
+
+impl<'a> Given<'a> {
+    fn new(matches: &'a ArgMatches) -> Self {
+        let levels = std::iter::successors(Some(matches), |outer| Some(outer.subcommand()?.1));
+        let mut levels: Vec<_> = levels.collect();
+        levels.reverse();
+        Self(levels)
+    }
+
+    /// The value of a flag on the command line or, if that counts, in the environment.
+    fn get<T: Clone + Send + Sync + 'static>(&self, id: &str, environment: bool) -> Option<T> {
+        let from = |source| {
+            self.0.iter().find_map(|matches| {
+                let value = matches.try_get_one::<T>(id).ok()??;
+                (matches.value_source(id) == Some(source)).then(|| value.clone())
+            })
+        };
+        let variable = || from(ValueSource::EnvVariable).filter(|_| environment);
+        from(ValueSource::CommandLine).or_else(variable)
+    }
+
+    fn login(&self, environment: bool) -> Login {
+        Login {
+            identity: self.get("identity", environment),
+            principal: self.get("principal", environment),
+            secret_file: self.get("secret_file", environment),
+            ca_file: self.get("ca_file", environment),
+            client_cert: self.get("client_cert", environment),
+            client_key: self.get("client_key", environment),
+        }
+    }
+}
+
+/// Whether the subcommand that was chosen has these flags.
+pub fn applies(command: &Command, matches: &ArgMatches) -> bool {
+    match matches.subcommand() {
+        Some((name, inner)) => command
+            .find_subcommand(name)
+            .is_some_and(|command| applies(command, inner)),
+        None => has(command, CONTEXT),
+    }
+}
+
+/// Parses the command line again, with the masters of the context as the default.
+pub fn parse(command: Command, words: &[OsString], matches: &ArgMatches) -> Result<Cli, Failure> {
+    let given = Given::new(matches);
+    let named: Option<String> = given.get(CONTEXT, true);
+    let environment = named.is_none();
+    let masters: Option<Masters> = given.get(MASTERS, environment);
+    let chosen = Contexts::load().and_then(|all| choose(&all, named, masters.as_ref()));
+    let (name, context) = chosen.map_err(Failure::File)?.unzip();
+    let mut context = context.unwrap_or_default();
+    let command = match &name {
+        Some(name) => {
+            let identity = context.login.identity.take();
+            context.login.identity = identity.or_else(|| contexts::default_identity(name));
+            with_masters(command, &context.masters.join(","), environment)
+        }
+        None => command,
+    };
+    let matches = command.try_get_matches_from(words);
+    let matches = matches.map_err(Failure::Usage)?;
+    let mut cli = Cli::from_arg_matches(&matches).map_err(Failure::Usage)?;
+    let addresses = masters.as_ref().map(Masters::addresses);
+    let mut addresses = addresses.unwrap_or(&context.masters).iter();
+    cli.connection = Connection {
+        context: name,
+        requires_tls: addresses.any(|address| address.starts_with("https://")),
+        login: given.login(environment).or(context.login),
+        watch: given.get(WATCH, false).unwrap_or_default(),
+    };
+    Ok(cli)
+}
+
+/// The current context does not apply to other masters than its own: they must not receive its
+/// password.
+fn choose(
+    all: &Contexts,
+    named: Option<String>,
+    masters: Option<&Masters>,
+) -> anyhow::Result<Option<(String, Context)>> {
+    let is_named = named.is_some();
+    let Some(name) = named.or_else(|| all.current.clone()) else {
+        return Ok(None);
+    };
+    let context = all.get(&name)?;
+    let mut addresses = masters.iter().flat_map(|masters| masters.addresses());
+    let applies = is_named || addresses.all(|address| context.masters.contains(address));
+    Ok(applies.then(|| (name, context.clone())))
+}
+
+fn with_masters(command: Command, masters: &str, environment: bool) -> Command {
+    let command = command.mut_subcommands(|inner| with_masters(inner, masters, environment));
+    if !has(&command, CONTEXT) {
+        return command;
+    }
+    command.mut_args(|flag| match (flag.get_id() == MASTERS, environment) {
+        (false, _) => flag,
+        (true, true) => flag.default_value(masters.to_owned()),
+        (true, false) => flag
+            .default_value(masters.to_owned())
+            .env(Resettable::Reset),
+    })
+}
+
+/// Puts what the user has to do in front of an authentication or TLS error.
+pub fn explain(error: anyhow::Error) -> anyhow::Error {
+    let problem = error.chain().find_map(|cause| {
+        let cause = cause.downcast_ref::<ClientError>()?;
+        cause.access_problem()
+    });
+    match problem {
+        Some(problem) => error.context(advice(problem)),
+        None => error,
+    }
+}
+
+/// What the user has to do about a problem.
+pub fn advice(problem: AccessProblem) -> String {
+    let connection = Connection::current();
+    let login = match &connection.context {
+        Some(name) => format!("`caprock login --context {name}`"),
+        None => "`caprock login`".to_owned(),
+    };
+    match (problem, crate::operator::principal()) {
+        (AccessProblem::TlsRequired, Some(_)) => {
+            format!("the cluster requires TLS; pass its CA with --ca-file, or run {login}")
+        }
+        (AccessProblem::TlsRequired, None) => {
+            format!("not logged in; run {login}, or pass --ca-file, --principal and --secret-file")
+        }
+        (AccessProblem::Certificate, _) => {
+            format!("not logged in to this cluster; run {login}, or check --context and --ca-file")
+        }
+        (AccessProblem::Unauthenticated | AccessProblem::Forbidden, None) => {
+            format!("not logged in; run {login}, or pass --principal and --secret-file")
+        }
+        (AccessProblem::Unauthenticated, Some(name)) => format!(
+            "authentication as '{name}' failed; check --principal and --secret-file, or run {login}"
+        ),
+        (AccessProblem::Forbidden, Some(name)) => format!("permission denied for '{name}'"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_current_context_applies_only_to_its_own_masters() {
+        let text = "current = 'prod'\n[contexts.prod]\nmasters = ['a:1', 'b:1']\nprincipal = 'ann'";
+        let all: Contexts = toml::from_str(text).unwrap();
+        let principal = |named: Option<&str>, masters: Option<&str>| {
+            let masters = masters.map(|masters| masters.parse::<Masters>().unwrap());
+            let chosen = choose(&all, named.map(str::to_owned), masters.as_ref());
+            chosen.unwrap().and_then(|(_, it)| it.login.principal)
+        };
+        assert_eq!(principal(None, None).as_deref(), Some("ann"));
+        assert_eq!(principal(None, Some("b:1")).as_deref(), Some("ann"));
+        assert_eq!(principal(None, Some("b:1,other:1")), None);
+        assert_eq!(principal(Some("prod"), Some("c:1")).as_deref(), Some("ann"));
+        assert!(choose(&all, Some("staging".to_owned()), None).is_err());
+    }
+}

@@ -1,0 +1,322 @@
+//! `/agents/{agent_id}/...`: sandbox files, exec sessions and container statistics of an agent,
+//! served by any master, so that users need neither a route to the agent nor a login there.
+//!
+//! ```text
+//!   client ──► [gateway ──►] master ── authenticate, apply ACLs ──► agent, on the caller's behalf
+//! ```
+//!
+//! The member that receives a request serves it from its own copy of the registry. Neither the
+//! leader nor its event loop takes part, so a session survives elections.
+//!
+//! Reading order: this file, `permission` (the ACLs), `relay` (the connection).
+
+mod permission;
+mod relay;
+
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use caprock_http::{Reply, accept, call, path, query, reply};
+use caprock_model::AgentId;
+use caprock_proto::mesos::v1::agent::Call;
+use caprock_proto::mesos::v1::agent::call::Type;
+use caprock_proto::{MediaType, recordio};
+use caprock_tls::Mode;
+use http::header::{self, HeaderName};
+use http::request::Parts;
+use http::{HeaderValue, Method, StatusCode};
+use http_body_util::BodyExt;
+use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use serde_json::Value;
+
+use permission::Permission;
+use relay::NoResponse;
+pub use relay::{Relay, through_master};
+
+use crate::context::Master;
+use crate::gateway::headers;
+
+/// Marks an error that comes from the proxy and not from the agent.
+const PROXY_ERROR: HeaderName = HeaderName::from_static("caprock-proxy-error");
+/// The caller's principal, percent-encoded; see `agent/src/http/on_behalf.rs`.
+const ON_BEHALF_OF: HeaderName = HeaderName::from_static("caprock-on-behalf-of");
+/// Agents that predate the proxy do not serve this prefix. Without it they would grant the caller
+/// the rights of the master's certificate.
+const ON_BEHALF: &str = "/on-behalf";
+/// The request headers that an agent receives.
+const FORWARDED: [HeaderName; 6] = [
+    header::ACCEPT,
+    header::CONTENT_TYPE,
+    header::IF_RANGE,
+    header::RANGE,
+    HeaderName::from_static("message-accept"),
+    MESSAGE_CONTENT_TYPE,
+];
+const MESSAGE_CONTENT_TYPE: HeaderName = HeaderName::from_static("message-content-type");
+/// How long an agent may take to start its response, and a client to send its first record.
+const TIMEOUT: Duration = Duration::from_secs(20);
+/// Clients probe `/health` through one master after another, so it has to fail quickly.
+const HEALTH_TIMEOUT: Duration = Duration::from_secs(5);
+/// The first record of an input stream only names a container.
+const FIRST_RECORD_BYTES_MAX: usize = 16 * 1024;
+const STATISTICS_BYTES_MAX: usize = 64 << 20;
+
+type Refusal = Box<Reply>;
+type BoxError = Box<dyn std::error::Error + Send + Sync>;
+
+/// The endpoints of an agent that masters proxy.
+const ENDPOINTS: [(&str, Kind); 7] = [
+    ("/health", Kind::Health),
+    ("/files/browse", Kind::Files),
+    ("/files/read", Kind::Files),
+    ("/files/download", Kind::Files),
+    ("/containers", Kind::Statistics),
+    ("/monitor/statistics", Kind::Statistics),
+    ("/api/v1", Kind::Calls),
+];
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Health,
+    Files,
+    Statistics,
+    Calls,
+}
+
+/// Serves a request below `/agents`.
+pub async fn handle<B>(master: &Master, principal: Option<&str>, parts: &Parts, body: B) -> Reply
+where
+    B: http_body::Body<Data = Bytes>,
+    B::Error: Into<BoxError>,
+{
+    let served = Box::pin(serve(master, principal, parts, body)).await;
+    served.unwrap_or_else(|refusal| *refusal)
+}
+
+async fn serve<B>(
+    master: &Master,
+    principal: Option<&str>,
+    parts: &Parts,
+    body: B,
+) -> Result<Reply, Refusal>
+where
+    B: http_body::Body<Data = Bytes>,
+    B::Error: Into<BoxError>,
+{
+    let (agent, endpoint, kind) = parse(parts.uri.path()).ok_or_else(|| {
+        let endpoints = ENDPOINTS.map(|(path, _)| path).join(", ");
+        let text = format!("expected /agents/AGENT_ID followed by one of {endpoints}");
+        error(StatusCode::NOT_FOUND, text)
+    })?;
+    let request = Proxied {
+        master,
+        parts,
+        endpoint,
+        permission: Permission::new(master, principal, &agent),
+        agent: &agent,
+        principal,
+    };
+    match kind {
+        Kind::Health => request.send(reply::full(""), Some(HEALTH_TIMEOUT)).await,
+        Kind::Files => {
+            let query = query::parse(parts.uri.query().unwrap_or_default());
+            let path = query.get("path").map_or("", String::as_str);
+            request.permission.check_sandbox(path)?;
+            request.send(reply::full(""), Some(TIMEOUT)).await
+        }
+        Kind::Statistics => request.statistics().await,
+        Kind::Calls if accept::content_type(&parts.headers) == Some(accept::RECORDIO) => {
+            request.input(body).await
+        }
+        Kind::Calls => request.call(body).await,
+    }
+}
+
+/// Splits `/agents/ID/files/read` into the agent and its endpoint.
+fn parse(request_path: &str) -> Option<(AgentId, &'static str, Kind)> {
+    let normal = path::normalize(request_path, "master").ok()?;
+    let below = normal.strip_prefix("/agents/")?;
+    let (agent, endpoint) = below.split_at(below.find('/')?);
+    let (endpoint, kind) = ENDPOINTS.into_iter().find(|(path, _)| *path == endpoint)?;
+    let agent = percent_decode_str(agent).decode_utf8().ok()?;
+    Some((AgentId::from(&*agent), endpoint, kind))
+}
+
+fn address_of(master: &Master, id: &AgentId) -> Result<String, Refusal> {
+    let registry = master.published.registry();
+    match (registry.agent(id), registry.removed_agent(id)) {
+        (Some(agent), _) => Ok(agent.address.to_string()),
+        (None, Some(_)) => {
+            let text = format!("agent {id} was removed from the cluster");
+            Err(error(StatusCode::GONE, text))
+        }
+        (None, None) => {
+            let text = format!("unknown agent '{id}': see 'caprock agents'");
+            Err(error(StatusCode::NOT_FOUND, text))
+        }
+    }
+}
+
+fn error(status: StatusCode, text: String) -> Refusal {
+    let mut reply = reply::text(status, text);
+    let marker = HeaderValue::from_static("1");
+    reply.headers_mut().insert(PROXY_ERROR, marker);
+    Box::new(reply)
+}
+
+/// One request on its way to an agent.
+struct Proxied<'a> {
+    master: &'a Master,
+    parts: &'a Parts,
+    agent: &'a AgentId,
+    endpoint: &'static str,
+    principal: Option<&'a str>,
+    permission: Permission<'a>,
+}
+
+impl Proxied<'_> {
+    /// Lists the containers that the caller may see.
+    async fn statistics(&self) -> Result<Reply, Refusal> {
+        self.permission.check_endpoint(self.endpoint)?;
+        let response = self.send(reply::full(""), Some(TIMEOUT)).await?;
+        let has_rows = response.status() == StatusCode::OK && self.parts.method == Method::GET;
+        if !has_rows || self.permission.sees_all_containers() {
+            return Ok(response);
+        }
+        let body = http_body_util::Limited::new(response.into_body(), STATISTICS_BYTES_MAX);
+        let body = tokio::time::timeout(TIMEOUT, body.collect()).await;
+        let body = body.ok().and_then(Result::ok).map(|body| body.to_bytes());
+        let rows = body.and_then(|body| serde_json::from_slice::<Vec<Value>>(&body).ok());
+        let mut rows = rows.ok_or_else(|| {
+            let text = format!("agent {} did not send a JSON list", self.agent);
+            error(StatusCode::BAD_GATEWAY, text)
+        })?;
+        rows.retain(|row| {
+            let text = |name: &str| row[name].as_str().unwrap_or_default();
+            self.permission
+                .sees_container(text("framework_id"), text("executor_id"))
+        });
+        let rows = Value::Array(rows).to_string();
+        Ok(reply::json(&self.parts.headers, None, rows))
+    }
+
+    /// Forwards a call of the agent's operator API.
+    async fn call<B>(&self, body: B) -> Result<Reply, Refusal>
+    where
+        B: http_body::Body<Data = Bytes>,
+        B::Error: Into<BoxError>,
+    {
+        let (headers, limits) = (&self.parts.headers, &self.master.config.limits);
+        let call: Call = call::read(headers, body, limits).await?;
+        self.permission.check_call(&call)?;
+        if call.r#type() == Type::LaunchNestedContainerSession {
+            let principal = self.principal.unwrap_or_default();
+            tracing::info!(principal, agent = %self.agent, "proxying an exec session");
+        }
+        // The agent receives exactly the call that was checked.
+        let media = accept::content_type(headers).and_then(MediaType::from_content_type);
+        let mut encoded = Vec::new();
+        caprock_proto::encode(media.unwrap_or(MediaType::Json), &call, &mut encoded);
+        let timeout = (call.r#type() != Type::WaitNestedContainer).then_some(TIMEOUT);
+        self.send(reply::full(encoded), timeout).await
+    }
+
+    /// Forwards ATTACH_CONTAINER_INPUT, whose first record names the container.
+    async fn input<B>(&self, body: B) -> Result<Reply, Refusal>
+    where
+        B: http_body::Body<Data = Bytes>,
+        B::Error: Into<BoxError>,
+    {
+        let media = headers::text(&self.parts.headers, &MESSAGE_CONTENT_TYPE);
+        let media = media
+            .and_then(MediaType::from_content_type)
+            .ok_or_else(|| {
+                let text = "Expecting 'Message-Content-Type' of application/json or \
+                        application/x-protobuf";
+                reply::text(StatusCode::UNSUPPORTED_MEDIA_TYPE, text)
+            })?;
+        let mut body = Box::pin(body);
+        let first = tokio::time::timeout(TIMEOUT, first_record(&mut body)).await;
+        let (record, received) = first.ok().flatten().ok_or_else(|| {
+            reply::bad_request("Expecting a first record that names the container")
+        })?;
+        let call: Call = call::decode(media, &record, &self.master.config.limits)?;
+        self.permission.check_input(&call)?;
+        relay::streaming(received, body, |body| self.send(body, None)).await
+    }
+
+    async fn send(
+        &self,
+        body: caprock_http::Body,
+        timeout: Option<Duration>,
+    ) -> Result<Reply, Refusal> {
+        let mut headers = relay::only(&self.parts.headers, &FORWARDED);
+        if let Some(principal) = self.principal {
+            let encoded = utf8_percent_encode(principal, NON_ALPHANUMERIC).to_string();
+            headers.extend(HeaderValue::from_str(&encoded).map(|value| (ON_BEHALF_OF, value)));
+        }
+        // An agent without a certificate cannot verify the master and checks the password itself.
+        // Where TLS is required, passwords never reach an agent.
+        if self.master.tls.mode() != Mode::Require {
+            headers.extend(relay::only(&self.parts.headers, &[header::AUTHORIZATION]));
+        }
+        let query = self.parts.uri.query().map(|query| format!("?{query}"));
+        let (address, endpoint) = (address_of(self.master, self.agent)?, self.endpoint);
+        let url = format!(
+            "http://{address}{ON_BEHALF}{endpoint}{}",
+            query.unwrap_or_default()
+        );
+        let relay = &self.master.agent_proxy;
+        let sent = relay.send(&self.parts.method, &url, headers, body, timeout);
+        match sent.await {
+            Ok(response) => Ok(relay::from_agent(response)),
+            Err(cause) => {
+                let status = match cause {
+                    NoResponse::Timeout(_) => StatusCode::GATEWAY_TIMEOUT,
+                    NoResponse::Failed(_) => StatusCode::BAD_GATEWAY,
+                };
+                let text = format!("cannot reach agent {} at {address}: {cause}", self.agent);
+                Err(error(status, text))
+            }
+        }
+    }
+}
+
+/// The first record of a stream, and all bytes that were read to get it.
+async fn first_record<B>(body: &mut B) -> Option<(Bytes, Bytes)>
+where
+    B: http_body::Body<Data = Bytes> + Unpin,
+{
+    let mut decoder = recordio::Decoder::new(FIRST_RECORD_BYTES_MAX);
+    let mut received = BytesMut::new();
+    loop {
+        let data = relay::next_data(body).await?;
+        received.extend_from_slice(&data);
+        decoder.feed(&data);
+        if let Some(record) = decoder.next().ok()? {
+            return Some((record, received.freeze()));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_listed_endpoints_are_proxied() {
+        let read = Some((AgentId::from("a-S1"), "/files/read", Kind::Files));
+        assert_eq!(parse("/agents/a-S1/files/read"), read);
+        assert_eq!(parse("/master//agents/a%2DS1/files/read/"), read);
+        for path in [
+            "/agents",
+            "/agents/a-S1",
+            "/agents/a-S1/flags",
+            "/agents/a-S1/api/v1/executor",
+            "/agents/a-S1/files/read/../../flags",
+            "/agents/a-S1/files/debug",
+        ] {
+            assert_eq!(parse(path), None, "{path}");
+        }
+    }
+}

@@ -1,0 +1,193 @@
+//! Sends one request to the next hop, and streams both bodies with backpressure.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use caprock_http::open_files::{self, Rank};
+use caprock_http::{Body, Reply, accept, cors, reply, stream};
+use caprock_tls::Connector;
+use http::header::{self, HeaderName};
+use http::request::Parts;
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use hyper_util::client::legacy::Client;
+use hyper_util::rt::{TokioExecutor, TokioTimer};
+
+use super::{FORWARDED, error};
+use crate::access;
+use crate::gateway::headers::{CLIENT, FORWARDED_BY, PRINCIPAL};
+use crate::gateway::pass_on;
+
+/// A master may talk to thousands of agents, so it keeps few idle connections, and briefly.
+const IDLE_CONNECTIONS: usize = 2;
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Chunks of a request body that are buffered while the next hop is slow.
+const CHUNKS_BUFFERED: usize = 4;
+/// The response headers of an agent that a client receives. An agent must not set cookies or
+/// redirect clients in the name of a master.
+const RETURNED: [HeaderName; 7] = [
+    header::ACCEPT_RANGES,
+    header::CONTENT_DISPOSITION,
+    header::CONTENT_LENGTH,
+    header::CONTENT_RANGE,
+    header::CONTENT_TYPE,
+    header::WWW_AUTHENTICATE,
+    super::MESSAGE_CONTENT_TYPE,
+];
+
+/// Why the next hop did not respond.
+#[derive(Debug, thiserror::Error)]
+pub enum NoResponse {
+    #[error("no response within {} seconds", .0.as_secs())]
+    Timeout(Duration),
+    #[error("{0}")]
+    Failed(String),
+}
+
+/// A pool of connections to agents, or from a gateway to masters.
+#[derive(Debug, Clone)]
+pub struct Relay(Client<Connector, Body>);
+
+impl Relay {
+    /// A relay that connects through `link`.
+    pub fn new(link: Connector) -> Self {
+        let client = Client::builder(TokioExecutor::new())
+            .pool_max_idle_per_host(IDLE_CONNECTIONS)
+            .pool_idle_timeout(IDLE_TIMEOUT)
+            .pool_timer(TokioTimer::new())
+            .build(link);
+        Self(client)
+    }
+
+    /// Sends a request once. The timeout ends when the response headers arrive.
+    pub(super) async fn send(
+        &self,
+        method: &Method,
+        url: &str,
+        headers: HeaderMap,
+        body: Body,
+        timeout: Option<Duration>,
+    ) -> Result<Response<Incoming>, NoResponse> {
+        if !open_files::has_room_for(Rank::Client) {
+            return Err(NoResponse::Failed(open_files::refusal()));
+        }
+        let request = Request::builder().method(method).uri(url).body(body);
+        let mut request = request.map_err(|error| NoResponse::Failed(error.to_string()))?;
+        *request.headers_mut() = headers;
+        let response = self.0.request(request);
+        let response = match timeout {
+            Some(limit) => tokio::time::timeout(limit, response)
+                .await
+                .map_err(|_| NoResponse::Timeout(limit))?,
+            None => response.await,
+        };
+        response.map_err(|error| NoResponse::Failed(root_cause(&error)))
+    }
+}
+
+fn root_cause(mut error: &dyn std::error::Error) -> String {
+    while let Some(source) = error.source() {
+        error = source;
+    }
+    error.to_string()
+}
+
+/// The headers with these names.
+pub(super) fn only(headers: &HeaderMap, names: &[HeaderName]) -> HeaderMap {
+    let kept = headers.iter().filter(|(name, _)| names.contains(name));
+    kept.map(|(name, value)| (name.clone(), value.clone()))
+        .collect()
+}
+
+/// An agent's response as the client receives it. Tasks choose the content of their files, so
+/// browsers must not run it with the master's origin.
+pub(super) fn from_agent(mut response: Response<Incoming>) -> Reply {
+    let mut headers = only(response.headers(), &RETURNED);
+    for (name, value) in [
+        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        (header::CONTENT_SECURITY_POLICY, "sandbox"),
+    ] {
+        headers.insert(name, HeaderValue::from_static(value));
+    }
+    *response.headers_mut() = headers;
+    pass_on(response)
+}
+
+/// The next bytes of a request body; none when it ends or its client disconnects.
+pub(super) async fn next_data<B>(body: &mut B) -> Option<Bytes>
+where
+    B: http_body::Body<Data = Bytes> + Unpin,
+{
+    let frame = body.frame().await?.ok()?;
+    Some(frame.into_data().unwrap_or_default())
+}
+
+/// Calls `send` with a body that consists of `received` and then `rest`, as it arrives.
+pub(super) async fn streaming<B, F: Future>(
+    received: Bytes,
+    mut rest: B,
+    send: impl FnOnce(Body) -> F,
+) -> F::Output
+where
+    B: http_body::Body<Data = Bytes> + Unpin,
+{
+    let (sender, stream) = stream::open(accept::RECORDIO, CHUNKS_BUFFERED);
+    let copy = async move {
+        let mut next = Some(received);
+        while let Some(data) = next {
+            if sender.send(data).await.is_err() {
+                break;
+            }
+            next = next_data(&mut rest).await;
+        }
+        drop(sender);
+        std::future::pending::<F::Output>().await
+    };
+    tokio::select! {
+        response = send(stream.into_body()) => response,
+        never = copy => never,
+    }
+}
+
+/// Forwards a request below `/agents` from the gateway `name` to a master. Unlike other requests
+/// it is streamed and never repeated, because a command must not run twice.
+pub async fn through_master(
+    relay: &Relay,
+    name: &str,
+    master: Option<String>,
+    parts: &Parts,
+    body: Incoming,
+) -> Reply {
+    // The master does not see the origin, and every POST here changes something.
+    if parts.method == Method::POST && parts.extensions.get::<cors::ReadOnlyOrigin>().is_some() {
+        return cors::foreign_origin();
+    }
+    let Some(master) = master else {
+        let text = "this gateway knows no leader".to_owned();
+        return *error(StatusCode::SERVICE_UNAVAILABLE, text);
+    };
+    let mut headers = only(&parts.headers, &FORWARDED);
+    let for_master = [header::AUTHORIZATION, header::CONTENT_ENCODING];
+    headers.extend(only(&parts.headers, &for_master));
+    let peer = parts.extensions.get::<caprock_tls::Peer>();
+    for (header, value) in [
+        (FORWARDED_BY, Some(name.to_owned())),
+        (CLIENT, peer.map(|peer| peer.address.to_string())),
+        (PRINCIPAL, access::certified_principal(parts)),
+    ] {
+        let value = value.and_then(|value| HeaderValue::from_str(&value).ok());
+        headers.extend(value.map(|value| (header, value)));
+    }
+    let path = parts.uri.path_and_query().map_or("/", |path| path.as_str());
+    let url = format!("http://{master}{path}");
+    let send = |body| relay.send(&parts.method, &url, headers, body, None);
+    let response = match parts.method == Method::POST {
+        true => streaming(Bytes::new(), body, send).await,
+        false => send(reply::full("")).await,
+    };
+    response.map(pass_on).unwrap_or_else(|cause| {
+        let text = format!("cannot reach the master at {master}: {cause}");
+        *error(StatusCode::SERVICE_UNAVAILABLE, text)
+    })
+}

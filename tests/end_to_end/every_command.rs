@@ -1,0 +1,191 @@
+//! Every command of the CLI, against a cluster with `--tls require` whose agents have host names.
+//! A new command needs a line in [`CASES`].
+
+use std::collections::BTreeSet;
+
+use anyhow::{Context, Result};
+
+use crate::command::output;
+use crate::secure_cluster::SecureCluster;
+use Case::{Fails, Prints, StartSpareMaster, Until};
+
+/// A shell script, and text that it prints. [`SecureCluster`] lists the variables.
+enum Case {
+    Prints(&'static str, &'static str),
+    /// Repeated until it succeeds and prints the text.
+    Until(&'static str, &'static str),
+    Fails(&'static str, &'static str),
+    StartSpareMaster,
+}
+
+/// The cluster itself consists of the first two. The others start clusters of their own, and have
+/// their own tests.
+const WITHOUT_CASE: [&str; 4] = ["master", "gateway", "dev", "bench"];
+
+/// The cases run in this order on one cluster.
+#[rustfmt::skip]
+const CASES: &[Case] = &[
+    Prints("caprock version", "caprock"),
+    Prints("caprock completions bash", "transfer-leader"),
+    Prints("caprock man pages && ls pages", "caprock.1"),
+    Prints("caprock context set ann --masters $MASTERS $ANN", "saved"),
+    Prints("caprock context list", "password of ann"),
+    Prints("caprock context use test", "test"),
+    Prints("caprock context remove ann --yes", "deleted"),
+    Prints("caprock token create --role operator > bob.token", ""),
+    Prints("caprock login --identity bob --join-token-file bob.token --name bob", "bob"),
+    Prints("caprock token create --role agent > unused.token && caprock token list", "agent"),
+    Prints("caprock token revoke $(cat unused.token)", ""),
+    Prints("caprock cert list", "bob"),
+    Prints("caprock cert revoke operator/bob", ""),
+    Until("! caprock agents --identity bob", "not logged in"),
+    Until("caprock status", "3 of 3 voters up"),
+    Prints("caprock quorum status", "leader"),
+    Prints("caprock agents", "node-b"),
+    Prints("caprock run --name hi --user $ME --command 'echo hello'", "hello"),
+    Prints("caprock run $ANN --name hi --user $ME --command 'echo hello'", "hello"),
+
+    Prints("caprock job submit --name once --user $ME --command 'echo done'", ""),
+    Prints("caprock job wait once", ""),
+    Prints("caprock job logs once $ANN", "done"),
+    Prints("caprock task logs once", "done"),
+    Prints("caprock job submit --service --name web --user $ME --cpus 0.1 \
+            --command 'echo up; echo oops >&2; exec sleep 1000'", ""),
+    Until("caprock tasks", "TASK_RUNNING"),
+    Prints("caprock job list", "web"),
+    Prints("caprock job status web", "running"),
+    Prints("caprock job policy", "backfill"),
+    Until("caprock task logs web --stderr", "oops"),
+    Prints("caprock task status web", "node-"),
+    Prints("caprock task files web", "stdout"),
+    Prints("caprock task cp web stdout . && cat stdout", "up"),
+    Prints("echo piped | caprock exec -i web cat", "piped"),
+    Prints("caprock top", "node-"),
+    Prints("caprock frameworks", "connected"),
+    Prints("caprock tasks --watch | head -n 3 | grep -c FRAMEWORK", "2"),
+    Prints("caprock explain agent node-a", "node-a"),
+    Fails("caprock task kill web", "--yes"),
+    Prints("caprock task kill web --yes", "killed"),
+    Until("caprock job logs web --previous", "oops"),
+    Prints("caprock job scale web 2 --wait", ""),
+    Prints("caprock job submit --service --name web --user $ME --command 'sleep 999'", ""),
+    Prints("caprock job wait web && caprock job history web", "command"),
+    Prints("caprock job rollback web --wait", ""),
+    Prints("caprock job restart web", ""),
+    Prints("caprock job cancel web", "cancelled"),
+    Prints("caprock job submit --name yearly --user $ME --schedule '0 0 1 1 *' --command true", ""),
+    Prints("caprock job pause yearly && caprock job list", "paused"),
+    Prints("caprock job resume yearly", ""),
+    Prints("caprock job run yearly --wait", ""),
+    Prints("caprock job submit --name slow --user $ME --command 'echo 1; sleep 3; echo 2'", ""),
+    Until("caprock task logs slow -f", "1\n2\n"),
+    Prints("caprock run --name doomed --user $ME --command 'sleep 1000' > /dev/null 2>&1 &", ""),
+    Until("caprock tasks | grep doomed", "TASK_RUNNING"),
+    Prints("caprock framework teardown doomed --yes", "removed"),
+
+    Prints("caprock offers -o json", "["),
+    Prints("caprock weight set db 2.5", "2.5"),
+    Prints("caprock weight list", "2.5"),
+    Prints("caprock roles", "db"),
+    Prints("caprock quota set db --limits cpus:3 && caprock quota", "db"),
+    Prints("caprock simulate --set weight.db=3", ""),
+    Prints("caprock quota remove db", ""),
+    Prints("caprock reserve node-a --role db --resources 'cpus:1;disk:100' $ANN", "reserved"),
+    Until("caprock volume create node-a pg --role db --size 60", "created"),
+    Until("caprock volume list", "pg"),
+    Fails("caprock unreserve node-a --role db --resources disk:100 --yes", "volume"),
+    Until("caprock volume destroy node-a pg --yes", "destroyed"),
+    Until("caprock unreserve node-a --role db --resources 'cpus:1;disk:100' --yes", "unreserved"),
+    Until("caprock agent status node-a -o json", "\"reserved\": {}"),
+
+    Prints("caprock agent deactivate node-b && caprock agents", "deactivated"),
+    Prints("caprock job submit --service --name db --user $ME --command 'sleep 1000'", ""),
+    Prints("caprock job wait db && caprock agent status node-a", "TASK_RUNNING"),
+    Prints("caprock agent reactivate node-b", "reactivated"),
+    Fails("caprock agent drain node-a", "--yes"),
+    Prints("caprock agent drain node-a --yes --wait --max-grace-period 1s", "node-a: drained"),
+    Until("caprock agent status node-b", "TASK_RUNNING"),
+    Prints("caprock agent gone node-a --yes", "gone"),
+    Prints("caprock maintenance schedule node-b node-c --start-in 1hrs --duration 2hrs", "node-c"),
+    Prints("caprock maintenance cancel node-c > /dev/null", ""),
+    Prints("caprock maintenance list | wc -l", "2"),
+    Prints("caprock maintenance start node-b --yes", "down"),
+    Prints("caprock maintenance finish node-b", "no machines"),
+    Prints("caprock status; echo exit $?", "exit 1"),
+    Prints("caprock audit --who ann", "db"),
+
+    Prints("caprock snapshot save backup", ""),
+    Prints("caprock snapshot inspect backup", "agents"),
+    Prints("caprock snapshot restore backup --data-dir restored --listen $SPARE", ""),
+    Prints("caprock quorum recover --data-dir restored", "epoch"),
+    Prints("caprock quorum transfer-leader", ""),
+    Prints("caprock token create --role master > master.token", ""),
+    StartSpareMaster,
+    Prints("caprock quorum add 4=$SPARE --learner", ""),
+    Prints("caprock quorum promote 4", ""),
+    Prints("caprock quorum remove 4", ""),
+    Prints("caprock cert rotate-ca", ""),
+];
+
+async fn run_all(host: &'static str) -> Result<()> {
+    let mut cluster = SecureCluster::start(host, &["node-a", "node-b"], &[]).await?;
+    let mut failures = Vec::new();
+    for case in CASES {
+        let result = match case {
+            Prints(script, expected) => cluster.prints(script, expected).await,
+            Fails(script, expected) => cluster.fails(script, expected).await,
+            // Later cases depend on a wait, so an earlier failure would only make them time out.
+            Until(..) if !failures.is_empty() => break,
+            Until(script, expected) => {
+                cluster.until(script, expected).await;
+                Ok(())
+            }
+            StartSpareMaster => cluster.start_master(4, &[]),
+        };
+        failures.extend(result.err().map(|error| error.to_string()));
+    }
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+    Ok(())
+}
+
+#[tokio::test]
+async fn every_command_works_with_tls() -> Result<()> {
+    run_all("127.0.0.1").await
+}
+
+#[tokio::test]
+async fn every_command_works_with_tls_over_ipv6() -> Result<()> {
+    let bound = std::net::TcpListener::bind("[::1]:0").map(drop);
+    bound.context("this test needs IPv6 on the loopback interface")?;
+    run_all("[::1]").await
+}
+
+#[tokio::test]
+async fn every_command_has_a_case() -> Result<()> {
+    let mut missing = BTreeSet::new();
+    let mut commands = vec![Vec::<String>::new()];
+    while let Some(command) = commands.pop() {
+        let words: Vec<&str> = command.iter().map(String::as_str).collect();
+        let help = output(&[&words[..], &["-h"]].concat()).await?;
+        let lines = help.lines().skip_while(|line| *line != "Commands:").skip(1);
+        let names: Vec<&str> = lines
+            .take_while(|line| !line.is_empty())
+            .filter_map(|line| line.strip_prefix("  ")?.split(' ').next())
+            .filter(|name| !name.is_empty() && *name != "help")
+            .collect();
+        let line = format!("caprock {} ", command.join(" "));
+        let is_covered = CASES.iter().any(|case| match case {
+            Prints(script, _) | Until(script, _) => format!("{script} ").contains(&line),
+            Fails(..) | StartSpareMaster => false,
+        });
+        if names.is_empty() && !is_covered {
+            missing.insert(line);
+        }
+        let is_exempt = |name: &&str| command.is_empty() && WITHOUT_CASE.contains(name);
+        for name in names.into_iter().filter(|name| !is_exempt(name)) {
+            commands.push([&command[..], &[name.to_owned()]].concat());
+        }
+    }
+    assert!(missing.is_empty(), "add a case for each of {missing:?}");
+    Ok(())
+}
