@@ -135,7 +135,7 @@ async fn repeat(
             }
         };
         if let probe::Outcome::Failed(cause) = &outcome {
-            tracing::debug!(%container, "check failed: {cause}");
+            tracing::debug!(%container, %cause, "check failed");
         }
         if let Some(status) = judge.judge(&outcome) {
             inbox

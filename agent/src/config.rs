@@ -1,5 +1,4 @@
-//! What an operator can set on an agent, with Mesos' names and defaults
-//! (Mesos: src/slave/flags.cpp).
+//! Agent configuration, with the flag names and defaults of Mesos (Mesos: src/slave/flags.cpp).
 
 mod containers;
 mod image_gc;
@@ -20,19 +19,19 @@ use clap::{ArgAction, Args, FromArgMatches};
 pub use containers::{Containers, Launcher};
 pub use image_gc::ImageGc;
 
-/// All settings of an agent: each is a flag, whose text is its documentation.
+/// The settings of an agent. The doc comment of each flag is its help text.
 #[derive(Debug, Clone, Args)]
 pub struct AgentConfig {
-    /// host:port of each master of the quorum.
+    /// The `host:port` address of each master in the quorum.
     #[arg(skip = vec!["127.0.0.1:5050".to_owned()])]
     pub masters: Vec<String>,
-    /// Address to serve HTTP on, for executors and operators
+    /// Address on which to serve the executor and operator HTTP APIs
     #[arg(long, default_value = "127.0.0.1:5051", value_name = "IP:PORT")]
     pub listen: SocketAddr,
-    /// Address that masters and executors connect to, if it is not --listen
+    /// Address that masters and executors connect to, if different from --listen
     #[arg(long, value_name = "HOST:PORT")]
     pub advertise: Option<String>,
-    /// Directory of sandboxes and checkpoints; keep it over restarts
+    /// Directory for sandboxes and checkpoints; must persist across restarts
     #[arg(long, default_value = "caprock-agent", value_name = "DIR")]
     pub work_dir: PathBuf,
 
@@ -41,54 +40,52 @@ pub struct AgentConfig {
     #[command(flatten)]
     pub join: caprock_identity::JoinFlags,
 
-    /// Resources to offer, as name(role):value;... or JSON; what is missing is detected
+    /// Resources to offer, as name(role):value;... or JSON; omitted resources are auto-detected
     #[arg(long, value_name = "RESOURCES", help_heading = "Description")]
-    #[arg(
-        long_help = "What to offer, such as 'cpus:4;mem:8192;disk:10240;ports:[31000-32000]', \
-        or a JSON list. What is missing is detected, and part of memory and disk is kept for the \
-        machine itself."
-    )]
+    #[arg(long_help = "Resources to offer, such as \
+        'cpus:4;mem:8192;disk:10240;ports:[31000-32000]', or a JSON list. Omitted resources are \
+        auto-detected, with some memory and disk held back for the operating system.")]
     pub resources: Option<String>,
-    /// Properties of this machine, such as 'rack:r1;zone:a'
+    /// Attributes of this machine, such as 'rack:r1;zone:a'
     #[arg(long, help_heading = "Description")]
     pub attributes: Option<String>,
-    /// Role of resources that name none
+    /// Role for resources that do not specify one
     #[arg(long, default_value = "*", help_heading = "Description")]
     pub default_role: String,
-    /// Name published to frameworks; by default this machine's
+    /// Hostname reported to frameworks; defaults to the hostname of this machine
     #[arg(long, help_heading = "Description")]
     pub hostname: Option<String>,
     /// Fault domain, as JSON
     #[arg(long, value_name = "JSON", value_parser = domain, help_heading = "Description")]
     pub domain: Option<DomainInfo>,
 
-    /// Time for an executor to subscribe, or for a command to start, fetching included
+    /// Maximum time for an executor to subscribe or a command to start, including fetching
     #[arg(long, default_value = "1mins", value_parser = parse_duration)]
     #[arg(value_name = "DURATION", help_heading = "Executors")]
     pub executor_registration_timeout: DurationMs,
-    /// Time for executors to subscribe again after a restart of the agent; at most 15secs
+    /// Maximum time for executors to resubscribe after an agent restart; at most 15secs
     #[arg(long, default_value = "2secs", value_parser = parse_duration)]
     #[arg(value_name = "DURATION", help_heading = "Executors")]
     pub executor_reregistration_timeout: DurationMs,
-    /// Time for an executor to end after SHUTDOWN before it is killed
+    /// Time that an executor has to exit after SHUTDOWN before it is killed
     #[arg(long, default_value = "5secs", value_parser = parse_duration)]
     #[arg(value_name = "DURATION", help_heading = "Executors")]
     pub executor_shutdown_grace_period: DurationMs,
-    /// Time for which executors try to reach a lost agent
+    /// How long executors try to reconnect after losing the connection to the agent
     #[arg(long, default_value = "15mins", value_parser = parse_duration, value_name = "DURATION")]
     #[arg(help_heading = "Executors")]
     pub recovery_timeout: DurationMs,
-    /// Environment of all executors, as a JSON object; nothing else is inherited
+    /// Environment variables for all executors, as a JSON object; no others are inherited
     #[arg(long, value_name = "JSON", value_parser = variables, help_heading = "Executors")]
     #[arg(default_value = "{}", hide_default_value = true)]
     pub executor_environment_variables: Variables,
-    /// Run tasks as their user, which needs root, rather than as the agent's
+    /// Run each task as its own user instead of the agent's user; requires root
     #[arg(long, default_value_t = true, action = ArgAction::Set, help_heading = "Executors")]
     pub switch_user: bool,
-    /// Directory that relative URIs start from
+    /// Base directory for relative URIs
     #[arg(long, value_name = "DIR", help_heading = "Executors")]
     pub frameworks_home: Option<PathBuf>,
-    /// Give up the download of a URI that brings nothing for this time
+    /// Abort a download that receives no data for this long
     #[arg(long, default_value = "1mins", value_parser = parse_duration)]
     #[arg(value_name = "DURATION", help_heading = "Executors")]
     pub fetcher_stall_timeout: DurationMs,
@@ -96,22 +93,24 @@ pub struct AgentConfig {
     #[command(flatten)]
     pub containers: Containers,
 
-    /// After a restart, keep containers running, or kill them and exit
+    /// Recovery mode after a restart: reconnect to running containers, or kill them and exit
+    /// (cleanup)
     #[arg(long, value_parser = recover(), default_value = "reconnect")]
     #[arg(help_heading = "Recovery")]
     pub recover: Recover,
-    /// What a restart may change: nothing, or it may add resources and attributes
+    /// Configuration changes allowed across a restart: none (equal), or added resources and
+    /// attributes (additive)
     #[arg(long, value_parser = policy(), default_value = "equal", help_heading = "Recovery")]
     pub reconfiguration_policy: ReconfigurationPolicy,
     /// Refuse to start when a checkpoint cannot be read
     #[arg(long, default_value_t = true, action = ArgAction::Set, help_heading = "Recovery")]
     pub strict: bool,
-    /// Longest random pause before registering with a new leader
+    /// Maximum random delay before registering with a new leader
     #[arg(long, default_value = "1secs", value_parser = parse_duration)]
     #[arg(value_name = "DURATION", help_heading = "Recovery")]
     pub registration_backoff_factor: DurationMs,
 
-    /// File of the principals and secrets of operators
+    /// File with the principals and secrets of operators
     #[arg(long, value_name = "FILE", help_heading = "Authentication")]
     pub http_credentials: Option<String>,
     /// ACLs and role bindings, as a file or JSON; see docs/reference/acls.md
@@ -129,23 +128,23 @@ pub struct AgentConfig {
     #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1)]
     #[arg(default_missing_value = "true", help_heading = "Authentication")]
     pub authenticate_http_readwrite: bool,
-    /// Ask executors for the token that they are launched with
+    /// Require executors to authenticate with the token that they receive at launch
     #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1)]
     #[arg(default_missing_value = "true", help_heading = "Authentication")]
     pub authenticate_http_executors: bool,
-    /// File of the key that executors' tokens are signed with; keep it over restarts
+    /// File with the key that signs executor tokens; must persist across restarts
     #[arg(long, alias = "executor-secret-key", value_name = "FILE")]
     #[arg(help_heading = "Authentication")]
     pub jwt_secret_key: Option<String>,
 
-    /// Time to keep the sandboxes of ended executors
+    /// How long to keep the sandboxes of terminated executors
     #[arg(long, default_value = "1weeks", value_parser = parse_duration)]
     #[arg(value_name = "DURATION", help_heading = "Disk")]
     pub gc_delay: DurationMs,
-    /// Share of the disk to keep free by removing sandboxes earlier
+    /// Fraction of the disk to keep free by garbage-collecting sandboxes early
     #[arg(long, default_value_t = 0.1, help_heading = "Disk")]
     pub gc_disk_headroom: f64,
-    /// Interval of checks how full the disk is
+    /// Interval between disk usage checks
     #[arg(long, default_value = "1mins", value_parser = parse_duration)]
     #[arg(value_name = "DURATION", help_heading = "Disk")]
     pub disk_watch_interval: DurationMs,
@@ -156,19 +155,19 @@ pub struct AgentConfig {
     pub max_completed_executors_per_framework: usize,
     #[command(flatten)]
     pub limits: Limits,
-    /// Events kept for an executor that reads slowly before its stream is cut off.
+    /// Maximum number of events buffered for a slow executor before its stream is closed.
     #[arg(skip = 4096_usize)]
     pub executor_event_buffer: usize,
-    /// The program that supervises containers, and the arguments that make it do so; by
-    /// default this one, called with `launch`. It stays the same program when the file is
-    /// replaced by an upgrade.
+    /// The binary that supervises containers, followed by its arguments. The default is the running
+    /// binary with the argument `launch`; `/proc/self/exe` still refers to it after an upgrade has
+    /// replaced the file.
     #[arg(skip = PathBuf::from("/proc/self/exe"))]
     pub launcher_program: PathBuf,
     #[arg(skip = vec!["launch".to_owned()])]
     pub launcher_arguments: Vec<String>,
 }
 
-/// Names with their values, in order.
+/// An ordered list of environment variable names and values.
 pub type Variables = Vec<(String, String)>;
 
 impl Default for AgentConfig {
@@ -181,7 +180,7 @@ impl Default for AgentConfig {
 }
 
 impl AgentConfig {
-    /// Rejects values that Mesos rejects, with one line for the operator.
+    /// Rejects the values that Mesos rejects, with a one-line message for the operator.
     pub fn validate(&self) -> Result<(), String> {
         if self.masters.is_empty() {
             return Err("--masters must name at least one master".into());
@@ -193,7 +192,7 @@ impl AgentConfig {
             ));
         }
         if self.fetcher_stall_timeout <= DurationMs::ZERO {
-            return Err("--fetcher-stall-timeout must be more than 0".into());
+            return Err("--fetcher-stall-timeout must be greater than 0".into());
         }
         if !(0.0..=1.0).contains(&self.gc_disk_headroom) {
             return Err("--gc-disk-headroom must be between 0 and 1".into());
@@ -201,7 +200,7 @@ impl AgentConfig {
         Ok(())
     }
 
-    /// Name and value of each flag that has a value, under Mesos' names, for `/flags`.
+    /// Returns the name and value of each flag that is set, using Mesos' names, for `/flags`.
     pub fn flags(&self) -> BTreeMap<String, String> {
         let texts = self
             .texts()
@@ -318,7 +317,7 @@ fn domain(json: &str) -> Result<DomainInfo, String> {
 
 fn variables(json: &str) -> Result<Variables, String> {
     let variables: BTreeMap<String, String> = serde_json::from_str(json)
-        .map_err(|error| format!("not a JSON object of texts: {error}"))?;
+        .map_err(|error| format!("expected a JSON object with string values: {error}"))?;
     Ok(variables.into_iter().collect())
 }
 

@@ -105,7 +105,7 @@ impl Connections {
         match open.backlog.try_send(&open.stream.sender, record) {
             Ok(()) | Err(TrySendError::Closed(_)) => {}
             Err(TrySendError::Full(_)) => {
-                tracing::warn!("an executor does not read its events: closing its connection");
+                tracing::warn!("executor is not reading its events; closing its connection");
                 self.streams.remove(&connection);
                 let inbox = self.inbox.clone();
                 tokio::spawn(async move { inbox.input(Input::ConnectionClosed(connection)).await });

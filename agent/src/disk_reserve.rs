@@ -54,11 +54,11 @@ pub fn is_nearly_full(work_dir: &Path) -> bool {
 pub fn make_room(work_dir: &Path) {
     // Emptied, not removed: the next agent can tell by it what has happened.
     if let Err(error) = File::create(path_of(work_dir)) {
-        tracing::warn!("cannot give up the space that is kept for checkpoints: {error}");
+        tracing::warn!(%error, "cannot release the disk space reserved for checkpoints");
     }
     let removed = collector::remove_all(work_dir);
     let work_dir = work_dir.display();
-    tracing::warn!("the disk of {work_dir} is full: removed {removed} sandboxes that had ended");
+    tracing::warn!(%work_dir, removed, "disk is full; removed completed sandboxes");
 }
 
 fn free_bytes(work_dir: &Path) -> io::Result<u64> {

@@ -74,7 +74,7 @@ async fn subscribe(context: Context, letter: Letter, call: Box<Call>) -> Result<
             Ok(()) => link.closed().await,
             Err(error) => error,
         };
-        tracing::debug!(%pid, %error, "the connection to an executor has ended");
+        tracing::debug!(%pid, %error, "executor connection closed");
         tokio::time::sleep(PAUSE).await;
         reconnect(context, record).await;
     });
@@ -120,14 +120,14 @@ pub fn reconnect_all(context: &Context) -> io::Result<()> {
 /// Asks an executor to register again, or forgets it.
 async fn reconnect(context: Context, record: ExecutorRecord) {
     let Ok(pid) = record.pid.parse() else {
-        return tracing::warn!("the damaged record of an executor is left out");
+        return tracing::warn!("skipping corrupt executor record");
     };
     let message = executor::reconnect(AgentId::from(record.agent_id).to_proto());
     for _ in 0..ATTEMPTS {
         match async { connect(&context, &pid).await?.send(message.clone()).await }.await {
             Ok(()) => return,
             Err(error) if is_gone(&error) => break,
-            Err(error) => tracing::debug!(%pid, %error, "an executor cannot be reached"),
+            Err(error) => tracing::debug!(%pid, %error, "executor is unreachable"),
         }
         tokio::time::sleep(PAUSE).await;
     }

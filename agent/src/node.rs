@@ -50,7 +50,7 @@ async fn serve(mut config: AgentConfig, mut signals: Signals) -> anyhow::Result<
     let store = CheckpointStore::open(&config.work_dir)?;
     if disk_reserve::was_needed(&config.work_dir) {
         let work_dir = config.work_dir.display();
-        tracing::warn!("tasks had filled the disk of {work_dir}: the agent may have been away");
+        tracing::warn!(%work_dir, "tasks filled the disk earlier; the agent may have been down");
     }
     let advertised = tokio::select! {
         biased;
@@ -115,7 +115,8 @@ async fn serve(mut config: AgentConfig, mut signals: Signals) -> anyhow::Result<
     let thread = driver.spawn(restored).context("cannot start the driver")?;
     containerizer.attach(survivors);
     recovered.store(true, Ordering::Release);
-    libmesos::reconnect_all(&http).context("cannot read the folder drivers of the work dir")?;
+    libmesos::reconnect_all(&http)
+        .context("cannot read the drivers directory in the work directory")?;
     let masters = config.masters.clone();
     let (connector, masters) = tls.link(Role::Master).with_addresses(&masters);
     let links = master_link::run_all(masters, connector, followed, inbox.clone());
@@ -143,7 +144,7 @@ async fn serve(mut config: AgentConfig, mut signals: Signals) -> anyhow::Result<
         Ok(error) = refusal => {
             inbox.stop().await;
             drop(ended.await?);
-            return Err(error).context("this agent has no part in the cluster");
+            return Err(error).context("this agent cannot participate in the cluster");
         }
     };
     match ended {
@@ -179,11 +180,11 @@ fn own_identity(
 fn prepare_work_dir(config: &AgentConfig) -> anyhow::Result<PathBuf> {
     let shown = config.work_dir.display();
     std::fs::create_dir_all(&config.work_dir)
-        .with_context(|| format!("cannot make the work dir {shown}"))?;
+        .with_context(|| format!("cannot create the work directory {shown}"))?;
     config
         .work_dir
         .canonicalize()
-        .with_context(|| format!("cannot read the work dir {shown}"))
+        .with_context(|| format!("cannot read the work directory {shown}"))
 }
 
 fn core_config(config: &AgentConfig, advertised: &str, gpus: usize) -> anyhow::Result<CoreConfig> {

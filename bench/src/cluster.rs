@@ -129,7 +129,10 @@ impl Cluster {
                     return Ok(place);
                 }
             }
-            anyhow::ensure!(began.elapsed() < self.patience, "no master serves");
+            anyhow::ensure!(
+                began.elapsed() < self.patience,
+                "timed out waiting for a leader"
+            );
             tokio::time::sleep(POLL).await;
         }
     }
@@ -157,7 +160,10 @@ impl Cluster {
                     return Ok(());
                 }
             }
-            anyhow::ensure!(began.elapsed() < self.patience, "the quorum is not whole");
+            anyhow::ensure!(
+                began.elapsed() < self.patience,
+                "timed out waiting for all members to join the quorum"
+            );
             tokio::time::sleep(POLL).await;
         }
     }
@@ -169,7 +175,10 @@ impl Cluster {
             Fault::Pause => self.masters[place].signal(Signal::STOP),
             Fault::Stop => self.masters[place].signal(Signal::TERM),
             Fault::Isolate => {
-                let net = self.net.as_ref().context("there is no net to cut")?;
+                let net = self
+                    .net
+                    .as_ref()
+                    .context("cannot isolate the leader: the cluster has no proxy network")?;
                 // Agents and gateways still reach it, which is the harder case: a leader that
                 // nobody follows goes on talking to them.
                 for other in (0..MASTERS).filter(|other| *other != place) {
@@ -192,7 +201,10 @@ impl Cluster {
                 let began = Instant::now();
                 while self.masters[place].pid().is_some() {
                     self.masters[place].take_end()?;
-                    anyhow::ensure!(began.elapsed() < self.patience, "a master does not stop");
+                    anyhow::ensure!(
+                        began.elapsed() < self.patience,
+                        "timed out waiting for a master to stop"
+                    );
                     tokio::time::sleep(POLL).await;
                 }
                 self.masters[place].start_again()?;
@@ -201,7 +213,10 @@ impl Cluster {
             }
             Fault::Pause => self.masters[place].signal(Signal::CONT),
             Fault::Isolate => {
-                let net = self.net.as_ref().context("there is no net to heal")?;
+                let net = self
+                    .net
+                    .as_ref()
+                    .context("cannot heal the partition: the cluster has no proxy network")?;
                 net.heal();
                 Ok(())
             }
@@ -229,7 +244,7 @@ impl Cluster {
             ..Call::default()
         };
         let operator = Operator::new(masters, self.patience);
-        operator.call(call).await.context("the quota is refused")?;
+        operator.call(call).await.context("cannot set the quota")?;
         Ok(())
     }
 
@@ -273,7 +288,7 @@ async fn wait_until_listening(address: &str, patience: Duration) -> Result<()> {
     let began = Instant::now();
     while let Err(error) = tokio::net::TcpStream::connect(address).await {
         if began.elapsed() > patience {
-            return Err(error).with_context(|| format!("{address} does not listen"));
+            return Err(error).with_context(|| format!("{address} is not listening"));
         }
         tokio::time::sleep(POLL).await;
     }

@@ -39,7 +39,9 @@ impl FromStr for Fault {
             "pause" => Ok(Self::Pause),
             "isolate" => Ok(Self::Isolate),
             "stop" => Ok(Self::Stop),
-            _ => Err(format!("'{text}' is no fault: kill, pause, isolate, stop")),
+            _ => Err(format!(
+                "unknown fault '{text}': expected kill, pause, isolate or stop"
+            )),
         }
     }
 }

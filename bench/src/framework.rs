@@ -163,8 +163,13 @@ fn info(plan: &Plan) -> FrameworkInfo {
 
 async fn subscribe(scheduler: &mut Scheduler) -> Result<EventStream<Event>> {
     let mut stream = scheduler.subscribe().await?;
-    let first = stream.next().await?.context("the stream ended at once")?;
-    let subscribed = first.subscribed.context("the first event is another")?;
+    let first = stream
+        .next()
+        .await?
+        .context("the stream closed before its first event")?;
+    let subscribed = first
+        .subscribed
+        .context("the first event is not SUBSCRIBED")?;
     scheduler.set_framework_id(subscribed.framework_id);
     Ok(stream)
 }
@@ -195,7 +200,7 @@ impl Framework {
                 _ = tick.tick() => {
                     self.tick();
                     if heard.elapsed() > SILENCE_MAX {
-                        stream = self.subscribe_again("not even a heartbeat").await;
+                        stream = self.subscribe_again("no heartbeat received").await;
                         heard = Instant::now();
                     }
                 }
@@ -218,7 +223,7 @@ impl Framework {
                 }
                 Err(error) => self
                     .world
-                    .note(format!("framework {number} gets no stream: {error:#}")),
+                    .note(format!("framework {number} cannot resubscribe: {error:#}")),
             }
             tokio::time::sleep(RESUBSCRIBE_PAUSE).await;
         }
@@ -228,7 +233,7 @@ impl Framework {
     fn event(&mut self, event: Result<Option<Event>, ClientError>) -> Result<(), String> {
         let event = match event {
             Ok(Some(event)) => event,
-            Ok(None) => return Err("it ended".to_owned()),
+            Ok(None) => return Err("closed by the server".to_owned()),
             Err(error) => return Err(error.to_string()),
         };
         match event.r#type() {
@@ -255,7 +260,8 @@ impl Framework {
             event::Type::Failure => {
                 let agent = event.failure.and_then(|failure| failure.agent_id);
                 let agent = agent.map_or_else(String::new, |id| id.value);
-                self.world.note(format!("agent {agent} is said to be gone"));
+                self.world
+                    .note(format!("agent {agent} was reported as lost"));
             }
             _ => {}
         }

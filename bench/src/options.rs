@@ -97,16 +97,19 @@ impl Options {
         anyhow::ensure!(self.agents > 0, "at least one agent is needed");
         anyhow::ensure!(
             (1..=100).contains(&self.agents_per_connection),
-            "a connection carries 1 to 100 agents"
+            "--agents-per-connection must be between 1 and 100"
         );
         anyhow::ensure!(self.frameworks > 0, "at least one framework is needed");
         anyhow::ensure!(self.gateways > 0, "at least one gateway is needed");
         anyhow::ensure!(self.kills > 0, "at least one kill is needed");
         anyhow::ensure!(
             self.tls != Mode::Require,
-            "simulated agents have no certificates: --tls has to be allow or off"
+            "simulated agents have no certificates: --tls must be allow or off"
         );
-        anyhow::ensure!(!self.faults.is_empty(), "no kind of fault is named");
+        anyhow::ensure!(
+            !self.faults.is_empty(),
+            "at least one kind of fault is needed"
+        );
         let most = self.agents * crate::agent::TASKS_MAX;
         anyhow::ensure!(
             self.tasks >= self.frameworks && self.tasks <= most,
@@ -116,7 +119,8 @@ impl Options {
         );
         anyhow::ensure!(
             self.launches_per_second > 0.0 && self.launches_per_second.is_finite(),
-            "the launch load must be more than nothing: it shows when launches work again"
+            "the launch rate must be greater than 0: it is used to detect when launches succeed \
+             again"
         );
         Ok(())
     }

@@ -144,7 +144,7 @@ impl Round {
             ms(t.attached_ms),
         );
         if not_started > 0 {
-            line.push_str(&format!("  ({not_started} tasks are still to be started)"));
+            line.push_str(&format!("  ({not_started} tasks have not started yet)"));
         }
         line
     }

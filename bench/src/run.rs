@@ -95,8 +95,7 @@ impl Bench {
     async fn start(options: Options, dir: &Path) -> Result<Self> {
         let began = Instant::now();
         let say = options.progress;
-        std::fs::create_dir_all(dir)
-            .with_context(|| format!("{} cannot be made", dir.display()))?;
+        std::fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
         say(&format!("starting three masters in {}", dir.display()));
         let cluster = Cluster::start(&options, dir).await?;
         let link = Tls::new(options.tls)?.link(Role::Master);
@@ -231,7 +230,7 @@ impl Bench {
         let declined = || self.world.counts.declined.load(Ordering::Relaxed);
         let began = Instant::now();
         loop {
-            self.say("waiting until offers come to rest");
+            self.say("waiting for offers to settle");
             let before = declined();
             tokio::time::sleep(framework::REFUSAL).await;
             if declined() - before <= DECLINED_AT_REST {
@@ -239,7 +238,7 @@ impl Bench {
             }
             anyhow::ensure!(
                 began.elapsed() < self.options.patience,
-                "offers do not come to rest"
+                "timed out waiting for offers to settle"
             );
         }
     }
@@ -267,7 +266,7 @@ impl Bench {
         let missing = self.wait_for_marks(Marks::missing).await;
         if let Some(missing) = missing {
             let text = format!(
-                "round {number} ({}) waited in vain for {missing}",
+                "round {number} ({}) timed out waiting for {missing}",
                 fault.name()
             );
             self.world.note(text);
@@ -323,7 +322,7 @@ impl Bench {
         }
         let mut sum = AuditResult::default();
         for answer in answers {
-            let answer = answer.await.context("a framework has ended")?;
+            let answer = answer.await.context("a framework exited unexpectedly")?;
             sum.short_open += answer.short_open;
             sum.not_started += answer.not_started;
         }
@@ -332,7 +331,7 @@ impl Bench {
 
     fn tell(&self, framework: &Handle, order: Order) -> Result<()> {
         let sent = framework.orders.send(order);
-        sent.ok().context("a framework has ended")
+        sent.ok().context("a framework exited unexpectedly")
     }
 
     /// Lets the short tasks end, asks after everything, and counts.
@@ -349,7 +348,7 @@ impl Bench {
             }
             if began.elapsed() > self.options.patience {
                 let text = format!(
-                    "{} short tasks have not ended, {} tasks have not started",
+                    "{} short tasks have not finished, {} tasks have not started",
                     audit.short_open, audit.not_started
                 );
                 self.world.note(text);

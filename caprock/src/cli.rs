@@ -1,5 +1,5 @@
-//! Every command with its flags. Each flag is also an environment variable: `--data-dir`
-//! is `CAPROCK_DATA_DIR`.
+//! Definitions of all commands and flags. Each flag can also be set through an environment
+//! variable: `--data-dir` is `CAPROCK_DATA_DIR`.
 
 mod agent;
 mod bench;
@@ -37,9 +37,8 @@ pub use snapshot::{RestoreFlags, SaveFlags, SnapshotCommand, SnapshotFlags};
 
 use crate::output::Format;
 
-/// Shares a cluster between Mesos v1 frameworks. The master is a quorum of three or five
-/// members that replicate everything they accept; when the leader dies, agents, tasks and
-/// schedulers go on with the next one.
+/// A cluster manager for Mesos v1 frameworks. Three or five masters replicate all accepted state
+/// through Raft, so agents, tasks and schedulers keep running when the leader fails.
 #[derive(Debug, Parser)]
 #[command(name = "caprock", version, max_term_width = 100, after_help = AFTER_HELP)]
 #[command(mut_subcommands = crate::connection::add_flags)]
@@ -65,54 +64,54 @@ over the file.";
 pub enum Command {
     /// Run one member of the master quorum
     ///
-    /// Without --quorum it is a cluster of one, ready at once. With --quorum the members that
-    /// start together form the cluster. Any member answers any client: followers forward to
-    /// the leader.
+    /// Without --quorum, the master forms a single-member cluster and is ready immediately. With
+    /// --quorum, the listed members form the cluster together. Clients can connect to any member:
+    /// followers forward requests to the leader.
     Master(Box<MasterFlags>),
     /// Run an agent, which offers this machine's resources and runs tasks, or manage one
     ///
-    /// Its work directory holds its identity and what it runs: started again with it, it is
-    /// the same agent, and its tasks have gone on meanwhile. SIGTERM stops it and leaves the
-    /// tasks running; SIGUSR1 makes it end its tasks, unregister and exit.
+    /// The work directory stores the agent's ID and checkpoints. An agent restarted with the same
+    /// directory keeps its ID and recovers its running tasks. SIGTERM stops the agent and leaves
+    /// its tasks running. SIGUSR1 makes it kill its tasks, unregister and exit.
     Agent(Box<AgentFlags>),
-    /// Run a gateway beside a scheduler: a fixed address that follows the leader
+    /// Run a gateway, which gives a scheduler a fixed address for the current leader
     ///
-    /// It holds the scheduler's event stream open while leaders come and go. Every follower is
-    /// a gateway too; this is for schedulers that know one address only.
+    /// The gateway keeps the scheduler's event stream open across leader failovers. Every follower
+    /// also acts as a gateway; use this command for schedulers that accept only one address.
     Gateway(Box<GatewayFlags>),
-    /// Run a whole cluster on this machine, to try things out
+    /// Run a local cluster for development and testing
     ///
-    /// Each member is a process of its own, so that one can be killed. The cluster ends with
-    /// Ctrl-C; its data is in a temporary directory unless --data-dir names one.
+    /// Each member runs in its own process, so you can kill one to test failover. Press Ctrl-C to
+    /// stop the cluster. Data is stored in a temporary directory unless --data-dir is set.
     Dev(DevFlags),
-    /// Run a command on the cluster and wait for it
+    /// Run a command on the cluster and wait for it to finish
     ///
-    /// A one-off framework: it takes offers, launches the command, shows progress and the
-    /// command's output, and exits with 0 if every instance finished.
+    /// Registers a temporary framework that accepts offers, launches the command, and shows its
+    /// progress and output. Exits with status 0 if every instance finishes successfully.
     Run(RunFlags),
-    /// Queue batch jobs, and keep services running
+    /// Manage batch jobs and long-running services
     ///
-    /// The framework that comes with Caprock. It runs in the leading master, and its queue is in
-    /// the cluster's log: when the leader dies, the next one goes on where it was.
+    /// Jobs are scheduled by a built-in framework that runs in the leading master. Its queue is
+    /// stored in the replicated log, so a new leader resumes it after a failover.
     Job(JobFlags),
-    /// The quorum of masters: who leads, and handing over
+    /// Inspect the master quorum, change its members and transfer leadership
     Quorum(QuorumFlags),
-    /// Get a certificate for yourself, which every command then uses
+    /// Obtain an operator certificate, which later commands use automatically
     ///
-    /// With a token of `caprock token create --role operator`; on a master's machine with nothing
-    /// but the right to read its data.
+    /// Requires a token from `caprock token create --role operator`. On a master's machine, read
+    /// access to the data directory is sufficient.
     Login(LoginFlags),
     /// Save the masters and the login of clusters under names, and switch between them
     Context(ContextFlags),
     /// Make tokens with which processes join the cluster
     Token(TokenFlags),
-    /// List and revoke certificates, and replace the authority that signs them
+    /// List and revoke certificates, and rotate the certificate authority (CA)
     Cert(CertFlags),
-    /// List who changed what, from where and through which member
+    /// Show the audit log: each change, its principal, its source and the member that received it
     ///
     /// For example: caprock audit --since 1h --what quota
     Audit(AuditFlags),
-    /// Save the state of the cluster, look into such a file, start a cluster from it
+    /// Save, inspect and restore snapshots of the cluster state
     Snapshot(SnapshotFlags),
     /// List the agents
     Agents(QueryFlags),
@@ -146,17 +145,17 @@ pub enum Command {
     ///
     /// For example: caprock exec -it web /bin/sh
     Exec(ExecFlags),
-    /// Measure a cluster on this machine
+    /// Benchmark a cluster on this machine
     Bench(BenchFlags),
     /// List the roles with their weights
     Roles(QueryFlags),
-    /// List the offers that frameworks have not answered
+    /// List outstanding offers
     Offers(QueryFlags),
-    /// List the quotas of roles, or change one
+    /// List, set or remove role quotas
     Quota(QuotaFlags),
-    /// Explain why somebody gets offers or does not
+    /// Explain the allocator's decisions for a framework, role, agent or task
     Explain(ExplainFlags),
-    /// Show who would be offered what if something were different
+    /// Simulate how a change to the cluster would affect offers
     Simulate(SimulateFlags),
     /// Print the version
     Version,
@@ -164,21 +163,21 @@ pub enum Command {
     ///
     /// For example: caprock completions bash > /etc/bash_completion.d/caprock
     Completions {
-        /// The shell
+        /// Shell to generate the script for
         shell: Shell,
     },
     /// Write the manual pages to a directory
     ///
     /// For example: caprock man /usr/local/share/man/man1
     Man {
-        /// The directory
+        /// Output directory
         #[arg(value_name = "DIR")]
         dir: PathBuf,
     },
 }
 
 impl Command {
-    /// Whether it is one for operators and frameworks of a cluster that is there.
+    /// Returns whether the command is a client of a running cluster.
     pub fn asks_a_cluster(&self) -> bool {
         if let Self::Agent(flags) = self {
             return flags.command.is_some();
@@ -200,27 +199,28 @@ impl Command {
 
 #[derive(Debug, Args)]
 pub struct DevFlags {
-    /// How many masters: 1, 3 or 5
+    /// Number of masters: 1, 3 or 5
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=5))]
     pub masters: u16,
-    /// How many agents
+    /// Number of agents
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(0..=50))]
     pub agents: u16,
-    /// Port of the first master; the others are 100 apart, and the agents at the ports after it
+    /// Port of the first master; further masters use PORT+100, PORT+200, ... and agents use PORT+1,
+    /// PORT+2, ...
     #[arg(long, default_value_t = 5050)]
     pub port: u16,
-    /// Speak TLS only, with certificates that the cluster makes for itself
+    /// Require TLS, with certificates issued by the cluster's built-in CA
     #[arg(long)]
     pub tls: bool,
-    /// Where the cluster keeps its data; kept afterwards, and found again
+    /// Directory for the cluster's data, which is kept on exit and reused on the next start
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
 }
 
-/// Where the cluster is.
+/// Flags that select the cluster to connect to.
 #[derive(Debug, Clone, Args)]
 pub struct Target {
-    /// Masters or gateways of the cluster
+    /// Addresses of the cluster's masters or gateways
     #[arg(long, value_name = "HOST:PORT,...", default_value = "127.0.0.1:5050")]
     pub masters: Masters,
     /// How long to wait for a leader
@@ -241,16 +241,16 @@ pub struct QueryFlags {
 pub struct AuditFlags {
     #[command(flatten)]
     pub query: QueryFlags,
-    /// Only changes that are no older than this, such as 1h
+    /// Show only changes made within this period, such as 1h
     #[arg(long, value_parser = duration, value_name = "DURATION")]
     pub since: Option<Duration>,
-    /// Only changes of this principal
+    /// Show only changes made by this principal
     #[arg(long, value_name = "PRINCIPAL")]
     pub who: Option<String>,
-    /// Only changes of this kind
+    /// Show only changes of this kind
     #[arg(long, value_enum, ignore_case = true, value_name = "KIND")]
     pub what: Option<caprock_master::audit::Kind>,
-    /// Go on with changes as they come, one line each
+    /// Keep printing new changes as they happen, one per line
     #[arg(short, long)]
     pub follow: bool,
 }
@@ -259,7 +259,7 @@ pub struct AuditFlags {
 pub struct FrameworksFlags {
     #[command(flatten)]
     pub query: QueryFlags,
-    /// Also those that have ended
+    /// Include completed frameworks
     #[arg(long)]
     pub all: bool,
 }
@@ -268,10 +268,10 @@ pub struct FrameworksFlags {
 pub struct TasksFlags {
     #[command(flatten)]
     pub query: QueryFlags,
-    /// Also those that have ended
+    /// Include completed tasks
     #[arg(long)]
     pub all: bool,
-    /// Only tasks of this framework, by id or name
+    /// Show only the tasks of this framework, given by ID or name
     #[arg(long, value_name = "FRAMEWORK")]
     pub framework: Option<String>,
 }
@@ -292,7 +292,7 @@ pub struct ExecFlags {
     /// Id, name or unique id prefix of the task
     #[arg(value_name = "TASK")]
     pub task: String,
-    /// The program and its arguments
+    /// Command to run, and its arguments
     #[arg(
         value_name = "COMMAND",
         trailing_var_arg = true,
@@ -306,72 +306,72 @@ pub struct ExecFlags {
 pub struct RunFlags {
     #[command(flatten)]
     pub target: Target,
-    /// Name of the framework and prefix of its task ids
+    /// Framework name, also used as the prefix of task IDs
     #[arg(long)]
     pub name: String,
     /// Shell command to run
     #[arg(long)]
     pub command: String,
-    /// Container image to run it in, such as debian:13
+    /// Container image to run the command in, such as debian:13
     #[arg(long)]
     pub image: Option<String>,
-    /// How many instances
+    /// Number of instances
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub instances: u32,
-    /// CPUs of each
+    /// CPUs per instance
     #[arg(long, default_value_t = 0.1)]
     pub cpus: f64,
-    /// Memory of each, in MB
+    /// Memory per instance, in MB
     #[arg(long, default_value_t = 32.0)]
     pub mem: f64,
-    /// Disk of each, in MB
+    /// Disk space per instance, in MB
     #[arg(long, default_value_t = 0.0)]
     pub disk: f64,
-    /// Role that the resources are offered to
+    /// Role to receive offers for
     #[arg(long, default_value = "*")]
     pub role: String,
-    /// User to run as; by default yourself
+    /// User to run the command as; defaults to the current user
     #[arg(long)]
     pub user: Option<String>,
-    /// A variable of the command's environment; may be repeated
+    /// Environment variable for the command; may be repeated
     #[arg(long = "env", value_name = "NAME=VALUE")]
     pub environment: Vec<String>,
-    /// A file or archive to fetch into the sandbox first; may be repeated
+    /// File or archive to fetch into the sandbox before the command starts; may be repeated
     #[arg(long = "uri", value_name = "URI")]
     pub uris: Vec<String>,
-    /// Give up after this time and kill what runs
+    /// Kill any running instances and fail after this time
     #[arg(long, value_parser = duration, value_name = "DURATION")]
     pub deadline: Option<Duration>,
-    /// Print neither progress nor output, only use the exit status
+    /// Suppress progress and output; report the result only through the exit status
     #[arg(short, long)]
     pub quiet: bool,
 }
 
-/// Mesos' flags for what --listen and --advertise say at once.
+/// Mesos-compatible flags that set the IP or the port of --listen and --advertise separately.
 #[derive(Debug, Default, Args)]
 pub struct AddressFlags {
-    /// Address of --listen by itself
+    /// Override the IP address of --listen
     #[arg(long, help_heading = "Address")]
     pub ip: Option<IpAddr>,
-    /// Port of --listen by itself
+    /// Override the port of --listen
     #[arg(long, help_heading = "Address")]
     pub port: Option<u16>,
-    /// Address of --advertise by itself
+    /// Override the IP address of --advertise
     #[arg(long, help_heading = "Address")]
     pub advertise_ip: Option<IpAddr>,
-    /// Port of --advertise by itself
+    /// Override the port of --advertise
     #[arg(long, help_heading = "Address")]
     pub advertise_port: Option<u16>,
 }
 
 impl AddressFlags {
-    /// Where to listen.
+    /// Returns the address to listen on.
     pub fn listen(&self, listen: SocketAddr) -> SocketAddr {
         let ip = self.ip.unwrap_or(listen.ip());
         SocketAddr::new(ip, self.port.unwrap_or(listen.port()))
     }
 
-    /// What others are told, if that was said.
+    /// Returns the address to advertise, if one was configured.
     pub fn advertise(&self, advertise: Option<&String>, listen: SocketAddr) -> Option<String> {
         if advertise.is_some() || (self.advertise_ip.is_none() && self.advertise_port.is_none()) {
             return advertise.cloned();
@@ -383,7 +383,7 @@ impl AddressFlags {
     }
 }
 
-/// `200ms`, `10secs`, `5mins`, and the short forms `10s`, `5m`.
+/// Parses a duration such as `200ms`, `10secs` or `5mins`, or a short form such as `10s` or `5m`.
 pub fn duration(text: &str) -> Result<Duration, String> {
     let parsed = caprock_model::parse_duration(text).map_err(|e| e.to_string())?;
     let ms = u64::try_from(parsed.0).map_err(|_| "a duration cannot be negative".to_owned())?;

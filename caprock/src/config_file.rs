@@ -1,5 +1,5 @@
-//! `--config FILE`: the flags of a command in a TOML file. A flag on the command line wins
-//! over an environment variable, which wins over the file.
+//! Support for `--config FILE`, which sets a command's flags from a TOML file. The command line
+//! takes precedence over environment variables, which take precedence over the file.
 
 use std::ffi::OsString;
 
@@ -9,23 +9,23 @@ use clap::{CommandFactory, FromArgMatches};
 
 use crate::cli::Cli;
 
-/// Flags whose empty value is an error of the flag itself: without `--quorum` a master forms a
-/// cluster of one.
+/// Flags for which an empty value is an error instead of being ignored. Ignoring an empty
+/// `--quorum` would make the master form a single-member cluster.
 const NEVER_EMPTY: &[&str] = &["quorum"];
 
-/// Why there is nothing to run.
+/// The reason why parsing produced no command to run.
 #[derive(Debug)]
 pub enum Failure {
-    /// Help, version, or a wrong command line.
+    /// The user asked for help or the version, or the command line is invalid.
     Usage(clap::Error),
-    /// The file cannot be used.
+    /// The configuration file is unreadable or invalid.
     File(anyhow::Error),
 }
 
-/// Parses the command line and, if it names a file, that file below it.
+/// Parses the command line and the configuration file that it names, if any.
 ///
-/// Keys of the file become defaults of the flags of the same name, so that clap itself
-/// keeps the precedence and checks the values.
+/// The file's keys become the defaults of the flags with the same names, so clap applies the
+/// precedence and validates the values.
 pub fn parse_with_file(arguments: impl Iterator<Item = OsString>) -> Result<Cli, Failure> {
     let command = with_mesos_spelling(with_environment(Cli::command()));
     let arguments = without_empty_flags(&command, arguments);
@@ -47,7 +47,7 @@ pub fn parse_with_file(arguments: impl Iterator<Item = OsString>) -> Result<Cli,
         return Cli::from_arg_matches(&matches).map_err(Failure::Usage);
     };
     let text = source::read_file(path)
-        .context("the configuration file cannot be read")
+        .context("cannot read the configuration file")
         .map_err(Failure::File)?;
     let command = with_defaults(command, name, &text)
         .with_context(|| format!("the configuration file {}", path.display()))
@@ -58,7 +58,8 @@ pub fn parse_with_file(arguments: impl Iterator<Item = OsString>) -> Result<Cli,
     Cli::from_arg_matches(&matches).map_err(Failure::Usage)
 }
 
-/// Gives every flag of every command its variable: `--data-dir` is `CAPROCK_DATA_DIR`.
+/// Binds every flag of every command to an environment variable: `--data-dir` is
+/// `CAPROCK_DATA_DIR`.
 fn with_environment(command: clap::Command) -> clap::Command {
     // A variable must not end up in a stored context unnoticed.
     if command.get_name() == "context" {
@@ -67,7 +68,8 @@ fn with_environment(command: clap::Command) -> clap::Command {
     let is_dev = command.get_name() == "dev";
     command
         .mut_args(|argument| match argument.get_long() {
-            // Kubernetes gives CAPROCK_PORT to all neighbours of a service with this name.
+            // Kubernetes sets CAPROCK_PORT in every pod in the namespace of a service named
+            // caprock.
             None | Some("port") => argument,
             // Scripts would never return.
             Some("watch") => argument,
@@ -75,7 +77,7 @@ fn with_environment(command: clap::Command) -> clap::Command {
             Some("masters" | "tls") if is_dev => argument,
             Some(name) => {
                 let variable = variable(name);
-                // `CAPROCK_HOSTNAME=` in a unit file says that there is none.
+                // An empty variable, such as `CAPROCK_HOSTNAME=` in a unit file, means unset.
                 let is_empty = std::env::var_os(&variable).is_some_and(|value| value.is_empty());
                 match is_empty && !NEVER_EMPTY.contains(&name) {
                     true => argument,
@@ -86,15 +88,15 @@ fn with_environment(command: clap::Command) -> clap::Command {
         .mut_subcommands(with_environment)
 }
 
-/// Leaves out flags without a value, `--hostname=` or `--hostname ''`: that is what a script passes
-/// whose variable is not set.
+/// Drops flags with an empty value, such as `--hostname=` or `--hostname ''`. Scripts pass these
+/// when a variable is unset.
 fn without_empty_flags(
     command: &clap::Command,
     arguments: impl Iterator<Item = OsString>,
 ) -> Vec<OsString> {
     let mut command = command;
     let mut kept: Vec<OsString> = Vec::new();
-    // Whether the last argument is a flag whose value comes next.
+    // This is true if the previous argument was a flag that expects a value.
     let mut awaits_value = false;
     let mut arguments = arguments;
     kept.extend(arguments.next());
@@ -123,7 +125,7 @@ fn without_empty_flags(
     kept
 }
 
-/// Whether the flag takes a value, and is left out if that is empty.
+/// Returns whether the flag takes a value and is dropped when that value is empty.
 fn may_be_empty(command: &clap::Command, flag: &str) -> bool {
     let flag = flag.replace('_', "-");
     let mut arguments = command.get_arguments();
@@ -132,7 +134,7 @@ fn may_be_empty(command: &clap::Command, flag: &str) -> bool {
         && !NEVER_EMPTY.contains(&flag.as_str())
 }
 
-/// Takes every flag with underscores, too, as Mesos spells them: `--work_dir`.
+/// Adds an alias with underscores to every flag, matching Mesos' spelling: `--work_dir`.
 fn with_mesos_spelling(command: clap::Command) -> clap::Command {
     command
         .mut_args(|argument| match argument.get_long() {
@@ -150,7 +152,7 @@ fn variable(flag: &str) -> String {
 }
 
 fn with_defaults(command: clap::Command, name: &str, text: &str) -> anyhow::Result<clap::Command> {
-    let table: toml::Table = text.parse().context("is not TOML")?;
+    let table: toml::Table = text.parse().context("is not valid TOML")?;
     let mut command = command;
     for (key, value) in table {
         let flag = key.replace('_', "-");
@@ -181,7 +183,7 @@ fn text_of(key: &str, value: &toml::Value) -> anyhow::Result<String> {
             values.collect::<anyhow::Result<Vec<_>>>()?.join(",")
         }
         toml::Value::Table(_) | toml::Value::Datetime(_) => {
-            anyhow::bail!("gives '{key}' a value that is neither text nor a number")
+            anyhow::bail!("sets '{key}' to a value that is neither a string nor a number")
         }
     })
 }
@@ -285,7 +287,10 @@ mod tests {
             let Err(Failure::Usage(error)) = parse(file, flags) else {
                 panic!("{file} {flags:?} was accepted")
             };
-            assert!(error.to_string().contains("no member is named"), "{error}");
+            assert!(
+                error.to_string().contains("member list is empty"),
+                "{error}"
+            );
         }
         assert!(parse("", &[]).is_ok());
     }

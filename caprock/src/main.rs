@@ -1,4 +1,4 @@
-//! `caprock`: the master, the agent and the tools of an operator in one program.
+//! The `caprock` binary, which contains the master, the agent and the operator commands.
 //!
 //! Reading order: [`cli`] (every command with its flags), [`cmd`] (a file per command),
 //! [`config_file`], [`output`].
@@ -35,8 +35,8 @@ const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    // A container's launcher is started for every task, and a watchdog for every leader: they must
-    // not pay for the parser, the runtime or the logging of the rest.
+    // A launcher starts for every task and a watchdog for every leader, so both skip the cost of
+    // the argument parser, the async runtime and logging.
     let mut arguments = std::env::args_os().skip(1);
     let first = arguments.next().unwrap_or_default();
     if first == "launch" {
@@ -83,7 +83,7 @@ fn watch() -> ExitCode {
     failure(&anyhow::anyhow!("the context is no longer usable"))
 }
 
-/// One clear line on stderr; scripts look at the exit status.
+/// Prints a one-line error to stderr. Scripts rely on the exit status.
 fn failure(error: &anyhow::Error) -> ExitCode {
     eprintln!(
         "caprock: {}",
@@ -132,7 +132,7 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
     }
 }
 
-/// The runtime of a command that talks to a cluster.
+/// Runs the future of a client command on a single-threaded runtime.
 fn block_on<F: Future>(future: F) -> anyhow::Result<F::Output> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()

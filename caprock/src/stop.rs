@@ -1,8 +1,9 @@
-//! The signals that end a server.
+//! Shutdown signals for server processes.
 
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Ends with SIGTERM or SIGINT. From here on they no longer end the process by themselves.
+/// Returns a future that completes on SIGTERM or SIGINT. After this call, those signals no longer
+/// terminate the process directly.
 pub fn stop_signal() -> std::io::Result<impl Future<Output = ()>> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;

@@ -1,4 +1,4 @@
-//! What an operator can set on a master, with Mesos' defaults (Mesos: src/master/flags.cpp).
+//! Master configuration, with the defaults of Mesos (Mesos: src/master/flags.cpp).
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -15,16 +15,16 @@ use clap::{ArgAction, Args, FromArgMatches};
 pub use crate::backups::BackupFlags;
 pub use crate::zookeeper::ZooKeeperFlags;
 
-/// Number of a member of the quorum.
+/// The ID of a quorum member.
 pub type MemberId = u64;
 
-/// What a member that does not lead does with a request that only the leader may answer.
+/// How a follower handles a request that only the leader may answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum FollowerMode {
-    /// Forward it and hold the streams.
+    /// Forward the request to the leader and keep event streams open across failovers.
     #[default]
     Gateway,
-    /// Answer 307 with the leader's address, as Mesos does.
+    /// Respond with a 307 redirect to the leader, as Mesos does.
     Redirect,
 }
 
@@ -45,25 +45,27 @@ impl std::str::FromStr for FollowerMode {
         match text {
             "gateway" => Ok(Self::Gateway),
             "redirect" => Ok(Self::Redirect),
-            other => Err(format!("'{other}' is neither 'gateway' nor 'redirect'")),
+            other => Err(format!(
+                "invalid follower mode '{other}': expected 'gateway' or 'redirect'"
+            )),
         }
     }
 }
 
-/// All settings of a master: each is a flag, whose text is its documentation.
+/// The settings of a master. The doc comment of each flag is its help text.
 #[derive(Debug, Clone, Args)]
 pub struct MasterConfig {
-    /// Number of this member in the quorum; never give a used number to another machine. 0 is the
-    /// member whose address in --quorum is this machine's
+    /// ID of this member in the quorum; never reuse an ID for another machine. 0 selects the member
+    /// of --quorum whose address belongs to this machine
     #[arg(long, default_value_t = 1)]
     pub id: u64,
-    /// Address to serve HTTP and gRPC on
+    /// Address on which to serve HTTP and gRPC
     #[arg(long, default_value = "127.0.0.1:5050", value_name = "IP:PORT")]
     pub listen: SocketAddr,
-    /// Address that others connect to, if it is not --listen
+    /// Address that other processes connect to, if different from --listen
     #[arg(long, value_name = "HOST:PORT")]
     pub advertise: Option<String>,
-    /// Directory of the log and the snapshots; keep it over restarts
+    /// Directory for the Raft log and snapshots; must persist across restarts
     #[arg(
         long,
         alias = "work-dir",
@@ -72,40 +74,42 @@ pub struct MasterConfig {
         value_name = "DIR"
     )]
     pub data_dir: PathBuf,
-    /// Members that form a new cluster, the same list on each; without it, a cluster of one
+    /// Initial members of a new cluster, identical on every member; if omitted, this master forms a
+    /// single-member cluster
     #[arg(long, value_name = "ID=HOST:PORT,...", value_parser = quorum_or_none)]
     #[arg(default_value = NO_QUORUM, hide_default_value = true)]
     pub quorum: Quorum,
 
-    /// Name published to frameworks and in redirects
+    /// Hostname reported to frameworks and used in redirects
     #[arg(long)]
     pub hostname: Option<String>,
     /// Display name of the cluster
     #[arg(long)]
     pub cluster: Option<String>,
-    /// What a follower does with calls: forward them (gateway), or answer 307 as Mesos does
-    /// (redirect)
+    /// How a follower handles calls: forward them to the leader (gateway), or respond with 307 as
+    /// Mesos does (redirect)
     #[arg(long, default_value = "gateway", value_name = "gateway|redirect")]
     pub follower_mode: FollowerMode,
-    /// How long to hold calls while there is no leader, before answering 503
+    /// How long to queue calls while there is no leader before responding with 503
     #[arg(long = "hold", default_value = "5secs", value_parser = milliseconds)]
     #[arg(value_name = "DURATION")]
     pub hold_ms: u64,
 
-    /// Interval of the leader's heartbeats to its followers
+    /// Interval between the leader's heartbeats to its followers
     #[arg(long = "heartbeat-interval", default_value = "50ms", value_parser = milliseconds)]
     #[arg(value_name = "DURATION", help_heading = "Raft")]
     pub heartbeat_interval_ms: u64,
-    /// Shortest silence of the leader after which a follower stands for election
+    /// Minimum time without a heartbeat before a follower starts an election
     #[arg(long = "election-timeout-min", default_value = "150ms", value_parser = milliseconds)]
     #[arg(value_name = "DURATION", help_heading = "Raft")]
     pub election_timeout_min_ms: u64,
-    /// Longest such silence; also the length of the leader's lease
+    /// Maximum time without a heartbeat before a follower starts an election; also the duration of
+    /// the leader's lease
     #[arg(long = "election-timeout-max", default_value = "300ms", value_parser = milliseconds)]
     #[arg(value_name = "DURATION", help_heading = "Raft")]
     pub election_timeout_max_ms: u64,
-    /// Threads for Raft alone, so that heartbeats go on while the leader is busy; 0 shares the
-    /// threads of everything else
+    /// Number of threads dedicated to Raft, so that a busy leader keeps sending heartbeats; 0 runs
+    /// Raft on the shared threads
     #[arg(
         long,
         default_value_t = 1,
@@ -113,49 +117,50 @@ pub struct MasterConfig {
         help_heading = "Raft"
     )]
     pub raft_threads: usize,
-    /// Hand leadership over to a healthier member when fsync takes longer (p99 of 10 s); 0ms
-    /// disables it
+    /// Transfer leadership to a healthier member when fsync latency (p99 over 10 s) exceeds this;
+    /// 0ms disables the check
     #[arg(long = "leader-max-fsync", default_value = "500ms", value_parser = milliseconds)]
     #[arg(value_name = "DURATION", help_heading = "Raft")]
     pub leader_max_fsync_ms: u64,
-    /// Hand leadership over when the event loop is delayed longer (p99 of 10 s); 0ms disables it
+    /// Transfer leadership when the event loop delay (p99 over 10 s) exceeds this; 0ms disables the
+    /// check
     #[arg(long = "leader-max-loop-delay", default_value = "1secs", value_parser = milliseconds)]
     #[arg(value_name = "DURATION", help_heading = "Raft")]
     pub leader_max_loop_delay_ms: u64,
-    /// Shortest leadership before it is handed over for the sake of health
+    /// Minimum time as leader before a health check may transfer leadership
     #[arg(long = "leader-min-tenure", default_value = "30secs", value_parser = milliseconds)]
     #[arg(value_name = "DURATION", help_heading = "Raft")]
     pub leader_min_tenure_ms: u64,
-    /// The program that runs [`crate::watchdog::run`]; without one a leader has no watchdog.
+    /// The binary that runs [`crate::watchdog::run`]. If unset, the leader has no watchdog.
     #[arg(skip)]
     pub watchdog_program: Option<PathBuf>,
 
-    /// Interval of allocations over the whole cluster; freed resources are offered at once
+    /// Interval between cluster-wide allocation cycles; freed resources are offered immediately
     #[arg(long = "allocation-interval", default_value = "1secs", value_parser = milliseconds)]
     #[arg(value_name = "DURATION", help_heading = "Offers")]
     pub allocation_interval_ms: u64,
-    /// Rescind offers that are not answered within this time; by default never
+    /// Rescind offers that are not answered within this time; by default offers do not expire
     #[arg(long = "offer-timeout", value_parser = milliseconds)]
     #[arg(value_name = "DURATION", help_heading = "Offers")]
     pub offer_timeout_ms: Option<u64>,
-    /// Smallest offer: alternatives separated by |
+    /// Minimum resources in an offer, as alternatives separated by |
     #[arg(long, default_value = "cpus:0.01|mem:32", help_heading = "Offers")]
     pub min_allocatable_resources: String,
     /// Offer agents with GPUs only to frameworks with the GPU_RESOURCES capability
     #[arg(long, default_value_t = true, action = ArgAction::Set, help_heading = "Offers")]
     pub filter_gpu_resources: bool,
-    /// Which role comes first: the one with the smallest share (drf), or one at random by weight
+    /// Order in which roles receive offers: lowest dominant share first (drf), or weighted random
     #[arg(long, default_value = "drf", value_parser = ["drf", "random"], help_heading = "Offers")]
     pub role_sorter: String,
-    /// Which framework of a role comes first, by the same rules
+    /// Order in which the frameworks of a role receive offers; see --role-sorter
     #[arg(long, default_value = "drf", value_parser = ["drf", "random"], help_heading = "Offers")]
     pub framework_sorter: String,
-    /// Which agents are offered first: random, spread (least used), bin-pack (most used), or
-    /// weighted(ALPHA,TASK), such as weighted(0.5,cpus:2;mem:4096): ALPHA parts affinity of the
-    /// task to what is free, the rest utilisation
+    /// Order in which agents are offered: random, spread (least used first), bin-pack (most used
+    /// first), or weighted(ALPHA,TASK), such as weighted(0.5,cpus:2;mem:4096), which weights the
+    /// fit of TASK to the free resources by ALPHA and utilisation by 1 - ALPHA
     #[arg(long, default_value = "random", help_heading = "Offers")]
     pub placement: String,
-    /// Resources to leave out of fair shares, such as gpus
+    /// Resources to exclude from fair sharing, such as gpus
     #[arg(
         long,
         value_delimiter = ',',
@@ -163,14 +168,14 @@ pub struct MasterConfig {
         help_heading = "Offers"
     )]
     pub fair_sharing_excluded_resource_names: Vec<String>,
-    /// Fault domain of this master, as JSON: agents of other regions are offered only to
-    /// frameworks with the REGION_AWARE capability
+    /// Fault domain of this master, as JSON; agents in other regions are offered only to frameworks
+    /// with the REGION_AWARE capability
     #[arg(long, value_name = "JSON", value_parser = domain, help_heading = "Offers")]
     pub domain: Option<DomainInfo>,
-    /// The only roles that frameworks may use
+    /// Allowlist of roles that frameworks may use
     #[arg(long, value_delimiter = ',', help_heading = "Offers")]
     pub roles: Option<Vec<String>>,
-    /// Let frameworks run tasks as root
+    /// Allow frameworks to run tasks as root
     #[arg(long, default_value_t = true, action = ArgAction::Set, help_heading = "Offers")]
     pub root_submissions: bool,
     /// Run the jobs and services of `caprock job`. If false, running tasks are left alone and jobs
@@ -178,27 +183,27 @@ pub struct MasterConfig {
     #[arg(long, default_value_t = true, action = ArgAction::Set, help_heading = "Offers")]
     pub job_runner: bool,
 
-    /// Shortest time for frameworks to subscribe again after a change of leader, whatever their
+    /// Minimum time that frameworks have to resubscribe after a leader change, regardless of their
     /// failover_timeout
     #[arg(long = "framework-reconnect-grace", default_value = "30secs")]
     #[arg(value_parser = milliseconds)]
     #[arg(value_name = "DURATION", help_heading = "Offers")]
     pub framework_reconnect_grace_ms: u64,
 
-    /// Interval of the pings to each agent
+    /// Interval between pings to each agent
     #[arg(long = "agent-ping-timeout", default_value = "15secs", value_parser = milliseconds)]
     #[arg(value_name = "DURATION", help_heading = "Agents")]
     pub agent_ping_timeout_ms: u64,
-    /// Mark an agent unreachable after so many missed pings
+    /// Number of missed pings after which an agent is marked unreachable
     #[arg(long, default_value_t = 5, help_heading = "Agents")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..))]
     pub max_agent_ping_timeouts: u32,
-    /// Time for an agent to reregister after an election or a lost connection
+    /// Maximum time for an agent to reregister after an election or a lost connection
     #[arg(long = "agent-reregister-timeout", default_value = "10mins", value_parser = milliseconds)]
     #[arg(value_name = "DURATION", help_heading = "Agents")]
     pub agent_reregister_timeout_ms: u64,
-    /// Agents per second that a new leader asks to reregister; 0 asks all at once. Offers and
-    /// reconciliation do not wait for it
+    /// Number of agents per second that a new leader asks to reregister; 0 means no limit. Offers
+    /// and reconciliation do not wait for reregistration
     #[arg(
         long,
         default_value_t = 2000,
@@ -206,10 +211,10 @@ pub struct MasterConfig {
         help_heading = "Agents"
     )]
     pub reattach_rate: u32,
-    /// Mark agents unreachable no faster than this, such as 1/10mins; by default no limit
+    /// Maximum rate at which agents are marked unreachable, such as 1/10mins; unlimited by default
     #[arg(long, value_name = "N/DURATION", help_heading = "Agents")]
     pub agent_removal_rate_limit: Option<String>,
-    /// Mark no agents unreachable while more than this share of them is missing
+    /// Stop marking agents unreachable while more than this percentage of agents is missing
     #[arg(
         long,
         default_value_t = 20,
@@ -217,34 +222,35 @@ pub struct MasterConfig {
         help_heading = "Agents"
     )]
     pub agent_mass_loss_percent: usize,
-    /// Ignore the share while fewer agents than this are missing
+    /// Minimum number of missing agents for --agent-mass-loss-percent to apply
     #[arg(long, default_value_t = 3, value_name = "N", help_heading = "Agents")]
     pub agent_mass_loss_minimum: usize,
-    /// Mark no agents unreachable while more than this share has not reregistered since the
-    /// election
+    /// Stop marking agents unreachable while more than this percentage has not reregistered since
+    /// the election
     #[arg(long = "recovery-agent-removal-limit", default_value = "100%")]
     #[arg(value_parser = percent)]
     #[arg(value_name = "PERCENT", help_heading = "Agents")]
     pub recovery_agent_removal_limit_percent: usize,
-    /// Kill tasks whose framework only agents know if it does not subscribe within this time, or
-    /// within its own failover_timeout if that is longer
+    /// Kill orphaned tasks, whose framework is known only from agent reports, unless the framework
+    /// subscribes within this time or its own failover_timeout, whichever is longer
     #[arg(long = "orphan-task-grace", default_value = "10mins", value_parser = milliseconds)]
     #[arg(value_name = "DURATION", help_heading = "Agents")]
     pub orphan_task_grace_ms: u64,
 
-    /// Ended frameworks to remember
+    /// Maximum number of completed frameworks to keep
     #[arg(long, default_value_t = 50, help_heading = "Limits")]
     pub max_completed_frameworks: usize,
-    /// Ended tasks to remember for each framework
+    /// Maximum number of completed tasks to keep per framework
     #[arg(long, default_value_t = 1000, help_heading = "Limits")]
     pub max_completed_tasks_per_framework: usize,
-    /// Unreachable tasks to remember for each framework
+    /// Maximum number of unreachable tasks to keep per framework
     #[arg(long, default_value_t = 1000, help_heading = "Limits")]
     pub max_unreachable_tasks_per_framework: usize,
-    /// Event streams that operators may have open at once
+    /// Maximum number of concurrent operator event streams
     #[arg(long, default_value_t = 1000, help_heading = "Limits")]
     pub max_operator_event_stream_subscribers: usize,
-    /// Event streams of schedulers above which no new framework is taken; each framework has one
+    /// Maximum number of scheduler event streams (one per framework); new frameworks are rejected
+    /// beyond it
     #[arg(
         long,
         default_value_t = 20_000,
@@ -252,7 +258,7 @@ pub struct MasterConfig {
         help_heading = "Limits"
     )]
     pub max_scheduler_streams: usize,
-    /// Calls of one framework that may wait for their answers at once, SUBSCRIBE included
+    /// Maximum number of in-flight calls per framework, including SUBSCRIBE
     #[arg(
         long,
         default_value_t = 10_000,
@@ -264,7 +270,7 @@ pub struct MasterConfig {
     #[arg(long, default_value_t = true, action = ArgAction::Set, help_heading = "Limits")]
     pub publish_per_framework_metrics: bool,
 
-    /// Principals and secrets: a file, or JSON
+    /// Principals and their secrets, as a file path or inline JSON
     #[arg(long, value_name = "FILE|JSON", help_heading = "Authentication")]
     pub credentials: Option<String>,
     /// ACLs and role bindings, as a file or JSON; see docs/reference/acls.md
@@ -278,7 +284,7 @@ pub struct MasterConfig {
     #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1)]
     #[arg(default_missing_value = "true", help_heading = "Authentication")]
     pub authenticate_http_frameworks: bool,
-    /// Ask schedulers on libmesos for credentials, also without --authenticate-http-frameworks
+    /// Require libmesos schedulers to authenticate, even without --authenticate-http-frameworks
     #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1)]
     #[arg(default_missing_value = "true", help_heading = "Authentication")]
     pub authenticate_frameworks: bool,
@@ -312,7 +318,7 @@ pub struct MasterConfig {
     #[arg(long = "certificate-lifetime", default_value = "30days", value_parser = milliseconds)]
     #[arg(value_name = "DURATION", help_heading = "TLS")]
     pub certificate_lifetime_ms: u64,
-    /// Principals of --credentials that may log in as operators with `caprock login`
+    /// Principals from --credentials that may log in as operators with `caprock login`
     #[arg(
         long,
         value_delimiter = ',',
@@ -321,7 +327,7 @@ pub struct MasterConfig {
     )]
     pub operators: Vec<String>,
 
-    /// Events kept for a scheduler that reads slowly before its stream is cut off.
+    /// Maximum number of events buffered for a slow scheduler before its stream is closed.
     #[arg(skip = 8_192_usize)]
     pub scheduler_event_buffer: usize,
     #[command(flatten)]
@@ -342,7 +348,7 @@ impl Default for MasterConfig {
 }
 
 impl MasterConfig {
-    /// Checks what one flag alone cannot tell.
+    /// Validates constraints that involve more than one flag.
     pub fn validate(&self) -> Result<(), String> {
         if !self.quorum.is_empty() && !self.quorum.contains_key(&self.id) {
             return Err(format!(
@@ -357,13 +363,13 @@ impl MasterConfig {
         ];
         match timers.is_sorted_by(|shorter, longer| shorter < longer) {
             true => Ok(()),
-            false => Err("the Raft timers must grow: --heartbeat-interval < \
+            false => Err("the Raft timers must satisfy --heartbeat-interval < \
                           --election-timeout-min < --election-timeout-max"
                 .to_owned()),
         }
     }
 
-    /// host:port under which others reach this member.
+    /// Returns the `host:port` address at which other processes reach this member.
     pub fn advertised_address(&self) -> String {
         if let Some(address) = &self.advertise {
             return address.clone();
@@ -381,7 +387,7 @@ impl MasterConfig {
         self.listen.to_string()
     }
 
-    /// The members of a new cluster; this one alone if no quorum was given.
+    /// Returns the initial members of a new cluster, or only this member if `--quorum` is unset.
     pub fn initial_members(&self) -> BTreeMap<MemberId, String> {
         if self.quorum.is_empty() {
             return BTreeMap::from([(self.id, self.advertised_address())]);
@@ -389,7 +395,7 @@ impl MasterConfig {
         self.quorum.clone()
     }
 
-    /// Name and value of every flag that has a value, under Mesos' names where it has one.
+    /// Returns the name and value of each flag that is set, using Mesos' name where one exists.
     pub fn flags(&self) -> BTreeMap<String, String> {
         let lists = [
             self.identity_flags(),
@@ -564,7 +570,7 @@ impl MasterConfig {
 /// The members of a new cluster.
 pub type Quorum = BTreeMap<MemberId, String>;
 
-/// `1=10.0.0.1:5050,2=10.0.0.2:5050,3=10.0.0.3:5050`
+/// Parses a member list such as `1=10.0.0.1:5050,2=10.0.0.2:5050,3=10.0.0.3:5050`.
 pub fn quorum(text: &str) -> Result<Quorum, String> {
     let mut members = Quorum::new();
     for part in text.split(',').map(str::trim).filter(|p| !p.is_empty()) {
@@ -574,20 +580,21 @@ pub fn quorum(text: &str) -> Result<Quorum, String> {
             port.parse::<u16>().ok()?;
             (!host.is_empty()).then(|| (id, address.to_owned()))
         });
-        let (id, address) =
-            member.ok_or_else(|| format!("'{part}' is not like 1=10.0.0.1:5050"))?;
+        let (id, address) = member.ok_or_else(|| {
+            format!("invalid member '{part}': expected ID=HOST:PORT, such as 1=10.0.0.1:5050")
+        })?;
         if members.insert(id, address).is_some() {
-            return Err(format!("member {id} is named twice"));
+            return Err(format!("member {id} is listed twice"));
         }
     }
     match members.is_empty() {
-        true => Err("no member is named".to_owned()),
+        true => Err("the member list is empty".to_owned()),
         false => Ok(members),
     }
 }
 
-/// Stands for the flag that is not there. An empty one is an error: it comes from a variable that
-/// is not set, and this member would form a cluster of its own beside the others.
+/// The default value, which means that `--quorum` was omitted. An empty value is an error: it
+/// usually comes from an unset variable, and this member would form a separate cluster.
 const NO_QUORUM: &str = "none";
 
 fn quorum_or_none(text: &str) -> Result<Quorum, String> {
@@ -597,18 +604,20 @@ fn quorum_or_none(text: &str) -> Result<Quorum, String> {
     }
 }
 
-/// `25%` as Mesos has it, or `25`.
+/// Parses `25%`, as in Mesos, or `25`.
 fn percent(text: &str) -> Result<usize, String> {
     let number = text.trim().trim_end_matches('%').parse::<usize>().ok();
     let percent = number.filter(|percent| *percent <= 100);
-    percent.ok_or_else(|| format!("'{text}' is not a whole percentage such as 25%"))
+    percent.ok_or_else(|| {
+        format!("invalid percentage '{text}': expected an integer from 0 to 100, such as 25%")
+    })
 }
 
 fn domain(json: &str) -> Result<DomainInfo, String> {
     DomainInfo::from_json(json.as_bytes()).map_err(|error| error.to_string())
 }
 
-/// Milliseconds of `200ms`, `10secs`, `5mins`, and of the short forms `10s`, `5m`.
+/// Parses a duration such as `200ms`, `10secs`, `5mins`, `10s` or `5m` into milliseconds.
 pub fn milliseconds(text: &str) -> Result<u64, String> {
     let parsed = caprock_model::parse_duration(text).map_err(|e| e.to_string())?;
     u64::try_from(parsed.0).map_err(|_| "a duration cannot be negative".to_owned())
@@ -626,7 +635,7 @@ fn quorum_text(members: &BTreeMap<MemberId, String>) -> String {
     members.join(",")
 }
 
-/// Mesos' duration syntax in the largest unit that divides the value.
+/// Formats a duration in Mesos' syntax, using the largest unit that divides it exactly.
 fn duration_text(duration_ms: u64) -> String {
     const UNITS: [(u64, &str); 6] = [
         (604_800_000, "weeks"),

@@ -84,7 +84,7 @@ impl RegistryMachine {
 fn decode(committed: &Committed) -> Result<Entry, ApplyError> {
     Entry::decode(committed.command.clone()).map_err(|error| {
         ApplyError(format!(
-            "entry {} of the log is not readable: {error}",
+            "cannot decode log entry {}: {error}",
             committed.index
         ))
     })

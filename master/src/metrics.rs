@@ -22,7 +22,7 @@ pub use timer::Timer;
 
 static TASK_ENDS: Family = Family {
     name: "master_task_ends",
-    help: "Tasks that have ended, by their last state and by who says why",
+    help: "Number of tasks that reached a terminal state, by state, source and reason",
 };
 
 /// Counters of the leader and of this process that exist from the start, at zero.

@@ -336,14 +336,14 @@ async fn hand_over(master: &Master) {
     let leases = Duration::from_millis(master.config.election_timeout_max_ms * 2);
     let transfer = master.store.retire();
     match tokio::time::timeout(leases + TRANSFER_PATIENCE, transfer).await {
-        Ok(Ok(member)) => tracing::info!(member, "leadership handed over"),
-        Ok(Err(error)) => tracing::warn!(%error, "leadership not handed over"),
-        Err(_) => tracing::warn!("leadership not handed over in time"),
+        Ok(Ok(member)) => tracing::info!(member, "leadership transferred"),
+        Ok(Err(error)) => tracing::warn!(%error, "leadership transfer failed"),
+        Err(_) => tracing::warn!("leadership transfer timed out"),
     }
     let mut leadership = master.store.leadership();
     let deposed = leadership.wait_for(|now| now.leading_term().is_none());
     if tokio::time::timeout(DRAIN, deposed).await.is_err() {
-        tracing::warn!("still leading when stopped");
+        tracing::warn!("stopping while still the leader");
     }
 }
 

@@ -154,7 +154,7 @@ impl Published {
 
     pub(crate) fn publish_change(&self, change: Change) {
         if self.changes.send(Arc::new(change)).is_err() {
-            tracing::trace!("the last operator stream has just ended");
+            tracing::trace!("the last operator event stream has closed");
         }
     }
 

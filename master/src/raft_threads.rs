@@ -23,7 +23,7 @@ impl RaftThreads {
             .thread_name("raft")
             .enable_all()
             .build()
-            .context("the threads of the replicated log cannot be started")?;
+            .context("cannot start the Raft threads")?;
         Ok(Self(Some(runtime)))
     }
 
@@ -50,7 +50,7 @@ impl RaftThreads {
             Some(runtime) => runtime.spawn(work),
             None => tokio::spawn(work),
         };
-        running.await.context("the replicated log cannot be opened")
+        running.await.context("cannot open the replicated log")
     }
 }
 

@@ -1,4 +1,4 @@
-//! Lets frameworks that are configured with `zk://` find this master or gateway.
+//! Lets frameworks that are configured with `zk://` discover this master or gateway.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
@@ -12,16 +12,18 @@ use clap::Args;
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
-/// After so long without a leader frameworks are sent to others: this process may be cut off.
+/// After this long without a leader, frameworks are directed elsewhere, because this process may be
+/// partitioned.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Where frameworks look for their master.
+/// Flags for master discovery through ZooKeeper.
 #[derive(Debug, Clone, Default, Args)]
 pub struct ZooKeeperFlags {
-    /// Answer frameworks that look for their master in ZooKeeper, such as at 0.0.0.0:2181
+    /// Address on which to emulate ZooKeeper for master discovery, such as 0.0.0.0:2181
     #[arg(long, value_name = "IP:PORT", help_heading = "ZooKeeper")]
     pub zk_listen: Option<SocketAddr>,
-    /// Be announced in a real ZooKeeper: a master while it leads, a gateway while anybody does
+    /// Register in an external ZooKeeper: a master while it is the leader, a gateway while the
+    /// cluster has a leader
     #[arg(
         long,
         value_name = "zk://HOSTS/PATH",
@@ -32,8 +34,8 @@ pub struct ZooKeeperFlags {
 }
 
 impl ZooKeeperFlags {
-    /// Sends frameworks to `address` until the handle is dropped; if its IP is unspecified, to the
-    /// one that they have dialled.
+    /// Directs frameworks to `address` until the handle is dropped. If its IP is unspecified, the
+    /// IP that the framework connected to is used.
     pub(crate) fn start(
         &self,
         address: SocketAddr,
@@ -57,7 +59,7 @@ impl ZooKeeperFlags {
         if let Some(url) = &self.zk_announce {
             ensure!(
                 ipv4(address.ip()).is_some(),
-                "--zk-announce needs the IPv4 address of this process: name it with --advertise"
+                "--zk-announce needs the IPv4 address of this process: set it with --advertise"
             );
             let entry = entry(address.ip());
             tokio::spawn(caprock_zookeeper::announce(
@@ -90,7 +92,7 @@ impl ZooKeeperFlags {
     }
 }
 
-/// libmesos knows no other kind.
+/// Returns the IPv4 form of `ip`, because libmesos supports only IPv4.
 fn ipv4(ip: IpAddr) -> Option<Ipv4Addr> {
     match ip.to_canonical() {
         IpAddr::V4(ip) if !ip.is_unspecified() => Some(ip),

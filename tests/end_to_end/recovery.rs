@@ -94,7 +94,7 @@ async fn a_cluster_goes_on_from_one_survivor() -> Result<()> {
             let refused = |old: &&usize| {
                 cluster.masters[**old]
                     .log()
-                    .contains("an agent obeys a newer epoch")
+                    .contains("agent has seen a newer epoch")
             };
             lost.iter().find(refused).map(drop).ok_or("none")
         },

@@ -238,7 +238,7 @@ impl Cluster {
             let status = master.stop().await;
             assert!(status.success(), "{status}");
             let log = master.log().split_off(before);
-            if log.contains("leadership handed over") {
+            if log.contains("leadership transferred") {
                 return Ok(leader);
             }
             // It had nothing to hand over if an election was faster than the signal.

@@ -134,7 +134,11 @@ where
                 }
             })
         });
-        let failed = |error| Outcome::Failed(format!("the network of the container: {error}"));
+        let failed = |error| {
+            Outcome::Failed(format!(
+                "cannot enter the container's network namespace: {error}"
+            ))
+        };
         // Nobody waits any more if it is stopped.
         let _ = answer.send(outcome.unwrap_or_else(failed));
     };
@@ -142,7 +146,7 @@ where
     match thread.spawn(enter_and_look) {
         Ok(_) => answered
             .await
-            .unwrap_or(Outcome::Failed("the check has ended".into())),
+            .unwrap_or(Outcome::Failed("the check was cancelled".into())),
         Err(error) => Outcome::Failed(error.to_string()),
     }
 }

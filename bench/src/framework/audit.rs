@@ -72,7 +72,7 @@ impl Framework {
             } else {
                 count(&self.world.counts.stale_answers);
                 self.world.note(format!(
-                    "{id} runs and is said to be {}",
+                    "{id} is running but was reported as {}",
                     state.as_str_name()
                 ));
             }

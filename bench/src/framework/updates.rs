@@ -46,8 +46,8 @@ impl Framework {
         } else {
             let runs = match started {
                 None => "never started",
-                Some(Life::Runs) => "its agent runs it",
-                Some(Life::Ended) => "its agent has ended it",
+                Some(Life::Runs) => "still running on its agent",
+                Some(Life::Ended) => "already finished on its agent",
             };
             let text = status.message();
             let why = format!("{} ({}): {text}; {runs}", name(state), reason.as_str_name());

@@ -1,4 +1,4 @@
-//! Flags of `caprock agent`: the settings of an agent, and what only a command line needs.
+//! Flags of `caprock agent`: the agent's settings and the command-line-only options.
 
 use std::path::PathBuf;
 
@@ -25,7 +25,7 @@ pub struct AgentFlags {
     pub settings: AgentConfig,
     #[command(flatten)]
     pub address: AddressFlags,
-    /// A TOML file with these flags as keys
+    /// TOML configuration file whose keys are the names of these flags
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
     #[command(flatten)]
@@ -33,7 +33,7 @@ pub struct AgentFlags {
 }
 
 impl AgentFlags {
-    /// The settings of the agent, with the addresses in one piece.
+    /// Returns the agent's settings, with the separate IP and port flags merged into addresses.
     pub fn to_config(&self) -> AgentConfig {
         let given = &self.settings;
         AgentConfig {

@@ -17,25 +17,24 @@ pub struct BenchFlags {
 
 #[derive(Debug, Subcommand)]
 pub enum BenchCommand {
-    /// Take the leader from a cluster again and again, and measure what frameworks notice
+    /// Fail the leader repeatedly and measure the impact on frameworks
     ///
-    /// Starts three masters and some gateways with default settings and real disks, connects
-    /// simulated agents and frameworks to them, and then kills, pauses or isolates whoever
-    /// leads. After each fault it measures how long it takes until there is a new leader, an
-    /// offer, a launched task that runs, a truthful answer to RECONCILE, and until all agents
-    /// are attached; for a kill also the steps before the new leader. Then it looks after every
-    /// single task. Exits with 1 if a task was lost or started twice, or a framework's event
-    /// stream broke.
+    /// Starts three masters and several gateways with default settings on real disks, connects
+    /// simulated agents and frameworks, and then kills, pauses or isolates the current leader.
+    /// After each fault, it measures the time until a new leader is elected, an offer arrives, a
+    /// launched task is running, RECONCILE is answered correctly, and all agents have reregistered.
+    /// For a kill, it also times the steps of the election. It then verifies every task. Exits with
+    /// status 1 if a task was lost or started twice, or if a framework's event stream broke.
     ///
-    /// The figures of a large cluster, in less than 10 minutes:
-    ///   caprock bench failover --agents 1000 --tasks 10000 --frameworks 20 --kills 100
+    /// To measure a large cluster in less than 10 minutes: caprock bench failover --agents 1000
+    /// --tasks 10000 --frameworks 20 --kills 100
     #[command(verbatim_doc_comment)]
     Failover(Box<FailoverFlags>),
-    /// Measure clusters of several sizes: what grows with the number of agents, and how
+    /// Measure how a cluster scales with the number of agents
     ///
-    /// For each size it starts three masters, connects simulated agents to them, lets tasks run
-    /// on each, and tells how long the agents take to attach, what memory and CPU the masters
-    /// need at rest, and how long a failover takes. 20,000 agents take ten minutes, some 10 GB of
+    /// For each size, starts three masters, connects simulated agents and runs tasks on each.
+    /// Reports how long the agents take to register, the memory and CPU usage of the idle masters,
+    /// and the failover time. A run with 20,000 agents takes ten minutes and needs about 10 GB of
     /// memory and, without --agents-per-connection, 61,000 open files (ulimit -Hn).
     ///
     ///   caprock bench scale --agents 1000,5000,20000 --svg scale.svg
@@ -45,19 +44,19 @@ pub enum BenchCommand {
 
 #[derive(Debug, Args)]
 pub struct ScaleFlags {
-    /// Numbers of agents, one cluster for each
+    /// Cluster sizes to measure, as numbers of agents
     #[arg(long, default_value = "100,500,1000", value_delimiter = ',')]
     pub agents: Vec<usize>,
-    /// Let so many agents share a connection, if the machine allows too few open files
+    /// Number of agents that share one connection; raise it if the open file limit is too low
     #[arg(long, default_value_t = 1, value_name = "NUMBER")]
     pub agents_per_connection: usize,
-    /// Tasks that run on each agent all the time
+    /// Number of long-running tasks on each agent
     #[arg(long, default_value_t = 10)]
     pub tasks_per_agent: usize,
-    /// How often the leader is killed at each size
+    /// Number of times to kill the leader at each size
     #[arg(long, default_value_t = 3)]
     pub kills: usize,
-    /// Write the figures as JSON to this file
+    /// Write the results as JSON to this file
     #[arg(long, value_name = "FILE")]
     pub json: Option<PathBuf>,
     /// Write a plot to this file
@@ -69,7 +68,8 @@ pub struct ScaleFlags {
 }
 
 impl ScaleFlags {
-    /// The options of each run but for its size. A launch now and then is next to rest.
+    /// Returns the options shared by runs of all sizes. The launch rate is low enough that the
+    /// cluster is nearly idle.
     pub fn to_options(&self, program: PathBuf) -> Options {
         Options {
             agents_per_connection: self.agents_per_connection,
@@ -84,44 +84,44 @@ impl ScaleFlags {
 
 #[derive(Debug, Args)]
 pub struct FailoverFlags {
-    /// Simulated agents, each with 8 CPUs and a session to every master
+    /// Number of simulated agents, each with 8 CPUs and a session to every master
     #[arg(long, default_value_t = 50)]
     pub agents: usize,
-    /// Let so many agents share a connection, if the machine allows too few open files
+    /// Number of agents that share one connection; raise it if the open file limit is too low
     #[arg(long, default_value_t = 1, value_name = "NUMBER")]
     pub agents_per_connection: usize,
-    /// Tasks that run all the time
+    /// Number of long-running tasks
     #[arg(long, default_value_t = 500)]
     pub tasks: usize,
-    /// Frameworks, each in a role of its own
+    /// Number of frameworks, each in its own role
     #[arg(long, default_value_t = 4)]
     pub frameworks: usize,
-    /// Gateways that the frameworks are spread over
+    /// Number of gateways to spread the frameworks over
     #[arg(long, default_value_t = 2)]
     pub gateways: usize,
-    /// How often the leader is taken away
+    /// Number of faults to inject
     #[arg(long, default_value_t = 10)]
     pub kills: usize,
-    /// What is done to the leader, in turns: kill (SIGKILL), pause (SIGSTOP), isolate (cut off
-    /// from the other members, while agents and gateways still reach it), stop (SIGTERM)
+    /// Faults to apply to the leader in rotation: kill (SIGKILL), pause (SIGSTOP), isolate
+    /// (partition it from the other members, but not from agents and gateways), stop (SIGTERM)
     #[arg(long, default_value = "kill,pause,isolate", value_delimiter = ',')]
     pub faults: Vec<Fault>,
-    /// Short tasks launched per second beside the others
+    /// Number of additional short tasks to launch per second
     #[arg(long, default_value_t = 20.0)]
     pub launches: f64,
-    /// How long a paused or isolated leader is away, at least
+    /// Minimum time that a leader stays paused or isolated
     #[arg(long, default_value = "3secs", value_parser = duration, value_name = "DURATION")]
     pub away: Duration,
-    /// Time from one recovery to the next fault
+    /// Delay between a recovery and the next fault
     #[arg(long, default_value = "1secs", value_parser = duration, value_name = "DURATION")]
     pub settle: Duration,
-    /// Whether masters, gateways and agents speak TLS with each other (allow) or plain text (off)
+    /// TLS mode between masters, gateways and agents: allow (TLS) or off (plaintext)
     #[arg(long, default_value = "allow", value_name = "allow|off")]
     pub tls: caprock_tls::Mode,
-    /// A flag for the masters, such as --master-flag=--heartbeat-interval=25ms; may be repeated
+    /// Extra flag for the masters, such as --master-flag=--heartbeat-interval=25ms; may be repeated
     #[arg(long = "master-flag", value_name = "FLAG", allow_hyphen_values = true)]
     pub master_flags: Vec<String>,
-    /// Keep data and logs of the cluster here; by default they are removed at the end
+    /// Directory in which to keep the cluster's data and logs; by default they are deleted on exit
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
     /// Write the report as JSON to this file
@@ -136,7 +136,7 @@ pub struct FailoverFlags {
 }
 
 impl FailoverFlags {
-    /// The options of the run; masters and gateways are started from this program.
+    /// Returns the options of the run. Masters and gateways are started from `program`.
     pub fn to_options(&self, program: PathBuf) -> Options {
         Options {
             agents: self.agents,

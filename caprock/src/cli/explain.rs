@@ -1,4 +1,4 @@
-//! `caprock explain`, `caprock simulate`, and the tables of what is shared.
+//! Flags of `caprock explain`, `caprock simulate` and `caprock quota`.
 
 use std::path::PathBuf;
 
@@ -6,13 +6,13 @@ use clap::{Args, Subcommand, ValueEnum};
 
 use super::{QueryFlags, Target};
 
-/// What can be explained.
+/// The kind of object to explain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Kind {
-    /// By id, or by its name if only one has it
+    /// A framework, given by ID or by unique name
     Framework,
     Role,
-    /// By id or hostname
+    /// An agent, given by ID or hostname
     Agent,
     Task,
 }
@@ -20,12 +20,12 @@ pub enum Kind {
 #[derive(Debug, Args)]
 #[command(after_help = EXPLAIN_HELP)]
 pub struct ExplainFlags {
-    /// What it is about
+    /// Kind of object to explain
     #[arg(value_enum)]
     pub kind: Kind,
-    /// Its id or name
+    /// ID or name of the object
     pub name: String,
-    /// The framework of a task, if several have a task of that id
+    /// Framework of the task; required if several frameworks have a task with this ID
     #[arg(long, value_name = "FRAMEWORK")]
     pub framework: Option<String>,
     #[command(flatten)]
@@ -42,16 +42,16 @@ The leader runs its allocator once on a copy of what it sees, and tells how it w
 #[derive(Debug, Args)]
 #[command(after_help = simulate_help())]
 pub struct SimulateFlags {
-    /// A change, as KEY=VALUE; may be repeated
+    /// Change to simulate, as KEY=VALUE; may be repeated
     #[arg(long = "set", value_name = "KEY=VALUE")]
     pub sets: Vec<String>,
-    /// A file of 'caprock snapshot save' instead of the live cluster
+    /// Use a file written by 'caprock snapshot save' instead of the live cluster
     #[arg(long, value_name = "FILE")]
     pub state: Option<PathBuf>,
-    /// Outstanding offers stay where they are; by default they are taken back first
+    /// Keep outstanding offers; by default the simulation rescinds them first
     #[arg(long)]
     pub keep_offers: bool,
-    /// Forget what frameworks have refused for a while
+    /// Ignore the filters that frameworks set when declining offers
     #[arg(long)]
     pub forget_refusals: bool,
     #[command(flatten)]
@@ -60,10 +60,12 @@ pub struct SimulateFlags {
 
 fn simulate_help() -> String {
     format!(
-        "Runs one cycle of the allocator as things are, and one with the changes; nothing is \
-         changed in the cluster.\n  caprock simulate --set quota.eng.cpus=200\n  caprock \
-         simulate --state backup.snap --set weight.ops=2 --set 'agents=5*cpus:16;mem:65536'\n\n\
-         What can be set:\n{}",
+        "Runs one allocation cycle on the current state and one with the changes applied. The \
+         cluster is not modified.\n  \
+         caprock simulate --set quota.eng.cpus=200\n  \
+         caprock simulate --state backup.snap --set weight.ops=2 \
+         --set 'agents=5*cpus:16;mem:65536'\n\n\
+         Available settings:\n{}",
         caprock_explain::edit::HELP
     )
 }
@@ -78,24 +80,23 @@ pub struct QuotaFlags {
 
 #[derive(Debug, Subcommand)]
 pub enum QuotaCommand {
-    /// Set the quota of a role without a parent; what is not named is not guaranteed, and not
-    /// limited
+    /// Set the quota of a top-level role; omitted resources have no guarantee and no limit
     Set {
         role: String,
-        /// What is kept free for it, such as cpus:10;mem:4096
+        /// Resources guaranteed to the role, such as cpus:10;mem:4096
         #[arg(long, value_name = "RESOURCES", default_value = "")]
         guarantees: String,
-        /// What it may have at most
+        /// Maximum resources that the role may use
         #[arg(long, value_name = "RESOURCES", default_value = "")]
         limits: String,
-        /// Even if the guarantees of all roles are more than the cluster has, or the role has
-        /// more than the limits already
+        /// Apply the quota even if total guarantees exceed the cluster's capacity or the role
+        /// already exceeds the limits
         #[arg(long)]
         force: bool,
         #[command(flatten)]
         target: Target,
     },
-    /// Take the quota of a role away
+    /// Remove the quota of a role
     Remove {
         role: String,
         #[command(flatten)]

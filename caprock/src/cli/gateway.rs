@@ -10,22 +10,23 @@ use clap::Args;
 
 #[derive(Debug, Args)]
 pub struct GatewayFlags {
-    /// All masters of the quorum
+    /// Addresses of all masters in the quorum
     #[arg(long, value_name = "HOST:PORT,...", default_value = "127.0.0.1:5050")]
     pub masters: Masters,
-    /// Where schedulers connect
+    /// Address on which to accept scheduler connections
     #[arg(long, default_value = "127.0.0.1:5060", value_name = "IP:PORT")]
     pub listen: SocketAddr,
-    /// Address of --listen by itself
+    /// Override the IP address of --listen
     #[arg(long)]
     pub ip: Option<IpAddr>,
-    /// Address that schedulers on libmesos connect to, if it is not --listen, as behind NAT
+    /// Address that libmesos schedulers connect to, if different from --listen (for example, behind
+    /// NAT)
     #[arg(long, value_name = "HOST:PORT")]
     pub advertise: Option<String>,
-    /// How long to hold calls while there is no leader, before answering 503
+    /// How long to queue calls while there is no leader before responding with 503
     #[arg(long, default_value = "5secs", value_parser = milliseconds, value_name = "DURATION")]
     pub hold: u64,
-    /// How long to hold the event stream of a scheduler while there is no leader
+    /// How long to keep a scheduler's event stream open while there is no leader
     #[arg(long, default_value = "1mins", value_parser = milliseconds, value_name = "DURATION")]
     pub stream_hold: u64,
     /// Origins whose web pages may use the API, such as https://ui.example.com; * lets every page
@@ -40,10 +41,11 @@ pub struct GatewayFlags {
     pub tls: caprock_tls::Flags,
     #[command(flatten)]
     pub join: caprock_identity::JoinFlags,
-    /// Directory of its certificate, and of its schedulers on libmesos; keep it over restarts
+    /// Directory for the gateway's certificate and libmesos scheduler records; must persist across
+    /// restarts
     #[arg(long, value_name = "DIR", default_value = "caprock-gateway")]
     pub data_dir: PathBuf,
-    /// A TOML file with these flags as keys
+    /// TOML configuration file whose keys are the names of these flags
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
     #[command(flatten)]
@@ -51,7 +53,7 @@ pub struct GatewayFlags {
 }
 
 impl GatewayFlags {
-    /// The settings of the gateway.
+    /// Returns the gateway's settings.
     pub fn to_config(&self) -> GatewayConfig {
         let ip = self.ip.unwrap_or(self.listen.ip());
         let listen = SocketAddr::new(ip, self.listen.port());

@@ -1,4 +1,4 @@
-//! Flags of `caprock master`: the settings of a master, and what only a command line needs.
+//! Flags of `caprock master`: the master's settings and the command-line-only options.
 
 use std::path::PathBuf;
 
@@ -14,7 +14,7 @@ pub struct MasterFlags {
     pub settings: MasterConfig,
     #[command(flatten)]
     pub address: AddressFlags,
-    /// A TOML file with these flags as keys
+    /// TOML configuration file whose keys are the names of these flags
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
     #[command(flatten)]
@@ -25,7 +25,7 @@ pub struct MasterFlags {
 }
 
 impl MasterFlags {
-    /// The settings of the master, with the address in one piece.
+    /// Returns the master's settings, with the separate IP and port flags merged into addresses.
     pub fn to_config(&self) -> anyhow::Result<MasterConfig> {
         let mut given = self.settings.clone();
         let listen = self.address.listen(given.listen);
@@ -38,7 +38,7 @@ impl MasterFlags {
             advertise: self
                 .address
                 .advertise(given.advertise.as_ref(), given.listen),
-            // It stays the same program when the file is replaced by an upgrade.
+            // This path refers to the running binary even after an upgrade has replaced the file.
             watchdog_program: Some("/proc/self/exe".into()),
             ..given
         })

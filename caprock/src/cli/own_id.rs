@@ -1,17 +1,17 @@
-//! `--id 0`: which member of the quorum this machine is, so that all of them can have the same
-//! configuration.
+//! Resolves `--id 0` to the quorum member that runs on this machine, so that all masters can share
+//! one configuration.
 
 use std::net::{ToSocketAddrs, UdpSocket};
 
 use caprock_master::config::{MemberId, Quorum};
 
-/// The member whose address in the quorum is one of this machine's.
+/// Finds the member whose quorum address belongs to this machine.
 pub fn find(quorum: &Quorum, port: u16) -> anyhow::Result<MemberId> {
     let is_here = |address: &str| {
         let Some((host, member_port)) = address.rsplit_once(':') else {
             return false;
         };
-        // Several members may be tried out on one machine.
+        // A test cluster can have several members on one machine, so the port must match too.
         member_port.parse() == Ok(port) && is_local(host)
     };
     let mut found = quorum.iter().filter(|(_, address)| is_here(address));
@@ -19,16 +19,16 @@ pub fn find(quorum: &Quorum, port: u16) -> anyhow::Result<MemberId> {
         (Some((id, _)), None) => Ok(*id),
         (None, _) => anyhow::bail!(
             "--id is 0, but no member in --quorum has an address of this machine and port {port}: \
-             say which one this is, such as --id 2"
+             set the ID explicitly, such as --id 2"
         ),
         (Some((one, _)), Some((other, _))) => anyhow::bail!(
-            "--id is 0, but the members {one} and {other} in --quorum both have an address of \
-             this machine: say which one this is, such as --id {one}"
+            "--id is 0, but members {one} and {other} in --quorum both have an address of this \
+             machine: set the ID explicitly, such as --id {one}"
         ),
     }
 }
 
-/// Whether the host is this machine: nobody can bind the addresses of others.
+/// Returns whether `host` is this machine. Only local addresses can be bound.
 fn is_local(host: &str) -> bool {
     let host = host.trim_start_matches('[').trim_end_matches(']');
     let addresses = (host, 0).to_socket_addrs().into_iter().flatten();
@@ -43,7 +43,7 @@ mod tests {
 
     #[test]
     fn the_member_with_an_address_of_this_machine() {
-        // 192.0.2.0/24 is kept for examples: no machine has such an address.
+        // 192.0.2.0/24 is reserved for documentation, so no machine has such an address.
         let members = quorum("1=192.0.2.1:5050,2=localhost:5050,3=[::ffff:192.0.2.3]:5050");
         assert_eq!(find(&members.unwrap(), 5050).unwrap(), 2);
         let on_one_machine = quorum("1=127.0.0.1:5050,2=127.0.0.1:5150").unwrap();

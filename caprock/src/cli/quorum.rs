@@ -16,58 +16,61 @@ pub struct QuorumFlags {
 
 #[derive(Debug, Subcommand)]
 pub enum QuorumCommand {
-    /// Show the status of each member; exits with 1 if there is no leader
+    /// Show the status of each member; exits with status 1 if there is no leader
     Status(QueryFlags),
-    /// Hand leadership over to another member
+    /// Transfer leadership to another member
     ///
-    /// Frameworks and agents go on with the new leader. A leader that gets SIGTERM does this by
-    /// itself.
+    /// Frameworks and agents continue with the new leader. A leader that receives SIGTERM transfers
+    /// leadership automatically.
     TransferLeader {
         #[command(flatten)]
         target: Target,
-        /// The next leader; by default the member that has most of the log
+        /// ID of the new leader; defaults to the member with the most up-to-date log
         #[arg(long, value_name = "MEMBER ID")]
         to: Option<u64>,
-        /// The same as --to
+        /// ID of the new leader, as an alternative to --to
         #[arg(value_name = "MEMBER ID", conflicts_with = "to")]
         member: Option<u64>,
     },
-    /// Add a member: it receives the log, and gets a vote when it has caught up
+    /// Add a member as a learner, and promote it to voter once it has caught up
     ///
-    /// Start it first, with an empty --data-dir, an --id that was never used, and --quorum
-    /// naming the members and itself. Then add it here. stderr shows what the command waits for.
+    /// First start the new master with an empty --data-dir, an --id that has never been used, and a
+    /// --quorum that lists the current members and itself. Then run this command. Progress is
+    /// reported on stderr.
     Add(AddFlags),
-    /// Give a member a vote; waits until it has caught up
+    /// Promote a learner to voter, waiting until it has caught up
     Promote {
         #[command(flatten)]
         target: Target,
-        /// The member
+        /// ID of the member to promote
         #[arg(value_name = "MEMBER ID")]
         id: u64,
-        /// Even if it is behind or does not answer: the cluster may lose its quorum
+        /// Promote the member even if it is lagging or unreachable; the cluster may lose quorum
         #[arg(long)]
         force: bool,
     },
-    /// Remove a member for good; its id is never used again
+    /// Remove a member permanently; its ID cannot be reused
     ///
-    /// Refused if no majority of the remaining members answers. A leader hands over first.
+    /// Fails unless a majority of the remaining members is reachable. If the member is the leader,
+    /// it transfers leadership first.
     Remove {
         #[command(flatten)]
         target: Target,
-        /// The member
+        /// ID of the member to remove
         #[arg(value_name = "MEMBER ID")]
         id: u64,
-        /// Even if no majority of the remaining members answers: the cluster may lose its quorum
+        /// Remove the member even if a majority of the remaining members is unreachable; the
+        /// cluster may lose quorum
         #[arg(long)]
         force: bool,
     },
-    /// Make a new cluster from the data directory of a member that survived
+    /// Recover from quorum loss, using the data directory of a surviving member
     ///
-    /// Use it when a majority of the disks is lost for good. Stop the member first. Without --yes
-    /// the command only prints what the member has, what is uncertain or lost, and which members
-    /// would be dropped. With --yes the member becomes the only one of the cluster, in a new
-    /// epoch: agents and tasks go on with it, and the old members are refused. Add others
-    /// afterwards.
+    /// Use this when a majority of the members has permanently lost its data. Stop the surviving
+    /// member first. Without --yes, the command only prints the state that the member holds, the
+    /// changes that are uncertain or lost, and the members that would be removed. With --yes, the
+    /// member becomes a single-member cluster in a new epoch: agents and tasks continue with it,
+    /// and the previous members are rejected. Add new members afterwards.
     Recover(RecoverFlags),
 }
 
@@ -75,23 +78,23 @@ pub enum QuorumCommand {
 pub struct AddFlags {
     #[command(flatten)]
     pub target: Target,
-    /// The new member, such as 4=10.0.0.4:5050
+    /// ID and address of the new member, such as 4=10.0.0.4:5050
     #[arg(value_name = "ID=HOST:PORT", value_parser = member)]
     pub member: (u64, String),
-    /// Give it no vote: it only receives the log
+    /// Keep the member as a learner, which replicates the log but does not vote
     #[arg(long)]
     pub learner: bool,
-    /// How long it may take to catch up
+    /// Maximum time to wait for the member to catch up
     #[arg(long, default_value = "10mins", value_parser = duration, value_name = "DURATION")]
     pub wait: Duration,
 }
 
 #[derive(Debug, Args)]
 pub struct RecoverFlags {
-    /// Directory of the member that survived
+    /// Data directory of the surviving member
     #[arg(long, value_name = "DIR")]
     pub data_dir: PathBuf,
-    /// Make the new cluster
+    /// Perform the recovery instead of a dry run
     #[arg(long, alias = "force")]
     pub yes: bool,
     /// Output format
@@ -99,11 +102,11 @@ pub struct RecoverFlags {
     pub output: Format,
 }
 
-/// `4=10.0.0.4:5050`
+/// Parses one member, such as `4=10.0.0.4:5050`.
 fn member(text: &str) -> Result<(u64, String), String> {
     let members = caprock_master::config::quorum(text)?;
     match members.into_iter().next() {
         Some(member) if !text.contains(',') => Ok(member),
-        _ => Err("one member is added at a time".to_owned()),
+        _ => Err("only one member can be added at a time".to_owned()),
     }
 }

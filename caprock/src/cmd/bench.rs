@@ -80,7 +80,7 @@ fn failover(flags: &FailoverFlags) -> anyhow::Result<ExitCode> {
 }
 
 fn write(path: &Path, text: &str) -> anyhow::Result<()> {
-    std::fs::write(path, text).with_context(|| format!("{} cannot be written", path.display()))
+    std::fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))
 }
 
 #[derive(Serialize)]
@@ -103,7 +103,7 @@ impl Row for SizeRow {
         let figures = self.0.figures.iter().zip(scale::FIGURES);
         let cells = figures.map(|(value, (_, unit))| match value {
             Some(value) => format!("{} {unit}", scale::round(*value)),
-            None => "not in time".to_owned(),
+            None => "timed out".to_owned(),
         });
         let mut row = vec![self.0.agents.to_string()];
         row.extend(cells);

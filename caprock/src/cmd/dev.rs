@@ -44,7 +44,7 @@ pub fn run(flags: &DevFlags) -> anyhow::Result<ExitCode> {
         }
     };
     std::fs::create_dir_all(dir)
-        .with_context(|| format!("the data directory {} cannot be made", dir.display()))?;
+        .with_context(|| format!("cannot create the data directory {}", dir.display()))?;
     block_on(serve(flags, dir))??;
     Ok(ExitCode::SUCCESS)
 }
@@ -208,7 +208,7 @@ async fn wait_until_up(masters: &str, agents: usize, members: &mut [Member]) -> 
         }
         anyhow::ensure!(
             started.elapsed() < START_TIMEOUT,
-            "the cluster did not come up"
+            "timed out waiting for the cluster to start"
         );
         tokio::time::sleep(POLL).await;
     }
@@ -275,9 +275,9 @@ async fn stop(members: &mut [Member]) {
         let deadline = Instant::now() + STOP_TIMEOUT;
         while matches!(process.take_end(), Ok(None)) && process.pid().is_some() {
             if Instant::now() > deadline {
-                eprintln!("{} did not stop in time and is killed", process.name);
+                eprintln!("{} did not stop in time; killing it", process.name);
                 if let Err(error) = process.kill() {
-                    eprintln!("{} cannot be killed: {error:#}", process.name);
+                    eprintln!("cannot kill {}: {error:#}", process.name);
                 }
             }
             tokio::time::sleep(POLL).await;

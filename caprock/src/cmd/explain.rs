@@ -27,7 +27,7 @@ pub fn run(flags: &ExplainFlags) -> anyhow::Result<ExitCode> {
         Format::Json => write_out(&[&body[..], b"\n"].concat())?,
         Format::Table => {
             let answer: Answer = serde_json::from_slice(&body)
-                .context("the master's answer is not one that this version understands")?;
+                .context("cannot parse the master's response; it may run a different version")?;
             let mut text = String::new();
             tell(&answer, &mut text).context("formatting")?;
             write_out(visible_lines(&text).as_bytes())?;
@@ -73,11 +73,11 @@ fn framework(answer: &FrameworkAnswer, out: &mut String) -> Told {
     }
     offers(&answer.offers, out)?;
     if !answer.refusals.is_empty() {
-        writeln!(out, "\nIt has refused for a while:")?;
+        writeln!(out, "\nActive decline filters:")?;
         for line in answer.refusals.iter().take(LINES) {
             writeln!(
                 out,
-                "  {} on {} ({}), {} s more",
+                "  {} on {} ({}), expires in {} s",
                 line.resources,
                 line.hostname,
                 line.agent_id,
@@ -93,7 +93,7 @@ fn role_of_framework(line: &RoleOfFramework, out: &mut String) -> Told {
     let suppressed = if line.suppressed { ", suppressed" } else { "" };
     writeln!(
         out,
-        "\nIn role {}{suppressed}: it has {}; its share is {}, that of the role {} (weight {})",
+        "\nIn role {}{suppressed}: allocated {}; framework share {}, role share {} (weight {})",
         line.role,
         amounts(&line.allocated),
         percent(line.share),
@@ -102,7 +102,7 @@ fn role_of_framework(line: &RoleOfFramework, out: &mut String) -> Told {
     )?;
     quota(line.quota.as_ref(), out)?;
     if !line.would_get.is_empty() {
-        writeln!(out, "  the next run would offer it:")?;
+        writeln!(out, "  the next allocation cycle would offer:")?;
         for got in line.would_get.iter().take(LINES) {
             writeln!(
                 out,
@@ -118,11 +118,15 @@ fn role_of_framework(line: &RoleOfFramework, out: &mut String) -> Told {
 fn reasons(lines: &[ReasonLine], out: &mut String) -> Told {
     for line in lines {
         let agents = if line.agents == 1 { "agent" } else { "agents" };
-        write!(out, "  not of {} {agents}: {}", line.agents, line.text)?;
+        write!(
+            out,
+            "  no offer from {} {agents}: {}",
+            line.agents, line.text
+        )?;
         if !line.examples.is_empty() {
             write!(out, " ({})", line.examples.join(", "))?;
         }
-        writeln!(out, "\n    what helps: {}", line.advice)?;
+        writeln!(out, "\n    suggestion: {}", line.advice)?;
     }
     Ok(())
 }
@@ -144,7 +148,7 @@ fn quota(line: Option<&QuotaLine>, out: &mut String) -> Told {
 fn role(answer: &RoleAnswer, out: &mut String) -> Told {
     writeln!(
         out,
-        "Role {}: it has {}; its share is {} (weight {})\n{}",
+        "Role {}: allocated {}; share {} (weight {})\n{}",
         answer.role,
         amounts(&answer.allocated),
         percent(answer.share),
@@ -160,8 +164,8 @@ fn role(answer: &RoleAnswer, out: &mut String) -> Told {
         };
         writeln!(
             out,
-            "\n{} ({}){state}: it has {}, a share of {}; the next run would offer it {} of {} \
-             agents",
+            "\n{} ({}){state}: allocated {}, share {}; the next allocation cycle would offer {} \
+             from {} agents",
             line.name,
             line.framework_id,
             amounts(&line.allocated),
@@ -243,7 +247,7 @@ fn offers(lines: &[OfferLine], out: &mut String) -> Told {
 
 fn rest(all: usize, out: &mut String) -> Told {
     match all.checked_sub(LINES) {
-        Some(more @ 1..) => writeln!(out, "  ... and {more} more (-o json has them all)"),
+        Some(more @ 1..) => writeln!(out, "  ... and {more} more (use -o json to list all)"),
         _ => Ok(()),
     }
 }

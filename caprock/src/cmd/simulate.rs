@@ -58,7 +58,7 @@ pub fn run(flags: &SimulateFlags) -> anyhow::Result<ExitCode> {
             let (left, left_after) = (amounts(&simulation.left), amounts(&simulation.left_after));
             let rows: Vec<_> = simulation.shares.into_iter().map(Share).collect();
             output::print(Format::Table, &rows, "frameworks that want offers")?;
-            println!("\nLeft for nobody: {left}; after the changes: {left_after}.");
+            println!("\nUnallocated: {left}; after the changes: {left_after}.");
         }
     }
     Ok(ExitCode::SUCCESS)
@@ -67,7 +67,7 @@ pub fn run(flags: &SimulateFlags) -> anyhow::Result<ExitCode> {
 fn on_file(flags: &SimulateFlags, path: &Path) -> anyhow::Result<Simulation> {
     let file = SnapshotFile::read(path)?;
     let cluster = offline::cluster_view(&file)
-        .with_context(|| format!("the snapshot {} cannot be used", path.display()))?;
+        .with_context(|| format!("cannot load the snapshot {}", path.display()))?;
     let start = Start {
         keep_offers: flags.keep_offers,
         forget_refusals: flags.forget_refusals,
@@ -85,5 +85,5 @@ fn on_cluster(flags: &SimulateFlags) -> anyhow::Result<Simulation> {
     });
     let body = block_on(operator.post_path("/simulate", wanted.to_string()))??;
     serde_json::from_slice(&body)
-        .context("the master's answer is not one that this version understands")
+        .context("cannot parse the master's response; it may run a different version")
 }

@@ -38,7 +38,7 @@ impl Net {
     pub async fn serve(&self, name: &str, front: SocketAddr, real: SocketAddr) -> Result<()> {
         let listener = TcpListener::bind(front)
             .await
-            .with_context(|| format!("the proxy of {name} at {front}"))?;
+            .with_context(|| format!("cannot bind the proxy of {name} to {front}"))?;
         let (net, name) = (self.clone(), name.to_owned());
         tokio::spawn(async move {
             loop {

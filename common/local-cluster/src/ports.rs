@@ -36,7 +36,7 @@ pub fn free_ports(count: usize) -> Result<Vec<u16>> {
     let candidates = std::iter::repeat_with(next).take(PORTS.len()).flatten();
     let taken = candidates.filter_map(take).take(count);
     let (ports, held): (Vec<u16>, Vec<UdpSocket>) = taken.unzip();
-    ensure!(ports.len() == count, "no {count} ports are free");
+    ensure!(ports.len() == count, "cannot find {count} free ports");
     let mut all = HELD.lock().unwrap_or_else(PoisonError::into_inner);
     all.extend(held);
     Ok(ports)

@@ -59,7 +59,7 @@ impl Process {
             .create(true)
             .append(true)
             .open(&spec.log)
-            .with_context(|| format!("the log {}", spec.log.display()))?;
+            .with_context(|| format!("cannot open the log {}", spec.log.display()))?;
         let mut command = Command::new(&spec.program);
         command
             .args(&spec.arguments)
@@ -71,7 +71,7 @@ impl Process {
             std::os::unix::process::CommandExt::process_group(&mut command, 0);
         }
         let child = command.spawn();
-        self.child = Some(child.with_context(|| format!("{} cannot be started", self.name))?);
+        self.child = Some(child.with_context(|| format!("cannot start {}", self.name))?);
         Ok(())
     }
 
@@ -82,7 +82,7 @@ impl Process {
 
     /// What it takes from the machine.
     pub fn usage(&self) -> Result<Usage> {
-        let pid = self.pid().context("the process has ended")?;
+        let pid = self.pid().context("the process has exited")?;
         let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
         let resident = status.lines().find_map(|l| l.strip_prefix("VmRSS:"));
         let kilobytes = resident.and_then(|l| l.split_whitespace().next());
@@ -92,7 +92,7 @@ impl Process {
         let fields: Vec<&str> = fields.split_whitespace().collect();
         let ticks = [UTIME, STIME].map(|at| fields.get(at).and_then(|t| t.parse::<f64>().ok()));
         let [Some(user), Some(system)] = ticks else {
-            bail!("/proc/{pid}/stat has no times");
+            bail!("/proc/{pid}/stat has no CPU times");
         };
         Ok(Usage {
             resident_mb: kilobytes.context("no VmRSS")?.parse::<f64>()? * 1024.0 / 1e6,
@@ -116,7 +116,7 @@ impl Process {
     pub fn check_runs(&mut self) -> Result<()> {
         match self.take_end()? {
             None => Ok(()),
-            Some(status) => bail!("{} ended with {status}: {}", self.name, self.last_words()),
+            Some(status) => bail!("{} exited with {status}: {}", self.name, self.last_words()),
         }
     }
 
@@ -128,7 +128,7 @@ impl Process {
 
     fn last_words(&self) -> String {
         let log = self.log();
-        log.lines().last().unwrap_or("it left no word").to_owned()
+        log.lines().last().unwrap_or("the log is empty").to_owned()
     }
 
     /// Sends it a signal.
@@ -137,8 +137,9 @@ impl Process {
     /// It does not run.
     pub fn signal(&self, signal: Signal) -> Result<()> {
         let pid = self.pid();
-        let pid = pid.with_context(|| format!("{} does not run", self.name))?;
-        signal_process(pid, signal).with_context(|| format!("{} cannot be signalled", self.name))
+        let pid = pid.with_context(|| format!("{} is not running", self.name))?;
+        signal_process(pid, signal)
+            .with_context(|| format!("cannot send a signal to {}", self.name))
     }
 
     /// SIGKILL, as if the machine had lost power, and waits for its end.

@@ -29,13 +29,13 @@ impl SmallDisk {
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .spawn()
-            .context("`unshare` cannot be started")?;
+            .context("cannot start `unshare`")?;
         let output = holder.stdout.take();
         let path = PathBuf::from(format!("/proc/{}/root/tmp", holder.id()));
         let disk = Self { holder, path };
         let mut line = String::new();
-        BufReader::new(output.context("it has an output")?).read_line(&mut line)?;
-        ensure!(line == "mounted\n", "a small disk cannot be mounted");
+        BufReader::new(output.context("`unshare` has no stdout")?).read_line(&mut line)?;
+        ensure!(line == "mounted\n", "cannot mount the small disk");
         Ok(disk)
     }
 
@@ -58,7 +58,7 @@ impl SmallDisk {
                 }
             };
             if error.kind() != std::io::ErrorKind::StorageFull {
-                bail!("the small disk cannot be filled: {error}");
+                bail!("cannot fill the small disk: {error}");
             }
         }
         Ok(())
@@ -81,7 +81,7 @@ impl Drop for SmallDisk {
     fn drop(&mut self) {
         let ended = self.holder.kill().and_then(|()| self.holder.wait());
         if let Err(error) = ended {
-            eprintln!("the holder of a small disk lives on: {error}");
+            eprintln!("cannot stop the process that holds the small disk: {error}");
         }
     }
 }

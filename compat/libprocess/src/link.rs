@@ -52,7 +52,7 @@ impl Link {
         let connection = tokio::spawn(async move {
             let _guard = guard;
             if let Err(error) = connection.await {
-                tracing::debug!(%error, "the connection to a driver broke");
+                tracing::debug!(%error, "driver connection failed");
             }
         });
         Ok(Self {

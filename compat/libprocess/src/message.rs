@@ -42,7 +42,7 @@ impl Message {
 
     pub(crate) fn unknown(&self) -> Box<Reply> {
         let text = format!(
-            "{} is not known: libmesos has to be 0.24 or newer",
+            "unknown message {}: libmesos 0.24 or newer is required",
             self.name
         );
         Box::new(reply::text(StatusCode::NOT_FOUND, text))
@@ -127,7 +127,7 @@ where
         Ok(Err(refused)) => {
             let status = refused.status();
             let text = reply::into_text(*refused).await;
-            tracing::warn!(name = logged, text, "a message of libmesos is dropped");
+            tracing::warn!(name = logged, text, "dropping libmesos message");
             reply::text(status, text)
         }
         Err(error) => reply::text(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),

@@ -26,7 +26,7 @@ impl FromStr for Pid {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let bad = || "A pid is written ID@IP:PORT".to_owned();
+        let bad = || "Invalid PID: expected ID@IP:PORT".to_owned();
         let (id, address) = text.split_once('@').ok_or_else(bad)?;
         // It becomes a part of the path of requests.
         let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_()".contains(c);

@@ -38,7 +38,7 @@ impl Records {
             {
                 match M::decode(&*fs::read(&path)?) {
                     Ok(record) => records.push(record),
-                    Err(error) => tracing::warn!(?path, %error, "a damaged record is left out"),
+                    Err(error) => tracing::warn!(?path, %error, "skipping corrupt driver record"),
                 }
             }
         }
@@ -62,7 +62,7 @@ impl Records {
             File::open(folder)?.sync_all()
         });
         if let Err(error) = stored.await.unwrap_or_else(|error| Err(error.into())) {
-            tracing::error!(folder = ?self.0, %error, "a driver will be forgotten by a restart");
+            tracing::error!(folder = ?self.0, %error, "cannot save driver record for restarts");
         }
     }
 
@@ -73,7 +73,7 @@ impl Records {
             if let Err(error) = fs::remove_file(&path)
                 && error.kind() != ErrorKind::NotFound
             {
-                tracing::warn!(?path, %error, "cannot remove what was kept of a driver");
+                tracing::warn!(?path, %error, "cannot remove driver record");
             }
         }
     }

@@ -29,7 +29,7 @@ pub async fn announce(url: ZkUrl, entry: Entry, mut usable: watch::Receiver<bool
         if let Err(error) = keep(&url, &entry, &mut usable).await {
             let error = error.to_string();
             if error != told {
-                tracing::warn!(%url, %error, "not announced in ZooKeeper; trying again");
+                tracing::warn!(%url, %error, "cannot register in ZooKeeper; retrying");
                 told = error;
             }
             tokio::time::sleep(PAUSE).await;
@@ -48,7 +48,7 @@ async fn keep(
     let mut session = Session::default();
     let mut connection = session.connect(url).await?;
     create(&mut connection, url, entry).await?;
-    tracing::info!(%url, "announced in ZooKeeper");
+    tracing::info!(%url, "registered in ZooKeeper");
     loop {
         let withdrawn = usable.wait_for(|usable| !usable);
         if timeout(PACE, withdrawn).await.is_ok() {
@@ -56,7 +56,7 @@ async fn keep(
             return Ok(());
         }
         if let Err(error) = connection.ask(PING, Writer::default()).await {
-            tracing::info!(%url, %error, "the connection to ZooKeeper has ended");
+            tracing::info!(%url, %error, "ZooKeeper connection closed");
             connection = session.connect_again(url).await?;
         }
     }
@@ -73,13 +73,13 @@ async fn create(connection: &mut Connection, url: &ZkUrl, entry: &Entry) -> Resu
             let code = connection
                 .ask(CREATE, new_node(url, folder, b"", 0))
                 .await?;
-            accepted("a folder", code, &[NODE_EXISTS])?;
+            accepted("creating a parent znode", code, &[NODE_EXISTS])?;
         }
     }
     let path = format!("{}/{LABEL}", url.path);
     let node = new_node(url, &path, entry.json().as_bytes(), EPHEMERAL_SEQUENTIAL);
     let code = connection.ask(CREATE, node).await?;
-    accepted("the entry", code, &[])
+    accepted("creating the master's znode", code, &[])
 }
 
 fn new_node(url: &ZkUrl, path: &str, data: &[u8], flags: i32) -> Writer {

@@ -34,7 +34,7 @@ pub const NODE_EXISTS: i32 = -110;
 pub enum Failure {
     #[error("{0}")]
     Connection(#[from] io::Error),
-    #[error("it sent something that is not understood: {0}")]
+    #[error("malformed response: {0}")]
     Answer(#[from] Malformed),
     /// What ends with it is gone.
     #[error("the session has expired")]
@@ -45,10 +45,10 @@ pub enum Failure {
 
 fn reason(code: i32) -> String {
     match code {
-        -102 => "this user may not do it".to_owned(),
-        -114 => "the rights are not valid without a user".to_owned(),
+        -102 => "not authorized".to_owned(),
+        -114 => "the ACL is invalid without authentication".to_owned(),
         -115 => "wrong user or password".to_owned(),
-        NO_NODE => "the folder above is missing".to_owned(),
+        NO_NODE => "the parent znode does not exist".to_owned(),
         other => format!("error {other}"),
     }
 }
@@ -107,7 +107,7 @@ impl Session {
             let user = Writer::default().int(0).buffer(b"digest");
             let user = user.buffer(credential.as_bytes());
             let code = connection.ask(AUTHENTICATE, user).await?;
-            accepted("the login", code, &[])?;
+            accepted("ZooKeeper authentication", code, &[])?;
         }
         Ok(connection)
     }
@@ -141,7 +141,7 @@ impl Connection {
         let mut reader = Reader(&answer);
         let (answered, _change) = (reader.int()?, reader.long()?);
         if answered != number {
-            return Err(io::Error::other("an answer to another request").into());
+            return Err(io::Error::other("the response does not match the request").into());
         }
         Ok((reader.int()?, reader.0.to_vec()))
     }
@@ -165,6 +165,6 @@ pub fn accepted(what: &'static str, code: i32, also: &[i32]) -> Result<(), Failu
 }
 
 async fn in_time<T>(awaited: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-    let late = |_| io::Error::new(io::ErrorKind::TimedOut, "no answer");
+    let late = |_| io::Error::new(io::ErrorKind::TimedOut, "timed out waiting for a response");
     timeout(ANSWER_MAX, awaited).await.map_err(late)?
 }

@@ -16,7 +16,7 @@ use crate::wire::{Reader, Writer};
 /// No server has told of any: what the last one said.
 pub async fn masters(url: &ZkUrl) -> Result<Vec<String>, String> {
     let mut found = BTreeMap::new();
-    let mut last = format!("no master is announced in {url}");
+    let mut last = format!("no master is registered in {url}");
     for server in &url.servers {
         if let Err(error) = ask(server, url, &mut found).await {
             last = format!("{server} (ZooKeeper): {error}");
@@ -44,7 +44,7 @@ async fn ask(
     let mut connection = Session::default().connect_to(server, url).await?;
     let folder = Writer::default().buffer(url.path.as_bytes()).bool(false);
     let (code, names) = connection.get(GET_CHILDREN, folder).await?;
-    accepted("the list of masters", code, &[NO_NODE])?;
+    accepted("listing the masters", code, &[NO_NODE])?;
     let names = if code == 0 {
         Reader(&names).texts()?
     } else {
@@ -55,7 +55,7 @@ async fn ask(
         let entry = Writer::default().buffer(path.as_bytes()).bool(false);
         let (code, data) = connection.get(GET_DATA, entry).await?;
         // It may have ended meanwhile.
-        accepted("a master's entry", code, &[NO_NODE])?;
+        accepted("reading a master's znode", code, &[NO_NODE])?;
         if code == 0
             && let Some(address) = address(Reader(&data).buffer()?)
         {

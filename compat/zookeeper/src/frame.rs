@@ -21,7 +21,9 @@ pub async fn read_rest(
 ) -> io::Result<Vec<u8>> {
     let length = usize::try_from(i32::from_be_bytes(length));
     let length = length.ok().filter(|length| *length <= BYTES_MAX);
-    let length = length.ok_or_else(|| io::Error::other("this is not ZooKeeper's protocol"))?;
+    let length = length.ok_or_else(|| {
+        io::Error::other("invalid frame length: the peer does not use the ZooKeeper protocol")
+    })?;
     let mut message = vec![0; length];
     stream.read_exact(&mut message).await?;
     Ok(message)

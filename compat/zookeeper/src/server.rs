@@ -45,7 +45,7 @@ pub async fn serve(
         let (stream, client) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
-                tracing::warn!(%error, "a client of ZooKeeper was not accepted");
+                tracing::warn!(%error, "cannot accept ZooKeeper client connection");
                 tokio::time::sleep(Duration::from_millis(100)).await;
                 continue;
             }
@@ -54,7 +54,7 @@ pub async fn serve(
             continue;
         }
         let Ok(place) = Arc::clone(&places).try_acquire_owned() else {
-            tracing::warn!(%client, limit = CONNECTIONS_MAX, "too many clients of ZooKeeper");
+            tracing::warn!(%client, limit = CONNECTIONS_MAX, "too many ZooKeeper clients");
             continue;
         };
         let (mut usable, entry) = (usable.clone(), Arc::clone(&entry));
@@ -65,7 +65,7 @@ pub async fn serve(
                 _ = usable.wait_for(|usable| !usable) => Ok(()),
             };
             if let Err(error) = ended {
-                tracing::debug!(%client, %error, "a client of ZooKeeper has left");
+                tracing::debug!(%client, %error, "ZooKeeper client disconnected");
             }
         });
     }
@@ -94,7 +94,7 @@ async fn converse(
     while let Some(message) = message(&mut stream).await? {
         let request = Request::read(&message).map_err(io::Error::other)?;
         if let Operation::Create { path } = &request.operation {
-            tracing::debug!(%client, path, "nothing can be created here: this is no ZooKeeper");
+            tracing::debug!(%client, path, "ZooKeeper emulation does not support creating znodes");
         }
         stream.write_all(&folder.answer(&request).concat()).await?;
         if request.operation == Operation::Close {

@@ -20,16 +20,15 @@ impl FromStr for ZkUrl {
 
     fn from_str(text: &str) -> Result<Self, String> {
         // A wrong text may have a password in it, so that no message repeats it.
-        let wrong = |what: &str| {
-            format!("{what}; it is written zk://[USER:PASSWORD@]HOST:PORT,HOST:PORT/PATH")
-        };
+        let wrong =
+            |what: &str| format!("{what}; expected zk://[USER:PASSWORD@]HOST:PORT,HOST:PORT/PATH");
         let rest = text.trim().strip_prefix("zk://");
-        let rest = rest.ok_or_else(|| wrong("an address in ZooKeeper begins with zk://"))?;
+        let rest = rest.ok_or_else(|| wrong("a ZooKeeper URL must begin with zk://"))?;
         let (credential, rest) = match rest.rsplit_once('@') {
             Some((credential, rest)) if credential.contains(':') => {
                 (Some(credential.to_owned()), rest)
             }
-            Some(_) => return Err(wrong("a user has a password")),
+            Some(_) => return Err(wrong("the password is missing")),
             None => (None, rest),
         };
         let (servers, path) = rest.split_once('/').unwrap_or((rest, ""));
@@ -45,7 +44,7 @@ impl FromStr for ZkUrl {
                 servers,
                 path: format!("/{path}"),
             }),
-            _ => Err(wrong("the servers are HOST or HOST:PORT")),
+            _ => Err(wrong("each server must be HOST or HOST:PORT")),
         }
     }
 }

@@ -4,13 +4,13 @@
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
     /// It ends before all of its fields.
-    #[error("the message ends too early")]
+    #[error("the message is truncated")]
     Short,
     /// A length below zero, but for -1, which stands for nothing.
-    #[error("a length is below zero")]
+    #[error("a length is negative")]
     Length,
     /// A path or a name that is no UTF-8.
-    #[error("a text is no UTF-8")]
+    #[error("a string is not valid UTF-8")]
     Text,
 }
 

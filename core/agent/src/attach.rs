@@ -153,7 +153,7 @@ impl Agent {
         }
         if !self.identity.agent_id.is_empty() && self.identity.agent_id != attached.agent_id {
             self.warn(format!(
-                "the leader took agent {} for {}: its answer is ignored",
+                "ignoring registration response: the leader identified agent {} as {}",
                 self.identity.agent_id, attached.agent_id
             ));
             return;
@@ -276,7 +276,7 @@ impl Agent {
         };
         let deadline = found.heard_at + found.silence;
         if self.is_due(Some(deadline), TimerKey::MasterSilence) {
-            self.warn("nothing heard from the leader: attaching again");
+            self.warn("no message received from the leader; reregistering");
             self.detach();
             self.try_attach();
         }

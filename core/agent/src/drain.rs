@@ -48,8 +48,8 @@ impl Agent {
         let drain = order.map(Drain::of_order);
         if drain != self.drain {
             let text = match drain {
-                Some(_) => "draining: all tasks are killed",
-                None => "not draining any more",
+                Some(_) => "draining; killing all tasks",
+                None => "no longer draining",
             };
             self.log(text);
             self.drain = drain;

@@ -9,7 +9,7 @@ use crate::launch::{LaunchRequest, kind_of};
 impl Agent {
     pub(crate) fn launch_group(&mut self, order: session::LaunchGroup) {
         let (Some(framework), Some(executor)) = (order.framework, order.executor) else {
-            self.warn("an order to launch a group names no framework or no executor");
+            self.warn("ignoring task group launch without a framework or executor");
             return;
         };
         let mut tasks = order.group.unwrap_or_default().tasks;

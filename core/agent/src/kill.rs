@@ -15,7 +15,7 @@ impl Agent {
         let id = TaskId::from(order.task_id);
         let Some(owner) = self.frameworks.get(&framework) else {
             self.log(format!(
-                "kill of task {id} of unknown framework {framework} ignored"
+                "ignoring kill of task {id} of unknown framework {framework}"
             ));
             return;
         };
@@ -54,7 +54,7 @@ impl Agent {
         let over = self.finished.get(framework, id).is_some();
         if over || self.stream(framework, id).is_some() {
             self.log(format!(
-                "kill of task {id} of {framework}, which is over, ignored"
+                "ignoring kill of terminal task {id} of framework {framework}"
             ));
             return;
         }

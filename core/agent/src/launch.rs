@@ -52,11 +52,11 @@ impl Refusal {
 impl Agent {
     pub(crate) fn launch(&mut self, order: session::Launch) {
         let (Some(framework), Some(task)) = (order.framework, order.task) else {
-            self.warn("an order to launch names no framework or no task");
+            self.warn("ignoring launch without a framework or task");
             return;
         };
         let Some(id) = framework.id.clone() else {
-            self.warn("an order to launch names a framework without an id");
+            self.warn("ignoring launch for a framework without an ID");
             return;
         };
         let (kind, executor) = match &task.executor {
@@ -84,7 +84,7 @@ impl Agent {
         };
         if self.phase != Phase::Ready || self.identity.agent_id.is_empty() {
             self.log(format!(
-                "launch for framework {framework} ignored: the agent is leaving"
+                "ignoring launch for framework {framework}: the agent is shutting down"
             ));
             return;
         }
@@ -94,7 +94,7 @@ impl Agent {
             .is_some_and(|found| found.terminating)
         {
             self.log(format!(
-                "launch for framework {framework} ignored: it is being removed"
+                "ignoring launch for framework {framework}: the framework is being removed"
             ));
             return;
         }

@@ -98,7 +98,7 @@ impl Agent {
                 }
             }
             Some(from_master::Message::Ping(ping)) => self.ping(link, sender, ping),
-            None => self.warn("a master sent a message of an unknown kind"),
+            None => self.warn("ignoring unknown message type from a master"),
         }
     }
 
@@ -107,7 +107,7 @@ impl Agent {
         let ours = &self.identity.cluster_id;
         if !ours.is_empty() && !standing.cluster_id.is_empty() && *ours != standing.cluster_id {
             let text = format!(
-                "a master belongs to cluster {}, this agent to {ours}: it is not obeyed",
+                "ignoring a master of cluster {}: this agent belongs to cluster {ours}",
                 standing.cluster_id
             );
             self.set_leadership(link, None);
@@ -163,7 +163,7 @@ impl Agent {
             .as_ref()
             .is_some_and(|attachment| attachment.link == link && attachment.is_established());
         if attached_here && !ping.attached {
-            self.warn("the leader does not count this agent as attached: attaching again");
+            self.warn("the leader does not consider this agent registered; reregistering");
             self.detach();
             self.try_attach();
         }

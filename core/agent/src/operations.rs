@@ -63,7 +63,7 @@ impl Agent {
             return self.send_operation(&key, self.config.status_update_retry_min);
         }
         let Some(info) = order.operation else {
-            self.warn("an order to apply an operation names none");
+            self.warn("ignoring operation order without an operation");
             return;
         };
         let mut status = OperationStatus {
@@ -121,7 +121,7 @@ impl Agent {
             .get(&key)
             .and_then(|found| found.status.uuid.as_ref());
         if waiting.is_none_or(|uuid| uuid.value != order.status_uuid) {
-            self.log("acknowledgement of an operation that does not wait for it is ignored");
+            self.log("ignoring unexpected operation status acknowledgement");
             return;
         }
         self.operations.remove(&key);

@@ -30,7 +30,7 @@ impl Agent {
             }
             Some(Order::Drain(drain)) => self.drain_order(Some(&drain)),
             Some(Order::Reactivate(_)) => self.drain_order(None),
-            None => self.warn("an order of an unknown kind is ignored"),
+            None => self.warn("ignoring order of unknown type"),
         }
     }
 

@@ -16,7 +16,7 @@ impl Agent {
     pub(crate) fn shutdown_order(&mut self, framework: &FrameworkId, executor: &ExecutorId) {
         if self.executor(framework, executor).is_none() {
             self.log(format!(
-                "shutdown of unknown executor {executor} of {framework} ignored"
+                "ignoring shutdown of unknown executor {executor} of framework {framework}"
             ));
             return;
         }

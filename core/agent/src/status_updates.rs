@@ -237,14 +237,15 @@ impl Agent {
         let task = TaskId::from(order.task_id.as_str());
         let Some(stream) = self.streams.get_mut(&(framework.clone(), task.clone())) else {
             self.log(format!(
-                "acknowledgement for task {task} of {framework}: nothing waits"
+                "ignoring acknowledgement for task {task} of framework {framework}: no update is \
+                 pending"
             ));
             return;
         };
         let expected = stream.head().and_then(|status| status.uuid.clone());
         if expected.as_ref() != Some(&order.uuid) {
             self.log(format!(
-                "acknowledgement for task {task} of {framework}: unexpected uuid"
+                "ignoring acknowledgement for task {task} of framework {framework}: unexpected UUID"
             ));
             return;
         }

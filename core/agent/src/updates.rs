@@ -172,7 +172,7 @@ impl Agent {
         if status.agent_id.is_some() && status.agent_id != ours {
             self.counters.invalid_status_updates += 1;
             self.warn(format!(
-                "update of executor {executor} names another agent: dropped"
+                "dropping status update from executor {executor}: it has another agent's ID"
             ));
             return;
         }

@@ -140,7 +140,7 @@ pub fn parse_sorter(text: &str) -> Result<Sorter, SorterError> {
 
 /// The name of a sorter that there is not.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("'{0}' is neither 'drf' nor 'random'")]
+#[error("unknown sorter '{0}': expected 'drf' or 'random'")]
 pub struct SorterError(pub String);
 
 /// So many within such a time.
@@ -162,7 +162,7 @@ impl std::str::FromStr for RateLimit {
 
     /// Reads `1/10mins`.
     fn from_str(text: &str) -> Result<Self, String> {
-        let error = || format!("'{text}' is not a rate such as 1/10mins");
+        let error = || format!("invalid rate '{text}': expected N/DURATION, such as 1/10mins");
         let (permits, period) = text.split_once('/').ok_or_else(error)?;
         let permits = permits.trim().parse().map_err(|_| error())?;
         let period = parse_duration(period.trim()).map_err(|_| error())?;
@@ -175,7 +175,7 @@ impl std::str::FromStr for RateLimit {
 
 /// A value of `--min-allocatable-resources` that cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("'{0}' is not a list of quantities such as cpus:0.01|mem:32")]
+#[error("invalid resource quantities '{0}': expected a list such as cpus:0.01|mem:32")]
 pub struct MinAllocatableError(pub String);
 
 /// Reads `cpus:0.01;disk:1|mem:32`: alternatives separated by `|`, each a list of

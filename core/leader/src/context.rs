@@ -33,7 +33,7 @@ impl StepContext<'_> {
     }
 
     pub fn unavailable(&mut self, request: RequestId) {
-        let text = "The registry did not take the change, try again".to_owned();
+        let text = "The registry could not commit the change; retry the call".to_owned();
         self.reply(request, Reply::Unavailable(text));
     }
 

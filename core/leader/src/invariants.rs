@@ -25,13 +25,13 @@ impl LeaderState {
         for (id, offer) in self.offers.iter() {
             if !self.sessions.is_connected(&offer.framework) {
                 found.push(format!(
-                    "offer {id} is for {}, which is away",
+                    "offer {id} is for {}, which is disconnected",
                     offer.framework
                 ));
             }
             if self.agents.attached_session(&offer.agent).is_none() {
                 found.push(format!(
-                    "offer {id} is of agent {}, which is away",
+                    "offer {id} is on agent {}, which is disconnected",
                     offer.agent
                 ));
             }

@@ -454,7 +454,7 @@ impl LeaderState {
         for request in waiting {
             cx.reply(
                 request,
-                Reply::Unavailable("This master does not lead any more".into()),
+                Reply::Unavailable("This master is no longer the leader".into()),
             );
         }
         let sessions: Vec<_> = self

@@ -63,7 +63,7 @@ fn orphaned(failover_timeout: f64) -> (Harness, AgentSessionId) {
     let attach = report(&harness, "m0-S0", &named("lost", failover_timeout));
     let agent = harness.connect(attach);
     assert_eq!(
-        harness.logged("tasks that the log did not have (1): t of lost"),
+        harness.logged("tasks that are not in the log (1): t of lost"),
         1
     );
     let taken = harness
@@ -74,7 +74,7 @@ fn orphaned(failover_timeout: f64) -> (Harness, AgentSessionId) {
         .copied();
     assert_eq!(taken, Some(1.0));
     harness.pass(1_000);
-    assert_eq!(harness.logged("does not subscribe within 10mins"), 1);
+    assert_eq!(harness.logged("unless it subscribes within 10mins"), 1);
     (harness, agent)
 }
 
@@ -150,7 +150,7 @@ fn a_task_of_a_known_framework_is_taken_up_and_told() {
     let status = &harness.statuses(scheduler.session)[0];
     assert_eq!(status.state(), TaskState::TaskRunning);
     assert_eq!(status.reason(), Reason::AgentReregistered);
-    assert_eq!(harness.logged("tasks that the log did not have"), 1);
+    assert_eq!(harness.logged("tasks that are not in the log"), 1);
     harness.pass(60 * MINUTE);
     assert_eq!(kills(&harness, agent), 0);
     assert!(

@@ -139,6 +139,6 @@ pub(crate) async fn note_member(master: &Master, text: String) {
         .audit
         .push(requester.record(None, Kind::Member, &text));
     if let Err(error) = master.store.propose(encode(&master.store, entry)).await {
-        tracing::warn!(%error, ?requester, "done, but perhaps not in the audit trail: {text}");
+        tracing::warn!(%error, ?requester, change = %text, "audit record may have been lost");
     }
 }

@@ -89,7 +89,7 @@ impl Agents {
             Err(mpsc::error::TrySendError::Full(_)) => {
                 tracing::warn!(
                     agent = %stream.hello.agent_id, hostname = %stream.hello.hostname,
-                    "agent does not read its orders: its stream is cut off"
+                    "agent is not reading its orders; closing its stream"
                 );
                 false
             }

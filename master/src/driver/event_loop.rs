@@ -293,14 +293,14 @@ impl Driver {
             Command::AgentClosed(session) => self.agent_closed(session),
             Command::Probe(answer) => {
                 if answer.send(()).is_err() {
-                    tracing::debug!("nobody waits for the probe any more");
+                    tracing::debug!("health probe was cancelled before its reply");
                 }
             }
             Command::ClusterView(answer) => {
                 let registry = self.published.registry();
                 let view = self.leader.cluster_view(&registry, clock::now());
                 if answer.send(view.map(Box::new)).is_err() {
-                    tracing::debug!("the client left before its answer");
+                    tracing::debug!("client disconnected before the response");
                 }
             }
             Command::Subscribe { answer, .. }
@@ -310,7 +310,7 @@ impl Driver {
             {
                 let reply = Reply::Unavailable(NO_LEADER.to_owned());
                 if answer.send(super::Answer::Reply(reply)).is_err() {
-                    tracing::debug!("the client left before its answer");
+                    tracing::debug!("client disconnected before the response");
                 }
             }
             Command::Subscribe {
@@ -451,7 +451,7 @@ impl Driver {
     }
 
     fn deposed(&mut self) {
-        tracing::warn!(term = self.term, "this member does not lead any more");
+        tracing::warn!(term = self.term, "this member is no longer the leader");
         self.step(Input::Deposed);
         for effect in std::mem::take(&mut self.effects) {
             self.carry_out(effect);
@@ -574,7 +574,7 @@ impl Driver {
                 tracing::warn!(
                     ?session,
                     buffered_events = self.settings.scheduler_event_buffer,
-                    "a scheduler does not read its events: its stream is cut off"
+                    "a scheduler does not read its events; closing its stream"
                 );
                 self.take_closed(session);
             }
@@ -601,8 +601,8 @@ fn warn_of_newer_epoch(hello: &session::Hello, epoch: u64) {
         tracing::error!(
             agent = %hello.agent_id, hostname = %hello.hostname,
             theirs = hello.highest_epoch, mine = epoch,
-            "an agent obeys a newer epoch of this cluster: it was recovered without this member, \
-             which has to be stopped; no agent takes orders from it"
+            "agent has seen a newer epoch: the cluster was recovered without this member, and \
+             agents reject its orders; stop this member"
         );
     }
 }

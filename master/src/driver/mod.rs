@@ -204,7 +204,7 @@ impl DriverHandle {
             .await
             .is_err()
         {
-            tracing::debug!(?session, "agent stream ended after the driver");
+            tracing::debug!(?session, "agent stream closed after the driver stopped");
         }
     }
 

@@ -81,7 +81,7 @@ impl Proposer {
     pub fn flush(&mut self) {
         let jobs = std::mem::take(&mut self.of_this_turn);
         if !jobs.is_empty() && self.jobs.send(jobs).is_err() {
-            tracing::debug!("the proposer has ended");
+            tracing::debug!("the proposer has stopped");
         }
     }
 }
@@ -138,7 +138,7 @@ async fn propose(
             outcome: proposed.outcome,
         }),
         Err(ProposeError::Unknown { reason }) => {
-            tracing::warn!(?proposal, %reason, "the outcome of a proposal is unknown");
+            tracing::warn!(?proposal, %reason, "proposal outcome is unknown");
             Err(ProposalFailure::Unknown)
         }
         Err(
@@ -147,7 +147,7 @@ async fn propose(
             | ProposeError::TooLarge { .. }
             | ProposeError::Stopped),
         ) => {
-            tracing::info!(?proposal, %error, "a proposal was refused");
+            tracing::info!(?proposal, %error, "proposal rejected");
             Err(ProposalFailure::NotCommitted)
         }
     };

@@ -122,7 +122,11 @@ impl Sessions {
     /// a stream, its guard reports the session as closed.
     pub fn reply(&mut self, request: RequestId, reply: Reply) {
         let Some(Waiting { answer, stream }) = self.waiting.remove(&request) else {
-            tracing::warn!(?request, ?reply, "answer to a request that does not wait");
+            tracing::warn!(
+                ?request,
+                ?reply,
+                "dropping reply to a request that is not pending"
+            );
             return;
         };
         let ours = match (reply.session(), stream) {
@@ -135,7 +139,7 @@ impl Sessions {
             _ => Answer::Reply(reply),
         };
         if answer.send(ours).is_err() {
-            tracing::debug!(?request, "the client left before its answer");
+            tracing::debug!(?request, "client disconnected before the response");
         }
     }
 
@@ -161,7 +165,7 @@ impl Sessions {
         self.open.clear();
         for (_, waiting) in std::mem::take(&mut self.waiting) {
             if waiting.answer.send(Answer::Reply(reply.clone())).is_err() {
-                tracing::debug!("a client left before the end of the leadership");
+                tracing::debug!("client disconnected before leadership was lost");
             }
         }
     }

@@ -10,11 +10,11 @@ use crate::reads::{RoleUse, Snapshot};
 
 static DOMINANT_SHARE: Family = Family {
     name: "allocator_role_dominant_share",
-    help: "Largest share of a resource that a role holds, divided by its weight",
+    help: "Dominant resource share of a role, divided by its weight",
 };
 static OFFER_FILTERS: Family = Family {
     name: "allocator_role_offer_filters",
-    help: "Refusals of frameworks in a role that still hold",
+    help: "Number of active offer filters of the frameworks in a role",
 };
 
 /// Adds those of all roles that something is known of. Some resources do not count in shares.

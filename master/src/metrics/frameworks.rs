@@ -23,27 +23,27 @@ const ENCODED: &AsciiSet = &NON_ALPHANUMERIC
 
 static CALLS: Family = Family {
     name: "master_framework_calls",
-    help: "Calls of a framework, by type",
+    help: "Number of calls received from a framework, by type",
 };
 static EVENTS: Family = Family {
     name: "master_framework_events",
-    help: "Events that a framework was sent, by type",
+    help: "Number of events sent to a framework, by type",
 };
 static OPERATIONS: Family = Family {
     name: "master_framework_operations",
-    help: "Operations that a framework has asked for, by type",
+    help: "Number of offer operations requested by a framework, by type",
 };
 static OFFERS: Family = Family {
     name: "master_framework_offers",
-    help: "Offers that a framework was sent, and what became of them",
+    help: "Number of offers sent to a framework, by outcome",
 };
 static TASKS_ENDED: Family = Family {
     name: "master_framework_tasks_ended",
-    help: "Tasks of a framework that have ended, by their last state",
+    help: "Number of terminal tasks of a framework, by state",
 };
 static TASKS: Family = Family {
     name: "master_framework_tasks",
-    help: "Tasks of a framework that have not ended, by state",
+    help: "Number of active tasks of a framework, by state",
 };
 static SUBSCRIBED: Family = Family {
     name: "master_framework_subscribed",
@@ -51,7 +51,7 @@ static SUBSCRIBED: Family = Family {
 };
 static SUPPRESSED: Family = Family {
     name: "master_framework_role_suppressed",
-    help: "1 while a framework wants no offers in a role",
+    help: "1 while a framework has suppressed offers for a role",
 };
 
 /// Counts by what is counted and, below it, by the type of call, event or operation.

@@ -9,19 +9,19 @@ use crate::reads::{RoleUse, Snapshot};
 
 static GUARANTEE: Family = Family {
     name: "allocator_role_quota_guarantee",
-    help: "What a role is guaranteed of a resource",
+    help: "Quota guarantee of a role for a resource",
 };
 static LIMIT: Family = Family {
     name: "allocator_role_quota_limit",
-    help: "What a role may have of a resource at most",
+    help: "Quota limit of a role for a resource",
 };
 static BUSY: Family = Family {
     name: "allocator_role_quota_offered_or_allocated",
-    help: "What a role with a quota is offered or uses of a resource",
+    help: "Amount of a resource that is offered or allocated to a role with a quota",
 };
 static CONSUMED: Family = Family {
     name: "allocator_role_quota_consumed",
-    help: "What counts against the quota of a role: the same with what is reserved for it",
+    help: "Amount of a resource that counts against a role's quota, including reservations",
 };
 
 /// Adds those of all roles that have a quota.

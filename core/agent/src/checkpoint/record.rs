@@ -10,7 +10,7 @@ pub const FORMAT: u32 = 1;
 /// A record that cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    #[error("checkpoint of format {found}, this agent reads up to {FORMAT}")]
+    #[error("the checkpoint has format {found}, but this agent supports formats up to {FORMAT}")]
     Newer { found: u32 },
     #[error("damaged checkpoint: {0}")]
     Damaged(String),

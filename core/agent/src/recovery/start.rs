@@ -22,7 +22,7 @@ type Probes = BTreeMap<ContainerId, ContainerProbe>;
 impl Agent {
     pub(crate) fn start(&mut self, recovered: Recovered) {
         if self.phase != Phase::Starting {
-            self.warn("a second start is ignored");
+            self.warn("ignoring duplicate start input");
             return;
         }
         self.started_at = self.now;
@@ -86,7 +86,10 @@ impl Agent {
         if !stale && self.operations.is_empty() && !self.converted {
             return;
         }
-        self.warn("the identity is lost: starting as a new agent, without what the old one ran");
+        self.warn(
+            "the agent ID is missing from the checkpoints; starting as a new agent and \
+             discarding the previous agent's state",
+        );
         self.wipe();
         for probe in containers.iter().filter(|probe| probe.alive) {
             self.kill_container(&probe.container);

@@ -81,7 +81,7 @@ impl LeaderState {
         reason: String,
         shutdown: bool,
     ) {
-        cx.warn(format!("An agent may not attach: {reason}"));
+        cx.warn(format!("Refused agent registration: {reason}"));
         cx.to_agent(
             session,
             from_master::Message::Refused(Refused { reason, shutdown }),
@@ -290,7 +290,8 @@ impl LeaderState {
                     _ => (&[][..], &[][..]),
                 };
                 for (framework, task, rejection) in skipped {
-                    let text = format!("Task {task} of {framework} is not taken up: {rejection}");
+                    let text =
+                        format!("Cannot adopt task {task} of framework {framework}: {rejection}");
                     cx.warn(text);
                 }
                 cx.metrics.count(metrics::AGENT_REREGISTRATIONS);

@@ -364,23 +364,23 @@ impl Agents {
         let mut found = Vec::new();
         let recovered = |peer: &&Peer| peer.presence == Presence::Recovered;
         if self.peers.values().filter(recovered).count() != self.unconfirmed {
-            found.push("unconfirmed agents are miscounted".to_owned());
+            found.push("the count of unconfirmed agents is wrong".to_owned());
         }
         let links = self.links.iter();
         let assigned = links.filter_map(|(session, link)| Some((link.agent.clone()?, *session)));
         if assigned.collect::<BTreeSet<_>>() != self.assigned {
-            found.push("the streams of agents are not indexed as they are".to_owned());
+            found.push("the index of agent streams is inconsistent".to_owned());
         }
         for (agent, peer) in &self.peers {
             let attached = matches!(peer.presence, Presence::Attached(_));
             if attached != self.connected.contains_key(agent) {
-                found.push(format!("agent {agent} is not in the view as it is"));
+                found.push(format!("the view of agent {agent} is stale"));
             }
             if let Presence::Attached(session) = peer.presence
                 && self.attached_on(session) != Some(agent)
             {
                 found.push(format!(
-                    "agent {agent} is attached on a stream that is not its own"
+                    "agent {agent} is attached on another agent's stream"
                 ));
             }
         }
@@ -398,7 +398,7 @@ impl LeaderState {
     ) {
         if hello.highest_term > self.term {
             let text = format!(
-                "Agent {} at {} has obeyed term {}; this leader's is {}",
+                "Agent {} at {} has seen term {}, which is newer than this leader's term {}",
                 hello.agent_id, hello.hostname, hello.highest_term, self.term
             );
             cx.warn(text);
@@ -458,8 +458,9 @@ impl LeaderState {
         let agent = self.agents.attached_on(session).cloned();
         let name = agent.as_ref().map_or("?", |agent| agent.as_str());
         cx.warn(format!(
-            "Agent {name} refused a message of term {} (epoch {}): it has obeyed term {} (epoch \
-             {}). If this goes on, its cluster was recovered elsewhere: end one of the two",
+            "Agent {name} rejected a message of term {} (epoch {}) because it has seen term {} \
+             (epoch {}). If this persists, the cluster was recovered elsewhere: shut down one of \
+             the two clusters",
             fenced.order_term, fenced.order_epoch, fenced.highest_term, fenced.highest_epoch
         ));
         if let Some(agent) = agent.filter(|_| fenced.order_term == self.term) {

@@ -53,7 +53,7 @@ impl LeaderState {
             .map(|task| format!("{} of {}", task.id, task.framework_id))
             .collect();
         cx.warn(format!(
-            "Agent {agent} runs tasks that the log did not have ({}): {}{}",
+            "Agent {agent} reported tasks that are not in the log ({}): {}{}",
             taken.len(),
             names.join(", "),
             if taken.len() > NAMED { ", ..." } else { "" }
@@ -90,8 +90,8 @@ impl LeaderState {
         }
         let timeout = failover_timeout(framework).max(cx.config.orphan_grace);
         cx.warn(format!(
-            "Framework {id} ({}) is known from its agents only: its {} tasks are killed if it \
-             does not subscribe within {}",
+            "Framework {id} ({}) is known only from agent reports; its {} tasks will be killed \
+             unless it subscribes within {}",
             framework.info.name,
             framework.tasks.size(),
             format_duration(timeout)

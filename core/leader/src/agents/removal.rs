@@ -86,7 +86,7 @@ impl LeaderState {
         if self.agents.peer(agent).is_some_and(|peer| peer.removing) {
             return;
         }
-        cx.info(format!("Agent {agent} is removed: {reason}"));
+        cx.info(format!("Removing agent {agent}: {reason}"));
         self.propose_agent_removal(cx, agent, reason, None);
     }
 
@@ -133,7 +133,7 @@ impl LeaderState {
             Verdict::Unknown if has_left(cx, pending) => self.agent_was_removed(cx, pending),
             Verdict::Rejected(rejection) => {
                 let agent = &pending.agent;
-                cx.warn(format!("Agent {agent} did not leave: {rejection}"));
+                cx.warn(format!("Cannot remove agent {agent}: {rejection}"));
                 self.stays(cx, pending);
             }
             Verdict::NotCommitted | Verdict::Unknown => {

@@ -94,7 +94,7 @@ impl LeaderState {
             self.removal_limit.queued.remove(&agent);
             let peer = self.agents.peer(&agent);
             if !peer.is_some_and(|peer| is_still_due(cx.config, peer)) {
-                cx.info(format!("Agent {agent} has come back in time"));
+                cx.info(format!("Agent {agent} reregistered before its removal"));
                 cx.metrics.count(metrics::UNREACHABLE_CANCELED);
                 continue;
             }
@@ -139,11 +139,11 @@ impl LeaderState {
         match (many, self.removal_limit.alarm) {
             (true, None) => cx.warn(format!(
                 "ALARM: {missing} of {all} agents are missing, {recovered} of them since the \
-                 election: none is marked unreachable until some are back or marked gone"
+                 election; no agent will be marked unreachable until some return or are marked gone"
             )),
             (false, Some(_)) => {
                 cx.info(format!(
-                    "{missing} of {all} agents are missing: no alarm any more"
+                    "Mass agent loss alarm cleared: {missing} of {all} agents are missing"
                 ));
             }
             (true, Some(_)) | (false, None) => {}

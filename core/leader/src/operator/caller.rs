@@ -53,7 +53,8 @@ impl LeaderState {
     ) -> Option<Reply> {
         let key = caller.key.as_deref()?;
         if self.proposals.has_operator_key(key) {
-            let text = "The same call is being carried out, ask again".to_owned();
+            let text =
+                "A call with the same idempotency key is in progress; retry later".to_owned();
             return Some(Reply::Unavailable(text));
         }
         let remembered = cx.registry.remembered(key)?;

@@ -81,7 +81,7 @@ impl LeaderState {
             return cx.reply(caller.request, Reply::BadRequest(text));
         }
         if self.agents.peer(id).is_some_and(|peer| peer.removing) {
-            let text = format!("Agent {id} is about to leave the cluster");
+            let text = format!("Agent {id} is being removed from the cluster");
             return cx.reply(caller.request, Reply::Conflict(text));
         }
         let command = Command::DrainAgent(DrainAgent {

@@ -26,7 +26,7 @@ impl LeaderState {
             return cx.reply(caller.request, Reply::NotFound(text));
         }
         if self.agents.peer(id).is_some_and(|peer| peer.removing) {
-            let text = format!("Agent {id} is about to leave the cluster");
+            let text = format!("Agent {id} is being removed from the cluster");
             return cx.reply(caller.request, Reply::Unavailable(text));
         }
         self.propose_agent_removal(cx, id, RemovalReason::MarkedGone, Some(caller));

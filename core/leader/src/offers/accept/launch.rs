@@ -533,7 +533,7 @@ impl OfferHandler<'_> {
             executor: None,
             state: state_for(framework.capabilities, TaskState::TaskDropped),
             reason: Reason::InvalidOffers,
-            message: "The registry did not take the launch".to_owned(),
+            message: "The registry could not commit the launch".to_owned(),
         };
         Some(status.at(cx.now))
     }

@@ -112,7 +112,7 @@ fn told_again(
             return Some(rejection(cx.now, task, state, invalid, text));
         }
         // What is neither there nor refused by the log was refused on its way to it.
-        let text = "Task was refused by a former leader";
+        let text = "Task was rejected by a previous leader";
         let state = TaskState::TaskError;
         (!is_known(cx.registry, framework, &id))
             .then(|| rejection(cx.now, task, state, invalid, text))

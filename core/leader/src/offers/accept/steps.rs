@@ -202,7 +202,7 @@ impl OfferHandler<'_> {
             }
             Verdict::Rejected(rejection) => {
                 cx.info(format!(
-                    "Operation {} of framework {framework} is dropped: {rejection}",
+                    "Dropping operation {} of framework {framework}: {rejection}",
                     kind.as_str_name()
                 ));
                 let kind = kind.as_str_name();
