@@ -1,5 +1,5 @@
-//! Scheduler calls: the checks that all of them share, then one file per call (Mesos:
-//! Master::Http::scheduler in src/master/http.cpp).
+//! Applies the checks common to all scheduler calls, and dispatches each call to its handler
+//! (Mesos: Master::Http::scheduler in src/master/http.cpp).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,11 +25,11 @@ pub(crate) struct Admitted<'a> {
     pub principal: String,
     /// Set if the call may be sent more than once.
     pub key: Option<CallKey>,
-    /// Offers of former leaders, in the words of a gateway.
+    /// Offers from previous leaders, as reported by a gateway.
     pub former_offers: &'a [Offer],
-    /// Operations that the framework may not ask for, and why.
+    /// The operations that the framework is not authorized to request, with the reasons.
     pub denied_operations: &'a BTreeMap<usize, String>,
-    /// Tasks that it may not run, and why.
+    /// The tasks that the framework is not authorized to run, with the reasons.
     pub denied_tasks: &'a BTreeMap<TaskId, String>,
 }
 
@@ -87,8 +87,8 @@ impl LeaderState {
         self.dispatch(cx, &admitted, kind, call);
     }
 
-    /// A call that a gateway sent to another leadership came late, or this one has ended
-    /// without knowing it.
+    /// Rejects a call that a gateway addressed to another term. Either the call was delayed, or
+    /// this leader was deposed and does not know it yet.
     pub(crate) fn fence(&self, cx: &mut StepContext<'_>, caller: &Caller) -> Result<(), Reply> {
         if caller.term.is_none_or(|term| term == self.term) {
             return Ok(());
@@ -98,7 +98,7 @@ impl LeaderState {
         Err(Reply::Unavailable(text))
     }
 
-    /// Whether the call comes from the scheduler that has the framework's stream.
+    /// Checks that the call comes from the scheduler that owns the framework's stream.
     fn check_stream(&self, framework: &Framework, caller: &Caller) -> Result<(), Reply> {
         let Some(session) = self.sessions.of(&framework.id) else {
             return Err(Reply::Forbidden("Framework is not subscribed".to_owned()));
@@ -124,7 +124,7 @@ impl LeaderState {
         kind: Type,
         call: scheduler::Call,
     ) {
-        // Validation has seen that the field of each type is present.
+        // Validation has ensured that the field for each call type is present.
         match kind {
             Type::Teardown => self.teardown(cx, admitted),
             Type::Accept => {
@@ -205,8 +205,8 @@ pub(crate) fn principal_mismatch(authenticated: &str, registered: &str) -> Strin
     )
 }
 
-/// The named roles if the framework has all of them; without names all that it has. Mesos
-/// ignores the whole call otherwise.
+/// Returns the named roles, or all of the framework's roles if none are named. Returns `None` if
+/// the framework lacks one of them, in which case Mesos ignores the whole call.
 pub(crate) fn named_roles(framework: &Framework, names: &[String]) -> Option<Vec<Role>> {
     if names.is_empty() {
         return Some(framework.roles.iter().cloned().collect());

@@ -7,80 +7,84 @@ pub use caprock_allocator::{Placement, Sorter};
 use caprock_model::role::ANY;
 use caprock_model::{DurationMs, Quantities, Role, Scalar, parse_duration};
 
-/// Everything that can be set.
+/// The leader's settings.
 #[derive(Debug, Clone)]
 pub struct Config {
-    /// Number of this member in the quorum; agents are told who leads.
+    /// The ID of this member, which is reported to agents.
     pub member_id: u64,
-    /// `--allocation-interval`: how often everything is offered again at the latest.
+    /// `--allocation-interval`: the maximum time between full allocation runs.
     pub allocation_interval: DurationMs,
-    /// The shortest time between two runs of the allocator, if events come in a row.
+    /// The minimum time between two allocation runs during a burst of events.
     pub batch_delay: DurationMs,
-    /// How long resources that a framework gave back, by DECLINE or unused in ACCEPT, wait.
+    /// The delay before resources returned by DECLINE, or left unused by ACCEPT, are offered again.
     pub return_delay: DurationMs,
-    /// How long what a task has freed waits for more, if its framework is not waiting for it.
+    /// How long resources freed by a task are held so that they can be combined with more, unless
+    /// the framework is waiting for them.
     pub gather_delay: DurationMs,
-    /// A larger cluster is allocated in slices of so many agents.
+    /// The maximum number of agents per run. Larger clusters are allocated in slices.
     pub agents_per_run: usize,
     /// `--min-allocatable-resources`: an offer contains at least one of these.
     pub min_allocatable_resources: Vec<Quantities>,
-    /// `--filter-gpu-resources`: agents with GPUs only for frameworks that say GPU_RESOURCES.
+    /// `--filter-gpu-resources`: offer agents with GPUs only to frameworks with GPU_RESOURCES.
     pub filter_gpu_resources: bool,
-    /// `--offer-timeout`: unanswered offers are rescinded after it.
+    /// `--offer-timeout`: unanswered offers are rescinded after this time.
     pub offer_timeout: Option<DurationMs>,
     /// `--agent-ping-timeout`: how long an answer to a ping may take.
     pub agent_ping_timeout: DurationMs,
-    /// `--max-agent-ping-timeouts`: after so many misses an agent is unreachable.
+    /// `--max-agent-ping-timeouts`: the number of missed pings after which an agent is unreachable.
     pub max_agent_ping_timeouts: u32,
-    /// `--agent-reregister-timeout`: how long an agent may stay away after an election
-    /// or a disconnection.
+    /// `--agent-reregister-timeout`: how long an agent has to reregister after an election or a
+    /// disconnection.
     pub agent_reregister_timeout: DurationMs,
-    /// `--reattach-rate`: how many agents a second are asked to attach; 0: all at once.
+    /// `--reattach-rate`: the number of agents per second that are asked to attach. 0 means no
+    /// limit.
     pub reattach_rate: u32,
-    /// How long the stream of an agent may be broken before the tasks of frameworks
-    /// without checkpoints are written off.
+    /// How long an agent may be disconnected before the tasks of non-checkpointing frameworks are
+    /// marked lost.
     pub agent_disconnect_grace: DurationMs,
-    /// How long frameworks have to come back after an election, whatever their
-    /// `failover_timeout` says: it was not they who went away.
+    /// The minimum time that frameworks have to resubscribe after an election, regardless of their
+    /// `failover_timeout`, because the failure was not theirs.
     pub election_grace: DurationMs,
-    /// How long the gateway of a framework has to come back when its connection broke,
-    /// whatever the framework's `failover_timeout` says: its scheduler may not have noticed.
+    /// The minimum time that a framework's gateway has to reconnect, regardless of the framework's
+    /// `failover_timeout`, because the scheduler may not have noticed the disconnection.
     pub gateway_grace: DurationMs,
-    /// When a refused proposal of the leader's own is made again.
+    /// The delay before the leader retries one of its own proposals that failed.
     pub retry_delay: DurationMs,
-    /// A launch that its agent does not know is ordered again up to this age, and
-    /// reconciled after it.
+    /// The maximum age at which a launch unknown to its agent is resent. Older launches are
+    /// reconciled instead.
     pub relaunch_limit: DurationMs,
-    /// `--orphan-task-grace`: how long tasks run on of a framework that only their agents know;
-    /// its own `failover_timeout` if that is longer.
+    /// `--orphan-task-grace`: how long tasks keep running if their framework is known only from
+    /// agent reports. The framework's `failover_timeout` applies if it is longer.
     pub orphan_grace: DurationMs,
-    /// `--roles`: frameworks may only have these.
+    /// `--roles`: the only roles that frameworks may use.
     pub roles: Option<BTreeSet<Role>>,
     /// `--root-submissions`: whether frameworks may run as root.
     pub root_submissions: bool,
-    /// `--agent-removal-rate-limit`: how fast agents are marked unreachable at most.
+    /// `--agent-removal-rate-limit`: the maximum rate at which agents are marked unreachable.
     pub agent_removal_rate_limit: Option<RateLimit>,
-    /// `--agent-mass-loss-percent`: none is marked unreachable while more are missing ...
+    /// `--agent-mass-loss-percent`: no agent is marked unreachable while a larger percentage is
+    /// missing.
     pub mass_loss_percent: usize,
-    /// ... and at least so many.
+    /// The minimum number of missing agents for `mass_loss_percent` to apply.
     pub mass_loss_minimum: usize,
-    /// `--recovery-agent-removal-limit`: nor while a larger share has not come back since the
-    /// election. Mesos' master exits then, which would help nobody here.
+    /// `--recovery-agent-removal-limit`: no agent is marked unreachable while a larger percentage
+    /// has not reregistered since the election. A Mesos master exits instead, which would not help
+    /// here.
     pub recovery_removal_limit_percent: usize,
     /// Interval of HEARTBEAT events; fixed in Mesos.
     pub heartbeat_interval: DurationMs,
-    /// `--role-sorter`: which role is offered resources first.
+    /// `--role-sorter`: the order in which roles receive offers.
     pub role_sorter: Sorter,
-    /// `--framework-sorter`: the same for the frameworks of a role.
+    /// `--framework-sorter`: the order in which the frameworks of a role receive offers.
     pub framework_sorter: Sorter,
     /// `--placement`: which agents are offered first.
     pub placement: Placement,
-    /// `--fair-sharing-excluded-resource-names`: what does not count in shares.
+    /// `--fair-sharing-excluded-resource-names`: the resources that do not count towards shares.
     pub excluded_from_shares: BTreeSet<String>,
 }
 
 impl Config {
-    /// Whether there may be something for this role.
+    /// Returns whether `--roles` allows this role.
     pub fn allows_role(&self, role: &str) -> bool {
         let listed = |roles: &BTreeSet<Role>| roles.contains(role);
         role == ANY || self.roles.as_ref().is_none_or(listed)
@@ -129,7 +133,7 @@ impl Default for Config {
     }
 }
 
-/// Reads `drf` or `random`, the values of `--role-sorter` and `--framework-sorter`.
+/// Parses `drf` or `random`, the values of `--role-sorter` and `--framework-sorter`.
 pub fn parse_sorter(text: &str) -> Result<Sorter, SorterError> {
     match text {
         "drf" => Ok(Sorter::Drf),
@@ -138,12 +142,12 @@ pub fn parse_sorter(text: &str) -> Result<Sorter, SorterError> {
     }
 }
 
-/// The name of a sorter that there is not.
+/// The error for an unknown sorter name.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("unknown sorter '{0}': expected 'drf' or 'random'")]
 pub struct SorterError(pub String);
 
-/// So many within such a time.
+/// A maximum number of events per period.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RateLimit {
     permits: u32,
@@ -151,7 +155,7 @@ pub struct RateLimit {
 }
 
 impl RateLimit {
-    /// The time between two of them.
+    /// Returns the minimum time between two events.
     pub fn interval(self) -> DurationMs {
         DurationMs(self.period.0 / i64::from(self.permits.max(1)))
     }
@@ -160,7 +164,7 @@ impl RateLimit {
 impl std::str::FromStr for RateLimit {
     type Err = String;
 
-    /// Reads `1/10mins`.
+    /// Parses a rate such as `1/10mins`.
     fn from_str(text: &str) -> Result<Self, String> {
         let error = || format!("invalid rate '{text}': expected N/DURATION, such as 1/10mins");
         let (permits, period) = text.split_once('/').ok_or_else(error)?;
@@ -173,13 +177,13 @@ impl std::str::FromStr for RateLimit {
     }
 }
 
-/// A value of `--min-allocatable-resources` that cannot be read.
+/// The error for an invalid value of `--min-allocatable-resources`.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("invalid resource quantities '{0}': expected a list such as cpus:0.01|mem:32")]
 pub struct MinAllocatableError(pub String);
 
-/// Reads `cpus:0.01;disk:1|mem:32`: alternatives separated by `|`, each a list of
-/// quantities. An empty text means that any offer is worth making.
+/// Parses `cpus:0.01;disk:1|mem:32`: alternatives separated by `|`, each a list of quantities. An
+/// empty string means that there is no minimum.
 pub fn parse_min_allocatable(text: &str) -> Result<Vec<Quantities>, MinAllocatableError> {
     if text.trim().is_empty() {
         return Ok(Vec::new());
@@ -201,7 +205,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sorters_and_roles() {
+    fn sorter_names_and_role_allowlist_are_validated() {
         assert_eq!(parse_sorter("random"), Ok(Sorter::Random));
         assert_eq!(parse_sorter("DRF"), Err(SorterError("DRF".to_owned())));
         let config = Config {
@@ -213,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn rates_are_read_as_intervals() {
+    fn rates_are_parsed_as_intervals() {
         let interval = |text: &str| text.parse().map(RateLimit::interval);
         assert_eq!(interval("1/10mins"), Ok(DurationMs(600_000)));
         assert_eq!(interval("2/1secs"), Ok(DurationMs(500)));
@@ -223,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn min_allocatable_is_read_as_alternatives_of_quantities() {
+    fn min_allocatable_is_parsed_as_alternative_quantities() {
         let parsed = parse_min_allocatable("cpus:0.01|mem:32").unwrap();
         assert_eq!(parsed, Config::default().min_allocatable_resources);
         assert_eq!(parse_min_allocatable("cpus:1;mem:64").unwrap().len(), 1);

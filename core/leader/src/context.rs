@@ -1,5 +1,5 @@
-//! The context of one step: the registry, the time and the settings, and where effects and counts
-//! go.
+//! The context of one step: the registry, the time, the settings, and the outputs for effects and
+//! metrics.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::effect::{Effect, Effects, LogLevel, Reply};
 use crate::input::{AgentSessionId, RequestId, SessionId, TimerKey};
 use crate::metrics::Counters;
 
-/// What every part of a step gets.
+/// The context passed to every handler during a step.
 pub(crate) struct StepContext<'a> {
     /// The applied state. It may be ahead of the `Applied` inputs.
     pub registry: &'a Registry,

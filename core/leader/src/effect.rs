@@ -1,4 +1,5 @@
-//! What the leader asks of the shell. Effects of one step are carried out in order.
+//! The effects that the leader asks the I/O shell to perform. The effects of a step are performed
+//! in order.
 
 use std::sync::Arc;
 
@@ -11,11 +12,11 @@ use crate::input::{AgentSessionId, ProposalId, RequestId, SessionId, TimerKey};
 /// The effects of one step.
 pub type Effects = Vec<Effect>;
 
-/// One effect. Messages have kilobytes, and are boxed so that not every effect has.
+/// One effect. Messages are several kilobytes in size, so they are boxed to keep this enum small.
 #[derive(Debug, Clone)]
 pub enum Effect {
-    /// Put this entry into the log; the answer comes back as [`crate::Input::Applied`].
-    /// Proposals are committed in the order in which they are made.
+    /// Append this entry to the log. The result arrives as [`crate::Input::Applied`]. Proposals are
+    /// committed in the order in which they are made.
     Propose {
         proposal: ProposalId,
         entry: Box<Entry>,
@@ -27,19 +28,19 @@ pub enum Effect {
         session: SessionId,
         event: Arc<scheduler::Event>,
     },
-    /// End a scheduler's stream after what was sent before.
+    /// Close a scheduler's stream after sending its queued events.
     Close(SessionId),
     /// Send a message to an agent; the shell adds the term.
     ToAgent {
         session: AgentSessionId,
         message: Box<session::from_master::Message>,
     },
-    /// End an agent's stream after what was sent before.
+    /// Close an agent's stream after sending its queued messages.
     CloseAgent(AgentSessionId),
     /// Step again with [`crate::Input::Timer`] at this time. A later wake of the
     /// same key does not replace an earlier one.
     Wake { at: Millis, key: TimerKey },
-    /// Something an operator wants to read in the log of the process.
+    /// Write a message to the process log.
     Log { level: LogLevel, text: String },
 }
 
@@ -50,27 +51,27 @@ pub enum LogLevel {
     Warn,
 }
 
-/// Why a framework may not subscribe. Schedulers read it in the ERROR event.
+/// The reason for rejecting a subscription. The scheduler receives it in the ERROR event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SubscribeError {
     /// The framework was removed.
     FrameworkRemoved,
-    /// Another scheduler has its stream.
+    /// Another scheduler has taken over the framework's stream.
     FailedOver,
-    /// Something in the call is wrong, or denied.
+    /// The call is invalid or unauthorized.
     Invalid,
 }
 
 /// The answer to a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reply {
-    /// 202 without body: taken, and durable where the call promises that.
+    /// 202 with no body: the call was accepted, and is durable if its type promises that.
     Accepted,
     /// 200 without body.
     Ok,
     /// 200 and the event stream of this session (answer to SUBSCRIBE only).
     Stream(SessionId),
-    /// The same, but the stream ends after an ERROR event.
+    /// 200 and an event stream that closes after an ERROR event.
     Refused(SessionId, SubscribeError),
     /// 400 with this text.
     BadRequest(String),
@@ -82,12 +83,12 @@ pub enum Reply {
     Conflict(String),
     /// 501.
     NotImplemented,
-    /// 503 with this text: not the leader, or the log does not take more now.
+    /// 503 with this text: this member is not the leader, or the log is overloaded.
     Unavailable(String),
 }
 
 impl Reply {
-    /// The stream that is opened with this answer.
+    /// Returns the stream that this reply opens.
     pub fn session(&self) -> Option<SessionId> {
         match self {
             Self::Stream(session) | Self::Refused(session, _) => Some(*session),

@@ -1,4 +1,4 @@
-//! The first step of a leadership: what it needs to know is restored from the registry.
+//! The first step of a term, which rebuilds the leader's in-memory state from the registry.
 
 use caprock_model::FrameworkId;
 use caprock_model::faults::{self, Fault};
@@ -34,9 +34,9 @@ impl LeaderState {
         cx.wake(cx.now + cx.config.agent_ping_timeout, TimerKey::PingAgents);
     }
 
-    /// The streams of the former leader are gone, so every framework counts as
-    /// disconnected from now on; it gets at least the grace of an election, even if its
-    /// `failover_timeout` is zero: it was not the framework that failed.
+    /// Treats every framework as disconnected, because the previous leader's streams are gone. Each
+    /// gets at least the election grace period, even if its `failover_timeout` is zero, because the
+    /// failure was not the framework's.
     fn recover_frameworks(&mut self, cx: &mut StepContext<'_>) {
         let registry = cx.registry;
         let grace = cx.config.election_grace;

@@ -1,4 +1,4 @@
-//! The events of a scheduler's stream.
+//! Constructors for the events on a scheduler's stream.
 
 use std::sync::Arc;
 
@@ -95,7 +95,7 @@ pub(crate) fn message(agent: &AgentId, executor: &ExecutorId, data: Bytes) -> Ar
     })
 }
 
-/// The agent is gone.
+/// Builds the FAILURE event for a lost agent.
 pub(crate) fn agent_failure(agent: &AgentId) -> Arc<Event> {
     let failure = event::Failure {
         agent_id: Some(agent.to_proto()),
@@ -107,7 +107,7 @@ pub(crate) fn agent_failure(agent: &AgentId) -> Arc<Event> {
     })
 }
 
-/// An executor ended, with its raw wait(2) word.
+/// Builds the FAILURE event for an exited executor, with its raw wait(2) status.
 pub(crate) fn executor_failure(
     agent: &AgentId,
     executor: &ExecutorId,

@@ -1,10 +1,10 @@
-//! Ids of what comes into the cluster under this leader. All begin with the id of the master,
-//! which is new for each leadership.
+//! Generates IDs for new frameworks, agents and offers. Each begins with the master ID, which is
+//! unique to the term.
 
 use caprock_model::{AgentId, FrameworkId, OfferId};
 use caprock_proto::mesos::v1::MasterInfo;
 
-/// Numbers frameworks, agents and offers.
+/// The counters for framework, agent and offer IDs.
 #[derive(Debug)]
 pub(crate) struct NewIds {
     master: String,
@@ -39,7 +39,7 @@ impl NewIds {
         OfferId::from(format!("{}-O{number}", self.master))
     }
 
-    /// Whether an offer has its id from here.
+    /// Returns whether this leader generated the offer ID.
     pub fn made_offer(&self, id: &str) -> bool {
         let number = id.strip_prefix(&self.master);
         number.is_some_and(|number| number.starts_with("-O"))

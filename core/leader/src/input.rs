@@ -1,4 +1,4 @@
-//! What the shell tells the leader: the complete list of things that can happen to it.
+//! The inputs that the I/O shell passes to the leader. Nothing else can affect it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use caprock_proto::caprock::{registry::Entry, session};
 use caprock_proto::mesos::v1::{MasterInfo, Offer, master, scheduler};
 use caprock_registry::{LogIndex, Outcome};
 
-/// Raft term of a leadership; every leadership has a new one.
+/// A Raft term. Every election starts a new one.
 pub type Term = u64;
 
 /// A request of one scheduler or operator that waits for a [`crate::Effect::Reply`].
@@ -24,11 +24,11 @@ pub struct SessionId(pub u64);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct AgentSessionId(pub u64);
 
-/// A command on its way through the log.
+/// Identifies a command that has been proposed to the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ProposalId(pub u64);
 
-/// What the leader asked to be woken for.
+/// The purpose of a timer that the leader requested.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TimerKey {
     /// Run the allocator on what changed.
@@ -41,46 +41,47 @@ pub enum TimerKey {
     FrameworkDeadline(String),
     /// An offer's `--offer-timeout`.
     OfferExpiry(String),
-    /// The next agents are told who leads.
+    /// Announce this leader to the next batch of agents.
     GiveTurns,
     /// Ping the attached agents and count the misses.
     PingAgents,
-    /// The next slice of these pings leaves.
+    /// Send the next batch of pings.
     SendPings,
-    /// An agent that has not attached since the election or since it disconnected.
+    /// The deadline for an agent to attach after an election or a disconnection.
     AgentDeadline(String),
-    /// The removal rate limit lets the next missing agent go.
+    /// Mark the next missing agent unreachable, as the removal rate limit allows.
     GiveUpAgent,
-    /// Try again to write status updates that the log refused.
+    /// Retry the status updates that failed to commit.
     FlushUpdates,
-    /// Filters that run out.
+    /// Remove expired filters.
     ExpireFilters,
 }
 
-/// Who sends a scheduler call, as the HTTP shell knows it.
+/// The sender of a scheduler call, as determined by the HTTP layer.
 #[derive(Debug, Clone, Default)]
 pub struct Caller {
     /// Authenticated principal, if authentication is on.
     pub principal: Option<String>,
     /// The `Mesos-Stream-Id` header of the request.
     pub stream_id: Option<String>,
-    /// The leadership that the call is meant for; none: whichever.
+    /// The term that the call is addressed to. `None` accepts any term.
     pub term: Option<Term>,
-    /// The same for every attempt to get one call through; chosen by its sender.
+    /// A key chosen by the sender that is the same for all retries of one call.
     pub idempotency_key: Option<String>,
-    /// A gateway sends this for the scheduler.
+    /// Whether a gateway sent the call on behalf of the scheduler.
     pub through_gateway: bool,
-    /// A SUBSCRIBE of a gateway that goes on with a stream: it ends no other.
+    /// Whether this is a gateway's SUBSCRIBE that resumes a stream. It never displaces another
+    /// stream.
     pub resumes: bool,
     /// For a SUBSCRIBE that asks for missed events: what the scheduler believes.
     pub view: Option<Arc<SchedulerView>>,
     /// Offers of former leaders that the call names, as a gateway has seen them.
     pub former_offers: Vec<Offer>,
-    /// Why the access control lists deny a SUBSCRIBE.
+    /// The reason why the ACLs deny a SUBSCRIBE.
     pub denied_subscription: Option<String>,
-    /// Operations of an ACCEPT that the framework may not ask for, and why, by their place.
+    /// The unauthorized operations of an ACCEPT, by index, with the reasons.
     pub denied_operations: BTreeMap<usize, String>,
-    /// Tasks of an ACCEPT that the framework may not run, and why.
+    /// The unauthorized tasks of an ACCEPT, with the reasons.
     pub denied_tasks: BTreeMap<TaskId, String>,
 }
 
@@ -91,13 +92,14 @@ pub struct Caller {
 )]
 #[derive(Debug)]
 pub enum Input {
-    /// This member leads `term` and has applied everything before it.
+    /// This member is the leader of `term` and has applied all earlier entries.
     Elected {
         term: Term,
-        /// Fresh for this leadership: id (random), address, hostname, version.
+        /// The master's details for this term: a new random ID, and its address, hostname and
+        /// version.
         master: MasterInfo,
     },
-    /// This member does not lead any more (or cannot prove it): all sessions end.
+    /// This member is no longer the leader, or cannot prove that it is. All sessions are closed.
     Deposed,
     /// A SUBSCRIBE call. The shell has chosen the session and its stream id, and
     /// answers 200 with the stream only when told so by [`crate::Reply::Stream`].
@@ -116,14 +118,14 @@ pub enum Input {
         caller: Caller,
         call: scheduler::Call,
     },
-    /// The scheduler closed its stream, or was cut off.
+    /// The scheduler closed its stream or was disconnected.
     SessionClosed(SessionId),
-    /// A call of the operator API that changes something. The shell has checked that the
-    /// part that its type needs is there, and that the principal may.
+    /// An operator API call that modifies state. The shell has checked that the field for its type
+    /// is present and that the principal is authorized.
     Operator {
         request: RequestId,
         principal: Option<String>,
-        /// The same for every attempt to get one call through; chosen by its sender.
+        /// A key chosen by the sender that is the same for all retries of one call.
         idempotency_key: Option<String>,
         call: Box<master::Call>,
     },
@@ -132,14 +134,14 @@ pub enum Input {
         session: AgentSessionId,
         hello: session::Hello,
     },
-    /// A message on such a stream.
+    /// A message arrived on an agent's stream.
     AgentMessage {
         session: AgentSessionId,
         message: session::from_agent::Message,
     },
-    /// The stream ended.
+    /// An agent's stream closed.
     AgentDisconnected(AgentSessionId),
-    /// A proposal ended.
+    /// A proposal was applied or failed.
     Applied {
         proposal: ProposalId,
         result: Result<Applied, ProposalFailure>,
@@ -158,13 +160,14 @@ pub struct Applied {
 /// A proposal that this leader does not know to be applied.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ProposalFailure {
-    /// Certainly not in the log: too many proposals at once, or not the leader.
+    /// The proposal is definitely not in the log: too many are in flight, or this member is not the
+    /// leader.
     NotCommitted,
-    /// It may or may not become applied (leadership lost, deadline passed).
+    /// The proposal may or may not be applied, because leadership was lost or its deadline passed.
     Unknown,
 }
 
-/// A command for the log as the leader makes it.
+/// A log entry as proposed by the leader.
 pub type ProposedEntry = Entry;
 
 /// Wall-clock time that the shell stamps on each step.

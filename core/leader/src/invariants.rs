@@ -1,25 +1,25 @@
-//! What must always hold; checked by tests after every step.
+//! The leader's invariants, which tests check after every step.
 
 use caprock_registry::Registry;
 
 use crate::state::LeaderState;
 
 impl LeaderState {
-    /// Everything that contradicts itself or the registry.
+    /// Returns all inconsistencies within the leader's state or between it and the registry.
     pub(crate) fn check_invariants(&self, registry: &Registry) -> Result<(), Vec<String>> {
         let mut found = self.sessions.contradictions();
         found.extend(self.offers.contradictions());
         found.extend(self.agents.contradictions());
         found.extend(self.check_offers());
         found.extend(self.check_resources(registry));
-        // It takes as long as all the rest: now and then is enough where steps are many.
+        // This check costs as much as all the others together, so it runs only occasionally.
         if registry.applied().is_multiple_of(16) {
             found.extend(self.check_allocator(registry));
         }
         if found.is_empty() { Ok(()) } else { Err(found) }
     }
 
-    /// Offers are only made to connected frameworks, of agents that take orders.
+    /// Checks that offers exist only for connected frameworks and attached agents.
     fn check_offers(&self) -> Vec<String> {
         let mut found = Vec::new();
         for (id, offer) in self.offers.iter() {
@@ -39,15 +39,15 @@ impl LeaderState {
         found
     }
 
-    /// Nothing is offered twice, or while it is in use.
+    /// Checks that no resource is offered twice or while it is in use.
     fn check_resources(&self, registry: &Registry) -> Vec<String> {
         let mut found = Vec::new();
         for agent in registry.agents() {
-            // What an agent reports may be more than it has; then nothing is left.
+            // An agent may report more usage than its total, in which case nothing is left.
             let used = agent.used.unallocated();
             let mut left = &agent.total - &used;
             for offered in self.offers.offered_of(&agent.id) {
-                // A shared volume is there for everybody, until it is destroyed.
+                // A shared volume can be offered to several frameworks until it is destroyed.
                 let offered = offered.unallocated().non_shared();
                 if !left.contains(&offered) {
                     found.push(format!(

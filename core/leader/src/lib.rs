@@ -1,6 +1,7 @@
-//! What a leader decides: scheduler calls and agent messages in, log proposals, events and
-//! orders out. It is synchronous and deterministic, owns no socket, disk or clock, and
-//! never writes the registry: it proposes, and goes on when the proposal is applied.
+//! The leader's state machine. It consumes scheduler calls and agent messages, and produces log
+//! proposals, events and orders. It is synchronous and deterministic, and has no socket, disk or
+//! clock. It never writes to the registry: it proposes an entry and continues once the entry is
+//! applied.
 //!
 //! ```text
 //!   Subscribe, Call ──►┌──────────────────────────────┐──► Propose ──► the log ─┐
@@ -11,23 +12,23 @@
 //!      └──────────────── the registry ◄──────── applied on every member ◄───────┘
 //! ```
 //!
-//! Reading order: [`Input`] and [`Effect`] are the contract with the shell. `state` is what a
-//! leader knows beyond the registry, `context` what every part of a step gets, `proposals` leads
-//! from `Applied` back to what a proposal was for. Then one folder for each noun:
+//! Reading order: [`Input`] and [`Effect`] are the interface to the I/O shell. `state` holds the
+//! leader's in-memory state, `context` is passed to every handler, and `proposals` routes each
+//! `Applied` input to its continuation. The rest is organised by subject:
 //!
-//! | Folder | What happens there |
+//! | Module | Responsibility |
 //! |---|---|
-//! | `agents` | connect, attach (register in Mesos), are drained, marked unreachable, removed |
-//! | `frameworks` | subscribe, lose their stream, are updated, suppressed and removed |
-//! | `offers` | are made, declined, rescinded, and accepted (`offers/accept`) |
-//! | `tasks` | are killed, reconciled, acknowledged; status updates; executors |
-//! | `operations` | reservations and volumes: orders to agents, status, reconciliation |
-//! | `allocate` | when the allocator runs, what it sees, what counts against quota |
-//! | `operator` | the calls of the operator API: one file per family |
+//! | `agents` | attaching (Mesos: registration), draining, liveness and removal of agents |
+//! | `frameworks` | subscription, disconnection, update, suppression and removal of frameworks |
+//! | `offers` | making, declining, rescinding and accepting (`offers/accept`) offers |
+//! | `tasks` | kills, reconciliation, status updates, acknowledgements and executors |
+//! | `operations` | reservations and volumes: orders to agents, status and reconciliation |
+//! | `allocate` | scheduling of allocation runs, the allocator's view and quota accounting |
+//! | `operator` | the operator API calls that modify state |
 //!
-//! `call` checks a scheduler call and names the function that carries it out. Modules that need
-//! only part of the state have a handler, such as `TaskHandler`, that borrows just those fields.
-//! Orders to agents leave through `orders`.
+//! `call` validates a scheduler call and dispatches it. Modules that need only part of the state
+//! have a handler, such as `TaskHandler`, that borrows just those fields. All orders to agents are
+//! sent through `orders`.
 
 mod agents;
 mod allocate;
@@ -77,17 +78,17 @@ use metrics::Counters;
 use operator::caller::OperatorCaller;
 use state::LeaderState;
 
-/// Decides for the cluster when this member leads; idle until then.
+/// Makes the cluster's decisions while this member is the leader, and is idle otherwise.
 #[derive(Debug)]
 pub struct Leader {
     config: Config,
-    /// Counts since the election.
+    /// The counters since the election.
     metrics: Counters,
     state: Option<Box<LeaderState>>,
 }
 
 impl Leader {
-    /// A member that does not lead.
+    /// Creates the state machine for a member that is not yet the leader.
     pub fn new(config: Config) -> Self {
         Self {
             config,
@@ -96,19 +97,19 @@ impl Leader {
         }
     }
 
-    /// Whether this member leads, as far as it knows.
+    /// Returns whether this member believes that it is the leader.
     pub fn leads(&self) -> bool {
         self.state.is_some()
     }
 
-    /// Takes one input and adds what has to be done to `out`, in order.
+    /// Processes one input and appends the resulting effects to `out`, in order.
     pub fn step(&mut self, registry: &Registry, now: Millis, input: Input, out: &mut Effects) {
         self.take(registry, now, input, out);
         self.flush(registry, now, out);
     }
 
-    /// The first half of a step. Status updates that are taken in a row before one
-    /// [`flush`](Self::flush) share an entry of the log.
+    /// Performs the first half of a step. Consecutive status updates taken before one
+    /// [`flush`](Self::flush) share a log entry.
     pub fn take(&mut self, registry: &Registry, now: Millis, input: Input, out: &mut Effects) {
         let (leadership, mut cx) = self.begin(registry, now, out);
         match input {
@@ -127,7 +128,7 @@ impl Leader {
         }
     }
 
-    /// Proposes the status updates that wait.
+    /// Proposes the queued status updates.
     pub fn flush(&mut self, registry: &Registry, now: Millis, out: &mut Effects) {
         let (leadership, mut cx) = self.begin(registry, now, out);
         if let Some(state) = leadership {
@@ -151,7 +152,7 @@ impl Leader {
         (&mut self.state, cx)
     }
 
-    /// The soft state for readers.
+    /// Returns a view of the in-memory state for readers.
     pub fn view(&self) -> LeaderView {
         self.state
             .as_ref()
@@ -159,20 +160,20 @@ impl Leader {
             .unwrap_or_default()
     }
 
-    /// How long somebody had waited for the last run of the allocator; each is told once.
+    /// Returns how long the last allocation run was queued. Each value is returned only once.
     pub fn take_allocation_wait(&mut self) -> Option<DurationMs> {
         self.state.as_mut()?.allocation.take_wait()
     }
 
-    /// Whether the allocator, which is only told what changes, knows what is there: its next
-    /// cycle has to be that of an allocator that is told everything. For tests.
+    /// Checks that the incremental allocator's next cycle equals an allocation from scratch. Used
+    /// by tests.
     pub fn check_allocator(&self, registry: &Registry) -> Result<(), Vec<String>> {
         let found = self.state.as_ref();
         let found = found.map_or_else(Vec::new, |state| state.check_allocator(registry));
         if found.is_empty() { Ok(()) } else { Err(found) }
     }
 
-    /// Contradictions within the soft state, or between it and the registry. For tests.
+    /// Checks the in-memory state for internal consistency and against the registry. Used by tests.
     pub fn check_invariants(&self, registry: &Registry) -> Result<(), Vec<String>> {
         self.state
             .as_ref()
@@ -180,7 +181,7 @@ impl Leader {
     }
 }
 
-/// Ends a leadership, if there is one.
+/// Ends this member's term as leader, if it has one.
 fn abandon(state: &mut Option<Box<LeaderState>>, cx: &mut StepContext<'_>) {
     if let Some(mut state) = state.take() {
         state.abandon(cx);
@@ -189,7 +190,7 @@ fn abandon(state: &mut Option<Box<LeaderState>>, cx: &mut StepContext<'_>) {
 
 impl LeaderState {
     fn step(&mut self, cx: &mut StepContext<'_>, input: Input) {
-        // The end of an executor, say, must not overtake the updates that came before it.
+        // Inputs such as an executor's exit must not overtake earlier status updates.
         if !lets_updates_wait(&input) {
             self.task_handler().flush_updates(cx);
         }
@@ -263,8 +264,8 @@ fn lets_updates_wait(input: &Input) -> bool {
     }
 }
 
-/// What a member answers that does not lead. Answers to its old proposals and timers of a
-/// former leadership mean nothing.
+/// Handles an input while this member is not the leader. Proposal results and timers from a
+/// previous term are ignored.
 fn refuse(cx: &mut StepContext<'_>, input: &Input) {
     let unavailable = Reply::Unavailable("No leader elected".to_owned());
     match input {

@@ -1,22 +1,22 @@
-//! How old the entries of the log are. Their own times are those of whoever led then, whose clock
-//! may be hours away. So their age is counted here, as everything else is counted: what was there
-//! before the election is as old as the leadership.
+//! Tracks the age of log entries. An entry's timestamp comes from the leader that wrote it, whose
+//! clock may be off by hours. Ages are therefore measured locally, and entries from before the
+//! election are treated as written at the election.
 
 use std::collections::VecDeque;
 
 use caprock_model::{DurationMs, Millis};
 use caprock_registry::{LogIndex, Task};
 
-/// The beginning of a leadership.
+/// The start of this leader's term.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Election {
     pub at: Millis,
-    /// The last entry of former leaders.
+    /// The index of the last entry written by previous leaders.
     pub index: LogIndex,
 }
 
 impl Election {
-    /// When a task was launched, on this leader's clock.
+    /// Returns when a task was launched, by this leader's clock.
     pub fn launched_at(self, task: &Task) -> Millis {
         match task.launch_index > self.index {
             true => task.launched_at,
@@ -25,11 +25,11 @@ impl Election {
     }
 }
 
-/// Where the log ended at times of this leadership.
+/// Samples of the last log index over time during this term.
 #[derive(Debug, Default)]
 pub(crate) struct LogAge {
     election: Election,
-    /// Oldest first.
+    /// The samples, oldest first.
     ends: VecDeque<(Millis, LogIndex)>,
 }
 
@@ -45,7 +45,7 @@ impl LogAge {
         self.election
     }
 
-    /// Notes where the log ends now. Nobody asks for what is older than `most`.
+    /// Records the current end of the log. Ages greater than `most` are never queried.
     pub fn note(&mut self, now: Millis, end: LogIndex, most: DurationMs) {
         if self.ends.back().is_none_or(|(_, last)| *last < end) {
             self.ends.push_back((now, end));
@@ -55,7 +55,7 @@ impl LogAge {
         }
     }
 
-    /// The last entry that is certainly as old as this; 0 if there is none.
+    /// Returns the last index that is definitely at least `age` old, or 0 if there is none.
     pub fn older_than(&self, now: Millis, age: DurationMs) -> LogIndex {
         let old = self.ends.iter().take_while(|(at, _)| *at + age <= now);
         old.last().map_or(0, |(_, end)| *end)
@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn entries_are_as_old_as_the_leadership_at_most() {
+    fn entries_are_never_older_than_the_term() {
         let most = DurationMs(1_000);
         let mut ages = LogAge::since(Election {
             at: Millis(5_000),

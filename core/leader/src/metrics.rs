@@ -1,4 +1,4 @@
-//! Counters of what the leader did, by the names that Mesos' metrics have.
+//! The leader's counters, named after the corresponding Mesos metrics.
 
 use caprock_model::FrameworkId;
 use caprock_proto::mesos::v1::offer::operation::Type;
@@ -25,7 +25,7 @@ impl Counters {
         self.values.insert_mut(name, value);
     }
 
-    /// A task has ended, for a reason that somebody gave.
+    /// Counts a terminal task whose status includes a reason.
     pub fn count_reason(&mut self, status: &TaskStatus) {
         let reason = status.reason.map(task_status::Reason::try_from);
         let Some(Ok(reason)) = reason else { return };
@@ -38,16 +38,16 @@ impl Counters {
         self.task_ends.insert_mut(end, count);
     }
 
-    /// A task of this framework has ended.
+    /// Counts a terminal task of this framework.
     pub fn count_end_of(&mut self, framework: &FrameworkId, state: TaskState) {
         let end = (framework.clone(), state);
         let count = self.framework_task_ends.get(&end).copied().unwrap_or(0) + 1;
         self.framework_task_ends.insert_mut(end, count);
     }
 
-    /// Nobody asks any more how the tasks of this framework have ended.
+    /// Drops the task counters of a removed framework.
     pub fn forget_framework(&mut self, framework: &FrameworkId) {
-        // The state with the lowest number.
+        // This state has the lowest enum value.
         let first = (framework.clone(), TaskState::TaskStarting);
         let ends = self.framework_task_ends.range(first..);
         let own = ends
@@ -58,7 +58,7 @@ impl Counters {
         }
     }
 
-    /// An operation has come to its end.
+    /// Counts an operation that reached a terminal state.
     pub fn count_operation_end(&mut self, kind: Type, state: OperationState) {
         let count = self
             .operation_ends
@@ -90,11 +90,11 @@ pub(crate) const FRAMEWORKS_DISCONNECTED: &str = "caprock/framework_disconnectio
 pub(crate) const ALLOCATION_RUNS: &str = "allocator/mesos/allocation_runs";
 pub(crate) const OFFERS_MADE: &str = "caprock/offers_made";
 pub(crate) const OFFERS_RESCINDED: &str = "caprock/offers_rescinded";
-/// Calls of gateways that were meant for another term.
+/// Calls from gateways that were addressed to another term.
 pub(crate) const FENCED_CALLS: &str = "caprock/fenced_calls";
-/// Calls that had been sent before.
+/// Retries of calls that were already received.
 pub(crate) const REPEATED_CALLS: &str = "caprock/repeated_calls";
-/// Offers of former leaders that came with a call.
+/// Offers from previous leaders that were supplied with a call.
 pub(crate) const FORMER_OFFERS: &str = "caprock/vouched_offers";
 pub(crate) const PROPOSALS: &str = "caprock/proposals";
 pub(crate) const PROPOSALS_FAILED: &str = "caprock/proposals_failed";
@@ -107,14 +107,14 @@ pub(crate) const AGENT_REGISTRATIONS: &str = "master/slave_registrations";
 pub(crate) const AGENT_REREGISTRATIONS: &str = "master/slave_reregistrations";
 pub(crate) const ATTACHED_BY_DIGEST: &str = "caprock/agents_attached_by_digest";
 pub(crate) const ATTACHED_IN_FULL: &str = "caprock/agents_attached_in_full";
-/// Tasks that agents ran and the log did not have.
+/// Tasks that were adopted from agents because they were not in the log.
 pub(crate) const TASKS_TAKEN_UP: &str = "caprock/tasks_taken_up";
-/// Digests that were not the log's, so that a full report was asked for.
+/// Digests that did not match the log, so that a full report was requested.
 pub(crate) const DIGESTS_THAT_DIFFER: &str = "caprock/agent_digests_that_differ";
-/// Messages of this leader that agents refused, as they have obeyed a later one.
+/// Messages that agents rejected because they have seen a newer leader.
 pub(crate) const FENCED_ORDERS: &str = "caprock/fenced_orders";
 pub(crate) const AGENT_REMOVALS: &str = "master/slave_removals";
-/// Of those, agents that never came back to this leader after its election.
+/// Removals of agents that never reregistered with this leader.
 pub(crate) const RECOVERY_REMOVALS: &str = "master/recovery_slave_removals";
 pub(crate) const REMOVALS_UNHEALTHY: &str = "master/slave_removals/reason_unhealthy";
 pub(crate) const REMOVALS_UNREGISTERED: &str = "master/slave_removals/reason_unregistered";

@@ -1,4 +1,4 @@
-//! Commands on their way through the log, and what happens when they are applied.
+//! Tracks proposed commands and runs their continuations when they are applied.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +30,7 @@ use crate::tasks::executors::PendingExit;
 use crate::tasks::kill::PendingKill;
 use crate::tasks::updates::Batch;
 
-/// What a proposal was for: one variant per kind of continuation.
+/// The purpose of a proposal, with one variant for each kind of continuation.
 #[derive(Debug)]
 pub(crate) enum Pending {
     Subscribe(Box<PendingSubscription>),
@@ -45,7 +45,8 @@ pub(crate) enum Pending {
     RecordOperation(PendingOperationStatus),
     AcknowledgeOperation(PendingOperationStatus),
     Kill(PendingKill),
-    /// A terminal update; the agent may forget it once the log has.
+    /// The acknowledgement of a terminal update. The agent may discard the update once this is
+    /// committed.
     Acknowledge {
         request: RequestId,
         agent: AgentId,
@@ -76,13 +77,13 @@ pub(crate) enum Pending {
     Maintenance {
         request: RequestId,
     },
-    /// An empty entry behind proposals of unknown fate: when it is applied, they were
-    /// applied before it or never will be.
+    /// An empty entry proposed after proposals with an unknown outcome. Once it is applied, they
+    /// either have been applied or never will be.
     Barrier,
 }
 
 impl Pending {
-    /// The request that waits for this proposal alone.
+    /// Returns the request that is waiting for only this proposal.
     fn request(&self) -> Option<RequestId> {
         match self {
             Self::Subscribe(pending) => Some(pending.request),
@@ -113,16 +114,16 @@ impl Pending {
     }
 }
 
-/// How a proposal ended, as continuations see it.
+/// The result of a proposal, as passed to its continuation.
 #[derive(Debug)]
 pub(crate) enum Verdict {
-    /// In the log, and carried out; the outcome may tell more.
+    /// The entry was committed and applied. The outcome may contain details.
     Applied(Outcome),
-    /// In the log, but nothing was changed.
+    /// The entry was committed but changed nothing.
     Rejected(Rejection),
-    /// Certainly not in the log.
+    /// The entry is definitely not in the log.
     NotCommitted,
-    /// Perhaps in the log, perhaps later.
+    /// The entry may be in the log now or later.
     Unknown,
 }
 
@@ -137,7 +138,7 @@ impl From<Result<Applied, ProposalFailure>> for Verdict {
 }
 
 impl Verdict {
-    /// How an entry, or a step of it, was applied.
+    /// Converts the outcome of an entry, or of one of its steps, into a verdict.
     pub fn of(outcome: Outcome) -> Self {
         match outcome {
             Outcome::Rejected(rejection) => Self::Rejected(rejection),
@@ -146,20 +147,20 @@ impl Verdict {
     }
 }
 
-/// The proposals of one leadership. Ids contain the term, so that an answer to a former
-/// leadership's proposal is recognised.
+/// The proposals of one term. IDs include the term, so results from a previous term can be
+/// recognised.
 #[derive(Debug)]
 pub(crate) struct Proposals {
     next: u64,
     pending: BTreeMap<ProposalId, Pending>,
-    /// Changes of unknown fate; their resources stay held until it is known.
+    /// Proposals with an unknown outcome. Their resources stay held until it is known.
     doubtful: BTreeMap<ProposalId, Doubt>,
-    /// The keys of operators' calls that are on their way.
+    /// The idempotency keys of in-flight operator calls.
     operator_keys: BTreeMap<ProposalId, String>,
     pub log_age: LogAge,
 }
 
-/// What a proposal of unknown fate was for.
+/// The purpose of a proposal with an unknown outcome.
 #[derive(Debug)]
 pub(crate) enum Doubt {
     Launch(Box<PendingLaunch>),
@@ -190,7 +191,7 @@ impl Proposals {
         }
     }
 
-    /// Whether an operator's call with this key is on its way.
+    /// Returns whether an operator call with this key is in flight.
     pub fn has_operator_key(&self, key: &str) -> bool {
         self.operator_keys.values().any(|known| known == key)
     }
@@ -199,7 +200,7 @@ impl Proposals {
         self.pending.values().filter_map(Pending::request)
     }
 
-    /// The launches that are on their way or of unknown fate, oldest first.
+    /// Iterates over the launches that are in flight or have an unknown outcome, oldest first.
     pub fn launches_mut(&mut self) -> impl Iterator<Item = (ProposalId, &mut PendingLaunch)> {
         let mut all: Vec<(ProposalId, &mut PendingLaunch)> = Vec::new();
         for (&id, pending) in &mut self.pending {
@@ -225,7 +226,7 @@ impl Proposals {
         self.doubtful.insert(proposal, doubt);
     }
 
-    /// Whether a part of this call is of unknown fate.
+    /// Returns whether any part of this call has an unknown outcome.
     pub fn doubts_about(&self, key: &CallKey) -> bool {
         let mut doubtful = self.doubtful.values();
         doubtful.any(|doubt| doubt.key() == Some(key))
@@ -235,13 +236,14 @@ impl Proposals {
         !self.doubtful.is_empty()
     }
 
-    /// One at a time: a launch that failed hands its executors over to one of the others.
+    /// Removes the oldest unresolved proposal before `proposal`. They are resolved one at a time,
+    /// because a failed launch passes its executors to a later one.
     fn pop_doubt_before(&mut self, proposal: ProposalId) -> Option<(ProposalId, Doubt)> {
         let oldest = self.doubtful.first_entry()?;
         (*oldest.key() < proposal).then(|| oldest.remove_entry())
     }
 
-    /// Puts a command into the log on behalf of the leader itself.
+    /// Proposes a command on behalf of the leader itself.
     pub fn propose(
         &mut self,
         cx: &mut StepContext<'_>,
@@ -251,7 +253,7 @@ impl Proposals {
         self.propose_for(cx, String::new(), command, pending)
     }
 
-    /// Puts a command into the log on behalf of a principal.
+    /// Proposes a command on behalf of a principal.
     pub fn propose_for(
         &mut self,
         cx: &mut StepContext<'_>,
@@ -262,8 +264,7 @@ impl Proposals {
         self.propose_once(cx, principal, String::new(), command, pending)
     }
 
-    /// Puts a command into the log that is carried out once, however often it gets there
-    /// under this key.
+    /// Proposes a command that is applied only once, however often it is logged under this key.
     pub fn propose_once(
         &mut self,
         cx: &mut StepContext<'_>,
@@ -293,7 +294,7 @@ impl Proposals {
         proposal
     }
 
-    /// Puts the command of an operator into the log.
+    /// Proposes the command for an operator call.
     pub fn propose_operator_call(
         &mut self,
         cx: &mut StepContext<'_>,
@@ -317,14 +318,14 @@ impl Proposals {
 }
 
 impl LeaderState {
-    /// A proposal ended: its continuation runs.
+    /// Runs the continuation of a completed proposal.
     pub(crate) fn applied(
         &mut self,
         cx: &mut StepContext<'_>,
         proposal: ProposalId,
         result: Result<Applied, ProposalFailure>,
     ) {
-        // Answers to a former leadership's proposals concern nobody any more.
+        // Results of proposals from a previous term are ignored.
         let Some(pending) = self.proposals.pending.remove(&proposal) else {
             return;
         };
@@ -411,8 +412,8 @@ impl LeaderState {
         }
     }
 
-    /// The log is ordered: once a later proposal is applied, the fate of the earlier
-    /// ones can be read from the registry.
+    /// Resolves earlier proposals with an unknown outcome. The log is ordered, so the registry
+    /// reflects them once a later proposal is applied.
     fn resolve_doubts(&mut self, cx: &mut StepContext<'_>, applied: ProposalId) {
         while let Some((proposal, doubt)) = self.proposals.pop_doubt_before(applied) {
             match doubt {
@@ -428,7 +429,7 @@ impl LeaderState {
         }
     }
 
-    /// Asks the log about proposals of unknown fate, if no other proposal will.
+    /// Proposes a barrier to resolve unknown outcomes, unless another proposal will do so.
     pub(crate) fn probe_doubts(&mut self, cx: &mut StepContext<'_>) {
         let probing = self
             .proposals
@@ -444,7 +445,7 @@ impl LeaderState {
         }
     }
 
-    /// Leadership is lost: every waiting request learns it.
+    /// Fails every waiting request because leadership was lost.
     pub(crate) fn abandon(&mut self, cx: &mut StepContext<'_>) {
         let waiting: Vec<RequestId> = self
             .proposals
@@ -468,10 +469,10 @@ impl LeaderState {
     }
 }
 
-/// The answer to a call that has no other effect than its entry in the log.
+/// Replies to a call whose only effect is its log entry.
 pub(crate) fn reply_when_durable(cx: &mut StepContext<'_>, request: RequestId, verdict: &Verdict) {
     match verdict {
-        // A rejection says that the framework is gone: the call has nothing left to do.
+        // A rejection means that the framework was removed, so the call has nothing left to do.
         Verdict::Applied(..) | Verdict::Rejected(_) => cx.accepted(request),
         Verdict::NotCommitted | Verdict::Unknown => cx.unavailable(request),
     }

@@ -1,4 +1,4 @@
-//! The soft state of one leadership: everything here is lost with it.
+//! The leader's in-memory state, which is discarded at the end of its term.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -29,12 +29,12 @@ use crate::tasks::executors::Exits;
 use crate::tasks::updates::Updates;
 use crate::view::LeaderView;
 
-/// What a leader knows beyond the registry. It keeps no copy of what the registry holds.
+/// The leader's state beyond the registry. It does not duplicate any registry data.
 #[derive(Debug)]
 pub(crate) struct LeaderState {
     pub term: Term,
     pub elected_at: Millis,
-    /// Its id is the prefix of all ids made in this leadership.
+    /// The master's info. Its ID is the prefix of all IDs generated in this term.
     pub master: Arc<MasterInfo>,
     pub sessions: Sessions,
     /// Parts of the views of resumed streams that wait for their agents.
@@ -43,22 +43,22 @@ pub(crate) struct LeaderState {
     pub rescinded: RescindedOffers,
     pub filters: Filters,
     pub agents: Agents,
-    /// When which agent attaches.
+    /// The schedule on which agents attach.
     pub pace: Pace,
-    /// Agents whose ping of this round has not left yet, with its number.
+    /// Agents that have not been pinged in this round yet, with their sequence numbers.
     pub unsent_pings: VecDeque<(AgentId, u64)>,
     pub proposals: Proposals,
     pub updates: Updates,
     pub allocation: Allocation,
-    /// Tasks and executors of launches on their way through the log.
+    /// The tasks and executors of uncommitted launches.
     pub launching: Launching,
     pub exits: Exits,
     pub pending_accepts: PendingAccepts,
-    /// Frameworks that were there before the election and have not come back yet.
+    /// Frameworks from before the election that have not resubscribed yet.
     pub recovered_frameworks: BTreeSet<FrameworkId>,
-    /// Frameworks that only agents have reported, and until when they may subscribe.
+    /// Frameworks known only from agent reports, with their deadlines to subscribe.
     pub awaited: BTreeMap<FrameworkId, Millis>,
-    /// Frameworks whose disconnection is on its way through the log.
+    /// Frameworks whose disconnection is waiting to be committed.
     pub disconnecting: BTreeSet<FrameworkId>,
     /// Frameworks whose removal may or may not be in the log.
     pub doubtful_removals: BTreeSet<FrameworkId>,

@@ -1,5 +1,5 @@
-//! Now and then soft state and registry are compared: an answer of unknown fate may have
-//! left them apart, and only the registry is right.
+//! Periodically reconciles the in-memory state with the registry. A proposal with an unknown
+//! outcome can make them diverge, and the registry is authoritative.
 
 use caprock_model::FrameworkId;
 use caprock_registry::Outcome;
@@ -25,7 +25,7 @@ impl LeaderState {
         self.offer_handler().make_inverse_offers(cx);
     }
 
-    /// Streams of frameworks that were removed.
+    /// Closes the streams of removed frameworks.
     fn sweep_streams(&mut self, cx: &mut StepContext<'_>) {
         let removed: Vec<FrameworkId> = self
             .sessions
@@ -39,7 +39,7 @@ impl LeaderState {
         }
     }
 
-    /// Subscriptions without a stream, and frameworks that never subscribed.
+    /// Handles subscriptions without a stream, and frameworks that never subscribed.
     fn sweep_subscriptions(&mut self, cx: &mut StepContext<'_>) {
         let registry = cx.registry;
         for framework in registry.frameworks() {
@@ -58,7 +58,7 @@ impl LeaderState {
         }
     }
 
-    /// Attached agents that are not, or not reachable, in the log.
+    /// Handles attached agents that are missing or unreachable in the log.
     fn sweep_agents(&mut self, cx: &mut StepContext<'_>) {
         let gone: Vec<_> = self
             .agents

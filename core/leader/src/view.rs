@@ -1,5 +1,5 @@
-//! The leader's soft state as readers see it: immutable, cheap to clone, published by
-//! the shell beside the registry after each batch of steps.
+//! A read-only view of the leader's in-memory state. It is cheap to clone, and the shell publishes
+//! it with the registry after each batch of steps.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use rpds::RedBlackTreeMapSync;
 
 use crate::input::Term;
 
-/// What only the leader knows.
+/// The state that only the leader has.
 #[derive(Debug, Clone, Default)]
 pub struct LeaderView {
     pub term: Term,
@@ -30,38 +30,38 @@ pub struct LeaderView {
     pub attached_at: RedBlackTreeMapSync<AgentId, Millis>,
     /// Outstanding inverse offers.
     pub inverse_offers: RedBlackTreeMapSync<OfferId, Arc<InverseOffer>>,
-    /// What each framework answered last about each agent.
+    /// Each framework's latest answer to an inverse offer for each agent.
     pub inverse_answers: RedBlackTreeMapSync<(AgentId, FrameworkId), Arc<InverseOfferStatus>>,
-    /// How many agents are missing, if it is so many that none is marked unreachable.
+    /// The number of missing agents, while it is so high that none is marked unreachable.
     pub mass_loss: Option<usize>,
     /// Agents of the log that have not attached since the election.
     pub unconfirmed_agents: usize,
     /// Counters and gauges by metric name, such as `master/messages_kill_task`.
     pub metrics: Metrics,
-    /// How tasks have ended, where a reason was given.
+    /// Counts of terminal tasks whose status included a reason.
     pub task_ends: TaskEnds,
     pub framework_task_ends: FrameworkTaskEnds,
     pub operation_ends: OperationEnds,
-    /// How many refusals hold, by the role that was offered.
+    /// The number of active offer filters for each role.
     pub refusals: Refusals,
 }
 
 /// Values of the leader's counters.
 pub type Metrics = RedBlackTreeMapSync<&'static str, f64>;
 
-/// Counts of tasks by how they ended.
+/// Counts of terminal tasks by state, source and reason.
 pub type TaskEnds = RedBlackTreeMapSync<TaskEnd, u64>;
 
-/// Counts of tasks by their framework and the state in which they ended.
+/// Counts of terminal tasks by framework and state.
 pub type FrameworkTaskEnds = RedBlackTreeMapSync<(FrameworkId, TaskState), u64>;
 
-/// Counts of operations by their type and the state in which they ended.
+/// Counts of terminal operations by type and state.
 pub type OperationEnds = RedBlackTreeMapSync<(operation::Type, OperationState), u64>;
 
-/// Counts of refusals by role; none is zero.
+/// Counts of offer filters by role. Roles without filters are omitted.
 pub type Refusals = RedBlackTreeMapSync<Role, usize>;
 
-/// How a task ended, who said so, and why.
+/// The terminal state of a task, with the source and reason of its status.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TaskEnd {
     pub state: TaskState,

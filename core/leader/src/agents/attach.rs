@@ -1,5 +1,6 @@
-//! An agent says what it is and what it runs; the log is brought in line with it before
-//! the agent takes orders (Mesos: Master::reregisterSlave in src/master/master.cpp).
+//! Agent registration. An agent reports its configuration and tasks, and the log is updated to
+//! match before the agent receives orders (Mesos: Master::reregisterSlave in
+//! src/master/master.cpp).
 
 use std::collections::BTreeSet;
 
@@ -24,22 +25,22 @@ use crate::metrics;
 use crate::proposals::{Pending, Verdict};
 use crate::state::LeaderState;
 
-/// A first registration on its way through the log.
+/// A first registration that is waiting to be committed.
 #[derive(Debug)]
 pub(crate) struct PendingAdmission {
     pub registration_id: String,
     pub agent: AgentId,
 }
 
-/// The attachment of a known agent that changes the log, on its way through it.
+/// A reregistration that changes the log and is waiting to be committed.
 #[derive(Debug)]
 pub(crate) struct PendingAttach {
     pub agent: AgentId,
     pub session: AgentSessionId,
     pub attach: Attach,
-    /// Its attributes have changed: offers of it that were declined may be made again.
+    /// Whether the agent's attributes changed. If so, declined offers for it may be made again.
     has_other_attributes: bool,
-    /// Tasks that the log does not have.
+    /// Reported tasks that are not in the log.
     pub unlisted: Vec<(FrameworkId, TaskId)>,
 }
 
@@ -88,7 +89,7 @@ impl LeaderState {
         );
     }
 
-    /// A first registration.
+    /// Handles an agent's first registration.
     fn admit(&mut self, cx: &mut StepContext<'_>, session: AgentSessionId, attach: Attach) {
         let registration_id = attach.registration_id.clone();
         if let Some(asked) = self.agents.admitting.get_mut(&registration_id) {
@@ -102,14 +103,14 @@ impl LeaderState {
                 .is_some_and(|agent| *agent.address == *attach.address)
         {
             if self.agents.attached_session(&former).is_some() {
-                // The former process may have died a moment ago: its stream will break, and
-                // this agent asks again.
+                // The previous process may have just died. Its stream will then break, and this
+                // agent will retry.
                 let text = format!("Agent {former} is still attached at {}", attach.address);
                 return cx.warn(text);
             }
             self.remove_agent(cx, &former, RemovalReason::Replaced);
         }
-        // The certificate was there first: the agent gets the id that it names.
+        // If the agent already has a certificate, it gets the ID in that certificate.
         let agent = match attach.certified_id.as_str() {
             "" => self.new_ids.agent(),
             certified => AgentId::from(certified),
@@ -141,7 +142,7 @@ impl LeaderState {
                 cx.info(format!("Admitted agent {}", pending.agent));
                 &pending.agent
             }
-            // Admitted by an earlier proposal whose answer was lost.
+            // An earlier proposal admitted the agent, but its result was lost.
             Verdict::Rejected(Rejection::AgentExists(existing)) => existing,
             Verdict::Rejected(rejection) => {
                 if let Some((session, _)) = asked {
@@ -176,13 +177,13 @@ impl LeaderState {
         }
     }
 
-    /// Ends a stream, so that the agent connects and attaches again.
+    /// Closes a stream so that the agent reconnects and attaches again.
     pub(crate) fn ask_again(&mut self, cx: &mut StepContext<'_>, session: AgentSessionId) {
         self.agent_disconnected(cx, session);
         cx.out.push(Effect::CloseAgent(session));
     }
 
-    /// An agent with an id: compares it with the log.
+    /// Handles an agent that already has an ID by comparing its report with the log.
     fn reattach(
         &mut self,
         cx: &mut StepContext<'_>,
@@ -202,7 +203,8 @@ impl LeaderState {
         }
         let peer = self.agents.peer_or_new(agent);
         if peer.removing {
-            // Its removal is decided in the log first; then it is compared with what is left.
+            // The pending removal must be committed first. The report is then compared with the
+            // result.
             peer.deferred = Some((session, Box::new(attach)));
             return;
         }
@@ -216,8 +218,8 @@ impl LeaderState {
         let limit = self.launch_limit(cx);
         let comparison = compare(cx.registry, agent, &attach, limit);
         let peer = self.agents.peer_or_new(agent);
-        // What an attachment before this one takes up is not in the registry yet: then this
-        // one goes through the log as well, and the agent is resynced with what that leads to.
+        // Tasks adopted by an earlier pending attachment are not in the registry yet. In that case
+        // this attachment also goes through the log, and the agent is resynced afterwards.
         if comparison.agrees && peer.attachments == 0 {
             peer.attaching = None;
             cx.metrics.count(metrics::ATTACHED_IN_FULL);
@@ -271,7 +273,7 @@ impl LeaderState {
         };
         peer.attachments = peer.attachments.saturating_sub(1);
         if peer.attaching != Some(session) || peer.attachments > 0 {
-            // It has hung up, or has attached again since.
+            // The agent has disconnected, or has attached again in the meantime.
             if peer.presence == Presence::Recovered {
                 let presence = Presence::Disconnected {
                     since: cx.now,
@@ -306,7 +308,7 @@ impl LeaderState {
         }
     }
 
-    /// Sets the deadlines of the agents that have to attach to this leader.
+    /// Sets a deadline for each agent that must attach to this leader.
     pub(crate) fn arm_reregistration(&mut self, cx: &mut StepContext<'_>) {
         let at = self.elected_at + cx.config.agent_reregister_timeout;
         for (agent, _) in self.agents.peers() {
@@ -342,8 +344,8 @@ fn conflict(known: &Agent, attach: &Attach, has_other_session: bool) -> Option<S
     })
 }
 
-/// Whether the agent says something else of itself than before, in whatever order (Mesos: the
-/// allocator's updateSlave removes the refusals of such an agent).
+/// Returns whether the agent's attributes changed, ignoring their order (Mesos: the allocator's
+/// updateSlave removes the filters for such an agent).
 fn differ_in_attributes(known: &Agent, attach: &Attach) -> bool {
     let now = attach.info.as_ref().map(|info| &info.attributes[..]);
     let (before, now) = (&known.info.attributes, now.unwrap_or_default());
@@ -362,11 +364,11 @@ fn same_description(known: &Agent, attach: &Attach) -> bool {
         && described.info.as_ref() == Some(&*known.info)
 }
 
-/// How an agent's report differs from the log.
+/// The difference between an agent's report and the log.
 struct Comparison {
-    /// Nothing has to be changed in the log.
+    /// Whether the log already matches the report.
     agrees: bool,
-    /// The command that changes it.
+    /// The command that updates the log to match.
     command: AttachAgent,
 }
 
@@ -421,7 +423,7 @@ fn unknown_frameworks(
         .collect()
 }
 
-/// Reported tasks that live and that the log has not, or has as unreachable.
+/// Returns the reported active tasks that are missing from the log or recorded as unreachable.
 fn unknown_tasks(registry: &Registry, agent: &AgentId, attach: &Attach) -> Vec<TaskRecord> {
     let is_unknown = |reported: &&ReportedTask| {
         let Some(info) = &reported.info else {
@@ -432,8 +434,8 @@ fn unknown_tasks(registry: &Registry, agent: &AgentId, attach: &Attach) -> Vec<T
         match registry.framework(&framework) {
             Some(framework) => match framework.task(&task) {
                 Some(known) => known.agent_id != *agent,
-                // An end that the log does not have is one that was acknowledged: the agent
-                // resends the update and gets its acknowledgement again.
+                // A terminal task that is missing from the log was already acknowledged. The agent
+                // resends the update and is acknowledged again.
                 None => {
                     framework.unreachable_tasks.contains_key(&task)
                         || !caprock_model::task::is_terminal(latest_state(reported))
@@ -475,7 +477,7 @@ fn record_of(reported: &ReportedTask) -> Option<TaskRecord> {
     })
 }
 
-/// Framework and task ids of what the agent runs.
+/// Returns the framework and task IDs of the tasks that the agent reported.
 pub(crate) fn reported_tasks(attach: &Attach) -> BTreeSet<(&str, &str)> {
     let mut keys = BTreeSet::new();
     for task in &attach.tasks {
@@ -519,8 +521,8 @@ fn unknown_executors(registry: &Registry, agent: &AgentId, attach: &Attach) -> V
     records
 }
 
-/// Executors of the log that the agent does not run, unless a launch that it has not seen
-/// yet will start them.
+/// Returns the executors that are in the log but not on the agent, except those that an undelivered
+/// launch will start.
 fn lost_executors(
     registry: &Registry,
     known: &Agent,

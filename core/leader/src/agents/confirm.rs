@@ -1,6 +1,6 @@
-//! A returning agent first sends only a digest of its state. If the log has the same, or had it
-//! before this leader launched anything on the agent, nothing has to be compared or logged;
-//! otherwise the agent has to report in full.
+//! Fast reregistration. A returning agent first sends only a digest of its state. If the digest
+//! matches the log, ignoring launches that this leader has not delivered yet, nothing needs to be
+//! compared or committed. Otherwise the agent must send a full report.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use crate::input::AgentSessionId;
 use crate::metrics;
 use crate::state::LeaderState;
 
-/// What the log has on an agent that cannot have heard of it.
+/// Launches that are in the log but cannot have reached the agent yet.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Unseen {
     pub tasks: BTreeSet<(FrameworkId, TaskId)>,
@@ -23,7 +23,8 @@ pub(crate) struct Unseen {
 }
 
 impl Unseen {
-    /// What was accepted since the election: it is ordered only when the agent has attached.
+    /// Collects the launches accepted since the election. They are sent only after the agent
+    /// attaches.
     fn since(registry: &Registry, known: &Agent, limit: LaunchLimit) -> Self {
         let mut unseen = Self::default();
         let mut seen = BTreeSet::new();
@@ -70,7 +71,8 @@ impl LeaderState {
         self.resync(cx, session, &agent, &Report::Digest(&unseen), &[]);
     }
 
-    /// What the agent has not seen yet, if that is all by which it differs from the log.
+    /// Returns the undelivered launches if they are the only difference between the digest and the
+    /// log.
     fn agree(&self, cx: &StepContext<'_>, agent: &AgentId, digest: &[u8]) -> Option<Unseen> {
         let registry = cx.registry;
         let known = registry.agent(agent).filter(|known| known.is_reachable())?;
@@ -78,7 +80,7 @@ impl LeaderState {
         if registry.maintenance().forbids(hostname, &known.address) {
             return None;
         }
-        // What is on its way through the log may change what there is to compare with.
+        // A pending proposal may change the state that the digest is compared with.
         let peer = self.agents.peer(agent);
         if peer.is_some_and(|peer| peer.removing || peer.attachments > 0) {
             return None;
@@ -94,7 +96,7 @@ impl LeaderState {
     }
 }
 
-/// The agent as the log has it.
+/// Builds the agent's inventory from the log.
 fn inventory<'a>(registry: &'a Registry, known: &'a Agent, unseen: &Unseen) -> Inventory<'a> {
     let mut inventory = Inventory {
         agent_id: known.id.as_str(),

@@ -28,7 +28,7 @@ const SERVICE_LABEL: &str = "caprock_job_version";
 #[derive(Debug, Default)]
 pub(crate) struct Drains {
     watched: BTreeSet<AgentId>,
-    /// Agents whose DRAINED is on its way through the log.
+    /// Agents whose transition to DRAINED is waiting to be committed.
     finishing: BTreeSet<AgentId>,
     /// Agents that have not been ordered to drain yet, with the latest time for that order.
     postponed: BTreeMap<AgentId, Millis>,
@@ -72,7 +72,7 @@ fn runs_services(registry: &Registry, agent: &Agent) -> bool {
 }
 
 impl LeaderState {
-    /// Looks whether a drain can go on; cheap if there is none.
+    /// Advances any drains that can make progress. This is cheap when no agent is draining.
     pub(crate) fn advance_drains(&mut self, cx: &mut StepContext<'_>) {
         if self.drains.watched.is_empty() {
             return;
@@ -127,7 +127,7 @@ impl LeaderState {
             .propose(cx, command, Pending::FinishDrain(id.clone()));
     }
 
-    /// If the log did not take it, the next look at the drains proposes it again.
+    /// Handles the result of the DRAINED proposal. If it failed, the next check proposes it again.
     pub(crate) fn drain_finished(
         &mut self,
         cx: &mut StepContext<'_>,

@@ -1,5 +1,5 @@
-//! Detects agents that are gone: by unanswered pings, broken streams and deadlines (Mesos:
-//! SlaveObserver in src/master/master.cpp).
+//! Detects lost agents through missed pings, broken streams and deadlines (Mesos: SlaveObserver in
+//! src/master/master.cpp).
 
 use caprock_model::faults::{self, Fault};
 use caprock_model::{AgentId, DurationMs, Millis, TaskId};
@@ -15,22 +15,22 @@ use crate::orders;
 use crate::state::LeaderState;
 use crate::tasks::status::MasterStatus;
 
-/// So many pings leave at once, and the next ones after a pause: those of a large cluster and their
-/// answers would keep the leader from everything else for a second.
+/// The number of pings sent in one batch before a pause. Pinging a large cluster all at once and
+/// handling the replies would block the leader for a second.
 const PING_SLICE: usize = 100;
 const PING_PAUSE: DurationMs = DurationMs(10);
 
-/// The pings of one agent.
+/// The ping state of one agent.
 #[derive(Debug, Default, Clone, Copy)]
 pub(crate) struct Pings {
     sequence: u64,
-    /// Nothing has been answered since the last ping.
+    /// Whether the agent has been silent since the last ping.
     awaited: bool,
     misses: u32,
 }
 
 impl Pings {
-    /// Counts the last ping if it was missed, and starts the next.
+    /// Records a miss if the last ping was not answered, and starts the next ping.
     fn next_ping(&mut self) -> (u64, u32) {
         self.misses = if self.awaited { self.misses + 1 } else { 0 };
         self.awaited = true;
@@ -38,13 +38,14 @@ impl Pings {
         (self.sequence, self.misses)
     }
 
-    /// Pings in a row during which no answer came.
+    /// Returns the number of consecutive missed pings.
     pub fn misses(&self) -> u32 {
         self.misses
     }
 
-    /// Whichever ping it is that the agent answers, it lives: where answers take longer than the
-    /// next ping, none would ever be in time (Mesos: SlaveObserver::pong).
+    /// Records a reply to any ping as a sign of life. If only the latest ping counted, an agent
+    /// whose replies take longer than the ping interval would miss all of them (Mesos:
+    /// SlaveObserver::pong).
     fn answer(&mut self) {
         self.awaited = false;
         self.misses = 0;
@@ -61,11 +62,12 @@ impl LeaderState {
         }
     }
 
-    /// Pings everybody and counts who did not answer the last time. An agent whose stream
-    /// broke misses every ping.
+    /// Pings all agents and counts the misses from the previous round. An agent whose stream is
+    /// broken misses every ping.
     pub(crate) fn ping_agents(&mut self, cx: &mut StepContext<'_>) {
         let max_misses = cx.config.max_agent_ping_timeouts.max(1);
-        // With a short `agent_ping_timeout` the last agents would never have their turn.
+        // Finish the previous round first. With a short `agent_ping_timeout`, the last agents would
+        // otherwise never be pinged.
         self.send_first_pings(cx, usize::MAX);
         let mut lost = Vec::new();
         let was_silent = std::mem::take(&mut self.silent_agents);
@@ -115,7 +117,7 @@ impl LeaderState {
         }
     }
 
-    /// Streams without an attached agent: it has to attach (again).
+    /// Asks the agent on each stream that is not attached to attach.
     fn ask_to_attach(&mut self, cx: &mut StepContext<'_>) {
         let idle: Vec<_> = self
             .agents
@@ -132,8 +134,8 @@ impl LeaderState {
         }
     }
 
-    /// Wakes when the tasks without checkpoints of a disconnected agent are lost, and when the
-    /// agent itself is.
+    /// Sets the timers at which a disconnected agent's non-checkpointed tasks, and later the agent
+    /// itself, are considered lost.
     pub(crate) fn arm_disconnect_deadlines(&mut self, cx: &mut StepContext<'_>, agent: &AgentId) {
         let key = || TimerKey::AgentDeadline(agent.to_string());
         cx.wake(cx.now + cx.config.agent_disconnect_grace, key());
@@ -167,8 +169,8 @@ impl LeaderState {
         }
     }
 
-    /// Tasks of frameworks without checkpoints do not survive the agent's process: they are
-    /// given up as soon as the stream breaks (Mesos: Master::_exited).
+    /// Marks the tasks of non-checkpointing frameworks as lost when the stream breaks, because they
+    /// do not survive the agent's process (Mesos: Master::_exited).
     fn lose_tasks_without_checkpoints(
         &mut self,
         cx: &mut StepContext<'_>,
@@ -235,7 +237,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_unanswered_pings_in_a_row_count() {
+    fn only_consecutive_missed_pings_count() {
         let mut pings = Pings::default();
         assert_eq!(pings.next_ping(), (1, 0));
         assert_eq!(pings.next_ping(), (2, 1));

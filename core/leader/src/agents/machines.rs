@@ -1,5 +1,5 @@
-//! Maintenance of machines: agents on machines that will go down are offered with the time of it,
-//! agents on machines that are down are removed.
+//! Machine maintenance. Offers from machines with scheduled maintenance include the unavailability
+//! window, and agents on machines that are down are removed.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,13 +13,13 @@ use crate::agents::removal_reason::RemovalReason;
 use crate::context::StepContext;
 use crate::state::LeaderState;
 
-/// The windows of the agents as frameworks know them.
+/// The maintenance window of each agent, as last reported to frameworks.
 #[derive(Debug, Default)]
 pub(crate) struct Windows {
     of_agent: BTreeMap<AgentId, Unavailability>,
-    /// The schedule that they were read from.
+    /// The schedule from which the windows were read.
     schedule: Option<Arc<Schedule>>,
-    /// Machines went down: their agents are to be looked for.
+    /// Whether machines went down and their agents still need to be removed.
     to_clear: bool,
 }
 
@@ -32,7 +32,7 @@ impl Windows {
         self.of_agent.iter()
     }
 
-    /// The next look at the schedule removes the agents on machines that are down.
+    /// Makes the next schedule check remove the agents on machines that are down.
     pub fn clear_machines(&mut self) {
         self.to_clear = true;
     }
@@ -43,7 +43,7 @@ impl Windows {
 }
 
 impl LeaderState {
-    /// Applies what has changed in the schedule since the last look.
+    /// Applies the changes to the schedule since the last check.
     pub(crate) fn look_at_machines(&mut self, cx: &mut StepContext<'_>) {
         let registry = cx.registry;
         let schedule = &registry.maintenance().schedule;
@@ -65,8 +65,8 @@ impl LeaderState {
         }
     }
 
-    /// The agent is attached, or the schedule has changed: what was offered of it under
-    /// another window, or under none, is void.
+    /// Updates an agent's window after it attaches or the schedule changes. Offers made with a
+    /// different window, or with none, are rescinded.
     pub(crate) fn look_at_window(&mut self, cx: &mut StepContext<'_>, agent: &Agent) {
         let id = &agent.id;
         let window = cx.registry.maintenance().window_of(agent).copied();

@@ -1,5 +1,5 @@
-//! What the leader knows of agents beyond the registry: their streams, whether they are
-//! attached, and which of their resources are on their way through the log.
+//! The leader's in-memory state for agents: their streams, whether they are attached, and the
+//! resources held by their uncommitted launches.
 
 pub(crate) mod attach;
 pub(crate) mod confirm;
@@ -33,38 +33,38 @@ use crate::state::LeaderState;
 /// Whether an agent is attached to this leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Presence {
-    /// Known from the log, but it has not attached in this leadership.
+    /// The agent is in the log but has not attached in this term.
     Recovered,
-    /// It takes orders on this stream.
+    /// The agent receives orders on this stream.
     Attached(AgentSessionId),
-    /// Its stream broke.
+    /// The agent's stream broke.
     Disconnected {
         since: Millis,
-        /// Whether the tasks of frameworks without checkpoints have been given up.
+        /// Whether the tasks of non-checkpointing frameworks have been marked lost.
         tasks_lost: bool,
     },
 }
 
-/// One agent of the registry.
+/// The leader's state for one agent in the registry.
 #[derive(Debug)]
 pub(crate) struct Peer {
     pub presence: Presence,
     pub pings: Pings,
-    /// Resources of launches that are on their way through the log.
+    /// Resources held by uncommitted launches.
     pub holds: BTreeMap<ProposalId, Resources>,
-    /// Its removal or unreachability is on its way through the log.
+    /// Whether a proposal to remove the agent or mark it unreachable is pending.
     pub removing: bool,
-    /// Its attachment is on its way through the log, for this stream.
+    /// The stream whose attachment is waiting to be committed.
     pub attaching: Option<AgentSessionId>,
-    /// The last stream that has said to be its own.
+    /// The most recent stream that identified itself as this agent.
     stream: Option<AgentSessionId>,
-    /// It was registered in this leadership, and has not attached yet.
+    /// Whether the agent first registered in this term and has not attached yet.
     pub is_new: bool,
-    /// How many attachments are on their way, those of streams that ended included.
+    /// The number of pending attachments, including those of closed streams.
     pub attachments: u32,
-    /// An Attach that came while its removal was on its way.
+    /// An Attach message that arrived while the agent's removal was pending.
     pub deferred: Option<(AgentSessionId, Box<Attach>)>,
-    /// The operations on it when its removal was decided.
+    /// The agent's operations at the time its removal was proposed.
     pub leaving_operations: Map<OperationUuid, Arc<Operation>>,
     /// What frameworks must learn when it has attached.
     pub news: news::News,
@@ -93,28 +93,28 @@ impl Peer {
 struct Link {
     /// The agent that attached, or is attaching, on it.
     agent: Option<AgentId>,
-    /// Its turn to attach has not come.
+    /// Whether the stream is still waiting for its turn to attach.
     waits: bool,
 }
 
 /// All agents and their streams.
 #[derive(Debug, Default)]
 pub(crate) struct Agents {
-    /// host:port of this leader, as they are told.
+    /// The `host:port` address of this leader, as sent to agents.
     pub leader_address: String,
     peers: BTreeMap<AgentId, Peer>,
     links: BTreeMap<AgentSessionId, Link>,
-    /// The links that have an agent, by that agent.
+    /// An index of links by their agent.
     assigned: BTreeSet<(AgentId, AgentSessionId)>,
     /// The agents of the registry by their address.
     by_address: BTreeMap<String, AgentId>,
-    /// First registrations on their way through the log, with the stream that asked last.
+    /// Uncommitted first registrations, each with the stream that requested it most recently.
     pub admitting: BTreeMap<String, (AgentSessionId, Box<Attach>)>,
     connected: RedBlackTreeMapSync<AgentId, ()>,
     attached_at: RedBlackTreeMapSync<AgentId, Millis>,
-    /// What may have changed since the allocator looked last.
+    /// Agents that may have changed since the last allocation run.
     touched: BTreeSet<AgentId>,
-    /// How many peers have not attached in this leadership.
+    /// The number of peers that have not attached in this term.
     unconfirmed: usize,
 }
 
@@ -129,7 +129,7 @@ impl Agents {
         }
     }
 
-    /// Begins with the agents of the registry.
+    /// Initialises the peers from the registry.
     pub fn recover(&mut self, registry: &Registry) {
         for agent in registry.agents() {
             self.index(agent);
@@ -139,7 +139,7 @@ impl Agents {
         }
     }
 
-    /// Enters an agent into the index.
+    /// Adds an agent to the address index.
     pub fn index(&mut self, agent: &Agent) {
         self.by_address
             .insert(agent.address.to_string(), agent.id.clone());
@@ -158,7 +158,7 @@ impl Agents {
         self.peers.get_mut(agent)
     }
 
-    /// The pings of an agent.
+    /// Returns an agent's ping state.
     pub fn pings_mut(&mut self, agent: &AgentId) -> Option<&mut Pings> {
         Some(&mut self.peers.get_mut(agent)?.pings)
     }
@@ -171,7 +171,7 @@ impl Agents {
         std::mem::take(&mut self.touched)
     }
 
-    /// The allocator has to look at the agent again.
+    /// Marks the agent as changed for the next allocation run.
     pub fn touch(&mut self, agent: &AgentId) {
         if !self.touched.contains(agent) {
             self.touched.insert(agent.clone());
@@ -194,7 +194,7 @@ impl Agents {
         self.peers.len()
     }
 
-    /// All agents, beginning after this one.
+    /// Iterates over all agents, starting after `last` and wrapping around.
     pub fn around(&self, last: &AgentId) -> impl Iterator<Item = &AgentId> {
         let after = self.peers.range::<AgentId, _>((Excluded(last), Unbounded));
         after
@@ -202,13 +202,13 @@ impl Agents {
             .map(|(id, _)| id)
     }
 
-    /// The pings of all agents that are not being removed.
+    /// Iterates over the ping state of all agents that are not being removed.
     pub fn all_pings_mut(&mut self) -> impl Iterator<Item = (&AgentId, Presence, &mut Pings)> {
         let staying = self.peers.iter_mut().filter(|(_, peer)| !peer.removing);
         staying.map(|(id, peer)| (id, peer.presence, &mut peer.pings))
     }
 
-    /// The streams of agents that may attach by now, with who attached on them.
+    /// Iterates over the streams that are allowed to attach, each with its agent if it has one.
     pub fn links(&self) -> impl Iterator<Item = (AgentSessionId, Option<&AgentId>)> {
         self.links
             .iter()
@@ -220,7 +220,7 @@ impl Agents {
         self.links.contains_key(&session)
     }
 
-    /// Takes up a stream that waits for its turn; false if it does so already.
+    /// Adds a stream that must wait for its turn. Returns false if the stream is already known.
     fn open(&mut self, session: AgentSessionId, agent: &str) -> bool {
         if let Some(peer) = self.peers.get_mut(agent) {
             peer.stream = Some(session);
@@ -228,27 +228,27 @@ impl Agents {
         !std::mem::replace(&mut self.links.entry(session).or_default().waits, true)
     }
 
-    /// False if the stream has ended meanwhile.
+    /// Ends a stream's wait. Returns false if the stream has closed in the meantime.
     fn end_wait(&mut self, session: AgentSessionId) -> bool {
         let link = self.links.get_mut(&session);
         link.is_some_and(|link| std::mem::take(&mut link.waits))
     }
 
-    /// The stream of an agent that still waits for its turn after an election.
+    /// Returns the agent's stream if it is still waiting for its turn after an election.
     pub fn waiting_session(&self, agent: &AgentId) -> Option<AgentSessionId> {
         let session = self.peers.get(agent)?.stream?;
         let link = self.links.get(&session)?;
         (link.waits && link.agent.is_none()).then_some(session)
     }
 
-    /// Forgets a stream; the agent that was on it.
+    /// Removes a stream and returns the agent that was using it.
     pub fn close(&mut self, session: AgentSessionId) -> Option<AgentId> {
         let key = (self.links.remove(&session)?.agent?, session);
         self.assigned.remove(&key);
         Some(key.0)
     }
 
-    /// Says whose stream this is.
+    /// Associates a stream with an agent.
     pub fn assign(&mut self, session: AgentSessionId, agent: &AgentId) {
         if let Some(link) = self.links.get_mut(&session) {
             if let Some(former) = link.agent.replace(agent.clone()) {
@@ -258,7 +258,7 @@ impl Agents {
         }
     }
 
-    /// The agent that is attached on this stream.
+    /// Returns the agent that is attached on this stream.
     pub fn attached_on(&self, session: AgentSessionId) -> Option<&AgentId> {
         let agent = self.links.get(&session)?.agent.as_ref()?;
         let attached = self.peers.get(agent)?.presence == Presence::Attached(session);
@@ -272,8 +272,8 @@ impl Agents {
         }
     }
 
-    /// Whether the agent has spoken on a later stream since. It has one at a time, so what comes
-    /// out of this one was on its way for long.
+    /// Returns whether the agent has since used a newer stream. An agent has one stream at a time,
+    /// so any message on this one is stale.
     pub fn has_replaced(&self, agent: &AgentId, session: AgentSessionId) -> bool {
         let Some(peer) = self.peers.get(agent) else {
             return false;
@@ -296,14 +296,14 @@ impl Agents {
         self.unconfirmed += usize::from(presence == Presence::Recovered);
     }
 
-    /// The shared volumes that launches on their way to an agent use.
+    /// Returns the shared volumes used by uncommitted launches on an agent.
     pub fn volumes_held_on(&self, agent: &AgentId) -> Resources {
         let holds = self.peers.get(agent).map(|peer| peer.holds.values());
         let held = holds.into_iter().flatten().map(Resources::shared);
         held.fold(Resources::new(), |sum, next| sum + &next)
     }
 
-    /// Forgets an agent that left; its stream stays open without it.
+    /// Removes an agent that left the cluster. Its stream stays open but unassigned.
     pub fn remove(&mut self, agent: &AgentId) -> Option<Peer> {
         self.connected.remove_mut(agent);
         self.attached_at.remove_mut(agent);
@@ -322,8 +322,8 @@ impl Agents {
         Some(removed)
     }
 
-    /// Notes when an agent attached. The first time is when it was registered, if that was in this
-    /// leadership.
+    /// Records when an agent attached. For an agent that first registered in this term, the first
+    /// attachment uses the registration time.
     pub fn note_attached(&mut self, agent: &Agent, now: Millis) {
         let is_new = std::mem::take(&mut self.peer_or_new(&agent.id).is_new);
         let at = if is_new { agent.registered_at } else { now };
@@ -338,7 +338,8 @@ impl Agents {
         &self.connected
     }
 
-    /// Whether it may be offered: attached, and not being removed or changed.
+    /// Returns whether the agent may be offered: it is attached, with no pending removal or
+    /// attachment.
     pub fn is_active(&self, agent: &AgentId) -> bool {
         self.peers.get(agent).is_some_and(|peer| {
             let attached = matches!(peer.presence, Presence::Attached(_));
@@ -346,8 +347,8 @@ impl Agents {
         })
     }
 
-    /// Whether it is expected to attach: it has not yet in this leadership, or is doing so, and is
-    /// not being removed.
+    /// Returns whether the agent is expected to attach: it is not being removed, and it either has
+    /// not attached in this term or is attaching now.
     pub fn is_returning(&self, agent: &AgentId) -> bool {
         self.peers.get(agent).is_some_and(|peer| {
             let recovered = peer.presence == Presence::Recovered;
@@ -355,7 +356,7 @@ impl Agents {
         })
     }
 
-    /// How many agents have not attached in this leadership.
+    /// Returns the number of agents that have not attached in this term.
     pub fn unconfirmed(&self) -> usize {
         self.unconfirmed
     }
@@ -389,7 +390,7 @@ impl Agents {
 }
 
 impl LeaderState {
-    /// A stream opened: the agent learns who leads, when its turn has come.
+    /// Handles a new stream. The agent is told about this leader when its turn comes.
     pub(crate) fn agent_connected(
         &mut self,
         cx: &mut StepContext<'_>,
@@ -423,13 +424,13 @@ impl LeaderState {
             Message::Fenced(fenced) => return self.fenced_off(cx, session, fenced),
             message => message,
         };
-        // What an agent says before it is attached, or on a stream that it has replaced,
-        // it says again after it attached.
+        // Messages sent before attaching, or on a replaced stream, can be dropped: the agent
+        // resends them after it attaches.
         let Some(agent) = self.agents.attached_on(session).cloned() else {
             return cx.metrics.count(metrics::DROPPED_MESSAGES);
         };
         match message {
-            // The log would not take it. The agent sends it again when it has returned.
+            // The registry would reject the update. The agent resends it after it reregisters.
             Message::Update(_) | Message::OperationUpdate(_)
                 if !removal::is_present(cx, &agent) =>
             {
@@ -451,8 +452,8 @@ impl LeaderState {
         }
     }
 
-    /// An agent has obeyed a later leader, so it counts as disconnected here. This leader learns
-    /// from the log that it is deposed.
+    /// Treats an agent that has seen a newer leader as disconnected. This leader learns from Raft
+    /// that it was deposed.
     fn fenced_off(&mut self, cx: &mut StepContext<'_>, session: AgentSessionId, fenced: Fenced) {
         cx.metrics.count(metrics::FENCED_ORDERS);
         let agent = self.agents.attached_on(session).cloned();
@@ -468,7 +469,7 @@ impl LeaderState {
         }
     }
 
-    /// A stream ended. What was offered of the agent is void; its tasks run on.
+    /// Handles a closed stream. The agent's offers become invalid, but its tasks keep running.
     pub(crate) fn agent_disconnected(&mut self, cx: &mut StepContext<'_>, session: AgentSessionId) {
         let attached = self.agents.attached_on(session).is_some();
         let Some(agent) = self.agents.close(session) else {

@@ -1,6 +1,7 @@
-//! Tasks that agents run and the log does not have, as after the restore of an old snapshot. They
-//! are added to the log and reported. Mesos lets the tasks of a framework that nobody
-//! knows run for ever (Master::recoverFramework); here their scheduler has a time to subscribe.
+//! Adopts tasks that are running on agents but missing from the log, for example after an old
+//! snapshot is restored. They are added to the log and reported. Mesos lets the tasks of an unknown
+//! framework run forever (Master::recoverFramework); Caprock gives the scheduler a deadline to
+//! subscribe.
 
 use caprock_model::task::is_terminal;
 use caprock_model::{AgentId, FrameworkId, TaskId, format_duration};
@@ -15,10 +16,10 @@ use crate::metrics;
 use crate::state::LeaderState;
 use crate::tasks::status::MasterStatus;
 
-/// So many tasks are named in one line of the log.
+/// The maximum number of tasks listed in one log message.
 const NAMED: usize = 5;
 
-/// The tasks of a report that the log does not have in any form.
+/// Returns the reported tasks of which the log has no record.
 pub(crate) fn unlisted(registry: &Registry, command: &AttachAgent) -> Vec<(FrameworkId, TaskId)> {
     let key = |task: &caprock_proto::caprock::registry::TaskRecord| {
         let framework = FrameworkId::from(task.framework_id.as_str());
@@ -31,8 +32,8 @@ pub(crate) fn unlisted(registry: &Registry, command: &AttachAgent) -> Vec<(Frame
 }
 
 impl LeaderState {
-    /// Tells operators, and the frameworks that are there, of tasks that are in the log from
-    /// now on. A framework may have been told that such a task was lost.
+    /// Reports newly adopted tasks to operators and connected frameworks. A framework may
+    /// previously have been told that such a task was lost.
     pub(crate) fn report_taken_up(
         &mut self,
         cx: &mut StepContext<'_>,
@@ -60,7 +61,7 @@ impl LeaderState {
         ));
         cx.metrics.add(metrics::TASKS_TAKEN_UP, taken.len() as f64);
         for task in taken {
-            // The agent tells of an end itself.
+            // The agent sends the terminal update itself.
             if is_terminal(task.latest_state) {
                 continue;
             }
@@ -77,8 +78,9 @@ impl LeaderState {
         }
     }
 
-    /// The framework is known from its agents only. Unless its scheduler subscribes in time, it is
-    /// removed with its tasks. The time is counted here, and begins anew with the next leader.
+    /// Starts the deadline for a framework that is known only from agent reports. If its scheduler
+    /// does not subscribe in time, the framework and its tasks are removed. The deadline is not
+    /// replicated, so it restarts under the next leader.
     pub(crate) fn await_scheduler(&mut self, cx: &mut StepContext<'_>, framework: &Framework) {
         let id = &framework.id;
         if let Some(until) = self.awaited.get(id) {

@@ -1,6 +1,6 @@
-//! `--reattach-rate`: how many agents a second are asked to attach. After an election all of
-//! them are there at once, over streams that were open before. Each hears of its leader only when
-//! its turn has come: even one message to each would hold up the first offers for long.
+//! Implements `--reattach-rate`, the number of agents per second that are asked to attach. After an
+//! election, all agents are already connected. Each one is told about the new leader only when its
+//! turn comes, because even one message per agent would significantly delay the first offers.
 
 use std::collections::VecDeque;
 
@@ -12,23 +12,23 @@ use crate::orders;
 use crate::state::LeaderState;
 
 const MICROS_PER_SECOND: i64 = 1_000_000;
-/// The turns of so long a time are given together.
+/// Turns that fall within this interval are granted in one batch.
 const SLICE: DurationMs = DurationMs(10);
-/// Turns that were not used are kept for so long. A leader that is behind does not make up for
-/// more: it would fall behind further.
+/// How long unused turns accumulate. A leader that is running late does not catch up on more,
+/// because that would delay it further.
 const KEPT: DurationMs = DurationMs(2 * SLICE.0);
 
-/// Spreads agents over time.
+/// Spreads agent attachments over time.
 #[derive(Debug, Default)]
 pub(crate) struct Pace {
-    /// A timer is set as long as one waits.
+    /// The streams waiting for a turn. A timer is set whenever this is not empty.
     waiting: VecDeque<AgentSessionId>,
-    /// When the next turn is, in microseconds: a rate may be above one per millisecond.
+    /// The time of the next turn, in microseconds because the rate may exceed one per millisecond.
     next_us: i64,
 }
 
 impl Pace {
-    /// The stream whose turn it is; at a rate of 0 none waits.
+    /// Returns the next stream whose turn has come. A rate of 0 means no limit.
     fn next_due(&mut self, now: Millis, per_second: u32) -> Option<AgentSessionId> {
         let micros = |time: Millis| time.0.saturating_mul(1_000);
         if self.next_us > micros(now) {
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn a_crowd_is_spread_at_the_rate() {
+    fn burst_of_agents_is_spread_at_the_configured_rate() {
         let mut pace = crowd(1_000);
         assert_eq!(turns(&mut pace, 5_000, 2_000), 41);
         assert_eq!(pace.wake_at(Millis(5_000)), Some(Millis(5_010)));
@@ -92,14 +92,14 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_is_behind_does_not_make_up_for_it() {
+    fn late_leader_does_not_catch_up_on_missed_turns() {
         let mut pace = crowd(1_000);
         turns(&mut pace, 5_000, 2_000);
         assert_eq!(turns(&mut pace, 5_300, 2_000), 41);
     }
 
     #[test]
-    fn a_slow_rate_wakes_nobody_in_between() {
+    fn slow_rate_sets_no_timers_between_turns() {
         let mut pace = crowd(2);
         assert_eq!(turns(&mut pace, 5_000, 1), 1);
         assert_eq!(pace.wake_at(Millis(5_000)), Some(Millis(5_980)));
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_rate_nobody_waits() {
+    fn rate_of_zero_disables_pacing() {
         assert_eq!(turns(&mut crowd(1_000), 1, 0), 1_000);
     }
 }

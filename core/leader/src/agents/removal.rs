@@ -1,4 +1,4 @@
-//! Agents that leave the cluster: unreachable, unregistered, replaced, or sent away.
+//! Removal of agents that are unreachable, unregistered, replaced or shut down.
 
 use caprock_model::AgentId;
 use caprock_model::task::{is_terminal, state_for};
@@ -21,15 +21,15 @@ use crate::state::LeaderState;
 use crate::tasks::status::MasterStatus;
 use crate::tasks::updates::count_end;
 
-/// The removal of an agent on its way through the log.
+/// An agent removal that is waiting to be committed.
 #[derive(Debug)]
 pub(crate) struct PendingAgentRemoval {
     pub agent: AgentId,
     pub hostname: String,
     pub reason: RemovalReason,
-    /// Whether frameworks still think that it is there.
+    /// Whether frameworks still consider the agent reachable.
     was_reachable: bool,
-    /// The call that asked for it.
+    /// The call that requested the removal.
     pub request: Option<RequestId>,
 }
 
@@ -46,7 +46,8 @@ impl PendingAgentRemoval {
         }
     }
 
-    /// The removal of an agent that is unreachable in the log, which frameworks do not know yet.
+    /// Creates the removal of an agent that the log already marks unreachable, but whose frameworks
+    /// have not been notified.
     pub fn told_late(cx: &StepContext<'_>, agent: &AgentId, reason: RemovalReason) -> Self {
         Self {
             was_reachable: true,
@@ -55,15 +56,15 @@ impl PendingAgentRemoval {
     }
 }
 
-/// Whether the log has the agent as reachable. One that is attached may not be: the leader hears of
-/// its own entries late, or only by a sweep.
+/// Returns whether the agent is reachable according to the log. An attached agent may not be,
+/// because the leader learns the results of its proposals late, or only in a sweep.
 pub(crate) fn is_present(cx: &StepContext<'_>, agent: &AgentId) -> bool {
     cx.registry
         .agent(agent)
         .is_some_and(|agent| agent.is_reachable())
 }
 
-/// Whether the log has the removal.
+/// Returns whether the removal is in the log.
 fn has_left(cx: &StepContext<'_>, pending: &PendingAgentRemoval) -> bool {
     match pending.reason.removal() {
         None => !is_present(cx, &pending.agent),
@@ -72,7 +73,7 @@ fn has_left(cx: &StepContext<'_>, pending: &PendingAgentRemoval) -> bool {
 }
 
 impl LeaderState {
-    /// The agent leaves in order; it has ended its tasks.
+    /// Handles a graceful shutdown of an agent, which has already killed its tasks.
     pub(crate) fn unregister(&mut self, cx: &mut StepContext<'_>, agent: &AgentId) {
         self.remove_agent(cx, agent, RemovalReason::Unregistered);
     }
@@ -90,7 +91,7 @@ impl LeaderState {
         self.propose_agent_removal(cx, agent, reason, None);
     }
 
-    /// Proposes that an agent leaves, for a call or for a reason of the leader's own.
+    /// Proposes an agent's removal, either for an operator call or on the leader's own initiative.
     pub(crate) fn propose_agent_removal(
         &mut self,
         cx: &mut StepContext<'_>,
@@ -125,11 +126,11 @@ impl LeaderState {
         match verdict {
             Verdict::Applied(Outcome::Duplicate { .. }) => self.agent_was_removed(cx, pending),
             Verdict::Applied(outcome) => self.agent_removed(cx, pending, outcome),
-            // It has left already, by an entry whose answer was lost.
+            // An earlier entry, whose result was lost, already removed the agent.
             Verdict::Rejected(_) if !is_present(cx, &pending.agent) => {
                 self.agent_was_removed(cx, pending);
             }
-            // The log has the removal all the same: nothing may be offered of the agent.
+            // The removal was applied after all, so the agent must not be offered.
             Verdict::Unknown if has_left(cx, pending) => self.agent_was_removed(cx, pending),
             Verdict::Rejected(rejection) => {
                 let agent = &pending.agent;
@@ -166,18 +167,19 @@ impl LeaderState {
 
     fn retry_agent_removal(&mut self, cx: &mut StepContext<'_>, pending: &PendingAgentRemoval) {
         match pending.reason {
-            // The next ping, or this timer, finds it missing again.
+            // The next ping or this timer will detect the missing agent again.
             RemovalReason::Unhealthy
             | RemovalReason::MissingSinceElection(_)
             | RemovalReason::MissingSinceDisconnection(_) => {
                 let key = TimerKey::AgentDeadline(pending.agent.to_string());
                 cx.wake(cx.now + cx.config.retry_delay, key);
             }
-            // The next sweep finds it again on the machine.
+            // The next sweep will find the agent on the machine again.
             RemovalReason::MachineDown => self.windows.clear_machines(),
-            // The operator has been told, or the next sweep finds it drained.
+            // Either the operator received an error, or the next sweep will find the agent drained.
             RemovalReason::MarkedGone => {}
-            // The agent attaches again, and says again that it leaves, or that it replaces another.
+            // The agent reattaches and repeats its request to unregister or to replace another
+            // agent.
             RemovalReason::Unregistered | RemovalReason::Replaced => {
                 if let Some(session) = self.agents.attached_session(&pending.agent) {
                     cx.out.push(crate::Effect::CloseAgent(session));
@@ -195,15 +197,15 @@ impl LeaderState {
         if let Some((session, attach)) = peer.deferred.take() {
             self.attach(cx, session, *attach);
         } else if !pending.was_reachable && peer.attaching.is_none() {
-            // It was unreachable before, and is so again.
+            // The agent goes back to being unreachable.
             self.agents.remove(agent);
             return;
         }
         self.allocation.mark_dirty(cx, agent);
     }
 
-    /// Tells the frameworks, in Mesos' order: updates, rescinds, FAILURE (Mesos:
-    /// Master::__removeSlave).
+    /// Notifies frameworks in the same order as Mesos: status updates, rescinds, then FAILURE
+    /// (Mesos: Master::__removeSlave).
     fn agent_removed(
         &mut self,
         cx: &mut StepContext<'_>,
@@ -278,7 +280,7 @@ impl LeaderState {
         });
     }
 
-    /// The log has a removal that frameworks do not know yet.
+    /// Handles a removal that is in the log but has not been reported to frameworks.
     pub(crate) fn agent_was_removed(
         &mut self,
         cx: &mut StepContext<'_>,
@@ -311,7 +313,7 @@ impl LeaderState {
         self.agent_removed(cx, pending, &Outcome::Ended { tasks });
     }
 
-    /// The agent is no part of the cluster for now; if it speaks it has to attach again.
+    /// Discards the leader's state for a removed agent. The agent must attach again if it returns.
     pub(crate) fn forget_removed_agent(&mut self, cx: &mut StepContext<'_>, agent: &AgentId) {
         self.offer_handler().rescind_of_agent(cx, agent);
         self.filters.forget_agent(agent);
@@ -348,7 +350,7 @@ impl LeaderState {
             ),
         };
         let state = state_for(framework.capabilities, state);
-        // A framework without this state does not know its reason either.
+        // A framework that does not support this state does not support its reason either.
         let reason = match state {
             TaskState::TaskGoneByOperator => Reason::AgentRemovedByOperator,
             _ => Reason::AgentRemoved,

@@ -1,6 +1,6 @@
-//! Limits how fast missing agents are marked unreachable: to `--agent-removal-rate-limit`, and to
-//! none while so many are missing that the fault is more likely in the network, or here, than
-//! with each of them.
+//! Limits how fast missing agents are marked unreachable. The rate is at most
+//! `--agent-removal-rate-limit`, and marking stops while so many agents are missing that a network
+//! or master failure is the more likely cause.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -18,25 +18,25 @@ use crate::state::LeaderState;
 /// Missing agents that wait to be marked unreachable.
 #[derive(Debug, Default)]
 pub(crate) struct RemovalLimit {
-    /// Oldest first.
+    /// The queue, oldest first.
     queue: VecDeque<(AgentId, RemovalReason)>,
     queued: BTreeSet<AgentId>,
-    /// When the limit lets the next one go.
+    /// The earliest time at which the next agent may be marked.
     next_at: Millis,
-    /// How many agents are missing, while these are too many.
+    /// The number of missing agents, while it exceeds the threshold.
     alarm: Option<usize>,
-    /// When they were counted last.
+    /// When the missing agents were last counted.
     counted_at: Option<Millis>,
 }
 
 impl RemovalLimit {
-    /// How many agents are missing, if it is so many that none is given up.
+    /// Returns the number of missing agents if marking is paused because there are too many.
     pub fn alarm(&self) -> Option<usize> {
         self.alarm
     }
 }
 
-/// Whether a queued agent has not been heard of since.
+/// Returns whether a queued agent is still missing.
 fn is_still_due(config: &Config, peer: &Peer) -> bool {
     let attached = matches!(peer.presence, Presence::Attached(_));
     let answers = peer.pings.misses() < config.max_agent_ping_timeouts.max(1);
@@ -44,8 +44,8 @@ fn is_still_due(config: &Config, peer: &Peer) -> bool {
 }
 
 impl LeaderState {
-    /// Gives up an agent that has been missing for too long: it is marked unreachable now, after
-    /// others, or not while too many are missing.
+    /// Handles an agent that has been missing for too long. It is marked unreachable now, queued
+    /// behind others, or left alone while too many agents are missing.
     pub(crate) fn give_up_agent(
         &mut self,
         cx: &mut StepContext<'_>,
@@ -56,12 +56,12 @@ impl LeaderState {
         if known.is_none_or(|peer| peer.removing) || self.removal_limit.queued.contains(agent) {
             return;
         }
-        // Thousands may be due at once, and each count walks over all agents.
+        // Thousands of agents may be due at the same time, and each count visits all agents.
         if self.removal_limit.counted_at != Some(cx.now) {
             self.look_for_mass_loss(cx);
         }
         if self.removal_limit.alarm.is_some() {
-            // A ping, or this timer, finds it missing again.
+            // A ping or this timer will detect the missing agent again.
             let at = cx.now + cx.config.agent_ping_timeout;
             return cx.wake(at, TimerKey::AgentDeadline(agent.to_string()));
         }
@@ -77,7 +77,7 @@ impl LeaderState {
         }
     }
 
-    /// The limit lets one agent go.
+    /// Marks the next queued agent unreachable if the rate limit allows it.
     pub(crate) fn give_up_next(&mut self, cx: &mut StepContext<'_>) {
         let Some(limit) = cx.config.agent_removal_rate_limit else {
             return;
@@ -107,7 +107,8 @@ impl LeaderState {
         }
     }
 
-    /// Whether an agent counts as missing: not before it has been away for a whole ping timeout.
+    /// Returns whether an agent counts as missing, which requires an absence of at least one ping
+    /// timeout.
     fn is_missing(&self, cx: &StepContext<'_>, peer: &Peer) -> bool {
         let tolerated = cx.config.max_agent_ping_timeouts / 2;
         let away = |since: Millis| cx.now >= since + cx.config.agent_ping_timeout;
@@ -115,12 +116,12 @@ impl LeaderState {
         match peer.presence {
             Presence::Attached(_) => is_silent,
             Presence::Recovered => away(self.elected_at),
-            // That the stream of a silent agent breaks at last is no sign of life.
+            // A silent agent stays missing when its stream eventually breaks.
             Presence::Disconnected { since, .. } => is_silent || away(since),
         }
     }
 
-    /// Raises or ends the alarm.
+    /// Raises or clears the mass loss alarm.
     pub(crate) fn look_for_mass_loss(&mut self, cx: &mut StepContext<'_>) {
         let staying = self.agents.peers().filter(|(_, peer)| !peer.removing);
         let (mut all, mut missing, mut recovered) = (0_usize, 0_usize, 0_usize);

@@ -1,4 +1,5 @@
-//! Why agents leave the cluster. The log, and the statuses of lost tasks, have the reason as text.
+//! The reasons for removing an agent. They appear as text in the log and in the statuses of lost
+//! tasks.
 
 use std::fmt::{self, Display, Formatter};
 
@@ -7,27 +8,28 @@ use caprock_proto::caprock::registry::{
     MarkAgentUnreachable, RemoveAgent, entry::Command, remove_agent::Removal,
 };
 
-/// Why an agent leaves.
+/// The reason for removing an agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RemovalReason {
-    /// It does not answer pings.
+    /// The agent does not answer pings.
     Unhealthy,
-    /// It has not attached to this leader within this time.
+    /// The agent did not attach to this leader within this time.
     MissingSinceElection(DurationMs),
-    /// Its stream broke, and it has not attached again within this time.
+    /// The agent's stream broke, and it did not reattach within this time.
     MissingSinceDisconnection(DurationMs),
-    /// It said so itself.
+    /// The agent unregistered.
     Unregistered,
     /// Another agent registered at its address.
     Replaced,
-    /// Its machine is down for maintenance.
+    /// The agent's machine is down for maintenance.
     MachineDown,
-    /// An operator has given it up.
+    /// An operator marked the agent gone.
     MarkedGone,
 }
 
 impl RemovalReason {
-    /// How the log keeps the agent; none if it stays there as unreachable, and may come back.
+    /// Returns how the removal is recorded, or `None` if the agent is only marked unreachable and
+    /// may return.
     pub fn removal(self) -> Option<Removal> {
         match self {
             Self::Unhealthy
@@ -39,12 +41,12 @@ impl RemovalReason {
         }
     }
 
-    /// Whether the agent is told to kill its tasks and to exit. It would not by itself.
+    /// Returns whether the agent must be told to kill its tasks and exit.
     pub fn shuts_agent_down(self) -> bool {
         matches!(self, Self::MachineDown | Self::MarkedGone)
     }
 
-    /// The entry that removes the agent.
+    /// Returns the command that removes the agent.
     pub fn command(self, agent: &AgentId) -> Command {
         let (agent_id, cause) = (agent.to_string(), self.to_string());
         match self.removal() {
@@ -81,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_log_has_the_reason_as_text() {
+    fn reason_is_recorded_as_text() {
         let agent = AgentId::from("a");
         let timeout = DurationMs(600_000);
         let missing = RemovalReason::MissingSinceElection(timeout);

@@ -1,5 +1,4 @@
-//! An agent has attached: it gets the orders that it has missed (Mesos:
-//! Master::reconcileKnownSlave).
+//! Sends a newly attached agent the orders that it missed (Mesos: Master::reconcileKnownSlave).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,15 +27,15 @@ use crate::state::LeaderState;
 use crate::tasks::executors::UNKNOWN_STATUS;
 use crate::tasks::status::MasterStatus;
 
-/// How old a launch may be that is ordered again.
+/// The age limit for resending a launch.
 #[derive(Clone, Copy)]
 pub(crate) struct LaunchLimit {
     pub election: Election,
     oldest: Millis,
 }
 
-/// Whether a task that its agent does not know has never got there: then its launch is
-/// ordered again, unless it is too old. Launches are idempotent at the agent.
+/// Returns whether a task that is unknown to its agent was never delivered and is recent enough to
+/// be sent again. Launches are idempotent on the agent.
 pub(crate) fn awaits_launch(task: &Task, limit: LaunchLimit) -> bool {
     task.latest_state == TaskState::TaskStaging
         && task.statuses.is_empty()
@@ -44,15 +43,15 @@ pub(crate) fn awaits_launch(task: &Task, limit: LaunchLimit) -> bool {
         && limit.election.launched_at(task) >= limit.oldest
 }
 
-/// How an agent said what it runs.
+/// The form in which an agent reported its state.
 pub(crate) enum Report<'a> {
     Full(&'a Attach),
-    /// The digest of its state agrees with the log, except for this.
+    /// A digest that matches the log except for these launches.
     Digest(&'a Unseen),
 }
 
 impl Report<'_> {
-    /// The tasks of the log that the agent does not run.
+    /// Returns the tasks that are in the log but not on the agent.
     fn missing<'k>(&self, known: &'k Agent) -> BTreeSet<(&'k FrameworkId, &'k TaskId)> {
         let keys = known.tasks.iter();
         match self {
@@ -91,7 +90,7 @@ impl LeaderState {
         }
     }
 
-    /// The agent takes orders on this stream from now on.
+    /// Completes an attachment. From now on the agent receives orders on this stream.
     pub(crate) fn resync(
         &mut self,
         cx: &mut StepContext<'_>,
@@ -101,7 +100,7 @@ impl LeaderState {
         returned: &[Arc<Task>],
     ) {
         let former = self.agents.attached_session(agent);
-        // An agent attaches again when the answer takes long.
+        // An agent repeats its Attach if the response is slow.
         let is_repeated = former == Some(session);
         if let Some(former) = former
             && !is_repeated
@@ -161,7 +160,7 @@ impl LeaderState {
             .send(cx, &task.framework_id, event::update(status.at(cx.now)));
     }
 
-    /// Frameworks were updated, or removed, while the agent was away.
+    /// Tells the agent about frameworks that were updated or removed while it was disconnected.
     fn update_frameworks(&mut self, cx: &mut StepContext<'_>, agent: &AgentId, attach: &Attach) {
         let tasks = attach
             .tasks
@@ -183,7 +182,8 @@ impl LeaderState {
         }
     }
 
-    /// Launches, kills and questions about the tasks that the log has on this agent.
+    /// Sends the launches, kills and reconciliation queries for the tasks that the log has on this
+    /// agent.
     fn catch_up(&mut self, cx: &mut StepContext<'_>, agent: &AgentId, report: &Report<'_>) {
         let Some(known) = cx.registry.agent(agent) else {
             return;
@@ -213,8 +213,8 @@ impl LeaderState {
         }
         let running = report.executors(known);
         for key in known.executors.keys() {
-            // Nothing would ever tell the end of an executor that is not there and that no launch
-            // starts: the task that it was for may have become too old since the agent reported.
+            // If an executor is not running and no launch will start it, its exit would never be
+            // reported. This happens when its task's launch has expired since the agent's report.
             if !running.contains(key) && !missed.starts(key) {
                 let (framework, executor) = key;
                 let mut tasks = self.task_handler();

@@ -1,5 +1,5 @@
-//! What the allocator sees of the cluster: derived from the registry, and from what the
-//! leader alone knows. Each noun can be looked at by itself, or all of them at once.
+//! The allocator's view of the cluster, derived from the registry and the leader's in-memory state.
+//! Agents, frameworks and roles can be read individually or all at once.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +18,7 @@ use crate::agents::{Agents, Peer};
 use crate::frameworks::sessions::Sessions;
 use crate::offers::{Offers, free_on};
 
-/// The cluster as the registry and the leader know it.
+/// The cluster according to the registry and the leader's in-memory state.
 #[derive(Clone, Copy)]
 pub(crate) struct Cluster<'a> {
     pub registry: &'a Registry,
@@ -26,11 +26,11 @@ pub(crate) struct Cluster<'a> {
     pub offers: &'a Offers,
     sessions: &'a Sessions,
     pub policy: &'a Policy,
-    /// Where the master is, if it was told.
+    /// The master's region, if configured.
     region: Option<&'a str>,
 }
 
-/// An agent as it may be offered, with its capacity if placement asks for it.
+/// An agent's offerable resources, with its capacity if the placement policy needs it.
 pub(crate) type Supply = (AgentSupply, Quantities);
 
 impl<'a> Cluster<'a> {
@@ -54,12 +54,12 @@ impl<'a> Cluster<'a> {
         }
     }
 
-    /// Whether an agent may be offered, and if not, why.
+    /// Returns whether an agent may be offered and, if not, why.
     pub fn condition(&self, agent: &Agent) -> AgentCondition {
         self.condition_if(agent, self.agents.is_active(&agent.id))
     }
 
-    /// The same if it is attached, or not.
+    /// Returns the agent's condition for the given attachment state.
     pub fn condition_if(&self, agent: &Agent, attached: bool) -> AgentCondition {
         let maintenance = self.registry.maintenance();
         AgentCondition::from(AgentFacts {
@@ -71,7 +71,7 @@ impl<'a> Cluster<'a> {
         })
     }
 
-    /// What may be offered of an agent; None if nothing may.
+    /// Returns an agent's offerable resources, or `None` if it may not be offered.
     pub fn supply(&self, id: &AgentId) -> Option<Supply> {
         let agent = self.registry.agent(id)?;
         if !self.condition(agent).may_be_offered() {
@@ -84,7 +84,7 @@ impl<'a> Cluster<'a> {
         Some((self.supply_of(agent), capacity))
     }
 
-    /// What could be offered of an agent if it may be offered.
+    /// Returns an agent's offerable resources, ignoring its condition.
     pub fn supply_of(&self, agent: &Agent) -> AgentSupply {
         AgentSupply {
             id: agent.id.clone(),
@@ -95,7 +95,7 @@ impl<'a> Cluster<'a> {
         }
     }
 
-    /// Agents are remote if both they and the master say where they are, and it differs.
+    /// Returns whether the agent and the master both have a region and the regions differ.
     fn is_remote(&self, agent: &Agent) -> bool {
         match (self.region, region_of(&agent.info)) {
             (Some(here), Some(there)) => here != there,
@@ -103,8 +103,8 @@ impl<'a> Cluster<'a> {
         }
     }
 
-    /// The roles in which a framework wants offers: those of a connected one that it has not
-    /// suppressed.
+    /// Returns the roles for which a framework wants offers: its unsuppressed roles, if it is
+    /// connected.
     pub fn wanted(&self, framework: &'a Framework) -> impl Iterator<Item = &'a Role> {
         let is_there = framework.subscribed && self.sessions.is_connected(&framework.id);
         let wanted = framework.roles.difference(&framework.suppressed);
@@ -120,7 +120,7 @@ impl<'a> Cluster<'a> {
         }
     }
 
-    /// All of it at once.
+    /// Builds the view of the whole cluster.
     pub fn whole(&self) -> Whole {
         let mut whole = Whole::default();
         for agent in self.registry.agents() {
@@ -169,9 +169,9 @@ impl<'a> Cluster<'a> {
         roles
     }
 
-    /// What counts against quota, by role: reservations, use, offers and launches on their
-    /// way. The registry may have a launch already that is still awaited here: it counts
-    /// twice for a moment, which errs on the safe side.
+    /// Returns the quota consumption of each role: reservations, used resources, offers and pending
+    /// launches. A pending launch may already be in the registry and briefly count twice, which
+    /// errs on the safe side.
     pub fn charged(&self) -> BTreeMap<Role, Quantities> {
         let mut charged = self.registry.reservations();
         let mut add = |role: &Role, amounts: &Quantities| {
@@ -194,7 +194,7 @@ impl<'a> Cluster<'a> {
     }
 }
 
-/// The view as the allocator takes it that keeps nothing.
+/// The input for an allocation from scratch.
 #[derive(Debug, Default)]
 pub(crate) struct Whole {
     pub total: Quantities,
@@ -214,7 +214,7 @@ impl Whole {
     }
 }
 
-/// What counts against quota of launches on their way to an agent.
+/// Returns the quota consumed by an agent's pending launches.
 pub(super) fn held_by(peer: &Peer) -> Vec<(Role, Quantities)> {
     let by_role = peer.holds.values().flat_map(Resources::allocations);
     by_role.map(|(role, held)| (role, held.charged())).collect()
@@ -230,7 +230,7 @@ pub(super) fn quota_of(quota: &Quota) -> caprock_allocator::Quota {
     }
 }
 
-/// A framework's own idea of what is worth an offer in a role.
+/// Returns a framework's own minimum offer size for a role.
 fn min_allocatable(framework: &Framework, role: &Role) -> Option<Vec<Quantities>> {
     let filters = framework.info.offer_filters.get(role.as_str())?;
     let minimum = filters.min_allocatable_resources.as_ref()?;
@@ -243,19 +243,19 @@ fn min_allocatable(framework: &Framework, role: &Role) -> Option<Vec<Quantities>
     Some(quantities.collect())
 }
 
-/// What the leader alone knows has changed since the last run.
+/// The parts of the leader's in-memory state that changed since the last run.
 #[derive(Debug, Default, Clone)]
 pub(crate) struct Touched {
     /// Agents whose streams, launches or offers have changed.
     pub agents: BTreeSet<AgentId>,
-    /// Frameworks whose streams came or went, or whose offers have changed, ...
+    /// Frameworks that connected or disconnected, or whose offers changed.
     pub frameworks: BTreeSet<FrameworkId>,
-    /// ... and the roles of those offers.
+    /// The roles of the changed offers.
     pub roles: BTreeSet<Role>,
 }
 
 impl Touched {
-    /// With more agents and frameworks.
+    /// Adds more agents and frameworks.
     pub fn and(mut self, agents: BTreeSet<AgentId>, frameworks: BTreeSet<FrameworkId>) -> Self {
         self.agents.extend(agents);
         self.frameworks.extend(frameworks);

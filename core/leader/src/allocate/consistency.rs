@@ -1,5 +1,5 @@
-//! Whether all who allocate come to the same: the allocator that is only told what changes, one
-//! that is told everything, and what operators are shown.
+//! Checks that three views of allocation agree: the incremental allocator, allocation from scratch,
+//! and the view shown to operators.
 
 use caprock_allocator::{Grant, allocate_within};
 use caprock_registry::Registry;
@@ -9,8 +9,8 @@ use super::restrictions::Known;
 use crate::state::LeaderState;
 
 impl LeaderState {
-    /// What a cycle over everything comes to in each of these ways, if it is not the same. Nothing
-    /// is changed by it.
+    /// Runs a full cycle in each of these ways, without changing any state, and returns the
+    /// differences.
     pub(crate) fn check_allocator(&self, registry: &Registry) -> Vec<String> {
         let cluster = self.cluster(registry);
         let mut mirror = self.allocation.mirror.clone();

@@ -1,5 +1,5 @@
-//! What the allocator sees, as data that can be asked about and changed without changing
-//! anything here (`caprock-explain`).
+//! Exports the allocator's view as plain data, which `caprock-explain` can query and modify without
+//! affecting the leader.
 
 use std::collections::BTreeMap;
 
@@ -16,32 +16,32 @@ use crate::config::Config;
 use crate::offers::Outstanding;
 use crate::state::LeaderState;
 
-/// Who counts as being there.
+/// Selects which agents and frameworks count as connected.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Presence {
     /// Those with an open stream.
     AsSeen,
-    /// All that the registry has as subscribed or reachable.
+    /// All that are subscribed or reachable according to the registry.
     Assumed,
 }
 
 impl Leader {
-    /// What the allocator of this leader sees; None if this member does not lead.
+    /// Returns the allocator's view, or `None` if this member is not the leader.
     pub fn cluster_view(&self, registry: &Registry, now: Millis) -> Option<ClusterView> {
         let state = self.state.as_ref()?;
         Some(state.cluster_view(registry, now, Presence::AsSeen))
     }
 }
 
-/// What the allocator would see of a registry alone, as of a snapshot: with nothing offered
-/// or refused, and everybody there whom the registry does not have as gone.
+/// Returns the allocator's view of a registry alone, such as a snapshot. It has no offers or
+/// filters, and every subscribed framework and reachable agent counts as connected.
 pub fn cluster_view_of(registry: &Registry, config: &Config, now: Millis) -> ClusterView {
     let state = LeaderState::new(config, 0, now, MasterInfo::default());
     state.cluster_view(registry, now, Presence::Assumed)
 }
 
-/// What is known of the tasks of this id, live or remembered, in all frameworks or in the one
-/// of this id or name.
+/// Returns the facts about active or completed tasks with this ID, in all frameworks or only in the
+/// one with the given ID or name.
 pub fn task_facts(registry: &Registry, id: &TaskId, framework: Option<&str>) -> Vec<TaskFacts> {
     let frameworks = registry.frameworks().chain(registry.completed_frameworks());
     let is_wanted = |known: &&Framework| {
@@ -59,7 +59,7 @@ pub fn task_facts(registry: &Registry, id: &TaskId, framework: Option<&str>) -> 
     tasks.collect()
 }
 
-/// A task that is over and still among the present ones has not been acknowledged.
+/// Describes a task. A terminal task that is still in the active set has not been acknowledged.
 fn facts_of(task: &Task, is_present: bool) -> TaskFacts {
     let is_over = is_terminal(task.state);
     let role = task.resources.allocations().into_keys().next();
@@ -164,7 +164,7 @@ fn agent_view(cluster: &Cluster<'_>, agent: &Agent, presence: Presence) -> Agent
 }
 
 fn framework_view(cluster: &Cluster<'_>, framework: &Framework, connected: bool) -> FrameworkView {
-    // They were checked when they were taken; what cannot be read excludes nothing.
+    // Constraints were validated when they were accepted. Unparsable ones exclude nothing.
     let parse = |constraints| OfferConstraints::parse(constraints).unwrap_or_default();
     let suppressed = |role| (Clone::clone(role), framework.suppressed.contains(role));
     let demand = |role| (Clone::clone(role), cluster.demand(framework, role));

@@ -1,6 +1,7 @@
-//! What a failed task used is free within milliseconds: a scheduler that launches it again at once
-//! would keep the log busy with failures. Who fails at once gets offers of that agent again with
-//! the next allocation interval, as in Mesos; all others get them now.
+//! Throttles crash loops. A failed task's resources are free within milliseconds, so a scheduler
+//! that relaunches it immediately would flood the log. If a task fails right after its launch, its
+//! framework is not offered that agent until the next allocation interval, as in Mesos. Other
+//! frameworks are not delayed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +14,7 @@ use super::Allocation;
 use crate::context::StepContext;
 use crate::log_age::LogAge;
 
-/// The frameworks that have to wait, by the agent on which a task of theirs has failed.
+/// The throttled frameworks, keyed by the agent on which their task failed.
 #[derive(Debug, Default)]
 pub(crate) struct Failures {
     by_agent: BTreeMap<AgentId, BTreeSet<FrameworkId>>,
@@ -24,7 +25,7 @@ impl Failures {
         self.by_agent.entry(agent).or_default().insert(framework);
     }
 
-    /// Who has to wait for this agent.
+    /// Returns the frameworks that are throttled on this agent.
     pub fn on(&self, agent: &AgentId) -> Option<&BTreeSet<FrameworkId>> {
         self.by_agent.get(agent)
     }
@@ -34,14 +35,15 @@ impl Failures {
         by_agent.flat_map(|(agent, frameworks)| frameworks.iter().map(move |one| (one, agent)))
     }
 
-    /// The wait is over for everybody.
+    /// Lifts all throttling.
     pub fn forget(&mut self) {
         self.by_agent.clear();
     }
 }
 
 impl Allocation {
-    /// A task has ended: its framework has to wait if it failed as soon as it was launched.
+    /// Records a terminal task, and throttles its framework if the task failed right after its
+    /// launch.
     pub fn note_end(&mut self, cx: &StepContext<'_>, ages: &LogAge, update: &RecordedUpdate) {
         let failed = matches!(
             update.latest_state(),
@@ -53,7 +55,7 @@ impl Allocation {
         let Some(status) = update.status.as_ref().filter(|_| failed) else {
             return;
         };
-        // The master ends tasks of agents that are away: that is no failure of the task.
+        // A status from the master means that the agent was lost, not that the task failed.
         if status.source == Some(Source::Master.into()) {
             return;
         }

@@ -1,5 +1,4 @@
-//! Grants become offers, and are counted: equal shares take turns by how often they were granted
-//! something.
+//! Turns grants into offers and counts them. The counts break ties between equal shares.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +10,7 @@ use crate::context::StepContext;
 use crate::event;
 use crate::state::LeaderState;
 
-/// How often roles, and frameworks in them, were granted something since the election.
+/// The number of grants to each role, and to each framework within it, since the election.
 #[derive(Debug, Default, Clone)]
 pub(crate) struct GrantCounts {
     by_role: BTreeMap<Role, GrantsOfRole>,
@@ -62,8 +61,8 @@ impl LeaderState {
             let (Some(framework), Some(agent)) =
                 (registry.framework(&framework), registry.agent(&agent))
             else {
-                // The allocator knew what the registry knows: this cannot be. Should it be
-                // all the same, what it counted as offered has to be looked at again.
+                // This should be unreachable, because the allocator is in sync with the registry.
+                // If it does happen, the resources that it counted as offered must be refreshed.
                 self.agents.touch(&agent);
                 self.offers.touch(&role, &framework);
                 continue;

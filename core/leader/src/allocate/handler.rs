@@ -1,4 +1,4 @@
-//! One run of the allocator, with the parts of the leader's state that it needs and no others.
+//! Runs the allocator, borrowing only the parts of the leader's state that it needs.
 
 use caprock_allocator::{Grant, Placement};
 use caprock_model::DurationMs;
@@ -26,8 +26,8 @@ pub(super) struct AllocationHandler<'a> {
 }
 
 impl AllocationHandler<'_> {
-    /// The time of a run that was asked for. A run over all agents may have to wait longer
-    /// than one over some.
+    /// Runs the allocator if a requested run is due. A full run may be delayed longer than a
+    /// partial one.
     pub fn run_if_due(&mut self, cx: &mut StepContext<'_>) -> Vec<Grant> {
         let allocation = &mut *self.allocation;
         if allocation.wake_at.is_none_or(|at| cx.now < at) {
@@ -40,14 +40,13 @@ impl AllocationHandler<'_> {
         allocation.everything = false;
         let asked_at = allocation.asked_at;
         let grants = self.run(cx);
-        // The rest of the agents is still waited for.
+        // The run over the remaining agents is still pending.
         self.allocation.asked_at = asked_at;
         self.allocation.request_allocation(cx);
         grants
     }
 
-    /// The allocation interval: everything is looked at, and whoever had to wait after a
-    /// failure may try again.
+    /// Runs the periodic allocation, which visits all agents and lifts crash loop throttling.
     pub fn run_at_interval(&mut self, cx: &mut StepContext<'_>) -> Vec<Grant> {
         self.allocation.everything = true;
         self.allocation.wake_at = None;
@@ -65,7 +64,7 @@ impl AllocationHandler<'_> {
         let mut everything = std::mem::take(&mut allocation.everything);
         let asked_at = allocation.asked_at.take();
         let most = cx.config.agents_per_run;
-        // Every other placement compares all agents.
+        // All other placement policies need to compare all agents.
         let may_slice = matches!(cx.config.placement, Placement::Random);
         if may_slice && self.agents.count() > most && (everything || dirty.len() > most) {
             allocation.round.begin(self.agents);

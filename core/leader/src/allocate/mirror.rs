@@ -1,5 +1,4 @@
-//! The allocator that remembers, and what it was told: kept up to date by what changed since
-//! the last run, instead of being told everything again.
+//! Keeps the incremental allocator in sync by sending it only the changes since the last run.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +12,7 @@ use super::restrictions::Constraints;
 /// Amounts by role.
 type ByRole = Vec<(Role, Quantities)>;
 
-/// What an agent adds to sums.
+/// An agent's contribution to the totals.
 #[derive(Debug, Clone, Default)]
 struct AgentPart {
     total: Resources,
@@ -23,7 +22,7 @@ struct AgentPart {
     held: ByRole,
 }
 
-/// What a framework adds to sums.
+/// A framework's contribution to the totals.
 #[derive(Debug, Clone)]
 struct FrameworkPart {
     used: Map<Role, Quantities>,
@@ -31,23 +30,24 @@ struct FrameworkPart {
     wanted: BTreeSet<Role>,
 }
 
-/// Sums over all agents and frameworks, without offers: those are summed up where they are.
+/// A role's totals over all agents and frameworks. Offers are excluded; `Offers` keeps their
+/// totals.
 #[derive(Debug, Clone, Default)]
 struct RoleSums {
     used: Quantities,
-    /// What counts against quota.
+    /// The resources that count against quota.
     charged: Quantities,
-    /// How many frameworks want offers in it.
+    /// The number of frameworks that want offers for this role.
     wanted: usize,
 }
 
-/// The allocator of one leadership.
+/// The incremental allocator for one term, with the state that it was last given.
 #[derive(Debug, Clone)]
 pub(super) struct Mirror {
     pub allocator: Allocator,
     pub constraints: Constraints,
     options: Options,
-    /// Up to where the registry's changes are known.
+    /// The position up to which registry changes have been processed.
     mark: JournalMark,
     total: Quantities,
     agents: BTreeMap<AgentId, AgentPart>,
@@ -55,7 +55,7 @@ pub(super) struct Mirror {
     roles: BTreeMap<Role, RoleSums>,
     /// Roles that have a weight or a quota.
     ruled: BTreeSet<Role>,
-    /// Of this refresh.
+    /// The roles changed by the current refresh.
     changed_roles: BTreeSet<Role>,
 }
 
@@ -75,12 +75,12 @@ impl Mirror {
         }
     }
 
-    /// Whether anybody wants offers.
+    /// Returns whether any framework wants offers.
     pub fn is_wanted(&self) -> bool {
         self.roles.values().any(|sums| sums.wanted > 0)
     }
 
-    /// Takes up what has changed.
+    /// Applies the changes since the last refresh.
     pub fn refresh(&mut self, cluster: &Cluster<'_>, mut touched: Touched) {
         let changes = cluster.registry.changes_since(self.mark);
         let mut rules_changed = true;
@@ -227,7 +227,7 @@ impl Mirror {
         }
     }
 
-    /// Weights and quotas are few.
+    /// Rereads all weights and quotas, which is cheap because there are few.
     fn look_at_rules(&mut self, cluster: &Cluster<'_>) {
         let weighted = cluster.registry.weights().map(|(role, _)| role.clone());
         let limited = cluster.registry.quotas().map(|(role, _)| role.clone());
@@ -276,7 +276,7 @@ impl Mirror {
     }
 }
 
-/// Replaces a part of what counts against quota.
+/// Replaces one contribution to the roles' quota consumption.
 fn replace(
     roles: &mut BTreeMap<Role, RoleSums>,
     changed: &mut BTreeSet<Role>,

@@ -1,11 +1,11 @@
-//! When the allocator runs, on what, and how its grants become offers.
+//! Decides when the allocator runs and on which agents, and turns its grants into offers.
 //!
-//! Mesos waits for the next interval when a task ends or an offer is declined; here each
-//! event that frees resources or adds demand asks for a run: at once if it comes alone, and
-//! soon if others came before (`pace`). The interval remains as a floor. The allocator keeps
-//! what it knows (`mirror`): a run (`handler`) looks at what has changed in the `cluster`, asks
-//! what stands against an offer (`restrictions`), and goes over the agents that something became
-//! free on. `consistency` checks all that for tests, `explain` shows it to operators.
+//! Mesos waits for the next interval after a task finishes or an offer is declined. In Caprock,
+//! every event that frees resources or adds demand requests a run: immediately for an isolated
+//! event, and after a short delay during a burst (`pace`). The interval still sets the minimum
+//! frequency. The allocator is incremental (`mirror`): a run (`handler`) reads the changes in the
+//! `cluster`, checks filters and constraints (`restrictions`), and visits the agents with newly
+//! freed resources. `consistency` verifies this in tests, and `explain` exposes it to operators.
 
 mod cluster;
 mod consistency;
@@ -37,28 +37,28 @@ use mirror::Mirror;
 use pace::Pace;
 use round::Round;
 
-/// The allocator, and what its next run has to look at.
+/// The allocator and the work pending for its next run.
 #[derive(Debug)]
 pub(crate) struct Allocation {
-    /// Agents on which something may be free.
+    /// Agents that may have free resources.
     dirty: BTreeSet<AgentId>,
-    /// Demand has changed: all agents.
+    /// Whether demand has changed, so that all agents must be visited.
     everything: bool,
     round: Round,
     wake_at: Option<Millis>,
-    /// When the first run was asked for that has not begun.
+    /// When the oldest pending run was requested.
     asked_at: Option<Millis>,
-    /// How long after that the last run began.
+    /// The delay between the request for the last run and its start.
     waited: Option<DurationMs>,
     pace: Pace,
     mirror: Box<Mirror>,
     policy: Policy,
     failures: Failures,
-    /// Seed of the next run's order of agents.
+    /// The seed for the agent order of the next run.
     seed: u64,
 }
 
-/// What runs follow beside the state of the cluster.
+/// The allocator's inputs other than the cluster state.
 #[derive(Debug)]
 pub(crate) struct Policy {
     options: Options,
@@ -103,26 +103,27 @@ impl Allocation {
         self.policy.grants.forget(framework);
     }
 
-    /// Something of this agent may be free.
+    /// Requests a run because this agent may have free resources.
     pub fn mark_dirty(&mut self, cx: &mut StepContext<'_>, agent: &AgentId) {
         self.dirty.insert(agent.clone());
         self.ask_for_run(cx, DurationMs::ZERO);
     }
 
-    /// More is likely to become free on this agent soon, and one offer for all of it saves calls.
+    /// Requests a slightly delayed run, because more resources are likely to be freed on this agent
+    /// soon and one combined offer saves calls.
     pub fn gather(&mut self, cx: &mut StepContext<'_>, agent: &AgentId) {
         self.dirty.insert(agent.clone());
         self.ask_for_run(cx, cx.config.gather_delay);
     }
 
-    /// A framework gave back what it was offered: there is no hurry to offer that again,
-    /// and without a pause a framework that declines everything would keep the leader busy.
+    /// Requests a delayed run for resources that a framework returned. Without the delay, a
+    /// framework that declines everything would keep the leader busy.
     pub fn mark_returned(&mut self, cx: &mut StepContext<'_>, agent: &AgentId) {
         self.dirty.insert(agent.clone());
         self.ask_for_run(cx, cx.config.return_delay);
     }
 
-    /// Some framework wants more than before.
+    /// Requests a run over all agents because a framework's demand has increased.
     pub fn request_allocation(&mut self, cx: &mut StepContext<'_>) {
         self.everything = true;
         let at = self.pace.full(cx.now);
@@ -144,7 +145,7 @@ impl Allocation {
 }
 
 impl LeaderState {
-    /// What the allocator sees.
+    /// Returns the allocator's view of the cluster.
     pub(crate) fn cluster<'a>(&'a self, registry: &'a Registry) -> Cluster<'a> {
         let policy = &self.allocation.policy;
         Cluster::new(
@@ -169,21 +170,20 @@ impl LeaderState {
         }
     }
 
-    /// The time of a run that was asked for.
+    /// Runs the allocator if a requested run is due.
     pub(crate) fn allocate_dirty(&mut self, cx: &mut StepContext<'_>) {
         let grants = self.allocation_handler().run_if_due(cx);
         self.offer(cx, grants);
     }
 
-    /// The allocation interval: a run over everything, and what else is due now and then.
+    /// Runs the periodic allocation over all agents, together with other periodic work.
     pub(crate) fn allocate_all(&mut self, cx: &mut StepContext<'_>) {
         self.sweep(cx);
         let grants = self.allocation_handler().run_at_interval(cx);
         self.offer(cx, grants);
     }
 
-    /// What counts against the quota of a role now: also what is offered, and what is held
-    /// by launches on their way through the log.
+    /// Returns a role's current quota consumption, including offers and uncommitted launches.
     pub(crate) fn charged(&self, registry: &Registry, role: &Role) -> Quantities {
         let mut charged = Quantities::new();
         for (other, amounts) in self.cluster(registry).charged() {

@@ -1,22 +1,22 @@
-//! When the allocator may run again. An event that comes alone is answered at once; when
-//! they come in storms, runs keep so far apart that they take a small part of the time.
+//! Rate-limits allocation runs. An isolated event triggers a run immediately. During a burst, runs
+//! are spaced so that they use only a small fraction of the leader's time.
 
 use caprock_model::{DurationMs, Millis};
 
-/// How long the parts of a run take, about: looking at an agent, asking whether a framework may
-/// be offered it, and making an offer. `cargo bench -p caprock-leader` measures them, as what
-/// an interval with nothing free, filters and a cycle from idle cost. They need not be exact:
-/// they decide how much of the leader's time runs may take.
+/// The approximate cost of visiting an agent, checking whether a framework may be offered it, and
+/// making an offer. `cargo bench -p caprock-leader` measures these in its cases for an interval
+/// with nothing free, filters, and a cycle from idle. They need not be exact, because they only
+/// determine what fraction of the leader's time allocation may use.
 const AGENT_NS: i64 = 1_000;
 const QUESTION_NS: i64 = 300;
 const OFFER_NS: i64 = 15_000;
 
-/// A run over some agents is followed by a pause of so many times its length, one over all
-/// agents by a longer one: then one-agent events are answered in between.
+/// The pause after a run, as a multiple of its duration. Full runs pause longer so that
+/// single-agent events can be handled in between.
 const PAUSE: i64 = 4;
 const PAUSE_OF_FULL_RUNS: i64 = 10;
 
-/// How much a run did.
+/// The amount of work done by a run.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Work {
     pub agents: usize,
@@ -47,18 +47,18 @@ pub(super) struct Pace {
 }
 
 impl Pace {
-    /// When a run may be that was asked for at `wanted`.
+    /// Returns the earliest time for a run requested at `wanted`.
     pub fn any(&self, wanted: Millis) -> Millis {
         wanted.max(self.any)
     }
 
-    /// The same for a run over all agents.
+    /// Returns the earliest time for a run over all agents.
     pub fn full(&self, wanted: Millis) -> Millis {
         wanted.max(self.any).max(self.full)
     }
 
-    /// A run did this much. Pauses are not shorter than `least`, and not longer than `most`:
-    /// the allocation interval comes anyway.
+    /// Records a run and schedules the pause after it. The pause is at least `least` and at most
+    /// `most`, when the periodic allocation runs anyway.
     pub fn ran(
         &mut self,
         now: Millis,
@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_alone_is_not_held_up() {
+    fn isolated_event_is_not_delayed() {
         assert_eq!(Pace::default().any(Millis(7)), Millis(7));
         assert_eq!(Pace::default().full(Millis(7)), Millis(7));
     }

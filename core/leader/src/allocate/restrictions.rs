@@ -1,5 +1,4 @@
-//! What the leader knows against offers that the allocator would make: refusals, offer constraints,
-//! and tasks that have just failed.
+//! The restrictions that can veto an offer: filters, offer constraints and crash loop throttling.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,14 +13,14 @@ use super::failures::Failures;
 use crate::offers::Offers;
 use crate::offers::filters::{Filters, FiltersOfAgent};
 
-/// Compiled offer constraints, with what they were compiled from.
+/// Compiled offer constraints, each stored with its source.
 #[derive(Debug, Default, Clone)]
 pub(super) struct Constraints {
     by_framework: BTreeMap<FrameworkId, (Arc<scheduler::OfferConstraints>, OfferConstraints)>,
 }
 
 impl Constraints {
-    /// Compiles the constraints of a framework, unless that was done.
+    /// Compiles a framework's constraints unless they are already cached.
     pub fn compile(&mut self, framework: &Framework) {
         let Some(constraints) = &framework.constraints else {
             self.by_framework.remove(&framework.id);
@@ -31,7 +30,7 @@ impl Constraints {
         if compiled.is_some_and(|(source, _)| Arc::ptr_eq(source, constraints)) {
             return;
         }
-        // They were checked when they were taken; what cannot be read excludes nothing.
+        // Constraints were validated when they were accepted. Unparsable ones exclude nothing.
         let parsed = OfferConstraints::parse(constraints).unwrap_or_default();
         self.by_framework
             .insert(framework.id.clone(), (Arc::clone(constraints), parsed));
@@ -42,7 +41,7 @@ impl Constraints {
     }
 }
 
-/// What is known in one run.
+/// The restrictions in effect during one run.
 pub(super) struct Known<'a> {
     registry: &'a Registry,
     now: Millis,
@@ -54,14 +53,14 @@ pub(super) struct Known<'a> {
     questions: Cell<usize>,
 }
 
-/// The agent whose turn it is.
+/// Cached data for the agent that is being allocated.
 #[derive(Default)]
 struct Present<'a> {
     id: Option<AgentId>,
     filters: Option<&'a FiltersOfAgent>,
-    /// The frameworks that have to wait for it.
+    /// The frameworks that are throttled on this agent.
     waiting: Option<&'a BTreeSet<FrameworkId>>,
-    /// Looked up when the first constraint asks for it; None if the agent is not known.
+    /// Looked up when a constraint first needs it. Holds `None` if the agent is unknown.
     traits: OnceCell<Option<AgentTraits<'a>>>,
 }
 
@@ -86,7 +85,7 @@ impl<'a> Known<'a> {
         }
     }
 
-    /// How often it was asked about an offer.
+    /// Returns the number of offers that were checked.
     pub fn questions(&self) -> usize {
         self.questions.get()
     }

@@ -1,5 +1,5 @@
-//! A run over all agents of a large cluster, in slices: made at once, their offers would keep the
-//! leader from everything else for a second and more.
+//! Splits a full run over a large cluster into slices. Making all offers at once would block the
+//! leader for a second or more.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use caprock_model::AgentId;
 
 use crate::agents::Agents;
 
-/// How far the slices have come.
+/// The progress of a sliced run.
 #[derive(Debug, Default)]
 pub(super) struct Round {
     last: AgentId,
@@ -15,8 +15,8 @@ pub(super) struct Round {
 }
 
 impl Round {
-    /// Goes once around from where it is, so that no agent waits for ever however often this is
-    /// asked for.
+    /// Starts a full pass from the current position, so that no agent is starved however often a
+    /// pass is restarted.
     pub fn begin(&mut self, agents: &Agents) {
         self.left = agents.count();
     }

@@ -1,4 +1,4 @@
-//! DECLINE: offers come back, and are kept away from the framework for a while.
+//! The DECLINE call, which returns offers and filters their resources for a while.
 
 use caprock_model::OfferId;
 use caprock_proto::mesos::v1::scheduler::call::Decline;
@@ -17,7 +17,7 @@ impl OfferHandler<'_> {
         cx.accepted(admitted.request);
         let framework = &admitted.framework.id;
         for id in decline.offer_ids.iter().map(OfferId::from) {
-            // Unknown offers, and those of others, are none of this framework's business.
+            // Ignore unknown offers and those of other frameworks.
             if self
                 .offers
                 .get(&id)

@@ -1,5 +1,5 @@
-//! Refused resources: who said no to what, and until when (Mesos: RefusedOfferFilter in
-//! src/master/allocator/mesos/hierarchical.cpp).
+//! Offer filters, which record the resources that each framework declined and for how long (Mesos:
+//! RefusedOfferFilter in src/master/allocator/mesos/hierarchical.cpp).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,22 +15,22 @@ use crate::view::Refusals;
 const DEFAULT_REFUSAL: DurationMs = DurationMs(5_000);
 const MAX_REFUSAL: DurationMs = DurationMs(365 * 24 * 3_600 * 1_000);
 
-/// One refusal.
+/// One offer filter.
 #[derive(Debug)]
 struct Filter {
     refused: Resources,
     until: Millis,
 }
 
-/// The refusals that are about one agent, by framework and role.
+/// The filters for one agent, by framework and role.
 #[derive(Debug, Default)]
 pub(crate) struct FiltersOfAgent {
     by_framework: BTreeMap<FrameworkId, BTreeMap<Role, Vec<Filter>>>,
 }
 
 impl FiltersOfAgent {
-    /// Whether an offer of these resources, in unallocated form, was refused: it is if it
-    /// holds nothing more.
+    /// Returns whether an offer of these unallocated resources is filtered, which is the case if it
+    /// is a subset of the declined resources.
     pub fn refuse(
         &self,
         framework: &FrameworkId,
@@ -48,23 +48,23 @@ impl FiltersOfAgent {
     }
 }
 
-/// Whose refusals, in which role.
+/// The framework and role that own a filter.
 type Party = (FrameworkId, Role);
 
-/// All refusals.
+/// All offer filters.
 #[derive(Debug, Default)]
 pub(crate) struct Filters {
     by_agent: BTreeMap<AgentId, FiltersOfAgent>,
-    /// The agents that somebody has refused in a role.
+    /// The filtered agents of each framework and role.
     agents_of: BTreeMap<Party, BTreeSet<AgentId>>,
     by_role: Refusals,
-    /// When filters end.
+    /// The filters in order of expiry.
     ends: BTreeSet<(Millis, FrameworkId, Role, AgentId)>,
-    /// When the earliest of them ends, as far as a wake was asked for.
+    /// The earliest expiry for which a timer was requested.
     wake_at: Option<Millis>,
 }
 
-/// How long an answer keeps resources away; none means not at all.
+/// Returns how long declined resources are filtered, or `None` if they are not.
 pub(crate) fn refusal(
     filters: Option<&v1::Filters>,
     allocation_interval: DurationMs,
@@ -76,22 +76,22 @@ pub(crate) fn refusal(
         Some(seconds) if seconds > MAX_REFUSAL.seconds_f64() => MAX_REFUSAL,
         Some(seconds) => DurationMs::from_seconds_f64(seconds).unwrap_or(DEFAULT_REFUSAL),
     };
-    // Shorter ones would end before the next allocation could take them into account.
+    // A shorter filter would expire before the next periodic allocation.
     Some(asked.max(allocation_interval))
 }
 
 impl Filters {
-    /// The refusals that are about an agent.
+    /// Returns the filters for an agent.
     pub fn of_agent(&self, agent: &AgentId) -> Option<&FiltersOfAgent> {
         self.by_agent.get(agent)
     }
 
-    /// How many refusals there are.
+    /// Returns the number of filters for each role.
     pub fn by_role(&self) -> &Refusals {
         &self.by_role
     }
 
-    /// All refusals, with when they end.
+    /// Iterates over all filters with their expiry times.
     pub fn iter(
         &self,
     ) -> impl Iterator<Item = (&FrameworkId, &Role, &AgentId, &Resources, Millis)> {
@@ -151,7 +151,8 @@ impl Filters {
         }
     }
 
-    /// Drops what has ended; the agents that may be offered again, and the next end.
+    /// Removes expired filters. Returns the agents that may be offered again and the next expiry
+    /// time.
     fn expire(&mut self, now: Millis) -> (BTreeSet<AgentId>, Option<Millis>) {
         let mut freed = BTreeSet::new();
         while let Some((until, ..)) = self.ends.first()
@@ -166,7 +167,7 @@ impl Filters {
         (freed, self.ends.first().map(|(until, ..)| *until))
     }
 
-    /// Keeps some filters of a party about an agent, and no empty maps.
+    /// Keeps only the matching filters of a framework and role on an agent, and removes empty maps.
     fn retain(&mut self, party: &Party, agent: &AgentId, keep: impl Fn(&Filter) -> bool) {
         let (framework, role) = party;
         let Some(of_agent) = self.by_agent.get_mut(agent) else {
@@ -213,7 +214,7 @@ impl Filters {
 }
 
 impl OfferHandler<'_> {
-    /// Keeps refused resources away from a framework for the time that it asked for.
+    /// Filters declined resources for the time that the framework requested.
     pub(crate) fn refuse(
         &mut self,
         cx: &mut StepContext<'_>,
@@ -267,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn refusal_times_are_clamped() {
+    fn filter_durations_are_clamped() {
         assert_eq!(refusal(None, INTERVAL), Some(DEFAULT_REFUSAL));
         assert_eq!(
             refusal(Some(&v1::Filters::default()), INTERVAL),
@@ -282,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn a_larger_offer_passes_and_a_smaller_one_does_not() {
+    fn filter_blocks_smaller_offers_but_not_larger_ones() {
         let (framework, role, agent) = ("f".into(), "r".into(), "a".into());
         let resources = |text| Resources::parse(text, "*").unwrap();
         let mut filters = Filters::default();
@@ -302,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn expiry_tells_whom_it_concerns() {
+    fn expiry_returns_the_affected_agents() {
         let (framework, role) = ("f".into(), "r".into());
         let mut filters = Filters::default();
         for (agent, until) in [("a", 10), ("b", 20)] {
@@ -319,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_forgotten_leaves_nothing_behind() {
+    fn removed_filters_leave_no_index_entries() {
         let refused = || Resources::parse("cpus:1", "*").unwrap();
         let all = || {
             let mut filters = Filters::default();

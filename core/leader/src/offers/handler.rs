@@ -1,4 +1,4 @@
-//! How offers begin and end. Declines, filters and inverse offers have files of their own.
+//! Creates and removes offers. Declines, filters and inverse offers have their own modules.
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ use crate::proposals::Proposals;
 use crate::state::LeaderState;
 use crate::tasks::executors::Exits;
 
-/// What becomes of offers, with the parts of the state that it concerns.
+/// Borrows the parts of the leader's state that are needed to manage offers.
 pub(crate) struct OfferHandler<'a> {
     pub offers: &'a mut Offers,
     pub rescinded: &'a mut RescindedOffers,
@@ -75,7 +75,8 @@ impl OfferHandler<'_> {
         let id = self.new_ids.offer();
         let mut offer = describe(&id, framework, agent, &role);
         offer.unavailability = self.windows.of(&agent.id);
-        // Without resources yet: those are most of it, and not the same for both.
+        // The resources are filled in afterwards: they are the largest part and differ between the
+        // two copies.
         let shown = v1::Offer {
             resources: resources.to_protos(),
             allocation_info: Some(allocation_to(&role)),
@@ -96,8 +97,8 @@ impl OfferHandler<'_> {
         offer
     }
 
-    /// The log refused what the offers were accepted for: the framework still has them, and
-    /// may send the same call again.
+    /// Restores offers whose ACCEPT was not committed, so that the framework can retry the same
+    /// call.
     pub(crate) fn give_back(&mut self, cx: &mut StepContext<'_>, taken: Vec<Taken>) {
         for Taken { id, offer, shown } in taken {
             let known = cx.registry.agent(&offer.agent);
@@ -112,14 +113,14 @@ impl OfferHandler<'_> {
         }
     }
 
-    /// Ends an offer without a word; its resources are free.
+    /// Removes an offer and frees its resources without notifying the framework.
     pub(crate) fn discard(&mut self, cx: &mut StepContext<'_>, id: &OfferId) {
         if let Some(offer) = self.offers.remove(id) {
             self.allocation.mark_dirty(cx, &offer.agent);
         }
     }
 
-    /// Ends an offer and tells its framework.
+    /// Removes an offer and notifies its framework.
     pub(crate) fn rescind(&mut self, cx: &mut StepContext<'_>, id: &OfferId) {
         if let Some(offer) = self.offers.remove(id) {
             cx.metrics.count(metrics::OFFERS_RESCINDED);
@@ -156,7 +157,7 @@ impl OfferHandler<'_> {
         self.rescind_inverse_offers_on(cx, agent);
     }
 
-    /// The framework does not have the roles of some offers any more.
+    /// Rescinds the offers for roles that the framework no longer has.
     pub(crate) fn rescind_lost_roles(&mut self, cx: &mut StepContext<'_>, framework: &Framework) {
         let lost: Vec<_> = self
             .offers
@@ -172,8 +173,8 @@ impl OfferHandler<'_> {
         }
     }
 
-    /// Frees what is needed: offers that hold some of it are rescinded, one after another,
-    /// until it is enough. Nothing is rescinded if it never can be.
+    /// Frees the required resources by rescinding the offers that contain them, one at a time.
+    /// Nothing is rescinded if that could not free enough.
     pub(crate) fn recover(
         &mut self,
         cx: &mut StepContext<'_>,
@@ -206,7 +207,8 @@ impl OfferHandler<'_> {
                 continue;
             };
             self.rescind(cx, &id);
-            // So that its holder is not offered the same again at once.
+            // The filter prevents the same framework from being offered the resources again
+            // immediately.
             let key = (&offer.framework, &offer.role, &offer.agent);
             self.refuse(cx, key, &offer.resources, Some(&v1::Filters::default()));
         }
@@ -229,7 +231,7 @@ fn resources_for(framework: &Framework, resources: &Resources) -> Vec<v1::Resour
     shown
 }
 
-/// What an offer shows besides its resources (Mesos: Master::offer in src/master/master.cpp).
+/// Builds an offer without its resources (Mesos: Master::offer in src/master/master.cpp).
 fn describe(id: &OfferId, framework: &Framework, agent: &Agent, role: &Role) -> v1::Offer {
     v1::Offer {
         id: id.to_proto(),

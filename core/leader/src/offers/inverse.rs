@@ -1,6 +1,6 @@
-//! Inverse offers: frameworks that use, or are offered, something of an agent whose machine
-//! will go down are asked to leave it. They answer yes or no; nothing follows from that but
-//! what operators make of it (Mesos: HierarchicalAllocatorProcess::generateInverseOffers).
+//! Inverse offers ask frameworks to vacate an agent with scheduled maintenance on which they have
+//! tasks or offers. A framework accepts or declines, and its answer is only recorded for operators
+//! (Mesos: HierarchicalAllocatorProcess::generateInverseOffers).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::offers::filters::refusal;
 use crate::offers::handler::OfferHandler;
 use crate::offers::url_of;
 
-/// Whose, about which agent.
+/// The agent and framework of an inverse offer.
 type Pair = (AgentId, FrameworkId);
 
 /// Inverse offers and the answers to them.
@@ -25,7 +25,7 @@ type Pair = (AgentId, FrameworkId);
 pub(crate) struct InverseOffers {
     by_id: BTreeMap<OfferId, Pair>,
     outstanding: BTreeMap<Pair, OfferId>,
-    /// Until when a framework is not asked again.
+    /// The time before which a framework is not asked again.
     answered_until: BTreeMap<Pair, Millis>,
     view: RedBlackTreeMapSync<OfferId, Arc<v1::InverseOffer>>,
     answers: RedBlackTreeMapSync<Pair, Arc<InverseOfferStatus>>,
@@ -59,7 +59,7 @@ impl InverseOffers {
         all.map(|(id, _)| id.clone()).collect()
     }
 
-    /// The framework went away: it is asked anew when it is back.
+    /// Forgets a disconnected framework, which is asked again when it returns.
     pub fn forget_framework(&mut self, framework: &FrameworkId) {
         let all = self.by_id.iter().filter(|(_, pair)| pair.1 == *framework);
         let all: Vec<OfferId> = all.map(|(id, _)| id.clone()).collect();
@@ -69,14 +69,14 @@ impl InverseOffers {
         self.revive(framework);
     }
 
-    /// REVIVE ends what keeps inverse offers away.
+    /// Clears a framework's inverse offer filters, for REVIVE.
     pub fn revive(&mut self, framework: &FrameworkId) {
         self.answered_until
             .retain(|(_, asked), _| asked != framework);
     }
 
-    /// Another window, or none: former answers mean nothing. Outstanding inverse offers have
-    /// been rescinded.
+    /// Discards the answers for an agent whose maintenance window was changed or removed. Its
+    /// outstanding inverse offers have already been rescinded.
     pub fn forget_agent(&mut self, agent: &AgentId) {
         self.answered_until.retain(|(about, _), _| about != agent);
         let answers = self.answers.keys().filter(|(about, _)| about == agent);
@@ -93,8 +93,8 @@ impl InverseOffers {
 }
 
 impl OfferHandler<'_> {
-    /// Asks everybody who has not been asked; at most one inverse offer per framework and
-    /// agent is outstanding.
+    /// Sends inverse offers to the frameworks that have not been asked. At most one is outstanding
+    /// per framework and agent.
     pub(crate) fn make_inverse_offers(&mut self, cx: &mut StepContext<'_>) {
         let windows: Vec<_> = self
             .windows
@@ -137,7 +137,7 @@ impl OfferHandler<'_> {
         }
     }
 
-    /// Connected frameworks that use, or are offered, something of an agent.
+    /// Returns the connected frameworks that have resources in use or on offer on an agent.
     fn holders_on(&self, agent: &caprock_registry::Agent) -> BTreeSet<FrameworkId> {
         let offers = self.offers.of_agent(&agent.id);
         let offered = offers
@@ -153,7 +153,7 @@ impl OfferHandler<'_> {
             .collect()
     }
 
-    /// An answer: it is only remembered.
+    /// Records a framework's answer to inverse offers.
     pub(crate) fn answer_inverse_offers(
         &mut self,
         cx: &mut StepContext<'_>,
@@ -163,7 +163,7 @@ impl OfferHandler<'_> {
         filters: Option<&v1::Filters>,
     ) {
         for id in ids.iter().map(OfferId::from) {
-            // Unknown ones, and those of others, are none of this framework's business.
+            // Ignore unknown inverse offers and those of other frameworks.
             let own = self.inverse.by_id.get(&id);
             if own.is_none_or(|(_, asked)| asked != framework) {
                 continue;

@@ -1,4 +1,4 @@
-//! Outstanding offers: who holds which resources of which agent, and how they end.
+//! Tracks outstanding offers: which framework holds which resources on which agent.
 
 pub(crate) mod accept;
 mod answer_inverse;
@@ -27,11 +27,11 @@ pub(crate) struct Outstanding {
     pub framework: FrameworkId,
     pub agent: AgentId,
     pub role: Role,
-    /// In allocated form.
+    /// The resources, in allocated form.
     pub resources: Resources,
 }
 
-/// An offer that an ACCEPT has taken, until it is known that the log has the call.
+/// An offer that an ACCEPT has consumed. It is kept until the call is known to be committed.
 #[derive(Debug)]
 pub(crate) struct Taken {
     id: OfferId,
@@ -39,11 +39,11 @@ pub(crate) struct Taken {
     shown: Arc<v1::Offer>,
 }
 
-/// What is offered in one role.
+/// The totals of the offers for one role.
 #[derive(Debug, Default)]
 struct Offered {
     total: Quantities,
-    /// What of it counts against quota.
+    /// The part that counts against quota.
     charged: Quantities,
     by_framework: BTreeMap<FrameworkId, Quantities>,
 }
@@ -54,11 +54,11 @@ pub(crate) struct Offers {
     by_id: BTreeMap<OfferId, Outstanding>,
     by_framework: BTreeMap<FrameworkId, BTreeSet<OfferId>>,
     by_agent: BTreeMap<AgentId, BTreeSet<OfferId>>,
-    /// Offers that hold less than their frameworks were told.
+    /// Offers that now contain less than was sent to their frameworks.
     shrunk: BTreeSet<OfferId>,
     /// Sums for the allocator's shares.
     by_role: BTreeMap<Role, Offered>,
-    /// Since the allocator looked last.
+    /// The changes since the last allocation run.
     touched: Touched,
     view: RedBlackTreeMapSync<OfferId, Arc<v1::Offer>>,
 }
@@ -72,7 +72,7 @@ impl Offers {
         std::mem::take(&mut self.touched)
     }
 
-    /// The allocator has to look again at what a framework is offered.
+    /// Marks a framework's offers as changed for the next allocation run.
     pub fn touch(&mut self, role: &Role, framework: &FrameworkId) {
         if !self.touched.roles.contains(role) {
             self.touched.roles.insert(role.clone());
@@ -108,14 +108,14 @@ impl Offers {
             .collect()
     }
 
-    /// What is offered of an agent, to whomever.
+    /// Iterates over the offered resources of an agent, for all frameworks.
     pub fn offered_of<'a>(&'a self, agent: &AgentId) -> impl Iterator<Item = &'a Resources> {
         let ids = self.by_agent.get(agent).into_iter().flatten();
         ids.filter_map(|id| self.by_id.get(id))
             .map(|offer| &offer.resources)
     }
 
-    /// What a framework uses in a role, and what it is offered.
+    /// Returns the sum of a framework's used and offered resources in a role.
     pub fn allocated(&self, framework: &Framework, role: &Role) -> Quantities {
         let mut sum = framework.used.get(role).cloned().unwrap_or_default();
         let offered = self
@@ -128,20 +128,20 @@ impl Offers {
         sum
     }
 
-    /// What is offered in each role.
+    /// Iterates over the offered totals of each role.
     pub fn roles(&self) -> impl Iterator<Item = (&Role, &Quantities)> {
         self.by_role
             .iter()
             .map(|(role, offered)| (role, &offered.total))
     }
 
-    /// What is offered in one role, and what of it counts against quota.
+    /// Returns a role's offered total and the part of it that counts against quota.
     pub fn in_role(&self, role: &Role) -> Option<(&Quantities, &Quantities)> {
         let offered = self.by_role.get(role)?;
         Some((&offered.total, &offered.charged))
     }
 
-    /// What a framework is offered of an agent.
+    /// Iterates over the resources of an agent that are offered to a framework.
     pub fn to_framework_of<'a>(
         &'a self,
         framework: &FrameworkId,
@@ -153,7 +153,7 @@ impl Offers {
             .map(|offer| &offer.resources)
     }
 
-    /// What counts against quota in each role.
+    /// Iterates over the offered resources that count against each role's quota.
     pub fn charged(&self) -> impl Iterator<Item = (&Role, &Quantities)> {
         self.by_role
             .iter()
@@ -193,7 +193,7 @@ impl Offers {
         self.by_id.iter()
     }
 
-    /// Takes up an offer. The allocator has counted its resources of the agent already.
+    /// Adds an offer. The allocator has already subtracted its resources from the agent.
     pub fn insert(&mut self, id: OfferId, offer: Outstanding, shown: Arc<v1::Offer>) {
         self.by_framework
             .entry(offer.framework.clone())
@@ -221,7 +221,7 @@ impl Offers {
         Some(offer)
     }
 
-    /// Removes an offer that may have to be given back.
+    /// Removes an offer, keeping what is needed to restore it.
     pub fn take(&mut self, id: &OfferId) -> Option<Taken> {
         let shown = self.view.get(id).cloned()?;
         let offer = self.remove(id)?;
@@ -229,7 +229,7 @@ impl Offers {
         Some(Taken { id, offer, shown })
     }
 
-    /// Leaves less in an offer than its framework was told.
+    /// Reduces an offer's resources without notifying its framework.
     pub fn shrink(&mut self, id: &OfferId, resources: Resources) {
         let shown = self.view.get(id).map(|shown| v1::Offer {
             resources: resources.to_protos(),
@@ -245,12 +245,12 @@ impl Offers {
         }
     }
 
-    /// Whether an offer holds less than its framework was told.
+    /// Returns whether an offer contains less than was sent to its framework.
     pub fn is_shrunk(&self, id: &OfferId) -> bool {
         self.shrunk.contains(id)
     }
 
-    /// Contradictions between the maps, for tests.
+    /// Returns the inconsistencies between the indexes. Used by tests.
     pub fn contradictions(&self) -> Vec<String> {
         let indexed: usize = self.by_framework.values().map(BTreeSet::len).sum();
         let by_agent: usize = self.by_agent.values().map(BTreeSet::len).sum();
@@ -283,9 +283,8 @@ fn forget<K: Ord>(index: &mut BTreeMap<K, BTreeSet<OfferId>>, key: &K, id: &Offe
     }
 }
 
-/// What of an agent may be offered now, in unallocated form. The registry may hold a launch
-/// already whose proposal is still awaited here: it is then subtracted twice for a moment, which
-/// errs on the safe side.
+/// Returns an agent's offerable resources, in unallocated form. A pending launch may already be in
+/// the registry and briefly be subtracted twice, which errs on the safe side.
 pub(crate) fn free_on(agents: &Agents, offers: &Offers, agent: &Agent) -> Resources {
     let mut free = match faults::is(Fault::OfferWhatIsUsed) {
         true => agent.total.clone(),
@@ -302,7 +301,7 @@ pub(crate) fn free_on(agents: &Agents, offers: &Offers, agent: &Agent) -> Resour
     free
 }
 
-/// The address of the agent's HTTP endpoint, `/slave(1)` being the name of its process.
+/// Returns the URL of the agent's HTTP endpoint. `/slave(1)` is its libprocess name.
 pub(crate) fn url_of(agent: &Agent) -> v1::Url {
     let (host, port) = split_address(&agent.address);
     let port = port.unwrap_or_else(|| agent.info.port());

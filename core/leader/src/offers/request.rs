@@ -1,4 +1,4 @@
-//! REQUEST: taken without effect, as by Mesos' built-in allocator.
+//! The REQUEST call. It is accepted and ignored, as in Mesos' built-in allocator.
 
 use crate::call::Admitted;
 use crate::context::StepContext;

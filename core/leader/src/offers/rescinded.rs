@@ -1,10 +1,10 @@
-//! Offers that this leader has rescinded because of the failover before it: an agent reported
-//! something that the log did not have, or a call that a gateway had held needed the resources. The
-//! framework may have accepted such an offer before it read the RESCIND. So the offer stays valid
-//! for a while, as far as its resources are free, like an offer of a former leader.
+//! Offers that this leader rescinded as a consequence of a failover: either an agent reported tasks
+//! that were not in the log, or a call queued by a gateway needed the resources. The framework may
+//! have accepted such an offer before receiving the RESCIND. Like an offer from a previous leader,
+//! it therefore stays valid for a while, to the extent that its resources are free.
 //!
-//! Mesos has no such thing, as its masters make no offer before agents are back. All other
-//! offers are void as soon as they are rescinded.
+//! Mesos has no equivalent, because its masters make no offers before agents reregister. All other
+//! offers become invalid as soon as they are rescinded.
 
 use std::collections::BTreeMap;
 
@@ -14,41 +14,41 @@ use crate::context::StepContext;
 use crate::offers::Outstanding;
 use crate::offers::handler::OfferHandler;
 
-/// How long after its RESCIND an offer may still be named by a call that crossed it; the same
-/// as in gateways.
+/// How long a rescinded offer may still be used by a call that raced with the RESCIND. Gateways use
+/// the same value.
 const CROSSING: DurationMs = DurationMs(10_000);
 
-/// Offers that are still valid for a while.
+/// Rescinded offers that are still within their grace period.
 #[derive(Debug, Default)]
 pub(crate) struct RescindedOffers(BTreeMap<OfferId, Rescinded>);
 
 #[derive(Debug)]
 struct Rescinded {
     offer: Outstanding,
-    /// Its framework was told of more.
+    /// Whether the offer had shrunk since it was sent.
     was_shrunk: bool,
-    /// Until when it counts.
+    /// The end of the grace period.
     until: Millis,
 }
 
 impl RescindedOffers {
-    /// The offer, if it was rescinded a moment ago.
+    /// Returns the offer if it is still within its grace period.
     pub fn get(&self, id: &OfferId, now: Millis) -> Option<&Outstanding> {
         let rescinded = self.0.get(id)?;
         (now < rescinded.until).then_some(&rescinded.offer)
     }
 
-    /// Whether the offer held less than its framework was told.
+    /// Returns whether the offer contained less than was sent to its framework.
     pub fn was_shrunk(&self, id: &OfferId) -> bool {
         self.0.get(id).is_some_and(|rescinded| rescinded.was_shrunk)
     }
 
-    /// Forgets what does not count any more.
+    /// Removes the offers whose grace period has expired.
     pub fn forget_old(&mut self, now: Millis) {
         self.0.retain(|_, rescinded| now < rescinded.until);
     }
 
-    /// Forgets the offers of a framework that has another scheduler.
+    /// Removes the offers of a framework whose scheduler has failed over.
     pub fn forget_framework(&mut self, id: &FrameworkId) {
         self.0
             .retain(|_, rescinded| rescinded.offer.framework != *id);
@@ -56,7 +56,7 @@ impl RescindedOffers {
 }
 
 impl OfferHandler<'_> {
-    /// Rescinds an offer that may be in use already.
+    /// Rescinds an offer that the framework may already have accepted.
     pub(crate) fn rescind_with_grace(&mut self, cx: &mut StepContext<'_>, id: &OfferId) {
         if let Some(offer) = self.offers.get(id) {
             let rescinded = Rescinded {
@@ -69,7 +69,8 @@ impl OfferHandler<'_> {
         self.rescind(cx, id);
     }
 
-    /// The agent reports something that the log did not have: its offers may hold too much.
+    /// Rescinds the offers of an agent that reported tasks missing from the log, because they may
+    /// contain resources that are in use.
     pub(crate) fn rescind_of_agent_with_grace(
         &mut self,
         cx: &mut StepContext<'_>,

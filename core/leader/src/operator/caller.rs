@@ -1,5 +1,5 @@
-//! Who sends an operator's call, and the answer to a call that is sent again because its answer
-//! was lost: each enters the log under its key, so that it is carried out once.
+//! Identifies the sender of an operator call and handles retries. Each call is logged under its
+//! idempotency key, so it is applied only once.
 
 use caprock_proto::mesos::v1::master::{Call, call};
 use caprock_registry::{Outcome, Registry, Rejection};
@@ -10,23 +10,23 @@ use crate::input::RequestId;
 use crate::proposals::Verdict;
 use crate::state::LeaderState;
 
-/// Who waits for the answer to an operator's call.
+/// The sender of an operator call, which is waiting for the reply.
 #[derive(Debug, Clone)]
 pub(crate) struct OperatorCaller {
     pub request: RequestId,
     pub principal: Option<String>,
-    /// The key of its entry.
+    /// The idempotency key of the call's log entry.
     pub key: Option<String>,
 }
 
-/// The key of an operator's entry. No framework's key begins with a slash, and no principal
-/// touches another's.
+/// Returns the idempotency key for an operator's entry. It cannot collide with a framework's key,
+/// which never begins with a slash, or with another principal's.
 fn entry_key(principal: Option<&str>, key: &str) -> String {
     format!("/operator/{}/{key}", principal.unwrap_or_default())
 }
 
-/// Whether this call has been carried out before. A shell that checks something before it
-/// hands the call to the leader has to ask first.
+/// Returns whether this call was already applied. The shell must check this before any validation
+/// of its own.
 pub fn was_carried_out(registry: &Registry, principal: Option<&str>, key: &str) -> bool {
     let remembered = registry.remembered(&entry_key(principal, key));
     remembered.is_some_and(|remembered| remembered.rejection.is_none())
@@ -44,7 +44,7 @@ impl OperatorCaller {
 }
 
 impl LeaderState {
-    /// The answer to a call that the log knows already, or that is on its way there.
+    /// Returns the reply to a retried call that is already in the log or in flight.
     pub(super) fn answer_repeated(
         &self,
         cx: &StepContext<'_>,
@@ -68,8 +68,8 @@ impl LeaderState {
     }
 }
 
-/// The verdict on an operator's entry. One that was in the log already, under another
-/// leader or after an answer that got lost, tells how that one ended.
+/// Converts the verdict for a duplicate entry into the outcome of the original, which was applied
+/// by another leader or whose reply was lost.
 pub(crate) fn as_first_answered(verdict: Verdict) -> Verdict {
     match verdict {
         Verdict::Applied(Outcome::Duplicate {

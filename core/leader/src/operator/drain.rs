@@ -1,5 +1,6 @@
-//! DRAIN_AGENT, DEACTIVATE_AGENT and REACTIVATE_AGENT: nothing new on an agent, and perhaps
-//! nothing at all (Mesos: src/master/http.cpp `_drainAgent` and its neighbours).
+//! DRAIN_AGENT, DEACTIVATE_AGENT and REACTIVATE_AGENT, which control whether an agent may receive
+//! new tasks and keep its existing ones (Mesos: `_drainAgent` and related functions in
+//! src/master/http.cpp).
 
 use caprock_model::AgentId;
 use caprock_proto::caprock::registry::{
@@ -17,7 +18,7 @@ use crate::orders;
 use crate::proposals::{Pending, Verdict};
 use crate::state::LeaderState;
 
-/// A change of what may run on an agent, on its way through the log.
+/// A drain, deactivation or reactivation that is waiting to be committed.
 #[derive(Debug)]
 pub(crate) struct PendingAgentCall {
     pub request: RequestId,
@@ -32,7 +33,7 @@ enum Kind {
     Reactivate,
 }
 
-/// What is asked of the agent, in the API's units; the error has Mesos' text.
+/// Converts the call into a drain configuration in the API's units. Errors use Mesos' text.
 fn config_of(call: &call::DrainAgent) -> Result<DrainConfig, String> {
     let nanoseconds = |grace: &caprock_proto::google::protobuf::Duration| {
         let seconds = grace.seconds.checked_mul(1_000_000_000)?;
@@ -119,7 +120,8 @@ impl LeaderState {
         }
     }
 
-    /// The agent, reachable or not; without one the call is answered.
+    /// Returns the agent, whether or not it is reachable. If it is unknown, replies to the call and
+    /// returns `None`.
     fn agent_to_change(
         &self,
         cx: &mut StepContext<'_>,
@@ -162,7 +164,7 @@ impl LeaderState {
                 self.agent_call_done(cx, pending);
                 Reply::Ok
             }
-            // It was there when the call was checked.
+            // The agent existed when the call was validated.
             Verdict::Rejected(
                 rejection @ (Rejection::UnknownAgent(_) | Rejection::AgentRemoved(_)),
             ) => Reply::Conflict(rejection.to_string()),

@@ -1,4 +1,4 @@
-//! The calls of the operator API that change something: one file per family.
+//! Dispatches the operator API calls that modify state. Each group of calls has its own module.
 
 pub(crate) mod caller;
 pub(crate) mod drain;
@@ -18,7 +18,7 @@ use crate::state::LeaderState;
 use caller::OperatorCaller;
 
 impl LeaderState {
-    /// An operator's call; it is answered once it is durable.
+    /// Handles an operator call. The reply is sent once the change is durable.
     pub(crate) fn operator(
         &mut self,
         cx: &mut StepContext<'_>,
@@ -74,7 +74,7 @@ impl LeaderState {
         }
     }
 
-    /// The calls about agents and their machines.
+    /// Handles the calls that concern agents and their machines.
     fn operator_on_agents(&mut self, cx: &mut StepContext<'_>, caller: OperatorCaller, call: Call) {
         let Call {
             drain_agent,

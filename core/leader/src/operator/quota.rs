@@ -1,6 +1,6 @@
-//! UPDATE_QUOTA, SET_QUOTA and REMOVE_QUOTA (Mesos: src/master/quota_handler.cpp). The
-//! allocator reads quotas from the registry, so that a change counts from its next run on;
-//! here it is checked, logged, and offers that stand against it are rescinded.
+//! UPDATE_QUOTA, SET_QUOTA and REMOVE_QUOTA (Mesos: src/master/quota_handler.cpp). This module
+//! validates and commits a change, and rescinds conflicting offers. The allocator reads quotas from
+//! the registry, so the change takes effect on its next run.
 
 use caprock_model::role::is_within;
 use caprock_model::validate::quota::{config_of_request, quota_configs, quota_request};
@@ -18,7 +18,7 @@ use crate::operator::caller::OperatorCaller;
 use crate::proposals::{Pending, Verdict};
 use crate::state::LeaderState;
 
-/// An update of quotas on its way through the log.
+/// A quota update that is waiting to be committed.
 #[derive(Debug)]
 pub(crate) struct PendingQuota {
     pub request: RequestId,
@@ -26,7 +26,7 @@ pub(crate) struct PendingQuota {
     roles: Vec<Role>,
 }
 
-/// Which call it was: each has its own words for the same refusals.
+/// The call that requested the update. Each call words the same errors differently.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Form {
     Update,
@@ -94,8 +94,8 @@ impl LeaderState {
         self.propose_quotas(cx, caller, Form::Remove, update);
     }
 
-    /// The registry checks again when its turn comes; what it would refuse now need not be
-    /// logged.
+    /// Proposes a quota update unless the registry would reject it now. The registry validates it
+    /// again when it is applied.
     fn propose_quotas(
         &mut self,
         cx: &mut StepContext<'_>,
@@ -138,10 +138,10 @@ impl LeaderState {
         }
     }
 
-    /// Rescinds what the role is offered above its limits, and of what others are offered as
-    /// much as it lacks. What is free is taken to be out of reach, as Mesos does: it may be
-    /// kept for the guarantees of others. There is no filter: the next run offers it again
-    /// to whomever it may be offered.
+    /// Rescinds the role's offers that exceed its limits, and enough of other roles' offers to
+    /// cover its unmet guarantee. As in Mesos, free resources are not counted, because they may be
+    /// headroom for other guarantees. No filter is set, so the next run may offer the resources to
+    /// any eligible framework.
     fn enforce_quota(&mut self, cx: &mut StepContext<'_>, role: &Role) {
         let Some(quota) = cx.registry.quota(role) else {
             return;
@@ -169,7 +169,7 @@ impl LeaderState {
         }
     }
 
-    /// What counts against quota in the offers to roles of a kind.
+    /// Returns the quota consumed by each offer to the matching roles.
     fn charged_offers(&self, wanted: impl Fn(&Role) -> bool) -> Vec<(OfferId, Quantities)> {
         let offers = self.offers.iter().filter(|(_, offer)| wanted(&offer.role));
         let amounts = offers.map(|(id, offer)| (id.clone(), offer.resources.charged()));
@@ -177,7 +177,7 @@ impl LeaderState {
     }
 }
 
-/// Whether giving these amounts back brings the role nearer to its limits.
+/// Returns whether releasing these amounts would reduce the role's excess over its limits.
 fn exceeds(quota: &Quota, charged: &Quantities, amounts: &Quantities) -> bool {
     quota
         .limits
@@ -185,7 +185,7 @@ fn exceeds(quota: &Quota, charged: &Quantities, amounts: &Quantities) -> bool {
         .any(|(name, limit)| charged.of(name) > *limit && !amounts.of(name).is_zero())
 }
 
-/// The words of each call for what the registry refuses.
+/// Builds each call's error reply for a rejection by the registry.
 fn refusal(form: Form, rejection: &Rejection) -> Reply {
     match (form, rejection) {
         (

@@ -1,5 +1,5 @@
-//! Reservations and volumes by operators (Mesos: Master::Http::_operation in
-//! src/master/http.cpp). Offers give way: those that hold what is needed are rescinded.
+//! Operator calls for reservations and volumes (Mesos: Master::Http::_operation in
+//! src/master/http.cpp). Offers that contain the required resources are rescinded.
 
 use caprock_model::operation::{Conversion, conversion};
 use caprock_model::validate::{self, Asker};
@@ -20,7 +20,7 @@ use crate::orders;
 use crate::proposals::{Doubt, Pending, Verdict};
 use crate::state::LeaderState;
 
-/// An operator's operation on its way through the log.
+/// An operator's operation that is waiting to be committed.
 #[derive(Debug)]
 pub(crate) struct PendingOperation {
     pub request: RequestId,
@@ -28,7 +28,7 @@ pub(crate) struct PendingOperation {
     kind: Type,
 }
 
-/// The agent and the operation that a call means, if it is one of this family.
+/// Returns the agent and operation of a reservation or volume call, or `None` for other calls.
 pub(super) fn operation_of(call: &Call) -> Option<(v1::AgentId, Operation)> {
     let of = |kind: Type| Operation {
         r#type: Some(kind as i32),
@@ -186,7 +186,7 @@ impl LeaderState {
     }
 }
 
-/// Whether the operation is valid, and what it converts.
+/// Validates the operation and returns its resource conversion.
 fn judge(
     agent: &Agent,
     used: &Resources,

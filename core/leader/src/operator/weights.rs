@@ -12,7 +12,7 @@ use crate::operator::caller::OperatorCaller;
 use crate::proposals::{Pending, Verdict};
 use crate::state::LeaderState;
 
-/// An update of weights on its way through the log.
+/// A weight update that is waiting to be committed.
 #[derive(Debug)]
 pub(crate) struct PendingWeights {
     pub request: RequestId,
@@ -71,7 +71,7 @@ impl LeaderState {
         }
     }
 
-    /// Rescinds all offers: the next run of the allocator shares everything by the new weights.
+    /// Rescinds all offers so that the next run redistributes the resources using the new weights.
     fn rescind_all_offers(&mut self, cx: &mut StepContext<'_>) {
         let ids: Vec<OfferId> = self.offers.iter().map(|(id, _)| id.clone()).collect();
         for id in ids {

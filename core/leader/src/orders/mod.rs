@@ -1,5 +1,5 @@
-//! Orders to agents. All of them leave here, and only to agents that are attached: one that is
-//! away gets what it has missed when it attaches (`agents::resync`).
+//! Sends orders to agents. All orders pass through this module and go only to attached agents. A
+//! disconnected agent receives the orders that it missed when it attaches (`agents::resync`).
 
 pub(crate) mod tasks;
 
@@ -27,7 +27,7 @@ fn send(cx: &mut StepContext<'_>, agents: &Agents, agent: &AgentId, order: Order
     }
 }
 
-/// Tells the agent on this stream who leads, which makes it attach.
+/// Announces this leader on a stream, which prompts the agent to attach.
 pub(crate) fn greet(cx: &mut StepContext<'_>, agents: &Agents, session: AgentSessionId) {
     let pings = i64::from(cx.config.max_agent_ping_timeouts);
     let ping_timeout = cx.config.agent_ping_timeout.0.saturating_mul(pings);
@@ -52,15 +52,16 @@ pub(crate) fn attach_now(cx: &mut StepContext<'_>, session: AgentSessionId) {
     cx.to_agent(session, from_master::Message::Ping(ping));
 }
 
-/// An agent that has work to do need not wait for its turn, which takes seconds in a large cluster.
+/// Lets an agent with pending work attach without waiting for its turn, which can take seconds in a
+/// large cluster.
 fn hurry(cx: &mut StepContext<'_>, agents: &Agents, agent: &AgentId) {
     if let Some(session) = agents.waiting_session(agent) {
         greet(cx, agents, session);
     }
 }
 
-/// Launches tasks that have just got into the log. Their executors run already, but for the new
-/// ones.
+/// Launches tasks that were just committed. All their executors except `new_executors` are already
+/// running.
 pub(crate) fn launch(
     cx: &mut StepContext<'_>,
     agents: &Agents,
@@ -85,7 +86,7 @@ pub(crate) fn launch(
     orders.send(cx, agents, agent, running);
 }
 
-/// Kills a task, with the policy that is in the log.
+/// Kills a task using the kill policy recorded in the log.
 pub(crate) fn kill(cx: &mut StepContext<'_>, agents: &Agents, task: &Task) {
     hurry(cx, agents, &task.agent_id);
     send(cx, agents, &task.agent_id, kill_order(task));
@@ -99,7 +100,7 @@ fn kill_order(task: &Task) -> Order {
     })
 }
 
-/// Has an agent forget a status update that the scheduler has acknowledged.
+/// Tells an agent that the scheduler has acknowledged a status update.
 pub(crate) fn acknowledge(
     cx: &mut StepContext<'_>,
     agents: &Agents,
@@ -116,7 +117,7 @@ pub(crate) fn acknowledge(
     send(cx, agents, agent, Order::Acknowledge(order));
 }
 
-/// Passes a scheduler's message on to its executor.
+/// Forwards a scheduler's message to its executor.
 pub(crate) fn message(
     cx: &mut StepContext<'_>,
     agents: &Agents,
@@ -132,7 +133,7 @@ pub(crate) fn message(
     send(cx, agents, &agent, Order::FrameworkMessage(order));
 }
 
-/// Ends an executor, with its tasks.
+/// Shuts down an executor and its tasks.
 pub(crate) fn shut_down_executor(
     cx: &mut StepContext<'_>,
     agents: &Agents,
@@ -147,7 +148,7 @@ pub(crate) fn shut_down_executor(
     send(cx, agents, agent, Order::ShutdownExecutor(order));
 }
 
-/// Ends everything of a framework that is gone.
+/// Shuts down all executors and tasks of a removed framework.
 pub(crate) fn shut_down_framework(
     cx: &mut StepContext<'_>,
     agents: &Agents,
@@ -159,7 +160,7 @@ pub(crate) fn shut_down_framework(
     send(cx, agents, agent, Order::ShutdownFramework(order));
 }
 
-/// Tells an agent what a framework says of itself now.
+/// Sends an agent a framework's updated info.
 pub(crate) fn update_framework(
     cx: &mut StepContext<'_>,
     agents: &Agents,
@@ -171,7 +172,7 @@ pub(crate) fn update_framework(
     send(cx, agents, agent, Order::UpdateFramework(order));
 }
 
-/// Has an agent carry out an operation that is in the log.
+/// Tells an agent to apply a committed operation.
 pub(crate) fn apply_operation(cx: &mut StepContext<'_>, agents: &Agents, operation: &Operation) {
     let framework = operation.framework_id.as_ref();
     let order = ApplyOperation {
@@ -187,7 +188,7 @@ pub(crate) fn apply_operation(cx: &mut StepContext<'_>, agents: &Agents, operati
     );
 }
 
-/// Has an agent forget how an operation ended.
+/// Tells an agent that an operation's status was acknowledged.
 pub(crate) fn acknowledge_operation(
     cx: &mut StepContext<'_>,
     agents: &Agents,
@@ -204,12 +205,12 @@ pub(crate) fn acknowledge_operation(
     send(cx, agents, agent, Order::AcknowledgeOperation(order));
 }
 
-/// Has an agent end its tasks.
+/// Tells an agent to drain, which kills its tasks.
 pub(crate) fn drain(cx: &mut StepContext<'_>, agents: &Agents, agent: &AgentId, drain: &Drain) {
     send(cx, agents, agent, Order::Drain(drain_order(drain)));
 }
 
-/// The same for an agent that attaches, which gets it with the answer.
+/// Builds the drain order, which an attaching agent receives in the response.
 pub(crate) fn drain_order(drain: &Drain) -> session::Drain {
     session::Drain {
         config: Some(drain.config),
@@ -217,7 +218,7 @@ pub(crate) fn drain_order(drain: &Drain) -> session::Drain {
     }
 }
 
-/// Ends a drain.
+/// Cancels a drain.
 pub(crate) fn reactivate(cx: &mut StepContext<'_>, agents: &Agents, agent: &AgentId) {
     send(cx, agents, agent, Order::Reactivate(Reactivate {}));
 }

@@ -1,5 +1,5 @@
-//! Orders about the tasks of one agent, in the order in which it has to get them: launches,
-//! questions, kills.
+//! Batches the task orders for one agent in the required sequence: launches, reconciliation
+//! queries, then kills.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,13 +18,13 @@ use crate::context::StepContext;
 /// A task with its framework.
 type Owned = (Arc<Framework>, Arc<Task>);
 
-/// Whose executor, on the agent of the orders.
+/// Identifies an executor on the target agent.
 type ExecutorKey = (FrameworkId, ExecutorId);
 
 /// Orders that are sent together.
 #[derive(Default)]
 pub(crate) struct TaskOrders {
-    /// By log index; the tasks of a group are one launch.
+    /// The launches by log index. The tasks of a group form one launch.
     launches: BTreeMap<(u64, Option<ExecutorId>), Vec<Owned>>,
     questions: Vec<TaskReference>,
     kills: Vec<Order>,
@@ -41,7 +41,7 @@ impl TaskOrders {
         }
     }
 
-    /// Asks what became of a task.
+    /// Asks the agent for a task's state.
     pub fn ask(&mut self, framework: &Framework, task: &TaskId) {
         self.questions.push(TaskReference {
             framework_id: framework.id.to_string(),
@@ -56,7 +56,8 @@ impl TaskOrders {
         tasks.any(|task| task.framework_id == *framework && task.executor_id == *executor)
     }
 
-    /// Sends them. Executors that are not running are started by the first launch that uses them.
+    /// Sends the orders. An executor that is not running is started by the first launch that uses
+    /// it.
     pub fn send(
         self,
         cx: &mut StepContext<'_>,
@@ -108,7 +109,8 @@ fn group_order(
     }))
 }
 
-/// Whether a launch starts its executor; the next one finds it running.
+/// Returns whether a launch must start its executor, and marks the executor as running for later
+/// launches.
 fn is_new(task: &Task, running: &mut BTreeSet<ExecutorKey>) -> bool {
     task.is_command || running.insert((task.framework_id.clone(), task.executor_id.clone()))
 }

@@ -1,6 +1,6 @@
-//! Offers of former leaders. They are void, but for an ACCEPT that was held by a gateway
-//! while there was no leader: the gateway says what was in them, and they count as far as
-//! nobody has used the resources since.
+//! Offers from previous leaders. They are invalid, except in an ACCEPT that a gateway queued while
+//! there was no leader. The gateway reports their contents, and they are honoured to the extent
+//! that the resources are still unused.
 //!
 //! ```text
 //!   old leader:  OFFERS(o1) ──► gateway ──► scheduler
@@ -8,8 +8,8 @@
 //!   new leader:  ◄──── ACCEPT(o1) + what o1 was ──────────┘
 //! ```
 //!
-//! What this leader has offered anew meanwhile gives way: such an offer shrinks, and is
-//! rescinded a moment later unless it was used.
+//! They take precedence over offers that this leader has made since. A conflicting new offer
+//! shrinks, and is rescinded shortly afterwards unless it is used.
 
 use std::collections::BTreeMap;
 
@@ -24,16 +24,15 @@ use crate::metrics;
 use crate::offers::Outstanding;
 use crate::offers::handler::OfferHandler;
 
-/// How long an offer that has become smaller stays valid: its framework may be about to
-/// use what is left.
+/// How long a shrunk offer stays valid, because its framework may be about to use the remainder.
 const SHRUNK_OFFER_LIFE: DurationMs = DurationMs(1_000);
 
-/// Offers of former leaders that came with a call.
+/// Offers from previous leaders that were supplied with a call.
 pub(super) type FormerOffers = BTreeMap<OfferId, Outstanding>;
 
 impl OfferHandler<'_> {
-    /// Those of the former offers that may count: of former leaders, made to this framework
-    /// in a role that it has.
+    /// Returns the supplied offers that are eligible: those that a previous leader made to this
+    /// framework for one of its current roles.
     pub(super) fn known_former_offers(
         &self,
         cx: &mut StepContext<'_>,
@@ -53,14 +52,14 @@ impl OfferHandler<'_> {
         former
     }
 
-    /// Those that this leader has rescinded a moment ago.
+    /// Returns the offers among `ids` that this leader rescinded recently.
     pub(super) fn rescinded_among(&self, now: Millis, ids: &[OfferId]) -> FormerOffers {
         let rescinded = |id: &OfferId| Some((id.clone(), self.rescinded.get(id, now)?.clone()));
         ids.iter().filter_map(rescinded).collect()
     }
 
-    /// Reduces former offers to what is free of them. Other offers do not count: they are
-    /// promises of this leader that give way.
+    /// Reduces previous leaders' offers to the resources that are still free. This leader's other
+    /// offers are ignored, because they have lower precedence.
     pub(super) fn limit_to_free(&self, cx: &StepContext<'_>, agent: &Agent, basis: &mut Basis) {
         if basis.former.is_empty() {
             return;
@@ -76,8 +75,8 @@ impl OfferHandler<'_> {
         basis.resources = &own + &granted;
     }
 
-    /// Offers of the agent that promise what has just been used otherwise become smaller,
-    /// preferably those of the framework itself.
+    /// Shrinks the agent's offers that contain resources that have just been used, starting with
+    /// the framework's own offers.
     pub(super) fn make_room(
         &mut self,
         cx: &mut StepContext<'_>,
@@ -90,7 +89,7 @@ impl OfferHandler<'_> {
         }
         let mut left = agent.available();
         left = left.left_by(&self.held_on(cx, &agent.id));
-        // The one with the most to spare gives: the last.
+        // Sort the offer with the most to spare last, so that it shrinks first.
         ids.sort_by_cached_key(|id| {
             let offer = self.offers.get(id);
             offer.map(|offer| {
@@ -116,7 +115,7 @@ impl OfferHandler<'_> {
         }
     }
 
-    /// What launches take of an agent that the registry does not have yet.
+    /// Returns the resources on an agent that are held by launches not yet in the registry.
     fn held_on(&self, cx: &StepContext<'_>, agent: &AgentId) -> Resources {
         let holds = self.agents.peer(agent).map(|peer| &peer.holds);
         let mut held = Resources::new();
@@ -129,8 +128,8 @@ impl OfferHandler<'_> {
     }
 }
 
-/// What the former leader had in its list. The role is not shown to frameworks that have
-/// only one.
+/// Reconstructs the previous leader's record of an offer. Offers to single-role frameworks do not
+/// include the role.
 fn outstanding(framework: &Framework, offer: &Offer) -> Option<Outstanding> {
     let shown = offer.allocation_info.as_ref();
     let role = match shown.and_then(|info| info.role.as_deref()) {

@@ -1,4 +1,5 @@
-//! LAUNCH: tasks are judged one by one; the good ones go to the log, then to the agent.
+//! The LAUNCH operation. Tasks are validated individually, and valid ones are committed and then
+//! sent to the agent.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,7 +26,7 @@ use crate::proposals::{Doubt, Pending, Verdict};
 use crate::tasks::executors::Key;
 use crate::tasks::status::MasterStatus;
 
-/// A launch on its way through the log.
+/// A launch that is waiting to be committed.
 #[derive(Debug)]
 pub(crate) struct PendingLaunch {
     request: RequestId,
@@ -35,17 +36,18 @@ pub(crate) struct PendingLaunch {
     tasks: Vec<TaskId>,
     group: bool,
     new_executors: BTreeSet<ExecutorId>,
-    /// Executors that launches before this one start.
+    /// Executors that earlier pending launches will start.
     coming_executors: BTreeSet<ExecutorId>,
 }
 
 impl PendingLaunch {
-    /// The executors that it starts.
+    /// Returns the executors that this launch starts.
     pub fn new_executors(&self) -> &BTreeSet<ExecutorId> {
         &self.new_executors
     }
 
-    /// Starts those of the executors on which it relies; a launch before it failed to.
+    /// Takes over starting the executors that this launch needs and an earlier, failed launch would
+    /// have started.
     pub fn inherit(&mut self, executors: &BTreeSet<ExecutorId>) {
         for id in executors {
             if self.coming_executors.remove(id) {
@@ -55,7 +57,7 @@ impl PendingLaunch {
     }
 }
 
-/// Tasks and executors of all launches that are on their way.
+/// The tasks and executors of all uncommitted launches.
 #[derive(Debug, Default)]
 pub(crate) struct Launching {
     tasks: BTreeMap<(FrameworkId, TaskId), (ProposalId, AgentId)>,
@@ -63,13 +65,13 @@ pub(crate) struct Launching {
 }
 
 impl Launching {
-    /// Where a task is about to be launched.
+    /// Returns the agent on which a task is about to be launched.
     pub fn agent_of(&self, framework: &FrameworkId, task: &TaskId) -> Option<&AgentId> {
         let key = (framework.clone(), task.clone());
         self.tasks.get(&key).map(|(_, agent)| agent)
     }
 
-    /// Whether a task of this framework is about to be launched.
+    /// Returns whether this framework has a pending launch.
     pub fn has_any_of(&self, framework: &FrameworkId) -> bool {
         let mut from_first = self.tasks.range((framework.clone(), TaskId::from(""))..);
         from_first
@@ -77,12 +79,12 @@ impl Launching {
             .is_some_and(|((owner, _), _)| owner == framework)
     }
 
-    /// An executor that is about to be started.
+    /// Returns an executor that is about to be started.
     pub fn executor(&self, key: &Key) -> Option<&ExecutorInfo> {
         self.executors.get(key).map(|(_, info)| info)
     }
 
-    /// Whether the registry has a launch whose end has not been heard of here.
+    /// Returns whether a launch is already in the registry although its result has not arrived.
     pub fn is_applied(&self, proposal: ProposalId, registry: &Registry) -> bool {
         let mut tasks = self
             .tasks
@@ -185,7 +187,7 @@ impl AcceptPlan<'_> {
         }
     }
 
-    /// Where the task's executor stands, and what the launch takes in all.
+    /// Validates a task, and returns its executor's state and the total resources that it needs.
     fn judge(&self, task: &TaskInfo) -> Result<(Option<ExecutorState>, Resources), NotLaunched> {
         self.check_id(task)?;
         self.check_limits(task)?;
@@ -226,7 +228,7 @@ impl AcceptPlan<'_> {
     }
 }
 
-/// The type of a health check may be left out (Mesos: Master::accept fills it in).
+/// Fills in the type of a health check if it was omitted (Mesos: Master::accept).
 pub(super) fn infer_health_check(task: &mut TaskInfo) {
     if let Some(check) = &mut task.health_check
         && check.r#type.is_none()
@@ -285,7 +287,7 @@ impl OfferHandler<'_> {
         );
     }
 
-    /// Notes that a launch is on its way in this proposal.
+    /// Records that this proposal contains a launch.
     pub(super) fn begin_launch(
         &mut self,
         proposal: ProposalId,
@@ -339,13 +341,14 @@ impl OfferHandler<'_> {
         match verdict {
             Verdict::Applied(outcome) => {
                 let (rejected, new_executors) = match outcome {
-                    // The log knows better than this leader did which executors have to be
-                    // started: another launch may have come to nothing, or an executor has ended.
+                    // The registry decides which executors must be started, because another launch
+                    // may have failed or an executor may have exited since the proposal.
                     Outcome::Launched {
                         rejected,
                         new_executors,
                     } => (rejected, new_executors.into_iter().collect()),
-                    // Launched before under this key; the rest was told then.
+                    // The launch was already applied under this key, and its rejections were
+                    // reported then.
                     _ => (Vec::new(), launch.new_executors.clone()),
                 };
                 if rejected.len() == launch.tasks.len() {
@@ -389,7 +392,7 @@ impl OfferHandler<'_> {
                 });
             }
             Verdict::Unknown => {
-                // Its resources stay held until the log tells.
+                // The resources stay held until the outcome is known.
                 self.proposals
                     .doubt(proposal, Doubt::Launch(Box::new(launch)));
                 self.part_done(cx, request, |pending_accept| pending_accept.doubtful = true);
@@ -397,7 +400,7 @@ impl OfferHandler<'_> {
         }
     }
 
-    /// Ends a launch whose answer was lost; says whether its tasks are in the registry.
+    /// Resolves a launch whose result was lost. Returns whether its tasks are in the registry.
     pub(crate) fn resolve_launch(
         &mut self,
         cx: &mut StepContext<'_>,
@@ -416,7 +419,7 @@ impl OfferHandler<'_> {
         is_applied
     }
 
-    /// A launch failed that was to start executors: the next one that uses them does it.
+    /// Passes the executors of a failed launch to the next pending launch that uses them.
     fn hand_over(&mut self, launch: &PendingLaunch, infos: Vec<(Key, ExecutorInfo)>) {
         for (key, info) in infos {
             let mut later = self.proposals.launches_mut().filter(|(_, later)| {
@@ -428,7 +431,7 @@ impl OfferHandler<'_> {
                 heir.coming_executors.remove(&key.2);
                 heir.new_executors.insert(key.2.clone());
                 drop(later);
-                // What the executor takes was held by the failed launch; now this one does.
+                // Move the executor's resources from the failed launch to this one.
                 if let Some(peer) = self.agents.peer_mut(&launch.agent)
                     && let Ok(resources) = Resources::from_protos(&info.resources)
                 {
@@ -439,7 +442,7 @@ impl OfferHandler<'_> {
         }
     }
 
-    /// The launch came to nothing.
+    /// Releases a launch that had no effect.
     fn give_up(&mut self, cx: &mut StepContext<'_>, proposal: ProposalId, launch: &PendingLaunch) {
         let mut infos = self.launching.started_by(proposal);
         infos.retain(|(key, _)| launch.new_executors.contains(&key.2));
@@ -473,13 +476,15 @@ impl OfferHandler<'_> {
             .collect();
         cx.metrics.add(metrics::TASKS_LAUNCHED, tasks.len() as f64);
         orders::launch(cx, self.agents, &launch.agent, &tasks, new_executors);
-        // An executor that ended on the way starts anew, with what may be offered by now.
+        // An executor that exited in the meantime is restarted, using resources that may have been
+        // offered since.
         if let Some(agent) = registry.agent(&launch.agent) {
             self.make_room(cx, &launch.framework, agent);
         }
     }
 
-    /// The status of a task that the log rejected; none for a framework that is gone.
+    /// Returns the status for a task that the registry rejected, or `None` if its framework was
+    /// removed.
     fn explain(
         &self,
         cx: &StepContext<'_>,

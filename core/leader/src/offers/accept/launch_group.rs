@@ -1,4 +1,4 @@
-//! LAUNCH_GROUP: all tasks of a group, or none (Mesos: task::group in
+//! The LAUNCH_GROUP operation, which launches all tasks of a group or none (Mesos: task::group in
 //! src/master/validation.cpp).
 
 use caprock_model::{ResourceError, Resources, validate};
@@ -41,7 +41,7 @@ impl AcceptPlan<'_> {
         }
     }
 
-    /// The executor goes into every task that has none; its framework id is not filled in.
+    /// Copies the executor into every task that has none. Its framework ID is not filled in.
     fn normalize_group(
         &self,
         executor: &mut ExecutorInfo,
@@ -59,7 +59,7 @@ impl AcceptPlan<'_> {
         Ok(())
     }
 
-    /// The state of the executor, and the resources that the group needs.
+    /// Validates a group, and returns its executor's state and the resources that it needs.
     fn judge_group(
         &self,
         executor: &ExecutorInfo,

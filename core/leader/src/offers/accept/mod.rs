@@ -1,9 +1,9 @@
-//! ACCEPT: offers become operations (Mesos: Master::accept and _accept).
+//! The ACCEPT call, which applies operations to offers (Mesos: Master::accept and _accept).
 //!
-//! The offers leave the list at once; what the operations need is held until the log has
-//! taken the launches, the rest is free again. The call is answered when all of it is
-//! durable. `operations` are reservations and volumes, beside the launches; `steps` puts both
-//! into one entry.
+//! The offers are removed immediately. The resources that the operations need are held until the
+//! launches are committed, and the rest are freed. The call is answered once everything is durable.
+//! `operations` handles reservations and volumes, and `steps` combines them with launches in one
+//! entry.
 
 mod former_offers;
 pub(crate) mod launch;
@@ -116,8 +116,9 @@ impl OfferHandler<'_> {
         }
     }
 
-    /// Offers are made of agents that take orders now. One that a former leader made may be
-    /// used before its agent has attached again: it gets its orders then.
+    /// Returns whether tasks may be launched on the agent. New offers require an attached agent,
+    /// but a previous leader's offer may be used earlier; the agent then receives its orders when
+    /// it attaches.
     fn may_launch_on(&self, agent: &Agent, basis: &Basis) -> bool {
         let id = &agent.id;
         if agent.deactivated {
@@ -127,7 +128,7 @@ impl OfferHandler<'_> {
             || (!basis.former.is_empty() && agent.is_reachable() && self.agents.is_returning(id))
     }
 
-    /// Carries out the operations in order on what the offers hold.
+    /// Applies the operations to the offered resources, in order.
     fn carry_out(
         &mut self,
         cx: &mut StepContext<'_>,
@@ -168,7 +169,8 @@ impl OfferHandler<'_> {
             failed,
             ..
         } = plan;
-        // What operations made is offered again soon; only what nobody touched was refused.
+        // Resources produced by operations are offered again soon. Only untouched resources count
+        // as declined.
         let made = &remaining - &resources;
         let untouched = &remaining - &made;
         self.refuse(
@@ -180,7 +182,7 @@ impl OfferHandler<'_> {
         self.allocation.mark_returned(cx, &agent.id);
         pending_accept.rejected.extend(rejected);
         pending_accept.failed.extend(failed);
-        // Shared volumes are left whoever uses them: the launches say which.
+        // Shared volumes remain available even when used, so the launches determine which to hold.
         let volumes = plan::volumes_of(&parts);
         let steps = Steps {
             parts,
@@ -196,7 +198,7 @@ impl OfferHandler<'_> {
         );
     }
 
-    /// Launches are entries of their own, unless they need what operations make.
+    /// Proposes each launch as its own entry, unless it depends on the results of other operations.
     fn propose_all(
         &mut self,
         cx: &mut StepContext<'_>,
@@ -222,7 +224,7 @@ impl OfferHandler<'_> {
         }
     }
 
-    /// The framework's own offers among these are gone; resources return unfiltered.
+    /// Discards those of the given offers that belong to the framework, without setting filters.
     fn discard_named(&mut self, cx: &mut StepContext<'_>, framework: &Framework, ids: &[OfferId]) {
         for id in ids {
             if self
@@ -236,7 +238,7 @@ impl OfferHandler<'_> {
     }
 }
 
-/// An ACCEPT whose offers are good.
+/// An ACCEPT whose offers are valid.
 struct Accepted {
     basis: Basis,
     todo: Todo,
@@ -258,7 +260,7 @@ fn tasks_of(operation: &Operation) -> &[TaskInfo] {
     }
 }
 
-/// No task of these operations was launched, for a reason that is not its own fault.
+/// Builds the statuses for tasks that were dropped although they are not themselves invalid.
 fn drop_all(
     cx: &StepContext<'_>,
     framework: &Framework,

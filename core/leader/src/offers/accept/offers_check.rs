@@ -1,4 +1,4 @@
-//! Whether the offers of one ACCEPT may be used together (Mesos: the namespace `offer` of
+//! Validates that the offers of one ACCEPT may be used together (Mesos: the `offer` namespace in
 //! src/master/validation.cpp).
 
 use std::collections::BTreeSet;
@@ -9,16 +9,16 @@ use super::former_offers::FormerOffers;
 use super::sum;
 use crate::offers::{Offers, Outstanding};
 
-/// What valid offers amount to.
+/// The combined contents of a set of valid offers.
 #[derive(Debug)]
 pub(super) struct Basis {
     pub agent: AgentId,
     pub role: Role,
-    /// In allocated form.
+    /// The resources, in allocated form.
     pub resources: Resources,
-    /// The part of it that offers of former leaders hold.
+    /// The part of the resources that comes from previous leaders' offers.
     pub former: Resources,
-    /// The framework was told of more: not all of it is free any more.
+    /// Whether some of the originally offered resources are no longer free.
     pub lapsed: bool,
 }
 
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_problem_is_named() {
+    fn first_invalid_offer_is_reported() {
         assert_eq!(error(&[]), "No offers specified");
         assert_eq!(
             error(&["o1", "x", "o1"]),

@@ -1,6 +1,6 @@
-//! Operations besides launches: what remains of the offers is converted step by step, so
-//! that later operations can use what earlier ones made (Mesos: Master::_accept). One that
-//! fails is left out, and says so if it has an id.
+//! Operations other than launches. The remaining resources are converted one operation at a time,
+//! so that later operations can use the results of earlier ones (Mesos: Master::_accept). A failed
+//! operation is skipped, and is reported if it has an ID.
 
 use std::collections::BTreeMap;
 
@@ -11,11 +11,11 @@ use caprock_proto::mesos::v1::{OperationId, OperationState, OperationStatus};
 
 use super::plan::AcceptPlan;
 
-/// The type of an operation that is not done, and what its framework is told.
+/// The type of a failed operation and the status sent to its framework.
 pub(crate) type Failure = (Type, OperationStatus);
 
 impl AcceptPlan<'_> {
-    /// Takes a good operation into the entry; of a bad one only the failure is kept.
+    /// Adds a valid operation to the entry, or records the failure of an invalid one.
     pub fn operate(&mut self, kind: Type, mut operation: Operation) {
         match self.judge_operation(kind, &mut operation) {
             Ok(conversion) => self.take_operation(kind, operation, &conversion),
@@ -61,7 +61,7 @@ impl AcceptPlan<'_> {
         ))
     }
 
-    /// Whether the agent tells how an operation ended.
+    /// Checks that the agent supports operation feedback.
     fn check_feedback(&self) -> Result<(), String> {
         let capabilities = self.agent.capabilities;
         for (present, name) in [
@@ -84,7 +84,7 @@ impl AcceptPlan<'_> {
 
     fn take_operation(&mut self, kind: Type, operation: Operation, conversion: &Conversion) {
         self.remaining -= &conversion.consumed;
-        // A volume of another size is there only when the agent has made it so.
+        // A resized volume is available only after the agent has resized it.
         if !matches!(kind, Type::GrowVolume | Type::ShrinkVolume) {
             self.remaining += &conversion.converted;
         }
@@ -95,12 +95,12 @@ impl AcceptPlan<'_> {
     }
 }
 
-/// Whether an operation is no launch.
+/// Returns whether an operation is something other than a launch.
 pub(super) fn is_conversion(operation: &Operation) -> bool {
     !matches!(operation.r#type(), Type::Launch | Type::LaunchGroup)
 }
 
-/// The failure of every operation that is no launch and has an id.
+/// Builds a failure for every non-launch operation that has an ID.
 pub(super) fn fail_all(operations: &[Operation], text: &str) -> Vec<Failure> {
     operations
         .iter()
@@ -109,7 +109,7 @@ pub(super) fn fail_all(operations: &[Operation], text: &str) -> Vec<Failure> {
         .collect()
 }
 
-/// Takes out the operations that are denied; those with an id say so.
+/// Removes unauthorized operations, and builds failures for those that have an ID.
 pub(super) fn split_denied(
     operations: Vec<Operation>,
     denied: &BTreeMap<usize, String>,
@@ -126,7 +126,7 @@ pub(super) fn split_denied(
     (allowed, failed)
 }
 
-/// Made by the master: no uuid and no agent, never acknowledged.
+/// Builds a master-generated failure status. It has no UUID or agent and is never acknowledged.
 pub(super) fn failure(kind: Type, id: &OperationId, text: &str) -> Failure {
     let status = OperationStatus {
         operation_id: Some(id.clone()),

@@ -1,4 +1,4 @@
-//! ACCEPT calls that wait until the log has all their launches.
+//! ACCEPT calls that are waiting for their launches to be committed.
 
 use std::collections::BTreeMap;
 
@@ -14,11 +14,11 @@ use crate::offers::Taken;
 use crate::offers::handler::OfferHandler;
 use crate::tasks::updates::count_end;
 
-/// ACCEPT calls that wait until the log has decided about their parts.
+/// The ACCEPT calls that are waiting for the results of their log entries.
 #[derive(Debug, Default)]
 pub(crate) struct PendingAccepts {
     by_request: BTreeMap<RequestId, PendingAccept>,
-    /// Those that may be sent again.
+    /// An index of the calls that have an idempotency key.
     by_key: BTreeMap<CallKey, RequestId>,
 }
 
@@ -42,12 +42,12 @@ impl PendingAccepts {
         self.by_key.contains_key(key)
     }
 
-    /// The call that was sent with this key.
+    /// Returns the call that was sent with this key.
     pub fn with_key(&mut self, key: &CallKey) -> Option<&mut PendingAccept> {
         self.by_request.get_mut(self.by_key.get(key)?)
     }
 
-    /// All that wait for an answer.
+    /// Iterates over all requests that are waiting for a reply.
     pub fn requests(&self) -> impl Iterator<Item = RequestId> {
         let first = self.by_request.keys();
         let repeated = self.by_request.values().flat_map(|accept| &accept.also);
@@ -55,24 +55,24 @@ impl PendingAccepts {
     }
 }
 
-/// The answer to an ACCEPT and the statuses that go with it, as far as they are known.
+/// The reply to an ACCEPT and its accompanying statuses, as far as they are known.
 #[derive(Debug)]
 pub(crate) struct PendingAccept {
     pub framework: FrameworkId,
     pub key: Option<CallKey>,
-    /// The same call, sent again while this one was under way.
+    /// Retries of this call that arrived while it was in flight.
     pub also: Vec<RequestId>,
     pub parts_left: usize,
-    /// Tasks that were not launched for reasons of their own.
+    /// Tasks that were rejected individually.
     pub rejected: Vec<TaskStatus>,
     pub failed: Vec<Failure>,
-    /// Tasks that were not launched because the log did not take the entry.
+    /// Tasks that were not launched because their entry was not committed.
     pub not_committed: Vec<TaskStatus>,
-    /// Operations that the log did not take.
+    /// Whether the operations were not committed.
     pub operations_not_committed: bool,
-    /// Some part is in the log.
+    /// Whether any part is in the log.
     pub applied: bool,
-    /// Of some part it is not known whether it is in the log.
+    /// Whether the outcome of any part is unknown.
     pub doubtful: bool,
     /// The offers that were accepted.
     pub taken: Vec<Taken>,
@@ -95,7 +95,7 @@ impl PendingAccept {
         }
     }
 
-    /// Whether the scheduler has to take the whole call as not done.
+    /// Returns whether the scheduler must treat the whole call as failed.
     fn came_to_nothing(&self) -> bool {
         let refused = self.operations_not_committed || !self.not_committed.is_empty();
         self.doubtful || (refused && !self.applied)

@@ -1,4 +1,4 @@
-//! The plan of one ACCEPT: what its operations do, and what remains of the offers.
+//! Plans one ACCEPT: the effects of its operations and the resources that remain.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,34 +16,34 @@ use crate::tasks::executors::Exits;
 /// The state of the executor that a launch names.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ExecutorState {
-    /// It has to be started.
+    /// The executor must be started.
     New,
-    /// A launch before this one starts it, which the registry does not have yet.
+    /// An earlier launch, which is not in the registry yet, starts the executor.
     Coming,
     Running,
 }
 
-/// What a launch takes, and whether the offers hold that.
+/// The resources that a launch needs, and whether the offers contain them.
 #[derive(Debug)]
 pub(super) struct Required {
     pub resources: Resources,
     pub fits: bool,
 }
 
-/// What is on its way through the log and not in the registry yet.
+/// Proposed changes that are not in the registry yet.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct InFlight<'a> {
     pub launching: &'a Launching,
     pub exits: &'a Exits,
-    /// Shared volumes that launches on their way to the agent use.
+    /// Shared volumes used by the agent's pending launches.
     pub volumes: &'a Resources,
 }
 
-/// Why a task is not launched.
+/// The reason why a task is not launched.
 #[derive(Debug)]
 pub(super) struct NotLaunched {
     pub text: String,
-    /// The task is good, but what a former leader offered has been used since.
+    /// The task is valid, but resources offered by a previous leader have since been used.
     pub lapsed: bool,
 }
 
@@ -57,18 +57,18 @@ impl From<String> for NotLaunched {
 /// Launches that go into the log as one entry.
 #[derive(Debug, Default)]
 pub(crate) struct Part {
-    /// The operation of the call that it begins with.
+    /// The index of the call's operation with which this part begins.
     pub run: usize,
     pub tasks: Vec<TaskInfo>,
-    /// The tasks form one group.
+    /// Whether the tasks form one group.
     pub group: bool,
     pub new_executors: Vec<ExecutorInfo>,
-    /// Executors that launches on their way start.
+    /// Executors that pending launches will start.
     pub coming_executors: BTreeSet<ExecutorId>,
     pub consumed: Resources,
 }
 
-/// The shared volumes that launches use, in as many copies.
+/// Returns the shared volumes that the launches use, with one copy per use.
 pub(super) fn volumes_of(parts: &[Part]) -> Resources {
     let shared = parts.iter().map(|part| part.consumed.shared());
     shared.fold(Resources::new(), |sum, next| sum + &next)
@@ -82,16 +82,16 @@ pub(super) struct AcceptPlan<'a> {
     pub agent: &'a Agent,
     pending: InFlight<'a>,
     role: &'a Role,
-    /// What later operations may use, in allocated form.
+    /// The resources available to later operations, in allocated form.
     pub remaining: Resources,
-    /// The offers held more when they were made.
+    /// Whether the offers contained more when they were made.
     pub lapsed: bool,
-    /// The operation that is judged now, or the first of its run.
+    /// The index of the current operation, or of the first in a run of consecutive launches.
     pub run: usize,
     pub parts: Vec<Part>,
     /// Conversions, each with the number of parts before it.
     pub operations: Vec<(usize, Operation)>,
-    /// What the agent has after them, in unallocated form.
+    /// The agent's total resources after the conversions, in unallocated form.
     pub total: Resources,
     pub rejected: Vec<TaskStatus>,
     pub failed: Vec<Failure>,
@@ -133,8 +133,8 @@ impl<'a> AcceptPlan<'a> {
         self.role
     }
 
-    /// Writes resources in the format that is used inside: with the offer's role where none
-    /// is given, and with `reservations[]`.
+    /// Converts resources to the internal format, which uses `reservations[]` and defaults to the
+    /// offer's role.
     pub fn normalize(&self, resources: &mut Vec<Resource>) -> Result<(), ResourceError> {
         for resource in resources.iter_mut() {
             if resource.allocation_info.is_none() {
@@ -147,7 +147,7 @@ impl<'a> AcceptPlan<'a> {
         Ok(())
     }
 
-    /// Whether a task's id is free: the log, launches on their way, and this call count.
+    /// Checks that a task's ID is not used in the log, in a pending launch or earlier in this call.
     pub fn check_id(&self, task: &TaskInfo) -> Result<(), String> {
         validate::id(&task.task_id.value)?;
         let id = TaskId::from(&task.task_id);
@@ -174,7 +174,7 @@ impl<'a> AcceptPlan<'a> {
         Err("Agent is not capable of handling task resource limits".to_owned())
     }
 
-    /// The state of the executor. One that runs, or is being started, has to have the same info.
+    /// Returns the executor's state. If it is running or starting, its info must match.
     pub fn executor_state(&self, executor: &ExecutorInfo) -> Result<ExecutorState, String> {
         let id = ExecutorId::from(&executor.executor_id);
         let key = (self.agent.id.clone(), self.framework.id.clone(), id);
@@ -215,8 +215,7 @@ impl<'a> AcceptPlan<'a> {
         ))
     }
 
-    /// What a launch takes of the remainder: the tasks, and an executor that is started for
-    /// them.
+    /// Returns the resources that a launch needs: those of its tasks and of any new executor.
     pub fn required(
         &self,
         tasks: Resources,
@@ -230,14 +229,14 @@ impl<'a> AcceptPlan<'a> {
         Ok(Required { resources, fits })
     }
 
-    /// What of the agent is in use, in unallocated form: also by launches on their way, and by
-    /// those of this call.
+    /// Returns the agent's used resources in unallocated form, including pending launches and those
+    /// in this call.
     pub fn used(&self) -> Resources {
         let coming = self.pending.volumes + &volumes_of(&self.parts);
         &self.agent.used.unallocated() + &coming.unallocated()
     }
 
-    /// Takes a good task, or the tasks of a good group, into the last part.
+    /// Adds a valid task, or the tasks of a valid group, to the last part.
     pub fn take(
         &mut self,
         tasks: Vec<TaskInfo>,

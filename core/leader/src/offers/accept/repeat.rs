@@ -1,8 +1,8 @@
-//! Calls that are sent again, because the answer was lost with a leader or a connection.
+//! Handles calls that are retried because a failover or a broken connection lost the response.
 //!
-//! A gateway gives each call a key, and each launch of an ACCEPT enters the log under a key
-//! made of it, so that `Registry::apply` carries it out once. The operations that
-//! the log has already are only reported again here.
+//! A gateway gives each call an idempotency key. Each launch of an ACCEPT is logged under a key
+//! derived from it, so `Registry::apply` applies it only once. Operations that are already in the
+//! log are only reported again.
 
 use std::sync::Arc;
 
@@ -21,17 +21,17 @@ use crate::input::RequestId;
 use crate::metrics;
 use crate::offers::handler::OfferHandler;
 
-/// Identifies one call, however often it is sent.
+/// Identifies one call across all its retries.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct CallKey(Arc<str>);
 
 impl CallKey {
-    /// The key of a framework's call; frameworks cannot touch each other's.
+    /// Creates the key for a framework's call. Keys of different frameworks cannot collide.
     pub fn new(framework: &FrameworkId, key: &str) -> Self {
         Self(format!("{framework}/{key}").into())
     }
 
-    /// The key of an entry that holds all of the call.
+    /// Returns the key of an entry that contains the whole call.
     pub fn whole(&self) -> String {
         self.0.to_string()
     }
@@ -46,16 +46,16 @@ impl CallKey {
 #[derive(Debug, Default)]
 pub(super) struct Todo {
     pub operations: Vec<Operation>,
-    /// For each of them the first operation of its run: consecutive LAUNCHes are one, and
-    /// become one entry of the log.
+    /// For each operation, the index of the first operation in its run. Consecutive LAUNCH
+    /// operations form one run and become one log entry.
     pub runs: Vec<usize>,
-    /// Some operations are in the log already.
+    /// Whether some operations are already in the log.
     pub repeated: bool,
 }
 
 impl Todo {
-    /// Leaves out what the log has; their tasks that were not launched are told of again,
-    /// as nobody knows whether the scheduler has heard it.
+    /// Skips the operations that are already in the log. Their rejected tasks are reported again,
+    /// because the scheduler may not have received the first report.
     pub fn new(
         cx: &StepContext<'_>,
         framework: &Framework,
@@ -111,7 +111,7 @@ fn told_again(
             let state = TaskState::TaskError;
             return Some(rejection(cx.now, task, state, invalid, text));
         }
-        // What is neither there nor refused by the log was refused on its way to it.
+        // A task that the registry neither has nor rejected was rejected before it was proposed.
         let text = "Task was rejected by a previous leader";
         let state = TaskState::TaskError;
         (!is_known(cx.registry, framework, &id))
@@ -129,7 +129,7 @@ fn is_known(registry: &Registry, framework: &Framework, task: &TaskId) -> bool {
             .any(|done| done.id == *task)
 }
 
-/// A task that is not launched because its offers, or its agent, are no more.
+/// Builds the status for a task that is dropped because its offers or agent no longer exist.
 pub(super) fn dropped(
     now: Millis,
     framework: &Framework,
@@ -142,9 +142,9 @@ pub(super) fn dropped(
 }
 
 impl OfferHandler<'_> {
-    /// Whether the log has some of this ACCEPT, or may get it. Then the call is answered as
-    /// it went, even if the scheduler has changed its stream since it sent it first: a refusal
-    /// would deny tasks that run.
+    /// Returns whether part of this ACCEPT is, or may end up, in the log. If so, the call gets its
+    /// original outcome even if the scheduler has since changed streams, because a rejection would
+    /// misreport running tasks.
     pub(crate) fn has_begun(&self, cx: &StepContext<'_>, key: &CallKey, call: &Call) -> bool {
         let is_known = |key: &str| cx.registry.remembered(key).is_some();
         let operations = call
@@ -157,8 +157,8 @@ impl OfferHandler<'_> {
             || (0..operations).any(|place| is_known(&key.part(place)))
     }
 
-    /// Whether this call has been sent before and is not decided yet. Then it is answered
-    /// together with the first, or its sender has to ask once more.
+    /// Returns whether an earlier attempt of this call is still undecided. If so, this attempt is
+    /// either answered together with the first or must be retried.
     pub(super) fn is_in_flight(
         &mut self,
         cx: &mut StepContext<'_>,

@@ -1,5 +1,5 @@
-//! An ACCEPT that is more than launches: all its steps enter the log as one entry, so that a
-//! task is never without the reservation or the volume that was made for it.
+//! An ACCEPT that contains more than launches. All its steps are committed as one entry, so a task
+//! never exists without the reservation or volume that was created for it.
 
 use std::collections::BTreeSet;
 
@@ -23,7 +23,7 @@ use crate::operations::status::{apply_pending_operations, count_operation};
 use crate::orders;
 use crate::proposals::{Doubt, Pending, Verdict};
 
-/// The steps of one ACCEPT on their way through the log.
+/// The steps of one ACCEPT that are waiting to be committed.
 #[derive(Debug)]
 pub(crate) struct PendingSteps {
     request: RequestId,
@@ -52,7 +52,7 @@ impl PendingSteps {
 /// The operations of an ACCEPT that go into one entry, and the resources that they need.
 pub(super) struct Steps {
     pub parts: Vec<Part>,
-    /// With the number of parts before each.
+    /// The conversions, each with the number of parts before it.
     pub operations: Vec<(usize, Operation)>,
     pub held: Resources,
 }
@@ -137,7 +137,7 @@ impl OfferHandler<'_> {
             Verdict::Rejected(rejection) => (0..count)
                 .map(|_| Verdict::Rejected(rejection.clone()))
                 .collect(),
-            // An entry with this key was applied by a former leader: what it did is there.
+            // A previous leader already applied an entry with this key.
             Verdict::Applied(outcome) => (0..count)
                 .map(|_| Verdict::Applied(outcome.clone()))
                 .collect(),
@@ -178,7 +178,7 @@ impl OfferHandler<'_> {
         });
     }
 
-    /// One operation is decided; the text says why it failed.
+    /// Handles the result of one operation. Returns an error message if it failed.
     fn operation_applied(
         &mut self,
         cx: &mut StepContext<'_>,
@@ -214,7 +214,7 @@ impl OfferHandler<'_> {
         }
     }
 
-    /// What the steps take stays held until the log tells what became of them.
+    /// Keeps the steps' resources held until their outcome is known.
     fn doubt_steps(
         &mut self,
         cx: &mut StepContext<'_>,
@@ -244,7 +244,7 @@ impl OfferHandler<'_> {
         self.part_done(cx, request, |pending_accept| pending_accept.doubtful = true);
     }
 
-    /// What became of steps whose answer was lost can be read from the registry.
+    /// Resolves steps whose result was lost by reading the registry.
     pub(crate) fn resolve_steps(
         &mut self,
         cx: &mut StepContext<'_>,
@@ -278,7 +278,7 @@ impl OfferHandler<'_> {
         self.allocation.mark_returned(cx, agent);
     }
 
-    /// A shared volume was destroyed: others were offered it, too.
+    /// Rescinds other offers that contain a shared volume that was destroyed.
     fn rescind_lost_volumes(&mut self, cx: &mut StepContext<'_>, agent: &AgentId) {
         let total = cx.registry.agent(agent).map(|agent| agent.total.clone());
         let total = total.unwrap_or_default();

@@ -1,6 +1,5 @@
-//! Tasks that the framework may not run: the access control lists forbid their user. They are
-//! taken out of an ACCEPT before anything else is looked at (Mesos: Master::accept authorizes
-//! before Master::_accept).
+//! Removes the tasks whose user the ACLs forbid from an ACCEPT, before any other validation (Mesos:
+//! Master::accept authorizes before Master::_accept).
 
 use std::collections::BTreeMap;
 
@@ -12,7 +11,8 @@ use caprock_proto::mesos::v1::{TaskInfo, TaskState, TaskStatus};
 use super::launch::rejection;
 use super::tasks_of;
 
-/// Takes them out of the operations; what their framework is told. A group goes as a whole.
+/// Removes the unauthorized tasks from the operations and returns their statuses. A task group is
+/// removed as a whole.
 pub(super) fn take_out(
     now: Millis,
     operations: &mut Vec<Operation>,
