@@ -1,6 +1,6 @@
-//! The agent: its state, and the step that changes it. A step collects effects and the keys of
-//! the records that it changed; the records are written first, so that nothing is told or done
-//! that a crash would make the agent forget.
+//! The agent's state and its step function. A step collects effects and the keys of the records
+//! that it changed. The records are checkpointed first, so the agent never reports or does anything
+//! that a crash would make it forget.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -28,7 +28,7 @@ use crate::operations::PendingOperation;
 use crate::status_updates::Stream;
 use crate::view::{FrameworkView, Phase};
 
-/// The core of an agent.
+/// The agent's state machine.
 #[derive(Debug)]
 pub struct Agent {
     pub(crate) config: Config,
@@ -53,27 +53,27 @@ pub struct Agent {
     pub(crate) finished: Finished,
     pub(crate) orphans: BTreeMap<ContainerId, checkpoint::Orphan>,
     pub(crate) operations: BTreeMap<Vec<u8>, PendingOperation>,
-    /// The agent's resources, as operations left them.
+    /// The agent's total resources after operations.
     pub(crate) total: Resources,
-    /// An operation has changed the resources.
+    /// Whether an operation has changed the resources.
     pub(crate) converted: bool,
-    /// The leader empties the agent.
+    /// The drain in progress, if any.
     pub(crate) drain: Option<Drain>,
     pub(crate) completed: VecDeque<FrameworkView>,
     pub(crate) counters: Counters,
 }
 
-/// What a container belongs to.
+/// The owner of a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ContainerOwner {
     pub framework: FrameworkId,
     pub executor: ExecutorId,
-    /// The task that it runs, unless it is a custom executor's.
+    /// The task that the container runs, or `None` for a custom executor's container.
     pub task: Option<TaskId>,
 }
 
 impl Agent {
-    /// An agent that waits for [`Input::Start`].
+    /// Creates an agent that waits for [`Input::Start`].
     pub fn new(config: Config) -> Self {
         Self {
             config,
@@ -105,14 +105,14 @@ impl Agent {
         }
     }
 
-    /// Takes one input and adds what has to be done to `out`.
+    /// Processes one input and appends the resulting effects to `out`.
     pub fn step(&mut self, moment: Moment, input: Input, out: &mut Effects) {
         self.take(moment, input);
         self.flush(out);
     }
 
-    /// The first half of a step. Inputs that are taken before one [`flush`](Self::flush) share its
-    /// checkpoint, in which a record is written once however often it has changed.
+    /// Performs the first half of a step. Inputs taken before one [`flush`](Self::flush) share a
+    /// checkpoint, in which each changed record is written once.
     pub fn take(&mut self, moment: Moment, input: Input) {
         self.now = moment.now;
         self.ids.seed(moment.entropy);
@@ -158,7 +158,8 @@ impl Agent {
         }
     }
 
-    /// Each call is answered, even when the process is about to exit.
+    /// Replies to a call that arrives when the process is about to exit, because every call must be
+    /// answered.
     fn answer_at_the_end(&mut self, input: &Input) {
         if let Input::Subscribe { request, .. } | Input::Call { request, .. } = input {
             self.reply(
@@ -186,7 +187,7 @@ impl Agent {
         }
     }
 
-    /// Hands out what has been collected: changed records first.
+    /// Emits the collected effects, starting with the checkpoint of changed records.
     pub fn flush(&mut self, out: &mut Effects) {
         for (framework, executor) in std::mem::take(&mut self.resized) {
             self.resize_container(&framework, &executor);
@@ -208,7 +209,7 @@ impl Agent {
         out.append(&mut self.effects);
     }
 
-    /// The record of a key as it has to be on disk; None if it must not be there.
+    /// Returns the record to store under a key, or `None` if it must be deleted.
     fn record_of(&self, key: &Key) -> Option<checkpoint::record::Record> {
         use checkpoint::record::Record;
 
@@ -257,7 +258,7 @@ impl Agent {
         }
     }
 
-    /// The record of this key has to be written at the end of the step.
+    /// Marks a record to be written at the end of the step.
     pub(crate) fn mark(&mut self, key: Key) {
         self.dirty.insert(key);
     }
@@ -266,7 +267,7 @@ impl Agent {
         self.effects.push(effect);
     }
 
-    /// Does something whose effects are to come later, and hands them over.
+    /// Runs `work` and returns its effects instead of emitting them.
     pub(crate) fn deferred(&mut self, work: impl FnOnce(&mut Self)) -> Effects {
         let before = std::mem::take(&mut self.effects);
         work(self);
@@ -295,8 +296,8 @@ impl Agent {
         self.emit(Effect::Wake { at, key });
     }
 
-    /// Whether a timer that fired was due. Clocks step backwards and timers are set anew: one
-    /// that is early is set again, one without a deadline is over.
+    /// Returns whether a fired timer is due. Clocks can step backwards and deadlines can move, so
+    /// an early timer is set again, and one without a deadline is ignored.
     pub(crate) fn is_due(&mut self, deadline: Option<Millis>, key: TimerKey) -> bool {
         match deadline {
             None => false,
@@ -322,7 +323,7 @@ impl Agent {
         self.emit(Effect::Event { connection, event });
     }
 
-    /// Sends an event to an executor that has a stream; tells whether it has one.
+    /// Sends an event to an executor. Returns false if the executor has no stream.
     pub(crate) fn send_event(
         &mut self,
         framework: &FrameworkId,
@@ -364,7 +365,7 @@ impl Agent {
         (!id.is_empty()).then(|| AgentId::from(id.as_str()))
     }
 
-    /// A time span that starts now.
+    /// Returns the time that is `span` from now.
     pub(crate) fn after(&self, span: DurationMs) -> Millis {
         self.now + span
     }

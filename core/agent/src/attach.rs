@@ -1,6 +1,6 @@
-//! Registration with the leader: one attachment at a time, through one link, when the leader
-//! wants it. An agent that was admitted before sends a digest, and its full report only when
-//! asked. What is not answered is repeated; then all pending updates are sent again.
+//! Registration with the leader. The agent attaches through one link at a time, when the leader
+//! asks it to. A previously admitted agent sends a digest, and sends a full report only on request.
+//! Unanswered requests are retried, and all pending updates are resent once the agent is attached.
 
 use caprock_model::Inventory;
 use caprock_model::task::is_terminal;
@@ -19,13 +19,13 @@ use crate::input::{LinkId, TimerKey};
 use crate::task::Task;
 use crate::view::{ExecutorKind, ExecutorState, Phase};
 
-/// The agent's relation to the leader.
+/// The state of the agent's registration with the leader.
 #[derive(Debug, Clone)]
 pub(crate) struct Attachment {
     pub link: LinkId,
     pub leadership: Leadership,
     state: State,
-    /// The last sign of life of the leader.
+    /// When the last message from the leader arrived.
     heard_at: Millis,
     silence: DurationMs,
 }
@@ -34,14 +34,14 @@ pub(crate) struct Attachment {
 enum State {
     /// Confirm or Attach was sent.
     Asked {
-        /// The leader wants to know all.
+        /// Whether the leader asked for a full report.
         fully: bool,
         pause: DurationMs,
         again_at: Millis,
-        /// Executors that ended after they were told as running.
+        /// Executors that exited after they were reported as running.
         exits: Vec<ExecutorExited>,
     },
-    /// It was accepted.
+    /// The leader accepted the agent.
     Established { master_id: String, since: Millis },
 }
 
@@ -50,7 +50,7 @@ impl Attachment {
         matches!(self.state, State::Established { .. })
     }
 
-    /// Id of the master and time of the acceptance.
+    /// Returns the master ID and the time at which the agent was accepted.
     pub fn established(&self) -> Option<(&str, Millis)> {
         match &self.state {
             State::Asked { .. } => None,
@@ -97,7 +97,7 @@ impl Agent {
         self.send_attach();
     }
 
-    /// The digest told the leader that it does not know what is here.
+    /// Sends a full report, because the digest did not match the leader's state.
     pub(crate) fn attach_fully(&mut self, link: LinkId, leadership: Leadership) {
         let asked = self
             .attachment
@@ -113,8 +113,8 @@ impl Agent {
         self.attachment = None;
     }
 
-    /// An executor has ended. What the leader is just being told has to be corrected as soon
-    /// as it listens.
+    /// Reports an executor's exit. If an attachment is in progress, the exit is sent once it
+    /// completes.
     pub(crate) fn tell_exit(&mut self, exited: ExecutorExited) {
         let state = self.attachment.as_mut().map(|found| &mut found.state);
         if let Some(State::Asked { exits, .. }) = state {
@@ -184,7 +184,7 @@ impl Agent {
         self.resend_operations();
     }
 
-    /// The leader listens from now on; the exits that it has not heard of.
+    /// Marks the attachment as established, and returns the exits that the leader has not received.
     fn establish(&mut self, master_id: String, silence: DurationMs) -> Vec<ExecutorExited> {
         let since = self.now;
         let Some(found) = &mut self.attachment else {
@@ -214,7 +214,7 @@ impl Agent {
             self.shut_down_by_leader(&refused.reason);
             return;
         }
-        // The timer of the attachment asks again.
+        // The attachment timer will retry.
         self.warn(format!("the leader refused this agent: {}", refused.reason));
         let established = self
             .attachment
@@ -226,7 +226,7 @@ impl Agent {
         }
     }
 
-    /// It is this agent's turn to attach, or time to ask again.
+    /// Attaches when this agent's turn has come, or retries an unanswered attachment.
     pub(crate) fn attach_timeout(&mut self) {
         if self.attachment.is_none() {
             return self.try_attach();
@@ -258,7 +258,7 @@ impl Agent {
         }
     }
 
-    /// Notes a sign of life of the leader.
+    /// Records that a message arrived from the leader.
     pub(crate) fn heard_from(&mut self, link: LinkId) {
         let now = self.now;
         if let Some(found) = self.attachment.as_mut().filter(|found| found.link == link) {
@@ -291,7 +291,7 @@ impl Agent {
         else {
             return;
         };
-        // A report that corrects an earlier one has to be read, not compared.
+        // A report that corrects an earlier one must be sent in full, not as a digest.
         *fully |= !exits.is_empty();
         exits.clear();
         let (link, fully) = (*link, *fully);
@@ -310,7 +310,7 @@ impl Agent {
         }
     }
 
-    /// The digest of the full report, without copying every task into one.
+    /// Computes the digest of the full report without copying every task into one.
     fn confirmation(&self) -> Confirm {
         let report = self.report_without_tasks();
         let tasks = self.tasks_to_report().map(|(framework, _, task)| {
@@ -340,7 +340,7 @@ impl Agent {
         })
     }
 
-    /// The agent's information with its id.
+    /// Returns the agent's info, including its ID.
     pub(crate) fn full_info(&self) -> AgentInfo {
         let mut info = self.config.info.clone();
         info.id = self.agent_id().map(|id| id.to_proto());
@@ -401,7 +401,8 @@ impl Agent {
     }
 }
 
-/// Masters know custom and pod executors only, and only while they can still end.
+/// Returns whether an executor is reported to masters, which track only custom and pod executors
+/// that have not terminated.
 fn is_reported(executor: &Executor) -> bool {
     executor.kind != ExecutorKind::Command && executor.state != ExecutorState::Terminated
 }

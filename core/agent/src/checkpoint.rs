@@ -1,6 +1,6 @@
-//! What survives a restart: typed keys with an ordered byte form, and records with a format
-//! version. The agent lists the changes of a step in one [`crate::Effect::Checkpoint`];
-//! the shell makes them durable and gives all records back at the next start.
+//! The state that survives a restart: typed keys with an order-preserving encoding, and versioned
+//! records. The agent emits the changes of a step in one [`crate::Effect::Checkpoint`]. The I/O
+//! shell makes them durable and returns all records at the next start.
 
 mod key;
 mod record;
@@ -18,17 +18,17 @@ pub use record::{DecodeError, FORMAT, decode, encode};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Write {
     pub key: Key,
-    /// The new value; None deletes.
+    /// The new value, or `None` to delete the key.
     pub value: Option<Bytes>,
-    /// Whether it has to be there after a power cut, too. All changes survive the process.
+    /// Whether the change must also survive a power loss. All changes survive a process crash.
     pub outlasts_power: bool,
 }
 
-/// A power cut ends all processes, so what is new about them is worth nothing then. What has to be
-/// told, and what must not happen twice, has to be on disk before it counts.
+/// Returns whether a change must be synced. A power loss kills all processes, so facts about them
+/// need not survive it. Anything that must be reported, or must not happen twice, does.
 pub(crate) fn outlasts_power(key: &Key, record: Option<&Record>) -> bool {
     match (key, record) {
-        // It is launched at most once, and its end is told at least once.
+        // A task is launched at most once, and its terminal state is reported at least once.
         (Key::Task(..), Some(Record::Task(task))) => {
             task.state() == TaskState::TaskStaging || is_terminal(task.state())
         }
@@ -37,9 +37,9 @@ pub(crate) fn outlasts_power(key: &Key, record: Option<&Record>) -> bool {
             let status = update.status.as_ref();
             status.is_some_and(|status| is_terminal(status.state()))
         }
-        // In the place of a task, whose record is there if this one is not.
+        // This record replaces the task's record, which is still on disk if this write is lost.
         (Key::Finished(..), _) => false,
-        // What is acknowledged is told once more at worst.
+        // At worst, an acknowledged update is sent again.
         (Key::Task(..) | Key::Run(..) | Key::Update(..) | Key::Framework(_), None) => false,
         _ => true,
     }

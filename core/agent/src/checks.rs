@@ -31,7 +31,7 @@ impl Agent {
             .as_mut()
             .filter(|process| process.kill.is_none())
         else {
-            // Checks pause while the task is killed.
+            // Checks are ignored while the task is being killed.
             return;
         };
         match result.healthy {
@@ -65,7 +65,7 @@ impl Agent {
         }
     }
 
-    /// Each status of a task that has a check tells its last result (Mesos: src/checks).
+    /// Adds the latest check result to a status of a task that has a check (Mesos: src/checks).
     pub(crate) fn add_check_status(
         &self,
         framework: &FrameworkId,
@@ -108,7 +108,7 @@ fn last_healthy(statuses: &[TaskStatus]) -> Option<bool> {
     statuses.last().and_then(|last| last.healthy)
 }
 
-/// A result of the right type that says nothing yet.
+/// Returns an empty result of the check's type.
 fn empty_result(check: &CheckInfo) -> CheckStatusInfo {
     let mut result = CheckStatusInfo {
         r#type: check.r#type,

@@ -1,5 +1,6 @@
-//! Tasks that the agent runs itself, each in a process of its own: the command executor's
-//! behaviour without a command executor (Mesos: src/launcher/executor.cpp). Pods use it too.
+//! Tasks that the agent runs itself, each in its own process. This implements the behaviour of
+//! Mesos' command executor without an executor process (Mesos: src/launcher/executor.cpp). Pods use
+//! it too.
 
 use caprock_model::{ContainerId, DurationMs, ExecutorId, FrameworkId, TaskId};
 use caprock_proto::mesos::v1::task_status::Reason;
@@ -20,7 +21,7 @@ use crate::task::{Kill, KillCause, Process, Task};
 use crate::view::{ExecutorKind, ExecutorState};
 use crate::volumes::mounts_of;
 
-/// What a command executor is given beyond its kill grace period, to end in an orderly way.
+/// The time that a command executor gets beyond its kill grace period to shut down cleanly.
 const SHUTDOWN_MARGIN: DurationMs = DurationMs(2000);
 
 impl Agent {
@@ -42,7 +43,7 @@ impl Agent {
         self.limit_launch(container);
     }
 
-    /// Has the shell launch the process of a task.
+    /// Asks the shell to launch a task's process.
     pub(crate) fn launch_process(
         &mut self,
         framework: &FrameworkId,
@@ -118,14 +119,14 @@ impl Agent {
             return;
         };
         let command = found.kind == ExecutorKind::Command;
-        // It started too late, or its executor has ended meanwhile.
+        // The process started too late, or its executor has terminated in the meantime.
         let given_up = found.state == ExecutorState::Terminating;
         if command {
             found.pid = Some(pid);
             found.networks.clone_from(&networks);
         }
         let Some(task) = found.tasks.get_mut(id) else {
-            // Killed while it was launched, and that is acknowledged already.
+            // The task was killed during its launch, and the kill is already acknowledged.
             let container = found.container.clone();
             return self.kill_container(&container);
         };
@@ -160,7 +161,7 @@ impl Agent {
         }
     }
 
-    /// Sets off what runs beside a process: its checks, and the clock of its completion time.
+    /// Starts a process's checks and its `max_completion_time` timer.
     pub(crate) fn watch_process(&mut self, framework: &FrameworkId, id: &TaskId) {
         let Some(task) = self
             .frameworks
@@ -196,7 +197,7 @@ impl Agent {
         self.apply_status(framework, executor, status);
     }
 
-    /// Starts a kill, or shortens the grace period of one that is under way.
+    /// Starts a kill, or shortens the grace period of a kill in progress.
     pub(crate) fn kill_process(
         &mut self,
         framework: &FrameworkId,
@@ -220,7 +221,7 @@ impl Agent {
         };
         let container = process.container.clone();
         if let Some(kill) = &mut process.kill {
-            // The default executor does not change a grace period that runs.
+            // The default executor does not change a grace period that has started.
             let shorter = process.parent.is_none() && grace < kill.grace;
             if shorter && cause == KillCause::Requested {
                 kill.grace = grace;
@@ -286,7 +287,7 @@ impl Agent {
             .task(owner.task.as_ref()?)
     }
 
-    /// The process of a task could not be started.
+    /// Handles a task whose process could not be started.
     pub(crate) fn process_failed(
         &mut self,
         framework: &FrameworkId,
@@ -307,7 +308,7 @@ impl Agent {
             .is_some_and(|process| process.kill.is_some());
         let over = task.is_terminal();
         if over {
-            // Killed before its process came to life; that has been told.
+            // The task was killed before its process started, and that was already reported.
         } else if killed {
             let mut status = self.process_status(framework, executor, id, TaskState::TaskKilled);
             status.message = Some("Command was killed before it was started".to_string());
@@ -319,8 +320,7 @@ impl Agent {
         self.process_over(framework, executor, id, None);
     }
 
-    /// The process of a task ended: the task does, in the state that the reason of its end
-    /// asks for.
+    /// Handles the exit of a task's process. The cause determines the task's terminal state.
     pub(crate) fn process_exited(
         &mut self,
         framework: &FrameworkId,
@@ -352,7 +352,7 @@ impl Agent {
             .or_else(|| lost.then(Termination::executor_terminated));
         self.stop_checks(framework, id);
         if over {
-            // Its end has been told.
+            // The terminal state was already reported.
         } else if let Some(termination) = termination {
             let status = self.termination_status(framework, executor, id, &termination);
             self.apply_status(framework, executor, status);
@@ -374,7 +374,7 @@ impl Agent {
         self.process_over(framework, executor, id, wait_status);
     }
 
-    /// What follows from the end of a process for its executor.
+    /// Updates the executor after one of its processes has exited.
     fn process_over(
         &mut self,
         framework: &FrameworkId,
@@ -393,7 +393,8 @@ impl Agent {
         }
     }
 
-    /// The time from SIGTERM to SIGKILL: of the call, else of the task, else the default.
+    /// Returns the time from SIGTERM to SIGKILL, taken from the call, the task or the default, in
+    /// that order.
     pub(crate) fn kill_grace(&self, task: &Task, call: Option<&v1::KillPolicy>) -> DurationMs {
         kill_grace(&self.config, &task.info, call)
     }
@@ -416,7 +417,8 @@ fn kill_grace(config: &Config, task: &TaskInfo, call: Option<&v1::KillPolicy>) -
     DurationMs(grace.0.max(0))
 }
 
-/// When a process that runs has to be done; None if it may take all time, or is being killed.
+/// Returns the completion deadline of a running process, or `None` if it has none or is being
+/// killed.
 fn completion_deadline(task: &Task) -> Option<caprock_model::Millis> {
     let process = task
         .process
@@ -491,7 +493,7 @@ fn command_text(command: Option<&CommandInfo>) -> String {
     }
 }
 
-/// At most 15 characters.
+/// Truncates text to at most 15 characters.
 fn shortened(text: &str) -> String {
     if text.chars().count() <= 15 {
         return text.to_string();

@@ -1,21 +1,21 @@
-//! What the agent is started with. Names and defaults are those of Mesos' agent flags.
+//! The agent's settings, with the names and defaults of Mesos' agent flags.
 
 use caprock_model::{AgentCapabilities, DurationMs};
 use caprock_proto::mesos::v1::AgentInfo;
 
-/// Settings of the agent's core; the shell has more of its own.
+/// The settings of the state machine. The I/O shell has additional ones.
 #[derive(Debug, Clone)]
 pub struct Config {
     /// Hostname, port, resources, attributes and domain; without an id.
     pub info: AgentInfo,
-    /// Version that is told to the masters.
+    /// The version reported to the masters.
     pub version: String,
-    /// host:port of the agent's HTTP endpoint.
+    /// The `host:port` address of the agent's HTTP endpoint.
     pub address: String,
     /// IP address for the `container_status` of tasks on the host's network.
     pub ip: String,
     pub capabilities: AgentCapabilities,
-    /// `--executor_registration_timeout`; commands have as long to start.
+    /// `--executor_registration_timeout`, which also limits how long a command may take to start.
     pub executor_registration_timeout: DurationMs,
     /// `--executor_reregistration_timeout`
     pub executor_reregistration_timeout: DurationMs,
@@ -27,35 +27,36 @@ pub struct Config {
     pub strict: bool,
     /// `--reconfiguration_policy`
     pub reconfiguration_policy: ReconfigurationPolicy,
-    /// `--registration_backoff_factor`: first pause before Attach is repeated.
+    /// `--registration_backoff_factor`: the initial delay before Attach is retried.
     pub registration_backoff_factor: DurationMs,
-    /// Longest pause before Attach is repeated.
+    /// The maximum delay before Attach is retried.
     pub registration_backoff_max: DurationMs,
-    /// First pause before an unacknowledged update is sent again; doubled each time.
+    /// The initial delay before an unacknowledged update is resent. It doubles with each retry.
     pub status_update_retry_min: DurationMs,
     pub status_update_retry_max: DurationMs,
     /// Interval of HEARTBEAT on executors' streams.
     pub executor_heartbeat_interval: DurationMs,
-    /// Silence after which the leader is looked for anew, until a leader says otherwise.
+    /// How long the leader may be silent before the agent reattaches. A leader can override this.
     pub master_silence: DurationMs,
-    /// SIGTERM to SIGKILL of tasks that the agent runs itself and that have no kill policy.
+    /// The time from SIGTERM to SIGKILL for tasks that the agent runs itself and that have no kill
+    /// policy.
     pub kill_grace_period: DurationMs,
-    /// Whether the shell can limit what containers use.
+    /// Whether the shell can enforce resource limits on containers.
     pub limits_are_enforced: bool,
     pub max_completed_frameworks: usize,
     pub max_completed_executors_per_framework: usize,
     pub max_completed_tasks_per_executor: usize,
-    /// Finished tasks whose launch is still recognised when it is repeated.
+    /// The number of finished launches that are remembered in order to detect duplicates.
     pub max_finished_launches: usize,
 }
 
 /// `--recover`
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Recover {
-    /// Keep what runs.
+    /// Keep running containers.
     #[default]
     Reconnect,
-    /// Kill what runs, then exit.
+    /// Kill running containers, then exit.
     Cleanup,
 }
 

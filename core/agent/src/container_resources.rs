@@ -1,5 +1,5 @@
-//! How much a container is promised of each resource, and the most that it may use (Mesos:
-//! `computeExecutorLimits` in src/slave/slave.cpp).
+//! The resource requests and limits of a container (Mesos: `computeExecutorLimits` in
+//! src/slave/slave.cpp).
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -16,15 +16,14 @@ use caprock_model::{ExecutorId, FrameworkId};
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct ContainerResources {
     pub requests: BTreeMap<String, f64>,
-    /// What it may use of a resource, where that is not what it requests; infinite for all there
-    /// is.
+    /// The limits that differ from the requests. Infinity means unlimited.
     pub limits: BTreeMap<String, f64>,
     /// The ports of the host that it may use.
     pub ports: Vec<RangeInclusive<u64>>,
 }
 
 impl ContainerResources {
-    /// Those of the container of a task.
+    /// Returns the resources of a task's own container.
     pub(crate) fn of_task(task: &TaskInfo) -> Self {
         let limits = task.limits.iter();
         Self {
@@ -36,13 +35,13 @@ impl ContainerResources {
         }
     }
 
-    /// The most that may be used of a resource, if there is an end.
+    /// Returns the limit for a resource, or `None` if it is unlimited.
     pub fn limit(&self, name: &str) -> Option<f64> {
         let limit = self.limits.get(name).or_else(|| self.requests.get(name));
         limit.copied().filter(|limit| limit.is_finite())
     }
 
-    /// Whether a task asks for a limit of its own.
+    /// Returns whether an explicit finite limit is set.
     pub fn is_limited(&self) -> bool {
         self.limits.values().any(|limit| limit.is_finite())
     }
@@ -55,7 +54,7 @@ impl ContainerResources {
             .cloned()
             .collect();
         for name in limited {
-            // Who has no limit may use what it requests.
+            // Without an explicit limit, the request is the limit.
             let of = |one: &Self| {
                 let request = one.requests.get(&name).copied().unwrap_or_default();
                 one.limits.get(&name).copied().unwrap_or(request)
@@ -96,7 +95,7 @@ fn ports(resources: &[Resource]) -> Vec<RangeInclusive<u64>> {
 }
 
 impl Executor {
-    /// Those of a container that the tasks of the executor share with it.
+    /// Returns the resources of the container that an executor shares with its tasks.
     pub(crate) fn container_resources(&self) -> ContainerResources {
         let mut sum = ContainerResources {
             requests: scalars(&self.info.resources),
@@ -105,7 +104,7 @@ impl Executor {
         };
         let live = self.tasks.values().filter(|task| !task.is_terminal());
         for task in live {
-            // Most tasks need nothing allocated.
+            // This common case avoids allocating memory.
             if sum.limits.is_empty() && task.info.limits.is_empty() {
                 add_scalars(&mut sum.requests, &task.info.resources);
                 sum.ports.extend(ports(&task.info.resources));
@@ -118,9 +117,9 @@ impl Executor {
 }
 
 impl Agent {
-    /// The tasks of an executor have changed, and with them what its container may use.
+    /// Updates a container's resources after its executor's tasks have changed.
     pub(crate) fn update_container(&mut self, framework: &FrameworkId, executor: &ExecutorId) {
-        // A custom executor may have thousands of tasks, which are added up once for a whole turn.
+        // A custom executor may have thousands of tasks, so they are summed only once per flush.
         if self
             .executor(framework, executor)
             .is_some_and(Executor::is_custom)

@@ -1,5 +1,5 @@
-//! Executors of frameworks: launching their process, giving them tasks, and the time that
-//! they have to subscribe.
+//! Custom executors: launching their processes, delivering their tasks, and enforcing their
+//! registration timeouts.
 
 use caprock_model::{ContainerId, ExecutorId, FrameworkId, TaskId, format_duration};
 use caprock_proto::mesos::v1::executor::{Event, event};
@@ -77,15 +77,14 @@ impl Agent {
         self.limit_launch(container);
     }
 
-    /// Sets the time that a container has until its executor is there, or its command runs. It
-    /// is counted from the start of the launch, or from the end of a pull: fetching takes its share
-    /// of it.
+    /// Sets the deadline for a container's executor to subscribe or its command to start. The time
+    /// counts from the start of the launch or the end of an image pull, and includes fetching.
     pub(crate) fn limit_launch(&mut self, container: ContainerId) {
         let at = self.after(self.config.executor_registration_timeout);
         self.wake(at, TimerKey::Registration(container));
     }
 
-    /// As long as images come in, nobody expects the executor.
+    /// Suspends the registration timeout while images are being pulled.
     pub(crate) fn pull_began(&mut self, container: &ContainerId) {
         if let Some(owner) = self.owners.get(container).cloned()
             && let Some(found) = self.executor_mut(&owner.framework, &owner.executor)
@@ -179,7 +178,7 @@ impl Agent {
         self.destroy_executor(&owner.framework, &owner.executor, Some(termination));
     }
 
-    /// The executors that outlived the agent's restart had time to subscribe again.
+    /// Handles the deadline for executors to resubscribe after an agent restart.
     pub(crate) fn reregistration_timeout(&mut self) {
         let timeout = self.config.executor_reregistration_timeout;
         let deadline = self.started_at + timeout;

@@ -1,5 +1,5 @@
-//! The leader empties this agent: all tasks are killed, none is launched, until the leader
-//! says that it is over (Mesos: Slave::drain and Slave::statusUpdate in src/slave/slave.cpp).
+//! Draining. All tasks are killed and none are launched until the leader reactivates the agent
+//! (Mesos: Slave::drain and Slave::statusUpdate in src/slave/slave.cpp).
 
 use caprock_model::{DurationMs, FrameworkId, Millis, TaskId};
 use caprock_proto::caprock::{checkpoint, session};
@@ -11,11 +11,11 @@ use crate::checkpoint::Key;
 use crate::task::Task;
 use crate::view::ExecutorKind;
 
-/// A drain, until the agent is reactivated.
+/// A drain, which lasts until the agent is reactivated.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct Drain {
     pub config: DrainConfig,
-    /// When the leader was asked for it.
+    /// When the leader received the drain request.
     pub started_at: Millis,
 }
 
@@ -43,7 +43,7 @@ impl Drain {
 }
 
 impl Agent {
-    /// What the leader says when the agent attaches, or when it changes.
+    /// Applies the drain state that the leader sends on attachment and on every change.
     pub(crate) fn drain_order(&mut self, order: Option<&session::Drain>) {
         let drain = order.map(Drain::of_order);
         if drain != self.drain {
@@ -60,7 +60,7 @@ impl Agent {
         }
     }
 
-    /// Kills what runs, with at most the grace period of the drain. Repeating it is safe.
+    /// Kills all tasks, with at most the drain's grace period. This is idempotent.
     fn kill_all(&mut self, drain: &Drain) {
         let max = drain.config.max_grace_period.as_ref();
         let max = max.map(DurationMs::from);
@@ -94,7 +94,7 @@ impl Agent {
     fn bounded_policy(&self, kind: ExecutorKind, task: &Task, max: DurationMs) -> KillPolicy {
         let own = task.info.kill_policy.as_ref();
         let own = own.and_then(|policy| policy.grace_period.as_ref());
-        // Executors of frameworks have a default of their own, which is not known here.
+        // Custom executors have their own default, which the agent does not know.
         let default = match kind {
             ExecutorKind::Command | ExecutorKind::Pods => Some(self.config.kill_grace_period),
             ExecutorKind::Custom => None,
@@ -106,7 +106,7 @@ impl Agent {
         }
     }
 
-    /// The end of a task in a drain is told as such, whatever its executor says of it.
+    /// Marks a terminal status as caused by the drain, overriding the executor's reason.
     pub(crate) fn say_draining(&self, framework: &FrameworkId, status: &mut TaskStatus) {
         let Some(drain) = &self.drain else { return };
         let state = status.state();

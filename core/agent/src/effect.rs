@@ -1,5 +1,5 @@
-//! What the agent asks of the shell. Effects of one step are carried out in order; what
-//! follows a [`Effect::Checkpoint`] is carried out only after it is on disk.
+//! The effects that the agent asks the I/O shell to perform. They are performed in order, and those
+//! after an [`Effect::Checkpoint`] only once it is on disk.
 
 use caprock_model::{ContainerId, DurationMs, Millis};
 use caprock_proto::caprock::session::from_agent;
@@ -13,17 +13,17 @@ use crate::volumes::{Volume, VolumeMount};
 /// The effects of one step.
 pub type Effects = Vec<Effect>;
 
-/// One effect. Messages have kilobytes, and are boxed so that not every effect has.
+/// One effect. Messages are several kilobytes in size, so they are boxed to keep this enum small.
 #[derive(Debug, Clone)]
 pub enum Effect {
-    /// Make these changes of the checkpoint store durable, all or none.
+    /// Atomically and durably write these changes to the checkpoint store.
     Checkpoint(Vec<Write>),
     /// Send a message to one master.
     ToMaster {
         link: LinkId,
         message: Box<from_agent::Message>,
     },
-    /// Connect to these masters (host:port), too, and stay connected.
+    /// Also keep connections to these masters, given as `host:port`.
     FollowMasters(Vec<String>),
     /// Answer an executor's call. Each call is answered exactly once.
     Reply { request: RequestId, reply: Reply },
@@ -32,18 +32,18 @@ pub enum Effect {
         connection: ConnectionId,
         event: Box<executor::Event>,
     },
-    /// End an executor's stream after what was sent before.
+    /// Close an executor's stream after sending its queued events.
     Close(ConnectionId),
-    /// Make the sandbox, fetch the URIs, start the process.
+    /// Create the sandbox, fetch the URIs and start the process.
     Launch(Box<LaunchSpec>),
-    /// Send a signal to every process of the container. After SIGTERM the container is over
-    /// only when all of them have ended.
+    /// Send a signal to every process in the container. After SIGTERM, the container exits only
+    /// when all of them have exited.
     Signal {
         container: ContainerId,
         signal: Signal,
     },
-    /// The executor in this container is told to shut down. When its own process has ended,
-    /// the others get SIGTERM and may go on until [`Signal::Kill`] comes.
+    /// The container's executor was told to shut down. Once its own process exits, send SIGTERM to
+    /// the others and let them run until [`Signal::Kill`].
     GiveGrace(ContainerId),
     /// Start the checks of a command task; results come back as CheckResult.
     StartChecks {
@@ -51,31 +51,30 @@ pub enum Effect {
         check: Option<Box<CheckInfo>>,
         health: Option<Box<HealthCheck>>,
     },
-    /// Stop them.
+    /// Stop a container's checks.
     StopChecks(ContainerId),
-    /// Make the folders of these volumes, unless they are there.
+    /// Create the directories of these volumes if they do not exist.
     MakeVolumes(Vec<Volume>),
-    /// Delete these volumes and all that is in them.
+    /// Delete these volumes and their contents.
     DeleteVolumes(Vec<Volume>),
-    /// A container that runs gets to see these volumes as well.
+    /// Add these volumes to a running container.
     LinkVolumes {
         container: ContainerId,
         volumes: Vec<VolumeMount>,
     },
-    /// The tasks of an executor, or of a pod, have changed, and with them what its container may
-    /// use.
+    /// Update a container's resources because the tasks of its executor or pod have changed.
     UpdateContainer {
         container: ContainerId,
         resources: ContainerResources,
     },
-    /// The sandbox may be collected from now on, after the collection delay.
+    /// Schedule the sandbox for garbage collection after the configured delay.
     CollectSandbox(ContainerId),
-    /// Step again with [`crate::Input::Timer`] at this time. A later one of the same key
-    /// takes the place of an earlier one that has not fired.
+    /// Step again with [`crate::Input::Timer`] at this time. This replaces any pending timer with
+    /// the same key.
     Wake { at: Millis, key: TimerKey },
-    /// Something an operator wants to read in the log of the process.
+    /// Write a message to the process log.
     Log { warning: bool, text: String },
-    /// End the process: with an error line, or after a retirement.
+    /// Exit the process, either with an error message or after a graceful shutdown.
     Exit { error: Option<String> },
 }
 
@@ -104,21 +103,21 @@ pub struct LaunchSpec {
     pub checkpoint: bool,
     pub allocation_role: Option<String>,
     pub is_command_task: bool,
-    /// How long it has from SHUTDOWN until it is killed, if that is not the agent's default.
+    /// The time from SHUTDOWN until the container is killed, if it overrides the agent's default.
     pub shutdown_grace: Option<DurationMs>,
     /// The task that the container runs, unless it is a custom executor's container.
     pub task_id: Option<String>,
-    /// Set for a task of a pod: the container of the pod's executor, which has no process
-    /// of its own. Its sandbox is made too; the task's lies in it, as
-    /// `containers/<container>` with a link `tasks/<task id>` to it.
+    /// For a task in a pod, the container of the pod's executor, which has no process. Its sandbox
+    /// is also created, and contains the task's sandbox as `containers/<container>` with the
+    /// symlink `tasks/<task id>`.
     pub parent: Option<ContainerId>,
-    /// The volumes that it sees.
+    /// The container's volumes.
     pub volumes: Vec<VolumeMount>,
-    /// The volumes that the pod as a whole sees.
+    /// The volumes of the whole pod.
     pub pod_volumes: Vec<VolumeMount>,
-    /// What the executor of the pod asks for its container.
+    /// The container settings of the pod's executor.
     pub pod_container_info: Option<ContainerInfo>,
-    /// What all containers of the pod may use together.
+    /// The combined resources of all containers in the pod.
     pub pod_resources: ContainerResources,
 }
 

@@ -21,41 +21,41 @@ pub(crate) struct Executor {
     pub kind: ExecutorKind,
     pub state: ExecutorState,
     pub container: ContainerId,
-    /// The agent id that its sandbox lies under.
+    /// The agent ID in the sandbox path.
     pub agent_id: String,
     pub launched_at: Millis,
-    /// Containers whose images are on their way, and when the last ones came.
+    /// The number of containers whose images are being pulled.
     pub pulls: usize,
     pub pulled_at: Option<Millis>,
     pub pid: Option<u32>,
-    /// With the addresses of its container; none if that has only the host's.
+    /// The container's networks and addresses. It is empty if the container uses the host network.
     pub networks: Vec<NetworkInfo>,
-    /// A task has been delivered to it in this run.
+    /// Whether any task has been delivered in this run.
     pub ever_delivered: bool,
     /// Why its container is being destroyed.
     pub termination: Option<Termination>,
     pub connection: Option<ConnectionId>,
-    /// It runs since before the agent's restart and has not subscribed again.
+    /// Whether the executor survived an agent restart and has not resubscribed yet.
     pub awaited: bool,
-    /// When the container is destroyed after a shutdown was asked for.
+    /// When the container will be destroyed, if a shutdown was requested.
     pub destroy_at: Option<Millis>,
-    /// Live tasks, and those whose terminal update is not acknowledged.
+    /// Active tasks and unacknowledged terminal tasks.
     pub tasks: BTreeMap<TaskId, Task>,
     /// Tasks that wait for the executor to subscribe, in order of their launch.
     pub queue: Vec<TaskId>,
     pub completed: VecDeque<TaskView>,
 }
 
-/// What the tasks of a destroyed executor are told; without it they FAILED because the
-/// executor terminated.
+/// The status for the tasks of a destroyed executor. Without one, they are FAILED with the reason
+/// that the executor terminated.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Termination {
-    /// Before translation for frameworks that are not partition-aware.
+    /// The state before translation for frameworks that are not partition-aware.
     pub state: TaskState,
     pub reason: Reason,
     pub message: String,
-    /// What the container had used of resources that it used too much of. The tasks are told at
-    /// once, so it need not survive the agent.
+    /// The container's usage of the resources whose limits it exceeded. The tasks are notified
+    /// immediately, so this is not checkpointed.
     pub exceeded: Vec<Resource>,
 }
 
@@ -109,7 +109,7 @@ impl Executor {
         self.kind == ExecutorKind::Custom
     }
 
-    /// How long it has from SHUTDOWN until it is killed, if it says so itself.
+    /// Returns the executor's own time from SHUTDOWN until it is killed, if it specifies one.
     pub fn shutdown_grace(&self) -> Option<DurationMs> {
         let period = self.info.shutdown_grace_period.as_ref();
         period.map(DurationMs::from)
@@ -123,7 +123,7 @@ impl Executor {
         )
     }
 
-    /// Tasks that have not come to an end.
+    /// Returns the non-terminal tasks.
     pub fn live_tasks(&self) -> Vec<TaskId> {
         let live = self.tasks.iter().filter(|(_, task)| !task.is_terminal());
         live.map(|(id, _)| id.clone()).collect()

@@ -1,5 +1,5 @@
-//! Calls of executors other than SUBSCRIBE, in the order of checks of Mesos' agent
-//! (Mesos: Http::executor in src/slave/http.cpp).
+//! Executor calls other than SUBSCRIBE. They are validated in the same order as in Mesos (Mesos:
+//! Http::executor in src/slave/http.cpp).
 
 use caprock_model::{ExecutorId, FrameworkId};
 use caprock_proto::mesos::v1::executor::{Call, call};
@@ -16,8 +16,8 @@ impl Agent {
         }
         let framework = FrameworkId::from(&call.framework_id);
         let executor = ExecutorId::from(&call.executor_id);
-        // Who has subscribed again need not wait for the others (Mesos refuses its calls, too): an
-        // update that is refused is repeated with the next SUBSCRIBE only, which may never come.
+        // Unlike in Mesos, an executor that has resubscribed need not wait for the others. It would
+        // retry a rejected update only with its next SUBSCRIBE, which may never come.
         let has_subscribed = self
             .executor(&framework, &executor)
             .is_some_and(|found| found.connection.is_some());
@@ -55,7 +55,7 @@ impl Agent {
                     self.message_of_executor(&framework, &executor, message.data);
                 }
             }
-            // The shell answers SUBSCRIBE by itself and refuses what it does not know.
+            // The shell handles SUBSCRIBE separately and rejects unknown calls.
             call::Type::Subscribe | call::Type::Unknown | call::Type::Heartbeat => {
                 self.reply(request, Reply::BadRequest("Unexpected call".to_string()));
             }

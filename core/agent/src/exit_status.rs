@@ -1,6 +1,6 @@
-//! Words of wait(2) in Mesos' language (Mesos: WSTRINGIFY in stout/os/wait.hpp).
+//! Formats wait(2) statuses as Mesos does (Mesos: WSTRINGIFY in stout/os/wait.hpp).
 
-/// `exited with status 1`, `terminated with signal Killed`.
+/// Describes a status, such as `exited with status 1` or `terminated with signal Killed`.
 pub(crate) fn describe(wait_status: i32) -> String {
     if let Some(code) = exit_code(wait_status) {
         return format!("exited with status {code}");
@@ -17,7 +17,7 @@ pub(crate) fn describe(wait_status: i32) -> String {
     }
 }
 
-/// The exit code, of a process that was not ended by a signal.
+/// Returns the exit code, or `None` if the process was terminated by a signal.
 pub(crate) fn exit_code(wait_status: i32) -> Option<i32> {
     (wait_status & 0x7f == 0).then_some((wait_status >> 8) & 0xff)
 }
@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_of_mesos() {
+    fn descriptions_match_mesos() {
         assert_eq!(describe(0), "exited with status 0");
         assert_eq!(describe(7 << 8), "exited with status 7");
         assert_eq!(describe(9), "terminated with signal Killed");

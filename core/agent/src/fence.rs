@@ -1,6 +1,6 @@
-//! The fence: no leadership lower than the highest one seen is obeyed, nor another leader of
-//! the same term. It is on disk before anything that its leader orders is done (changed
-//! records go first in a step).
+//! Fencing. The agent rejects any leader whose epoch and term are lower than the highest it has
+//! seen, and any second leader of the same term. The fence is on disk before any of its leader's
+//! orders are performed, because a step checkpoints first.
 
 use caprock_model::faults::{self, Fault};
 use caprock_proto::caprock::checkpoint;
@@ -10,23 +10,23 @@ use crate::agent::Agent;
 use crate::checkpoint::Key;
 use crate::input::LinkId;
 
-/// One leadership. The epoch counts first: after a recovery without a quorum terms may begin
-/// anew, and what is left of the old quorum must not be obeyed whatever its term.
+/// A leader's epoch and term. The epoch takes precedence: terms may restart after a recovery from
+/// quorum loss, and surviving old members must be rejected whatever their term.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Leadership {
     pub epoch: u64,
     pub term: u64,
 }
 
-/// The highest leadership that the agent has obeyed.
+/// The highest epoch and term that the agent has accepted.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Fence {
     pub highest: Leadership,
-    /// Member id of its leader; 0 until it has spoken.
+    /// The member ID of that term's leader, or 0 until it has identified itself.
     pub leader_id: u64,
 }
 
-/// Who sends a message: its leadership, and its member id if it says that it leads.
+/// The sender of a message: its epoch and term, and its member ID if it claims to be the leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Sender {
     pub leadership: Leadership,
@@ -53,7 +53,8 @@ impl Fence {
         }
     }
 
-    /// Whether the sender is fenced off. A term has one leader: a second one is an impostor.
+    /// Returns whether the sender is fenced off. A term has only one leader, so a second one is
+    /// rejected.
     pub fn refuses(self, sender: Sender) -> bool {
         let Sender {
             leadership,
@@ -68,8 +69,8 @@ impl Fence {
 }
 
 impl Agent {
-    /// Whether what this leader says counts. A higher leadership raises the fence; who is fenced
-    /// off is told so, that it can step down.
+    /// Returns whether to accept a message from this leader. A higher epoch or term raises the
+    /// fence. A fenced leader is notified so that it can step down.
     pub(crate) fn admit(&mut self, link: LinkId, sender: Sender) -> bool {
         let Sender {
             leadership,

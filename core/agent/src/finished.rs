@@ -1,5 +1,5 @@
-//! Launches that are over. A leader that does not know what became of a task orders its launch
-//! again; the order must not run it twice, so finished launches are remembered, within bounds.
+//! A bounded history of finished launches. A leader that does not know a task's outcome resends its
+//! launch, and this history prevents the task from running twice.
 
 use std::collections::BTreeMap;
 
@@ -13,23 +13,23 @@ use crate::checkpoint::Key;
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Finished {
     by_task: BTreeMap<(FrameworkId, TaskId), Over>,
-    /// Which of them to forget first.
+    /// The launches in eviction order.
     by_sequence: BTreeMap<u64, (FrameworkId, TaskId)>,
 }
 
-/// A launch that is over.
+/// A finished launch.
 #[derive(Debug, Clone)]
 pub(crate) struct Over {
     pub launch_index: u64,
-    /// How it ended; None if only the disappearance of the task is known.
+    /// The terminal status, or `None` if the task is only known to have disappeared.
     pub status: Option<TaskStatus>,
-    /// For earlier versions: they do not ask the launch that is repeated.
+    /// Stored for earlier versions, which do not read this from the repeated launch.
     partition_aware: bool,
     sequence: u64,
 }
 
 impl Over {
-    /// The place in the log of a launch whose record was damaged: no launch has it.
+    /// The launch index used when the record was corrupt. No real launch has this index.
     pub const UNKNOWN_INDEX: u64 = 0;
 }
 
@@ -86,7 +86,7 @@ impl Finished {
             .map_or(1, |(last, _)| last + 1)
     }
 
-    /// The leader repeats a launch, and so tells which one it was.
+    /// Learns a launch's index when the leader resends it.
     pub fn learn_index(&mut self, framework: &FrameworkId, task: &TaskId, launch_index: u64) {
         let key = (framework.clone(), task.clone());
         if let Some(over) = self.by_task.get_mut(&key) {
@@ -102,7 +102,7 @@ impl Finished {
 }
 
 impl Agent {
-    /// Notes that a launch is over, and how.
+    /// Records a finished launch and its outcome.
     pub(crate) fn remember_finished(
         &mut self,
         framework: &FrameworkId,
@@ -136,8 +136,8 @@ impl Agent {
         }
     }
 
-    /// Tells the end of a finished task once more, as reliably as the first time. Answers false
-    /// if it is not known how it ended.
+    /// Resends a finished task's terminal update, with the usual retries. Returns false if its
+    /// outcome is unknown.
     pub(crate) fn tell_end_again(&mut self, framework: &FrameworkId, task: &TaskId) -> bool {
         if self.has_told_end(framework, task) {
             return true;

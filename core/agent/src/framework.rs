@@ -1,4 +1,4 @@
-//! A framework that runs something on this agent, or has updates to receive from it.
+//! A framework that has executors on this agent or pending updates from it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -15,7 +15,7 @@ pub(crate) struct Framework {
     pub id: FrameworkId,
     pub info: Arc<FrameworkInfo>,
     pub capabilities: Capabilities,
-    /// It is gone: its executors are being shut down and its updates are dropped.
+    /// Whether the framework was removed. Its executors are then shut down and its updates dropped.
     pub terminating: bool,
     pub executors: BTreeMap<ExecutorId, Executor>,
     /// The executor of each task in `executors`.

@@ -1,5 +1,5 @@
-//! Launches of task groups: to a custom executor as one LAUNCH_GROUP, or, for the default
-//! executor, run by the agent itself (see `pods`).
+//! Task group launches. A group goes to a custom executor as one LAUNCH_GROUP, or is run by the
+//! agent itself in place of the default executor (see `pods`).
 
 use caprock_proto::caprock::session;
 

@@ -1,5 +1,5 @@
-//! Bounded history of what is over: tasks per executor, executors per framework, frameworks;
-//! and the removal of executors and frameworks that have nothing left to do.
+//! The bounded history of completed tasks, executors and frameworks, and the removal of idle
+//! executors and frameworks.
 
 use std::collections::VecDeque;
 
@@ -15,7 +15,7 @@ use crate::task::Task;
 use crate::view::{ExecutorKind, ExecutorState, ExecutorView, FrameworkView, TaskView};
 
 impl Agent {
-    /// An executor that is gone and has no unacknowledged update becomes history.
+    /// Moves a terminated executor to the history once it has no unacknowledged updates.
     pub(crate) fn remove_executor_if_over(
         &mut self,
         framework: &FrameworkId,
@@ -40,7 +40,7 @@ impl Agent {
         self.remove_framework_if_idle(framework);
     }
 
-    /// A framework without executors and without updates becomes history.
+    /// Moves a framework to the history once it has no executors or updates.
     pub(crate) fn remove_framework_if_idle(&mut self, framework: &FrameworkId) {
         let Some(found) = self.frameworks.get(framework) else {
             return;
@@ -57,7 +57,7 @@ impl Agent {
         }
     }
 
-    /// The completed executors of a framework that comes back to this agent.
+    /// Removes and returns the completed executors of a framework that returns to this agent.
     pub(crate) fn take_history(&mut self, framework: &FrameworkId) -> VecDeque<ExecutorView> {
         let at = self
             .completed

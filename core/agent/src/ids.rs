@@ -1,10 +1,10 @@
-//! Fresh ids. Each is a random (version 4) UUID, derived from the entropy of the step and
-//! a counter, so that the same inputs give the same ids again.
+//! Generates version 4 UUIDs from the step's entropy and a counter, so that the same inputs produce
+//! the same IDs.
 
 use bytes::Bytes;
 use caprock_model::SplitMix64;
 
-/// Source of ids.
+/// A deterministic ID generator.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Ids {
     entropy: u128,
@@ -12,7 +12,7 @@ pub(crate) struct Ids {
 }
 
 impl Ids {
-    /// Starts a step.
+    /// Sets the entropy at the start of a step.
     pub fn seed(&mut self, entropy: u128) {
         self.entropy = entropy;
     }
@@ -48,7 +48,7 @@ impl Ids {
     }
 }
 
-/// Spreads each bit over the whole word; different values stay different.
+/// Mixes each bit into the whole word. Distinct inputs give distinct outputs.
 fn mix(value: u64) -> u64 {
     SplitMix64::new(value).next_u64()
 }
@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn text_form() {
+    fn uuid_text_has_the_standard_format() {
         let mut ids = Ids::default();
         let text = ids.uuid_text();
         let lengths: Vec<usize> = text.split('-').map(str::len).collect();

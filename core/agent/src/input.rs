@@ -1,11 +1,11 @@
-//! What the shell tells the agent: the complete list of things that can happen to it.
+//! The inputs that the I/O shell passes to the agent. Nothing else can affect it.
 
 use caprock_model::{ContainerId, ExecutorId, FrameworkId, Millis};
 use caprock_proto::caprock::session::FromMaster;
 use caprock_proto::mesos::v1::task_status::Reason;
 use caprock_proto::mesos::v1::{NetworkInfo, Resource, TaskStatus, executor};
 
-/// The connection to one master of the quorum, by its place in `--masters`.
+/// Identifies the connection to one master by its position in `--masters`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LinkId(pub u32);
 
@@ -17,7 +17,7 @@ pub struct ConnectionId(pub u64);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RequestId(pub u64);
 
-/// What the agent asked to be woken for.
+/// The purpose of a timer that the agent requested.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TimerKey {
     /// Resend the oldest unacknowledged status update of a task.
@@ -25,13 +25,13 @@ pub enum TimerKey {
         framework: FrameworkId,
         task: String,
     },
-    /// An executor that has not subscribed since its launch, or a command that does not run.
+    /// The deadline for a new executor to subscribe or a command to start.
     Registration(ContainerId),
-    /// Executors that have not come back since the agent restarted.
+    /// The deadline for executors to resubscribe after an agent restart.
     Reregistration,
-    /// A container that was asked to stop: it is destroyed now.
+    /// Destroy a container whose shutdown grace period has expired.
     Destroy(ContainerId),
-    /// A command task that was sent SIGTERM: SIGKILL now.
+    /// Send SIGKILL to a command task whose grace period after SIGTERM has expired.
     EscalateKill(ContainerId),
     /// `max_completion_time` of a command task.
     MaxCompletion(ContainerId),
@@ -39,9 +39,9 @@ pub enum TimerKey {
     MasterSilence,
     /// Send HEARTBEAT on an executor's stream.
     ExecutorHeartbeat(ConnectionId),
-    /// The leader has not answered an Attach: ask again.
+    /// Retry an Attach that the leader has not answered.
     Attach,
-    /// The time that a retiring agent gives its executors is over.
+    /// The deadline for executors to exit while the agent is shutting down.
     Retirement,
     /// Resend the status of an operation that is not acknowledged.
     RetryOperation(Vec<u8>),
@@ -54,17 +54,17 @@ pub enum TimerKey {
     reason = "moved few times; most are the large ones"
 )]
 pub enum Input {
-    /// The shell has restored the checkpoints and probed the processes: this is the
-    /// first input of every life of the agent.
+    /// The shell has read the checkpoints and probed the processes. This is the first input after
+    /// every start.
     Start(crate::recovery::Recovered),
-    /// A session stream to a master is open; its first message will be a standing.
+    /// A session stream to a master has opened. Its first message will be a `Standing`.
     LinkUp(LinkId),
-    /// It ended.
+    /// A session stream to a master has closed.
     LinkDown(LinkId),
-    /// A message of a master.
+    /// A message arrived from a master.
     Master { link: LinkId, message: FromMaster },
-    /// SUBSCRIBE of an executor. The shell answers with the stream only when told so
-    /// by [`crate::Reply::Stream`]. `token`s and the like have been checked.
+    /// An executor's SUBSCRIBE call, already authenticated. The shell responds with a stream only
+    /// after [`crate::Reply::Stream`].
     Subscribe {
         request: RequestId,
         connection: ConnectionId,
@@ -79,34 +79,35 @@ pub enum Input {
     },
     /// The executor's stream ended.
     ConnectionClosed(ConnectionId),
-    /// The images of a container take their time: its executor has what it needs to register from
-    /// the end of that on.
+    /// A container's images are being pulled. Its registration timeout restarts when the pull
+    /// finishes.
     PullBegan(ContainerId),
-    /// They are there, or will never be.
+    /// The image pull has succeeded or failed.
     PullEnded(ContainerId),
     /// The URIs are fetched and the process runs.
     ContainerStarted {
         container: ContainerId,
         pid: u32,
-        /// With the addresses of the container; none if it has only the host's.
+        /// The container's networks and addresses. It is empty if the container uses the host
+        /// network.
         networks: Vec<NetworkInfo>,
     },
-    /// The container could not be started (or was killed before it was): the cause, to
-    /// which the task's status adds `Failed to launch container: `. No exit follows.
+    /// The container failed to start or was killed first. The task's status prefixes the message
+    /// with `Failed to launch container: `. No exit input follows.
     ContainerFailed {
         container: ContainerId,
         message: String,
     },
-    /// The process ended. Raw wait(2) word; None when it is not known.
+    /// The process exited. `wait_status` is the raw wait(2) status, or `None` if it is unknown.
     ContainerExited {
         container: ContainerId,
         wait_status: Option<i32>,
-        /// Why the system ended it, if it did.
+        /// The resource limit for which the container was killed, if any.
         limitation: Option<Limitation>,
     },
-    /// A check of a task that the agent runs itself produced a result that is worth an
-    /// update. Used are `reason`, `message`, `healthy` and `check_status`; the agent fills
-    /// in the rest, and kills a task after `consecutive_failures` unhealthy results.
+    /// A check of a task that the agent runs itself produced a result that needs a status update.
+    /// Only `reason`, `message`, `healthy` and `check_status` are used. The agent fills in the
+    /// rest, and kills a task after `consecutive_failures` unhealthy results.
     CheckResult {
         container: ContainerId,
         status: TaskStatus,
@@ -117,12 +118,12 @@ pub enum Input {
     Retire,
 }
 
-/// A container used more of a resource than it may, and was ended for that.
+/// Describes a container that was killed for exceeding a resource limit.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Limitation {
     pub reason: Reason,
     pub message: String,
-    /// How much it had used.
+    /// The container's usage of that resource.
     pub resources: Vec<Resource>,
 }
 

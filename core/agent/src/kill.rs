@@ -30,7 +30,7 @@ impl Agent {
             return;
         };
         if !found.is_live() {
-            // The end of the executor tells its tasks.
+            // The tasks are reported when the executor terminates.
             return;
         }
         let delivered = task.delivered;

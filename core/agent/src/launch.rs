@@ -1,5 +1,5 @@
-//! Launches: of one task, and what launches of groups share with it. A launch is done once,
-//! however often it is ordered: it is known by framework, task and launch index.
+//! Task launches, including the logic shared with task groups. Launches are idempotent: each is
+//! identified by its framework, task and launch index, and runs only once.
 
 use std::sync::Arc;
 
@@ -31,7 +31,7 @@ pub(crate) struct LaunchRequest {
     pub group: bool,
 }
 
-/// Why a launch is refused, and what its tasks are told.
+/// The status sent for the tasks of a rejected launch.
 struct Refusal {
     state: TaskState,
     reason: Reason,
@@ -77,7 +77,7 @@ impl Agent {
         });
     }
 
-    /// Launches what is not launched yet.
+    /// Launches the tasks that have not been launched yet.
     pub(crate) fn launch_tasks(&mut self, mut request: LaunchRequest) {
         let Some(framework) = request.framework.id.as_ref().map(FrameworkId::from) else {
             return;
@@ -124,8 +124,8 @@ impl Agent {
         self.start_tasks(&framework, &executor);
     }
 
-    /// Whether a launch has not been seen before. What is known of an earlier task with the
-    /// same id is cleared away: the leader reuses an id only when that task is acknowledged.
+    /// Returns whether a launch is new. Any state from an earlier task with the same ID is
+    /// discarded, because the leader reuses an ID only after that task is acknowledged.
     fn is_fresh_launch(
         &mut self,
         framework: &FrameworkId,
@@ -158,7 +158,7 @@ impl Agent {
         let Some(earlier) = earlier else {
             let over = self.finished.get(framework, task).is_some();
             if !over && self.has_told_end(framework, task) {
-                // The scheduler is being told that the agent does not know the task.
+                // An update saying that the agent does not know the task is in flight.
                 return false;
             }
             self.drop_stream(framework, task);
@@ -177,8 +177,8 @@ impl Agent {
         false
     }
 
-    /// The id belongs to a task that runs: its stream must not be disturbed, so the refusal
-    /// goes out once and without uuid.
+    /// Rejects a launch whose ID belongs to a running task. The rejection is sent once and without
+    /// a UUID, so that the running task's update stream is unaffected.
     fn refuse_task_id(&mut self, framework: &FrameworkId, task: &TaskId) {
         let executor = ExecutorId::from(task.as_str());
         let message = "Another task with this id runs on the agent";
@@ -200,8 +200,8 @@ impl Agent {
         self.tell_leader(from_agent::Message::Update(update));
     }
 
-    /// A task that was given up when the agent restarted, because its framework does not
-    /// checkpoint or its checkpoint was damaged, is not run again.
+    /// Reports a task that was abandoned in an agent restart, because its framework does not
+    /// checkpoint or its checkpoint was corrupt. It is not run again.
     fn tell_lost_in_restart(
         &mut self,
         framework: &FrameworkId,
@@ -221,7 +221,7 @@ impl Agent {
         self.enqueue_update(framework, &executor, status);
     }
 
-    /// Takes up a framework, or what is new about it.
+    /// Adds a framework or updates its info.
     pub(crate) fn know_framework(&mut self, id: &FrameworkId, info: &FrameworkInfo) {
         match self.frameworks.get_mut(id) {
             Some(found) if *found.info == *info => return,
@@ -238,7 +238,8 @@ impl Agent {
         self.mark(Key::Framework(id.clone()));
     }
 
-    /// What the leader expects of the executor against what is there (Mesos: Slave::__run).
+    /// Checks the leader's expectation of the executor against its actual state (Mesos:
+    /// Slave::__run).
     fn check_executor(
         &self,
         framework: &FrameworkId,
@@ -274,8 +275,8 @@ impl Agent {
         Ok(())
     }
 
-    /// The tasks of a custom executor share its container: the shell is told of their limits when
-    /// it is too late to refuse them.
+    /// Checks that limits can be enforced. A custom executor's tasks share its container, so the
+    /// shell learns of their limits too late to reject them.
     fn check_limits(&self, kind: ExecutorKind, tasks: &[TaskInfo]) -> Result<(), Refusal> {
         let is_limited = |task| ContainerResources::of_task(task).is_limited();
         let is_custom = kind == ExecutorKind::Custom;
@@ -314,8 +315,7 @@ impl Agent {
         self.give_executor_back(framework, executor, request);
     }
 
-    /// The leader has charged resources for an executor, which this launch does not bring to
-    /// life.
+    /// Tells the leader to release the resources of an executor that this launch will not start.
     fn give_executor_back(
         &mut self,
         framework: &FrameworkId,
@@ -342,7 +342,7 @@ impl Agent {
         added.agent_id = self.identity.agent_id.clone();
         added.launched_at = self.now;
         if request.kind == ExecutorKind::Pods {
-            // It has no process that would have to subscribe.
+            // This executor has no process that needs to subscribe.
             added.state = ExecutorState::Running;
         }
         if let Some(found) = self.frameworks.get_mut(framework) {
@@ -377,7 +377,7 @@ impl Agent {
         self.mark(Key::Task(framework.clone(), id));
     }
 
-    /// Runs the queued tasks of an executor, or gives them to it if it listens.
+    /// Runs an executor's queued tasks, or delivers them if it is subscribed.
     fn start_tasks(&mut self, framework: &FrameworkId, executor: &ExecutorId) {
         match self.executor(framework, executor).map(|found| found.kind) {
             Some(ExecutorKind::Custom) => self.deliver_queued(framework, executor),
@@ -388,7 +388,7 @@ impl Agent {
     }
 }
 
-/// Who runs the tasks of an executor that a framework describes.
+/// Returns the kind of executor that a framework's `ExecutorInfo` describes.
 pub(crate) fn kind_of(executor: &ExecutorInfo) -> ExecutorKind {
     match executor.r#type() {
         executor_info::Type::Default => ExecutorKind::Pods,

@@ -1,5 +1,6 @@
-//! The core of a Caprock agent: which leader it obeys, what it runs, and what it has still to
-//! tell. It is pure: one input and the time go in, effects come out; the shell does the rest.
+//! The agent's state machine, which tracks the current leader, the running tasks and the pending
+//! status updates. It takes one input and the time, and returns effects for the I/O shell to
+//! perform.
 //!
 //! ```text
 //!  masters ── FromMaster ──►┌────────────────────────────┐──► Checkpoint (always first)
@@ -13,13 +14,13 @@
 //!
 //! It does no I/O, reads no clock and starts no process.
 //!
-//! Reading order: [`input`] and [`effect`] are the contract with the shell; `agent` has the
-//! state and the step; `link`, `fence` and `attach` are about masters; `orders` hands out what
-//! a leader wants (`launch`, `group`, `kill`, `shutdown`, `reconcile`, ...); `lifecycle` is
-//! about containers, `command_task` and `pods` about tasks that the agent runs itself, `custom`,
-//! `subscribe` and `executor_call` about executors of frameworks; `updates` makes statuses
-//! and `status_updates` delivers them; [`checkpoint`] and [`recovery`] carry all of it over a
-//! restart; [`view`] is for readers.
+//! Reading order: [`input`] and [`effect`] are the interface to the shell, and `agent` has the
+//! state and the step function. `link`, `fence` and `attach` deal with masters. `orders` dispatches
+//! the leader's orders (`launch`, `group`, `kill`, `shutdown`, `reconcile`, ...). `lifecycle`
+//! handles containers; `command_task` and `pods` handle tasks that the agent runs itself; `custom`,
+//! `subscribe` and `executor_call` handle custom executors. `updates` creates statuses and
+//! `status_updates` delivers them. [`checkpoint`] and [`recovery`] preserve the state across
+//! restarts, and [`view`] exposes it to readers.
 
 pub mod checkpoint;
 pub mod config;

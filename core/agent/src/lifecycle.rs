@@ -1,5 +1,4 @@
-//! What happens to containers, and through them to executors: started, failed, exited,
-//! destroyed, forgotten.
+//! The life cycle of containers and their executors: start, failure, exit, destruction and removal.
 
 use caprock_model::{ContainerId, ExecutorId, FrameworkId, TaskId};
 use caprock_proto::caprock::session;
@@ -41,7 +40,7 @@ impl Agent {
                 orphan.pid = pid;
                 self.mark(Key::Orphan(container.clone()));
             }
-            // Nobody wants it any more.
+            // The container is no longer needed.
             self.kill_container(container);
             return;
         };
@@ -79,7 +78,8 @@ impl Agent {
             exceeded: Vec::new(),
         };
         if let Some(task) = task {
-            // It may have failed because it was destroyed: that has a cause of its own.
+            // If the launch failed because the container was destroyed, report the cause of the
+            // destruction.
             let found = self.executor(&framework, &executor);
             let destroyed = found.and_then(|found| found.termination.clone());
             let termination = destroyed.unwrap_or(termination);
@@ -125,8 +125,7 @@ impl Agent {
         }
     }
 
-    /// Kills the container of an executor, or all of them. The tasks are told when they are
-    /// gone.
+    /// Kills all containers of an executor. Its tasks are reported once the containers have exited.
     pub(crate) fn destroy_executor(
         &mut self,
         framework: &FrameworkId,
@@ -181,8 +180,8 @@ impl Agent {
         }
     }
 
-    /// The container of an executor is gone: its live tasks end, the leader is told
-    /// (Mesos: Slave::executorTerminated).
+    /// Handles the exit of an executor's container by terminating its active tasks and notifying
+    /// the leader (Mesos: Slave::executorTerminated).
     pub(crate) fn executor_gone(
         &mut self,
         framework: &FrameworkId,

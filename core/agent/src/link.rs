@@ -1,5 +1,5 @@
-//! Warm sessions to every master. Each is greeted with Hello and answers with its standing;
-//! the agent attaches through the link of the leader.
+//! Standing sessions to every master. The agent sends Hello, each master replies with its
+//! leadership status, and the agent attaches through the leader's link.
 
 use caprock_proto::caprock::session::{FromMaster, Hello, Ping, Pong, Standing};
 use caprock_proto::caprock::session::{from_agent, from_master};
@@ -15,9 +15,9 @@ use crate::input::LinkId;
 pub(crate) struct Link {
     /// The leadership that the master at the other end claims.
     pub leadership: Option<Leadership>,
-    /// It understands digests.
+    /// Whether the master supports digests.
     pub takes_digest: bool,
-    /// When it wants this agent to attach: it takes one after the other.
+    /// When the leader wants this agent to attach. It staggers its agents.
     pub attach_at: Millis,
 }
 
@@ -90,8 +90,8 @@ impl Agent {
                 }
             }
             Some(from_master::Message::Members(members)) => {
-                // Only of a leader of this cluster, whose Standing came first, and not of one that
-                // was deposed since.
+                // Accept this only from a leader of this cluster that has sent its Standing and has
+                // not been deposed since.
                 let leads = self.links.get(&link).and_then(|link| link.leadership);
                 if leads == Some(sender.leadership) && self.admit(link, sender) {
                     self.learn_masters(members);
@@ -140,7 +140,7 @@ impl Agent {
         }
     }
 
-    /// Pings are answered in every phase of the agent's life: they only ask whether it lives.
+    /// Answers a ping. Pings only test liveness, so they are answered in every phase.
     fn ping(&mut self, link: LinkId, sender: Sender, ping: Ping) {
         let pong = Pong {
             sequence: ping.sequence,
@@ -151,7 +151,7 @@ impl Agent {
         }
         self.heard_from(link);
         if self.attachment.is_none() && !ping.attached {
-            // The leader misses this agent, whatever a clock says that was set back.
+            // The leader is waiting for this agent, so attach now even if the clock was set back.
             let now = self.now;
             if let Some(found) = self.links.get_mut(&link) {
                 found.attach_at = found.attach_at.min(now);

@@ -1,6 +1,6 @@
-//! The members of the quorum as the leader has them. The agent keeps a session with each, so
-//! that members may come and go while it runs. They are on disk: it finds the cluster again when
-//! none is left of the masters that it was told at its start.
+//! The list of masters, as reported by the leader. The agent keeps a session with each, so
+//! membership can change while it runs. The list is checkpointed, so a restarted agent finds the
+//! cluster even if none of its configured masters remain.
 
 use caprock_proto::caprock::session::Members;
 
@@ -20,8 +20,8 @@ impl Agent {
         self.follow_masters();
     }
 
-    /// A follower names who leads. That may be a new member of which this agent never heard: the
-    /// leader that took it in died before it could tell.
+    /// Connects to the leader that a follower named. It may be a new member that this agent does
+    /// not know, if the previous leader died before announcing it.
     pub(crate) fn look_for_leader(&mut self, address: &str) {
         let is_known = self.identity.masters.iter().any(|known| known == address);
         if !address.is_empty() && !is_known {
@@ -29,7 +29,7 @@ impl Agent {
         }
     }
 
-    /// Has the shell connect to those that it is not connected to.
+    /// Asks the shell to connect to any masters that it is not connected to.
     pub(crate) fn follow_masters(&mut self) {
         let masters = self.identity.masters.clone();
         if !masters.is_empty() {

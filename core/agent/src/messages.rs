@@ -1,4 +1,4 @@
-//! Messages between schedulers and executors: best effort, both ways.
+//! Best-effort messages between schedulers and executors.
 
 use bytes::Bytes;
 use caprock_model::{ExecutorId, FrameworkId};
@@ -9,7 +9,7 @@ use crate::agent::Agent;
 use crate::view::ExecutorState;
 
 impl Agent {
-    /// MESSAGE of an executor: lost unless the agent has a leader.
+    /// Forwards an executor's MESSAGE. It is dropped unless the agent is attached to a leader.
     pub(crate) fn message_of_executor(
         &mut self,
         framework: &FrameworkId,
@@ -29,7 +29,7 @@ impl Agent {
         self.count_message(sent);
     }
 
-    /// MESSAGE of a scheduler: lost unless the executor runs and listens.
+    /// Forwards a scheduler's MESSAGE. It is dropped unless the executor is running and subscribed.
     pub(crate) fn message_of_framework(&mut self, order: session::FrameworkMessage) {
         let framework = FrameworkId::from(order.framework_id);
         let executor = ExecutorId::from(order.executor_id);

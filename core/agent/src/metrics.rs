@@ -19,18 +19,18 @@ pub(crate) struct Counters {
     pub invalid_framework_messages: u64,
     pub container_launch_errors: u64,
     pub recovery_errors: u64,
-    /// Messages of leaders that the fence refused.
+    /// Messages rejected because their leader was fenced off.
     pub fenced_orders: u64,
-    /// Attachments that took no more than a digest.
+    /// Attachments that needed only a digest.
     pub attached_by_digest: u64,
-    /// Attachments that took a full report.
+    /// Attachments that needed a full report.
     pub attached_in_full: u64,
-    /// Launches that were repeated and not done again.
+    /// Duplicate launches that were ignored.
     pub repeated_launches: u64,
 }
 
 impl Counters {
-    /// A task came to its end.
+    /// Counts a task that reached a terminal state.
     pub fn ended(&mut self, state: TaskState) {
         match state {
             TaskState::TaskFinished => self.tasks_finished += 1,
@@ -50,7 +50,7 @@ impl Counters {
         }
     }
 
-    /// All counters by name.
+    /// Writes all counters into the map by name.
     pub fn write(&self, to: &mut BTreeMap<&'static str, f64>) {
         for (name, value) in [
             ("slave/tasks_finished", self.tasks_finished),

@@ -1,5 +1,5 @@
-//! Operations on the agent's own resources. The log decides; the agent keeps the result and
-//! reports it until the report is acknowledged, like a task's status.
+//! Operations on the agent's resources. The log is authoritative. The agent checkpoints the result
+//! and resends its status until it is acknowledged, as for tasks.
 
 use bytes::Bytes;
 use caprock_model::operation::conversion;
@@ -107,7 +107,7 @@ impl Agent {
                 self.converted = true;
                 self.mark(Key::Converted);
             }
-            // A repeated order finds the work done.
+            // This is a repeated order that was already applied.
             None if self.total.contains(&conversion.converted) => {}
             None => return Err(format!("The agent does not have {}", conversion.consumed)),
         }
@@ -128,7 +128,7 @@ impl Agent {
         self.mark(Key::Operation(order.operation_uuid.clone()));
     }
 
-    /// The operations that are done and not acknowledged, for the leader to compare.
+    /// Returns the applied but unacknowledged operations, for the leader to reconcile.
     pub(crate) fn applied_operations(&self) -> Vec<Bytes> {
         let operations = self.operations.values();
         operations.map(|pending| pending.uuid.clone()).collect()

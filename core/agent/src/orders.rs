@@ -1,4 +1,4 @@
-//! Orders of the leader, each handed to the file that knows it. The fence has let them pass.
+//! Dispatches the leader's orders, which have already passed the fence.
 
 use caprock_model::{ExecutorId, FrameworkId};
 use caprock_proto::caprock::session::{Order, UpdateFramework, order};
@@ -34,8 +34,8 @@ impl Agent {
         }
     }
 
-    /// New information about a framework: perhaps it has just come back, so that its updates
-    /// are worth another try at once (Mesos: Slave::updateFramework).
+    /// Updates a framework's info. The framework may have just reconnected, so its pending updates
+    /// are resent immediately (Mesos: Slave::updateFramework).
     fn update_framework(&mut self, update: &UpdateFramework) {
         let Some(info) = &update.framework else {
             return;

@@ -1,5 +1,6 @@
-//! Groups of tasks under the default executor, run by the agent itself: each task in a
-//! container below the executor's, which has no process (Mesos: src/launcher/default_executor.cpp).
+//! Task groups under the default executor, which the agent implements itself. Each task runs in a
+//! container nested in the executor's container, which has no process (Mesos:
+//! src/launcher/default_executor.cpp).
 
 use caprock_model::{ExecutorId, FrameworkId, TaskId};
 use caprock_proto::mesos::v1::{ContainerInfo, TaskState};
@@ -26,8 +27,8 @@ impl Agent {
             };
             task.delivered = true;
             task.process = Some(Process::new(container, Some(parent.clone())));
-            // With a network of its own, its first status has to name the address: that is known
-            // when the process runs.
+            // If the task has its own network, its first status must include the address, which is
+            // known only once the process is running.
             if !has_own_network && !names_network(task.info.container.as_ref()) {
                 self.report(framework, executor, &id, TaskState::TaskStarting);
             }
@@ -35,8 +36,8 @@ impl Agent {
         }
     }
 
-    /// A task of a pod ended. If it did not finish, the others of its group are killed; with
-    /// the last one the executor ends.
+    /// Handles a terminated task of a pod. Unless it finished successfully, the rest of its group
+    /// is killed. The executor terminates with its last task.
     pub(crate) fn pod_task_over(
         &mut self,
         framework: &FrameworkId,
@@ -73,7 +74,7 @@ impl Agent {
         }
     }
 
-    /// Ends all tasks of a pod executor.
+    /// Kills all tasks of a pod executor.
     pub(crate) fn kill_pod_tasks(&mut self, framework: &FrameworkId, executor: &ExecutorId) {
         let Some(found) = self.executor(framework, executor) else {
             return;

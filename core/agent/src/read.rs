@@ -1,4 +1,4 @@
-//! Makes the copy of the agent's state that readers get.
+//! Builds the copy of the agent's state for readers.
 
 use std::collections::BTreeMap;
 
@@ -9,8 +9,8 @@ use crate::agent::Agent;
 use crate::view::{AgentView, AttachedView, ExecutorState, FrameworkView};
 
 impl Agent {
-    /// A copy of what the agent knows. It costs a walk over all tasks: take it when somebody
-    /// asks, not after each step.
+    /// Returns a copy of the agent's state. This visits every task, so call it on demand instead of
+    /// after each step.
     pub fn view(&self) -> AgentView {
         let frameworks: Vec<FrameworkView> = self
             .frameworks

@@ -1,5 +1,5 @@
-//! Tasks that the log has and that the agent did not report: each gets an update, so that none
-//! is dropped silently (Mesos: Slave::reregistered).
+//! Reconciles tasks that are in the log but that the agent did not report. Each gets a status
+//! update, so none is dropped silently (Mesos: Slave::reregistered).
 
 use caprock_model::{ExecutorId, FrameworkId, TaskId};
 use caprock_proto::caprock::session::{Reconcile, TaskReference};
@@ -14,8 +14,8 @@ impl Agent {
             let task = TaskId::from(reference.task_id.as_str());
             let owner = self.frameworks.get(&framework);
             let here = owner.is_some_and(|found| found.task(&task).is_some());
-            // Updates may be left of a task whose own record is damaged: none of them may be
-            // its end.
+            // A task with a corrupt record may still have pending updates, none of which need be
+            // terminal.
             let told = here || self.has_told_end(&framework, &task);
             if !told && !self.tell_end_again(&framework, &task) {
                 self.tell_unknown(reference);
@@ -23,8 +23,8 @@ impl Agent {
         }
     }
 
-    /// Whether the framework wants the exact state is for the leader to say: it may have
-    /// nothing here (Mesos: ReconcileTasksMessage.framework).
+    /// Reports that a task is unknown. The leader says whether the framework is partition-aware,
+    /// because the agent may have no record of it (Mesos: ReconcileTasksMessage.framework).
     fn tell_unknown(&mut self, reference: &TaskReference) {
         let framework = FrameworkId::from(reference.framework_id.as_str());
         let task = TaskId::from(reference.task_id.as_str());

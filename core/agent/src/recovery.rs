@@ -1,5 +1,5 @@
-//! What the shell hands over at the start: the records of the checkpoint store and what became
-//! of the containers in them. [`containers_in`] tells the shell which containers to look for.
+//! The data that the shell supplies at startup: the checkpoint records and the state of their
+//! containers. [`containers_in`] tells the shell which containers to probe.
 
 mod load;
 mod reconfigure;
@@ -20,25 +20,24 @@ pub(crate) use load::Loaded;
 pub struct Recovered {
     /// Everything in the checkpoint store, in order of the keys.
     pub records: Vec<(Bytes, Bytes)>,
-    /// What became of each of [`containers_in`] these records.
+    /// The state of each container that [`containers_in`] returns for these records.
     pub containers: Vec<ContainerProbe>,
-    /// The machine was booted since the agent wrote its last checkpoint.
+    /// Whether the machine has rebooted since the last checkpoint.
     pub rebooted: bool,
 }
 
-/// What the shell found out about a container of an earlier life of the agent. From a live
-/// one the shell reports [`crate::Input::ContainerExited`] later, like from one that it
-/// started itself.
+/// The result of probing a container from before the restart. If it is alive, the shell later
+/// reports [`crate::Input::ContainerExited`] as for any other container.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ContainerProbe {
     pub container: ContainerId,
     pub alive: bool,
     pub pid: Option<u32>,
-    /// Raw wait(2) word of a dead one, if its launcher left it behind.
+    /// The raw wait(2) status of an exited container, if its launcher recorded one.
     pub wait_status: Option<i32>,
-    /// Why the system ended a dead one, if that is known.
+    /// The resource limit for which an exited container was killed, if known.
     pub limitation: Option<Limitation>,
-    /// Of a live one, as in [`crate::Input::ContainerStarted`].
+    /// The networks of a running container, as in [`crate::Input::ContainerStarted`].
     pub networks: Vec<NetworkInfo>,
 }
 
@@ -53,7 +52,7 @@ pub struct StoredContainer {
     pub executor_id: ExecutorId,
     /// The task that the container runs, unless it is a custom executor's container.
     pub task_id: Option<TaskId>,
-    /// None until the agent had been told that the process runs.
+    /// The process ID, or `None` if the agent had not yet learned that the process started.
     pub pid: Option<u32>,
 }
 

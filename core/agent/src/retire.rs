@@ -1,5 +1,5 @@
-//! The end of an agent's life on purpose: everything is killed, the leader is told, the
-//! checkpoints are wiped, the process exits (Mesos: Slave::shutdown and Slave::finalize).
+//! Permanent shutdown of an agent: it kills all tasks, notifies the leader, wipes its checkpoints
+//! and exits (Mesos: Slave::shutdown and Slave::finalize).
 
 use bytes::Bytes;
 use caprock_model::{DurationMs, Millis};
@@ -11,20 +11,20 @@ use crate::effect::Effect;
 use crate::input::TimerKey;
 use crate::view::Phase;
 
-/// Beyond the grace period of executors, for their containers to be gone.
+/// The extra time, beyond the executors' grace period, for their containers to exit.
 const MARGIN: DurationMs = DurationMs(1000);
 
-/// A retirement that is under way.
+/// A permanent shutdown in progress.
 #[derive(Debug, Clone)]
 pub(crate) struct Retirement {
     deadline: Millis,
-    /// What the leader is told at the end; nothing if it is the one who wants it.
+    /// The final message to the leader, or `None` if the leader requested the shutdown.
     farewell: Option<String>,
     error: Option<String>,
 }
 
 impl Agent {
-    /// SIGUSR1
+    /// Starts the shutdown for SIGUSR1.
     pub(crate) fn retire(&mut self) {
         self.begin_retirement(Some("the agent unregistered".to_string()), None);
     }
@@ -36,7 +36,7 @@ impl Agent {
         );
     }
 
-    /// `--recover=cleanup`
+    /// Starts the shutdown for `--recover=cleanup`.
     pub(crate) fn clean_up(&mut self) {
         self.begin_retirement(None, None);
     }
@@ -60,7 +60,7 @@ impl Agent {
         self.go_on_retiring();
     }
 
-    /// Ends the retirement when nothing runs any more.
+    /// Completes the shutdown once nothing is running.
     pub(crate) fn go_on_retiring(&mut self) {
         let idle = self.owners.is_empty() && self.orphans.is_empty();
         if self.phase == Phase::Retiring && idle {
@@ -103,7 +103,7 @@ impl Agent {
         });
     }
 
-    /// Forgets everything but the fence: started again with the same directory, this is a new
+    /// Deletes everything except the fence, so that a restart with the same directory creates a new
     /// agent.
     pub(crate) fn wipe(&mut self) {
         let mut keys = vec![Key::Identity, Key::Converted, Key::Drain];

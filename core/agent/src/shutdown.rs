@@ -1,5 +1,5 @@
-//! Shutting down executors, and whole frameworks that are gone
-//! (Mesos: Slave::_shutdownExecutor, Slave::shutdownFramework).
+//! Shuts down executors and removed frameworks (Mesos: Slave::_shutdownExecutor,
+//! Slave::shutdownFramework).
 
 use caprock_model::{DurationMs, ExecutorId, FrameworkId};
 
@@ -12,7 +12,7 @@ use crate::task::KillCause;
 use crate::view::{ExecutorKind, ExecutorState};
 
 impl Agent {
-    /// SHUTDOWN of a scheduler.
+    /// Handles a scheduler's SHUTDOWN call.
     pub(crate) fn shutdown_order(&mut self, framework: &FrameworkId, executor: &ExecutorId) {
         if self.executor(framework, executor).is_none() {
             self.log(format!(
@@ -24,7 +24,7 @@ impl Agent {
         self.shut_down_executor(framework, executor, grace);
     }
 
-    /// Asks an executor to end; its container is destroyed after a grace period.
+    /// Asks an executor to exit, and destroys its container after a grace period.
     pub(crate) fn shut_down_executor(
         &mut self,
         framework: &FrameworkId,
@@ -66,7 +66,7 @@ impl Agent {
         }
     }
 
-    /// The framework is gone: its executors end, its updates are of no interest any more.
+    /// Shuts down a removed framework's executors and drops its updates.
     pub(crate) fn shut_down_framework(&mut self, framework: &FrameworkId) {
         for task in self.tasks_with_stream(framework) {
             self.drop_stream(framework, &task);
@@ -81,7 +81,7 @@ impl Agent {
         self.settle_terminating(framework);
     }
 
-    /// Ends what a framework that is gone has left: tasks that are over become history, live
+    /// Cleans up after a removed framework: terminal tasks move to the history, and running
     /// executors are shut down.
     pub(crate) fn settle_terminating(&mut self, framework: &FrameworkId) {
         let Some(found) = self.frameworks.get(framework) else {

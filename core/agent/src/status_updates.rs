@@ -16,20 +16,20 @@ use crate::agent::Agent;
 use crate::checkpoint::Key;
 use crate::input::TimerKey;
 
-/// So many acknowledged uuids of a stream are kept, to recognise an update that an executor
-/// repeats because it has not seen ACKNOWLEDGED.
+/// The number of acknowledged UUIDs kept per stream, to detect updates that an executor resends
+/// because it missed ACKNOWLEDGED.
 const MAX_ACKNOWLEDGED: usize = 64;
 
 /// The updates of one task.
 #[derive(Debug, Clone)]
 pub(crate) struct Stream {
     pub executor: ExecutorId,
-    /// Oldest first; the first one is in flight.
+    /// The pending updates, oldest first. The first is in flight.
     pending: VecDeque<(u64, TaskStatus)>,
     acknowledged: VecDeque<(u64, Bytes)>,
     next_sequence: u64,
     pause: DurationMs,
-    /// When the first one is sent again; None while it has not been sent.
+    /// When the first update is resent, or `None` if it has not been sent yet.
     resend_at: Option<Millis>,
 }
 
@@ -50,7 +50,7 @@ impl Stream {
         self.pending.front().map(|(_, status)| status)
     }
 
-    /// Whether an update with this uuid has been taken already.
+    /// Returns whether an update with this UUID was already received.
     pub fn has_seen(&self, uuid: &Bytes) -> bool {
         self.pending
             .iter()
@@ -86,7 +86,7 @@ impl Stream {
         Some(record(uuid.clone(), None))
     }
 
-    /// Takes over a record; records come in order of their sequence.
+    /// Restores a record. Records must be restored in sequence order.
     fn restore(&mut self, record: checkpoint::Update) {
         self.next_sequence = self.next_sequence.max(record.sequence + 1);
         match record.status {
@@ -199,7 +199,7 @@ impl Agent {
         self.send_with_pause(framework, task, DurationMs((pause.0 * 2).min(longest.0)));
     }
 
-    /// Sends the oldest update of every task again, at once.
+    /// Immediately resends the oldest update of every task.
     pub(crate) fn resend_all(&mut self) {
         if faults::is(Fault::TellOnce) {
             return;
@@ -210,7 +210,7 @@ impl Agent {
         }
     }
 
-    /// The same for the tasks of one framework.
+    /// Immediately resends the oldest update of each of a framework's tasks.
     pub(crate) fn resend_of(&mut self, framework: &FrameworkId) {
         for task in self.tasks_with_stream(framework) {
             self.send_head(framework, &task);
@@ -273,7 +273,7 @@ impl Agent {
         } else if !idle {
             self.send_head(&framework, &task);
         } else if !self.has_task(&framework, &task) {
-            // An update of a task that no executor has: nothing else will follow.
+            // No executor owns this task, so no further updates will follow.
             self.drop_stream(&framework, &task);
             self.remove_framework_if_idle(&framework);
         }
@@ -296,7 +296,7 @@ impl Agent {
             .is_some_and(|found| found.task(task).is_some())
     }
 
-    /// Forgets the stream of a task with all that is in it.
+    /// Removes a task's stream and all its updates.
     pub(crate) fn drop_stream(&mut self, framework: &FrameworkId, task: &TaskId) {
         let Some(stream) = self.streams.remove(&(framework.clone(), task.clone())) else {
             return;

@@ -1,5 +1,4 @@
-//! SUBSCRIBE of an executor, and the streams of those that did
-//! (Mesos: Slave::subscribe in src/slave/slave.cpp).
+//! Executor subscriptions and their event streams (Mesos: Slave::subscribe in src/slave/slave.cpp).
 
 use std::collections::BTreeSet;
 
@@ -33,7 +32,7 @@ impl Agent {
             return self.reply(request, Reply::BadRequest(text.to_string()));
         };
         let leaving = matches!(self.phase, Phase::Retiring | Phase::Ended) || owner.terminating;
-        // Executors that the agent plays itself have no process that could subscribe.
+        // Executors that the agent implements itself have no process that could subscribe.
         let Some(found) = owner
             .executors
             .get(executor)
@@ -50,7 +49,8 @@ impl Agent {
             return;
         }
         self.take_connection(framework, executor, connection);
-        // SUBSCRIBED is the first event of a stream, whatever the executor has to repeat.
+        // SUBSCRIBED must be the first event on the stream, ahead of any acknowledgements for
+        // resent updates.
         let answers = self.deferred(|agent| {
             for update in subscribe.unacknowledged_updates {
                 agent.executor_update(framework, executor, update.status);
@@ -64,7 +64,7 @@ impl Agent {
         self.recovered_if_complete();
     }
 
-    /// The new stream takes the place of an earlier one.
+    /// Replaces an executor's previous stream with the new one.
     fn take_connection(
         &mut self,
         framework: &FrameworkId,
@@ -88,7 +88,7 @@ impl Agent {
         self.wake(at, TimerKey::ExecutorHeartbeat(connection));
     }
 
-    /// A task that was sent to the executor and that it has never heard of got lost on the way.
+    /// Drops the tasks that were sent to the executor but that it never received.
     fn drop_unknown_to_executor(
         &mut self,
         framework: &FrameworkId,
@@ -124,7 +124,7 @@ impl Agent {
             return;
         };
         if !found.ever_delivered && found.queue.is_empty() {
-            // All its tasks were killed while it started.
+            // All its tasks were killed while it was starting.
             let grace = self.config.executor_shutdown_grace_period;
             self.shut_down_executor(framework, executor, grace);
             return;
@@ -155,7 +155,7 @@ impl Agent {
         let Some((framework, executor)) = self.connections.remove(&connection) else {
             return;
         };
-        // Nothing else changes: the executor may subscribe again, or its container ends.
+        // Nothing else changes, because the executor will either resubscribe or exit.
         if let Some(found) = self.executor_mut(&framework, &executor)
             && found.connection == Some(connection)
         {

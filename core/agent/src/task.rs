@@ -7,8 +7,7 @@ use caprock_model::{ContainerId, DurationMs, Millis};
 use caprock_proto::caprock::checkpoint;
 use caprock_proto::mesos::v1::{KillPolicy, NetworkInfo, TaskInfo, TaskState, TaskStatus};
 
-/// More statuses of one task than this are not kept: a task that flaps between two states
-/// must not fill the memory.
+/// The maximum number of statuses kept per task, so that a flapping task cannot exhaust memory.
 const MAX_STATUSES: usize = 50;
 
 #[derive(Debug, Clone)]
@@ -17,15 +16,15 @@ pub(crate) struct Task {
     pub launch_index: u64,
     /// Launch index of the group that it belongs to; 0 for a task that was launched alone.
     pub group_index: u64,
-    /// The executor has been sent the task.
+    /// Whether the task has been sent to the executor.
     pub delivered: bool,
-    /// The newest state, whatever has been forwarded.
+    /// The latest state, which may be ahead of the forwarded updates.
     pub state: TaskState,
     /// One status per state so far, without data.
     pub statuses: Vec<TaskStatus>,
     /// Set if the agent runs the task itself.
     pub process: Option<Process>,
-    /// A KILL for a custom executor that had no stream when it came.
+    /// A KILL that arrived while the custom executor had no stream.
     pub held_kill: Option<Option<KillPolicy>>,
 }
 
@@ -36,15 +35,15 @@ pub(crate) struct Process {
     /// The container of the pod's executor, for a task of a pod.
     pub parent: Option<ContainerId>,
     pub pid: Option<u32>,
-    /// With the addresses of its container; none if that has only the host's.
+    /// The container's networks and addresses. It is empty if the container uses the host network.
     pub networks: Vec<NetworkInfo>,
     pub started_at: Option<Millis>,
     pub kill: Option<Kill>,
-    /// Unhealthy results in a row.
+    /// The number of consecutive failed health checks.
     pub unhealthy: u32,
 }
 
-/// A kill that is under way.
+/// A kill in progress.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Kill {
     pub at: Millis,
@@ -52,12 +51,12 @@ pub(crate) struct Kill {
     pub cause: KillCause,
 }
 
-/// Why a process is killed; decides the state that the task ends in.
+/// The reason for killing a process, which determines the task's terminal state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum KillCause {
     /// KILL, a shutdown, or the failure of another task of the group.
     Requested,
-    /// `max_completion_time` is over.
+    /// `max_completion_time` has expired.
     CompletionTime,
     /// Too many failed health checks.
     Unhealthy,
@@ -81,7 +80,7 @@ impl Task {
         is_terminal(self.state)
     }
 
-    /// Takes over a new status (Mesos: Executor::updateTaskState in src/slave/slave.cpp).
+    /// Records a new status (Mesos: Executor::updateTaskState in src/slave/slave.cpp).
     pub fn record(&mut self, status: &TaskStatus) {
         self.state = status.state();
         let mut kept = status.clone();

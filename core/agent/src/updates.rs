@@ -1,5 +1,5 @@
-//! Statuses: how the agent makes its own, completes those of executors, and what a new status
-//! does to the task it is about.
+//! Creates the agent's own task statuses, completes those from executors, and applies them to their
+//! tasks.
 
 use bytes::Bytes;
 use caprock_model::task::{is_terminal, state_for};
@@ -46,7 +46,7 @@ impl Agent {
         }
     }
 
-    /// What a task is told whose container was destroyed.
+    /// Builds the status for a task whose container was destroyed.
     pub(crate) fn termination_status(
         &mut self,
         framework: &FrameworkId,
@@ -89,7 +89,7 @@ impl Agent {
         }
     }
 
-    /// What the agent knows of the container of a task.
+    /// Builds the container status for a task.
     fn container_status(
         &self,
         framework: &FrameworkId,
@@ -151,7 +151,7 @@ impl Agent {
         let theirs = status
             .container_status
             .get_or_insert_with(ContainerStatus::default);
-        // The container of a nested task is known to its executor alone.
+        // Only the executor knows the container of a nested task.
         if theirs.container_id.is_none() {
             theirs.container_id = ours.container_id;
         }
@@ -161,7 +161,7 @@ impl Agent {
         theirs.executor_pid = theirs.executor_pid.or(ours.executor_pid);
     }
 
-    /// UPDATE of an executor, or one of the updates that it repeats when it subscribes.
+    /// Handles an executor's UPDATE, or an update that it resends when it subscribes.
     pub(crate) fn executor_update(
         &mut self,
         framework: &FrameworkId,
@@ -196,13 +196,14 @@ impl Agent {
         }
         let Some(known) = found.task(&task) else {
             self.counters.valid_status_updates += 1;
-            // The scheduler has acknowledged the end of a task that is over, and needs no more.
+            // The scheduler has already acknowledged a finished task's terminal update and needs no
+            // further ones.
             if self.finished.get(framework, &task).is_none() {
                 self.complete_status(framework, executor, &mut status);
                 self.enqueue_update(framework, executor, status);
             }
-            // Mesos does not answer (Slave::statusUpdate): the executor would repeat the update for
-            // ever, and never end by itself.
+            // Unlike Mesos (Slave::statusUpdate), acknowledge the update. Otherwise the executor
+            // would resend it forever and never exit.
             self.acknowledge_to_executor(framework, executor, &task, uuid);
             return;
         };
@@ -272,7 +273,7 @@ impl Agent {
         }
     }
 
-    /// The terminal update of a task is acknowledged: the task becomes history.
+    /// Moves a task to the history after its terminal update is acknowledged.
     pub(crate) fn finish_task(
         &mut self,
         framework: &FrameworkId,

@@ -19,16 +19,16 @@ use crate::drain::Drain;
 use crate::input::LinkId;
 use crate::volumes::{Volume, mounts_of};
 
-/// A copy of what the agent knows.
+/// A copy of the agent's state.
 #[derive(Debug, Clone)]
 pub struct AgentView {
-    /// None until a leader has admitted the agent.
+    /// The agent's ID, or `None` until a leader has admitted it.
     pub agent_id: Option<AgentId>,
-    /// With the id, once there is one.
+    /// The agent's info, including its ID once it has one.
     pub info: AgentInfo,
     pub cluster_id: String,
     pub phase: Phase,
-    /// The highest term that was obeyed, in the highest epoch.
+    /// The highest term that the agent has accepted in the highest epoch.
     pub highest_term: u64,
     pub highest_epoch: u64,
     /// The leader that the agent is attached to.
@@ -37,28 +37,28 @@ pub struct AgentView {
     pub recovered_at: Option<Millis>,
     /// Live frameworks, by id.
     pub frameworks: Vec<FrameworkView>,
-    /// Oldest first.
+    /// Completed frameworks, oldest first.
     pub completed_frameworks: Vec<FrameworkView>,
     pub operations: Vec<Operation>,
-    /// The leader empties the agent.
+    /// The drain in progress, if any.
     pub drain: Option<Drain>,
     /// Total resources with the changes that operations made.
     pub total: Resources,
-    /// What live tasks and executors hold, in allocated form.
+    /// The resources used by active tasks and executors, in allocated form.
     pub used: Resources,
     /// Counters and gauges by metric name, such as `slave/tasks_running`.
     pub metrics: BTreeMap<&'static str, f64>,
 }
 
-/// How far the agent's life has come.
+/// The phase of the agent's life cycle.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Phase {
     /// Before [`crate::Input::Start`].
     Starting,
-    /// Waiting for executors of an earlier life.
+    /// Waiting for executors to resubscribe after a restart.
     Recovering,
     Ready,
-    /// Killing what runs, to exit.
+    /// Killing all tasks before exiting.
     Retiring,
     Ended,
 }
@@ -78,11 +78,11 @@ pub struct FrameworkView {
     pub id: FrameworkId,
     pub info: Arc<FrameworkInfo>,
     pub executors: Vec<ExecutorView>,
-    /// Oldest first.
+    /// Completed executors, oldest first.
     pub completed_executors: Vec<ExecutorView>,
 }
 
-/// An executor, or the run of one that is over.
+/// A running or completed executor.
 #[derive(Debug, Clone)]
 pub struct ExecutorView {
     pub id: ExecutorId,
@@ -92,32 +92,32 @@ pub struct ExecutorView {
     pub state: ExecutorState,
     pub container: ContainerId,
     pub pid: Option<u32>,
-    /// With the addresses of its container; none if that has only the host's.
+    /// The container's networks and addresses. It is empty if the container uses the host network.
     pub networks: Vec<NetworkInfo>,
-    /// The executor's own and its live tasks'.
+    /// The resources of the executor and its active tasks.
     pub resources: Resources,
-    /// Waiting for the executor to subscribe.
+    /// Tasks that are waiting for the executor to subscribe.
     pub queued_tasks: Vec<TaskView>,
-    /// Delivered and live.
+    /// Active tasks that have been delivered.
     pub launched_tasks: Vec<TaskView>,
-    /// Over, with updates that are not acknowledged.
+    /// Terminal tasks with unacknowledged updates.
     pub terminated_tasks: Vec<TaskView>,
-    /// Over, oldest first.
+    /// Completed tasks, oldest first.
     pub completed_tasks: Vec<TaskView>,
 }
 
-/// Who runs the tasks of an executor.
+/// The way in which an executor's tasks are run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ExecutorKind {
-    /// The agent itself, one task; it has the id of the task.
+    /// The agent runs a single task itself. The executor has the task's ID.
     Command,
-    /// A process of the framework.
+    /// A process supplied by the framework runs the tasks.
     Custom,
-    /// The agent itself, groups of tasks, each in a container below the executor's.
+    /// The agent runs task groups itself, with each task in a container nested in the executor's.
     Pods,
 }
 
-/// Life of an executor (Mesos: Executor::State in src/slave/slave.hpp).
+/// The life cycle state of an executor (Mesos: Executor::State in src/slave/slave.hpp).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ExecutorState {
     /// The container is being launched; tasks wait.
@@ -137,14 +137,14 @@ pub struct TaskView {
     pub executor_id: ExecutorId,
     pub info: Arc<TaskInfo>,
     pub state: TaskState,
-    /// One per state so far, without data.
+    /// The latest status for each state so far, without its data.
     pub statuses: Vec<TaskStatus>,
     /// The update that waits for its acknowledgement.
     pub in_flight: Option<(TaskState, bytes::Bytes)>,
     /// The task's own container, if it is not the executor's.
     pub container: Option<ContainerId>,
     pub pid: Option<u32>,
-    /// As those of its executor.
+    /// The task's networks, in the same form as its executor's.
     pub networks: Vec<NetworkInfo>,
     pub user: Option<String>,
     /// Command tasks' executors are hidden from some readers.
@@ -178,7 +178,7 @@ impl TaskView {
 }
 
 impl ExecutorView {
-    /// Its tasks, whatever has become of them.
+    /// Iterates over the executor's tasks in all states.
     pub fn tasks(&self) -> impl Iterator<Item = &TaskView> {
         let live = self.queued_tasks.iter().chain(&self.launched_tasks);
         live.chain(&self.terminated_tasks)
@@ -219,7 +219,7 @@ impl AgentView {
         of_completed.chain(of_live)
     }
 
-    /// GET_TASKS
+    /// Builds the response to GET_TASKS.
     pub fn get_tasks(&self) -> GetTasks {
         let mut tasks = GetTasks::default();
         for executor in self.live_executors().chain(self.completed_executors()) {
@@ -234,7 +234,7 @@ impl AgentView {
         tasks
     }
 
-    /// GET_EXECUTORS
+    /// Builds the response to GET_EXECUTORS.
     pub fn get_executors(&self) -> GetExecutors {
         let wire = |executor: &ExecutorView| get_executors::Executor {
             executor_info: redacted(&*executor.info),
@@ -245,7 +245,7 @@ impl AgentView {
         }
     }
 
-    /// GET_FRAMEWORKS
+    /// Builds the response to GET_FRAMEWORKS.
     pub fn get_frameworks(&self) -> GetFrameworks {
         let wire = |framework: &FrameworkView| get_frameworks::Framework {
             framework_info: framework.info.as_ref().clone(),
@@ -256,7 +256,7 @@ impl AgentView {
         }
     }
 
-    /// GET_CONTAINERS, without resource statistics: those are the shell's to measure.
+    /// Builds the response to GET_CONTAINERS without resource statistics, which the shell measures.
     pub fn get_containers(&self, show_nested: bool) -> GetContainers {
         let mut containers = Vec::new();
         for executor in self.live_executors() {
@@ -271,7 +271,7 @@ impl AgentView {
         GetContainers { containers }
     }
 
-    /// All runs of executors that are remembered; a later one comes after those before it.
+    /// Iterates over all known executor runs, with later runs after earlier ones.
     pub fn runs(&self) -> impl Iterator<Item = &ExecutorView> {
         self.all_frameworks().flat_map(|framework| {
             let completed = framework.completed_executors.iter();

@@ -1,5 +1,5 @@
-//! Persistent volumes: which folders there have to be, and which of them a container sees.
-//! Where the folders are is for the shell to know.
+//! Decides which persistent volumes must exist and which of them each container sees. The shell
+//! decides where their directories are.
 
 use caprock_model::Resource;
 use caprock_proto::mesos::v1::offer::{Operation, operation};
@@ -17,12 +17,12 @@ pub struct Volume {
     pub disk: Disk,
 }
 
-/// The disk that a volume lies on.
+/// The disk that holds a volume.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Disk {
-    /// The agent's own.
+    /// The disk of the agent's work directory.
     WorkDir,
-    /// A folder that is shared by several volumes.
+    /// A directory that several volumes share.
     Path(String),
     /// A whole file system.
     Mount(String),
@@ -77,7 +77,7 @@ pub(crate) fn mounts_of(resources: &[v1::Resource]) -> Vec<VolumeMount> {
     resources.iter().filter_map(mount).collect()
 }
 
-/// The volumes that an operation makes, or destroys.
+/// Returns the volumes that an operation creates or destroys.
 fn volumes_of(resources: &[v1::Resource]) -> Vec<Volume> {
     let parsed = resources
         .iter()
@@ -88,7 +88,7 @@ fn volumes_of(resources: &[v1::Resource]) -> Vec<Volume> {
 }
 
 impl Agent {
-    /// What follows on disk from an operation that is in the checkpoint.
+    /// Performs the disk changes for a checkpointed operation.
     pub(crate) fn follow_up(&mut self, info: &Operation) {
         match info.r#type() {
             operation::Type::Create => {
@@ -109,7 +109,8 @@ impl Agent {
         }
     }
 
-    /// After a restart: what is there has a folder, and what was being destroyed has none.
+    /// After a restart, creates the directories of existing volumes and deletes those of destroyed
+    /// ones.
     pub(crate) fn restore_volumes(&mut self) {
         let kept = self.volumes();
         self.make_volumes(kept);
@@ -132,7 +133,7 @@ impl Agent {
         }
     }
 
-    /// A volume of the same name may have been made since: that one stays.
+    /// Deletes volumes, except any that have since been recreated with the same name.
     fn delete_volumes(&mut self, mut volumes: Vec<Volume>) {
         let kept = self.volumes();
         volumes.retain(|volume| !kept.contains(volume));

@@ -1,4 +1,4 @@
-//! How fast entries are applied to a large cluster: 10,000 agents, 100,000 tasks.
+//! Measures how fast entries are applied to a cluster of 10,000 agents and 100,000 tasks.
 //!
 //! Run with `cargo bench -p caprock-registry`.
 
@@ -25,7 +25,7 @@ fn main() {
     divan::main();
 }
 
-/// A registry that entries are applied to one after another.
+/// A registry to which entries are applied in sequence.
 #[derive(Clone)]
 struct Member {
     registry: Registry,
@@ -42,7 +42,7 @@ impl Member {
         assert_eq!(rejection, None);
     }
 
-    /// A task from its launch to its acknowledged end: four entries.
+    /// Applies the four entries of a task's life, from launch to final acknowledgement.
     fn run_task(&mut self, number: usize) {
         self.apply(launch(number));
         self.apply(update(number, v1::TaskState::TaskRunning));
@@ -172,7 +172,7 @@ fn task_id(number: usize) -> String {
     format!("task-{number}")
 }
 
-/// Launch, two updates and an acknowledgement; nobody else looks at the registry.
+/// Measures a launch, two updates and an acknowledgement with no concurrent readers.
 #[divan::bench]
 fn run_task(bencher: Bencher<'_, '_>) {
     let mut member = large().clone();
@@ -183,8 +183,7 @@ fn run_task(bencher: Bencher<'_, '_>) {
     });
 }
 
-/// The same while readers hold the state before each task, so that it has to be copied on
-/// the way to each change.
+/// Measures the same with a reader holding a clone before each task, which forces copy-on-write.
 #[divan::bench]
 fn run_task_with_readers(bencher: Bencher<'_, '_>) {
     let mut member = large().clone();

@@ -1,5 +1,5 @@
-//! Who uses what: sums that are derived from tasks and executors, and are kept up to date
-//! with each change instead of being computed anew.
+//! Resource accounting. The totals are derived from tasks and executors, and are updated
+//! incrementally with each change.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use caprock_model::{
 use crate::{Agent, Executor, Framework, Map, Registry, Set, Task};
 
 impl Agent {
-    /// Adds a user.
+    /// Adds the resources of a task or executor.
     pub(crate) fn charge(&mut self, framework_id: &FrameworkId, resources: &Resources) {
         if resources.is_empty() {
             return;
@@ -30,8 +30,8 @@ impl Agent {
         }
     }
 
-    /// Takes away a user. False if the sums have to be computed anew, because another user
-    /// may claim the same.
+    /// Subtracts the resources of a task or executor. Returns false if the totals must be
+    /// recomputed because another consumer may claim the same resources.
     fn release(&mut self, framework_id: &FrameworkId, resources: &Resources) -> bool {
         if self.overlapping {
             return false;
@@ -47,7 +47,7 @@ impl Agent {
         true
     }
 
-    /// Forgets all users.
+    /// Resets the totals.
     pub(crate) fn clear_accounts(&mut self) {
         self.used = Resources::default();
         self.used_by = Map::new_sync();
@@ -56,7 +56,7 @@ impl Agent {
 }
 
 impl Framework {
-    /// Adds what a task or executor uses.
+    /// Adds the resources of a task or executor.
     pub(crate) fn charge(&mut self, resources: &Resources) {
         for (role, quantities) in by_role(resources) {
             add(&mut self.used, role, quantities);
@@ -66,7 +66,7 @@ impl Framework {
         }
     }
 
-    /// Takes away what a task or executor used.
+    /// Subtracts the resources of a task or executor.
     pub(crate) fn release(&mut self, resources: &Resources) {
         for (role, quantities) in by_role(resources) {
             take(&mut self.used, &role, &quantities);
@@ -94,7 +94,7 @@ fn take(sums: &mut Map<Role, Quantities>, role: &Role, quantities: &Quantities) 
     }
 }
 
-/// The quantities by the role that they are allocated to, without empty ones.
+/// Returns the non-empty quantities, grouped by the role that they are allocated to.
 fn by_role(resources: &Resources) -> Vec<(Role, Quantities)> {
     let mut parts = match resources.allocation_role() {
         Some(role) => vec![(role.clone(), resources.quantities())],
@@ -119,8 +119,8 @@ impl Registry {
         }
     }
 
-    /// All but the shared volumes that the framework uses on the agent for other tasks: they
-    /// count once in its shares.
+    /// Returns the resources without the shared volumes that the framework's other tasks on the
+    /// agent already use. A shared volume counts only once towards the framework's share.
     fn without_copies(
         &self,
         agent: &AgentId,
@@ -136,7 +136,7 @@ impl Registry {
         })
     }
 
-    /// Gives back what a task or executor used; it must not count any more already.
+    /// Releases the resources of a task or executor, which must already be removed or terminal.
     pub(crate) fn release(
         &mut self,
         agent_id: &AgentId,
@@ -155,7 +155,7 @@ impl Registry {
         }
     }
 
-    /// Computes the sums of an agent anew.
+    /// Recomputes an agent's totals.
     fn recount(&mut self, agent_id: &AgentId) {
         let Some(agent) = self.agent(agent_id) else {
             return;
@@ -168,7 +168,7 @@ impl Registry {
         self.put_agent(recounted);
     }
 
-    /// Everything that uses something of the agent.
+    /// Iterates over the tasks and executors that use the agent's resources.
     pub(crate) fn users_of<'a>(
         &'a self,
         agent: &'a Agent,
@@ -183,7 +183,7 @@ impl Registry {
         tasks.chain(executors.map(|executor| (&executor.framework_id, &executor.resources)))
     }
 
-    /// Adds a live or terminal unacknowledged task of a reachable agent.
+    /// Adds an active or unacknowledged terminal task on a reachable agent.
     pub(crate) fn add_task(&mut self, task: Arc<Task>) {
         if !task.has_ended() {
             self.charge(&task.agent_id, &task.framework_id, &task.resources);
@@ -198,8 +198,8 @@ impl Registry {
         }
     }
 
-    /// Takes out a live or terminal unacknowledged task; its agent keeps it in its list if
-    /// `listed`, because it only becomes unreachable.
+    /// Removes an active or unacknowledged terminal task. If `listed` is set, it stays in its
+    /// agent's list because it is only becoming unreachable.
     pub(crate) fn take_task(
         &mut self,
         framework_id: &FrameworkId,
@@ -220,8 +220,8 @@ impl Registry {
         Some(task)
     }
 
-    /// Adds a task of an agent that is unreachable since `since`, and forgets the tasks of
-    /// its framework that are so for the longest time if there are too many.
+    /// Adds a task whose agent has been unreachable since `since`. If the framework has too many
+    /// unreachable tasks, the oldest are evicted.
     pub(crate) fn add_unreachable_task(&mut self, task: Arc<Task>, since: Millis) {
         let max = self.limits.unreachable_tasks_per_framework;
         let framework_id = task.framework_id.clone();
@@ -247,7 +247,7 @@ impl Registry {
         }
     }
 
-    /// Takes out a task of an agent that is unreachable since `since`.
+    /// Removes a task whose agent has been unreachable since `since`.
     pub(crate) fn take_unreachable_task(
         &mut self,
         framework_id: &FrameworkId,
@@ -268,7 +268,7 @@ impl Registry {
         Some(task)
     }
 
-    /// Takes out a task, be its agent reachable or not.
+    /// Removes a task, whether or not its agent is reachable.
     pub(crate) fn take_any_task(
         &mut self,
         framework_id: &FrameworkId,
@@ -282,7 +282,7 @@ impl Registry {
         self.take_unreachable_task(framework_id, task_id, since)
     }
 
-    /// Puts a task that was taken out into the history of its framework.
+    /// Adds a removed task to its framework's history.
     pub(crate) fn add_completed_task(&mut self, task: Arc<Task>) {
         let max = self.limits.completed_tasks_per_framework;
         if let Some(framework) = self.framework_mut(&task.framework_id) {
@@ -311,7 +311,7 @@ impl Registry {
         }
     }
 
-    /// Takes out an executor. False if there is none.
+    /// Removes an executor. Returns false if it does not exist.
     pub(crate) fn take_executor(
         &mut self,
         agent_id: &AgentId,
@@ -335,7 +335,7 @@ impl Registry {
         true
     }
 
-    /// Takes out all executors of an agent.
+    /// Removes all executors of an agent.
     pub(crate) fn take_executors_of(&mut self, agent_id: &AgentId) {
         let Some(agent) = self.agent(agent_id) else {
             return;
@@ -346,7 +346,7 @@ impl Registry {
         }
     }
 
-    /// The ids of an agent's tasks, as they are before it changes.
+    /// Returns a copy of the IDs of an agent's tasks, which later changes do not affect.
     pub(crate) fn task_ids_of(&self, agent_id: &AgentId) -> Set<(FrameworkId, TaskId)> {
         self.agent(agent_id)
             .map_or_else(Set::new_sync, |agent| agent.tasks.clone())

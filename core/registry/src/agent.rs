@@ -1,4 +1,4 @@
-//! An agent: what it is, what it has, and what runs on it.
+//! The record of an agent: its description, its resources and its tasks.
 
 use std::sync::Arc;
 
@@ -15,38 +15,38 @@ use crate::{Drain, Executor, Map, Operation, OperationUuid, Set};
 #[derive(Clone, Debug)]
 pub struct Agent {
     pub id: AgentId,
-    /// With its id.
+    /// The agent's info, including its ID.
     pub info: Arc<AgentInfo>,
-    /// host:port of its HTTP endpoint.
+    /// The `host:port` address of its HTTP endpoint.
     pub address: Arc<str>,
     pub version: Arc<str>,
     pub registration_id: Arc<str>,
     pub capabilities: AgentCapabilities,
     pub reachability: Reachability,
-    /// All it has, as operations left it, in unallocated form.
+    /// Its total resources after operations, in unallocated form.
     pub total: Resources,
-    /// What its tasks that have not ended and its executors use, in allocated form.
+    /// The resources used by its non-terminal tasks and its executors, in allocated form.
     pub used: Resources,
-    /// The same by framework; no entry for a framework that uses nothing.
+    /// The used resources by framework. Frameworks that use nothing are omitted.
     pub used_by: Map<FrameworkId, Resources>,
-    /// Its tasks that are not completed: live ones while it is reachable, unreachable ones
-    /// while it is not.
+    /// Its tasks that are not completed: active ones while it is reachable, and unreachable ones
+    /// otherwise.
     pub tasks: Set<(FrameworkId, TaskId)>,
     /// Its custom and default executors; none while it is unreachable.
     pub executors: Map<(FrameworkId, ExecutorId), Arc<Executor>>,
-    /// Its operations that are not acknowledged, in the order of the log.
+    /// Its unacknowledged operations, in log order.
     pub operations: Map<OperationUuid, Arc<Operation>>,
-    /// An operator wants nothing of it to be offered.
+    /// Whether an operator has stopped offers for this agent.
     pub deactivated: bool,
     pub drain: Option<Drain>,
     pub registered_at: Millis,
     pub reregistered_at: Option<Millis>,
-    /// Two users of the agent claim the same port or set item, which only what an agent
-    /// reports can bring about: then subtracting is not the inverse of adding.
+    /// Whether two consumers claim the same port or set item, which only an agent's report can
+    /// cause. Subtraction is then not the inverse of addition.
     pub(crate) overlapping: bool,
 }
 
-/// Whether the agent is thought to run.
+/// Whether the agent is believed to be running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reachability {
     Reachable,
@@ -54,7 +54,7 @@ pub enum Reachability {
 }
 
 impl Agent {
-    /// An agent that joins now, or is read from a record.
+    /// Creates an agent from a registration or a stored record.
     pub(crate) fn new(description: &AgentDescription, now: Millis) -> Result<Self, Rejection> {
         let mut agent = Self {
             id: AgentId::from(description.agent_id.as_str()),
@@ -80,7 +80,7 @@ impl Agent {
         Ok(agent)
     }
 
-    /// Replaces what the agent says of itself. Nothing is changed on an error.
+    /// Replaces the agent's description. Nothing is changed on error.
     pub(crate) fn describe(&mut self, description: &AgentDescription) -> Result<(), Rejection> {
         let malformed = |text: String| Rejection::Malformed(text);
         if description.agent_id.is_empty() {
@@ -103,17 +103,17 @@ impl Agent {
         Ok(())
     }
 
-    /// Whether the agent is thought to run.
+    /// Returns whether the agent is believed to be running.
     pub fn is_reachable(&self) -> bool {
         self.reachability == Reachability::Reachable
     }
 
-    /// Whether it runs, and no operator holds it back.
+    /// Returns whether the agent is reachable and not deactivated.
     pub fn may_be_offered(&self) -> bool {
         self.is_reachable() && !self.deactivated
     }
 
-    /// Since when the agent is unreachable.
+    /// Returns when the agent became unreachable.
     pub fn unreachable_since(&self) -> Option<Millis> {
         match self.reachability {
             Reachability::Reachable => None,
@@ -121,8 +121,8 @@ impl Agent {
         }
     }
 
-    /// What nobody uses, and the shared volumes, in unallocated form. Empty while the agent is
-    /// unreachable.
+    /// Returns the unused resources and the shared volumes, in unallocated form. The result is
+    /// empty while the agent is unreachable.
     pub fn available(&self) -> Resources {
         match self.reachability {
             Reachability::Reachable => self.total.left_by(&self.used.unallocated()),
@@ -130,7 +130,7 @@ impl Agent {
         }
     }
 
-    /// An executor that runs on it.
+    /// Returns an executor on this agent.
     pub fn executor(
         &self,
         framework_id: &FrameworkId,
@@ -140,7 +140,7 @@ impl Agent {
             .get(&(framework_id.clone(), executor_id.clone()))
     }
 
-    /// Its tasks of one framework, by id.
+    /// Iterates over the IDs of one framework's tasks on this agent, in order.
     pub fn tasks_of(&self, framework_id: &FrameworkId) -> impl Iterator<Item = &TaskId> {
         let first = (framework_id.clone(), TaskId::default());
         let wanted = framework_id.clone();
@@ -150,14 +150,14 @@ impl Agent {
             .map(|(_, task)| task)
     }
 
-    /// What the agent describes, in unallocated form.
+    /// Returns the resources in the agent's description, in unallocated form.
     fn described_total(&self) -> Resources {
         Resources::from_protos(&self.info.resources)
             .unwrap_or_default()
             .unallocated()
     }
 
-    /// The total if it is another one than the agent describes.
+    /// Returns the total resources if operations have made them differ from the description.
     fn converted_total(&self) -> Vec<Resource> {
         match self.described_total() == self.total {
             true => Vec::new(),
@@ -165,7 +165,7 @@ impl Agent {
         }
     }
 
-    /// Takes over a total that is not the described one.
+    /// Restores total resources that differ from the description.
     pub(crate) fn restore_total(&mut self, total: &[Resource]) -> Result<(), Rejection> {
         if total.is_empty() {
             return Ok(());

@@ -1,6 +1,6 @@
-//! From a command to the change that it makes: one file per family of commands. Each first
-//! checks what makes the state consistent, since other proposals may have been applied
-//! meanwhile, and changes nothing if it rejects.
+//! Applies commands to the registry, with one module per group of commands. Each command is
+//! validated first, because other proposals may have been applied since it was proposed. A rejected
+//! command changes nothing.
 
 mod agent;
 mod attach;
@@ -23,7 +23,7 @@ use caprock_proto::caprock::registry::entry::Command;
 use crate::outcome::Outcome;
 use crate::{LogIndex, Registry};
 
-/// When the entry happens: its place in the log and the proposer's clock.
+/// An entry's position in the log and its proposer's timestamp.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Moment {
     pub index: LogIndex,

@@ -1,23 +1,23 @@
-//! The audit trail: who changed what. It is part of the state, so it outlives leaders and the
-//! compaction of the log.
+//! The audit log of changes and their principals. It is part of the replicated state, so it
+//! survives failovers and log compaction.
 
 use caprock_proto::caprock::registry::{AuditRecord, Entry};
 
 use crate::{History, LogIndex, Map, Outcome, Registry};
 
-/// Records that are kept of each kind, so that launches do not push out changes of quotas.
+/// The number of records kept per kind, so that launches cannot evict quota changes.
 const RECORDS_MAX: usize = 5_000;
 
 /// The records by kind.
 pub(crate) type AuditTrail = Map<String, History<AuditRecord>>;
 
 impl Registry {
-    /// All records: by kind, and within a kind the oldest first.
+    /// Iterates over all records by kind, oldest first within each kind.
     pub fn audit_records(&self) -> impl Iterator<Item = &AuditRecord> {
         self.audit.values().flat_map(History::iter)
     }
 
-    /// Keeps the records of an entry, unless it has changed nothing.
+    /// Stores an entry's audit records, unless the entry changed nothing.
     pub(crate) fn audit_entry(&mut self, index: LogIndex, entry: &Entry, outcome: &Outcome) {
         if matches!(outcome, Outcome::Rejected(_)) {
             return;
@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_rejected_repeated_or_for_older_members_leaves_no_record() {
+    fn rejected_duplicate_or_downgraded_entries_are_not_audited() {
         let mut registry = Registry::new(Limits::default());
         let once = Entry {
             idempotency_key: "k".to_owned(),

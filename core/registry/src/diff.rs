@@ -1,4 +1,4 @@
-//! What two registries differ in, in lines for people: which noun, which field, both values.
+//! A human-readable diff of two registries. Each line names the object, the field and both values.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -9,12 +9,12 @@ use caprock_model::Role;
 
 use crate::{Agent, Executor, Framework, Registry, Task};
 
-/// The fields of a noun as text, in a fixed order.
+/// An object's fields as text, in a fixed order.
 type Fields = Vec<(&'static str, String)>;
 
 impl Registry {
-    /// Compares with another registry; no line means equal. The first value of a line is
-    /// this registry's.
+    /// Returns the differences from another registry, or nothing if they are equal. Each line shows
+    /// this registry's value first.
     pub fn diff(&self, other: &Registry) -> Vec<String> {
         let mut lines = Vec::new();
         let cluster = |registry: &Registry| vec![text("id", &registry.cluster_id)];
@@ -73,7 +73,7 @@ impl Registry {
         lines
     }
 
-    /// Quotas and weights.
+    /// Returns the quota and weight of each role.
     fn role_map(&self) -> BTreeMap<String, Arc<Fields>> {
         let roles: BTreeSet<&Role> = self.quotas.keys().chain(self.weights.keys()).collect();
         let fields = |role: &Role| {
@@ -163,7 +163,7 @@ impl Registry {
     }
 }
 
-/// Compares the nouns of one kind by name. Shared ones are equal without a look.
+/// Compares the objects of one kind by name. Objects shared by both registries are skipped.
 fn compare<T>(
     noun: &str,
     (left, right): (&Registry, &Registry),
@@ -195,7 +195,8 @@ fn compare_fields(title: &str, left: &Fields, right: &Fields, lines: &mut Vec<St
     }
 }
 
-/// The Debug form of persistent maps shows their trees, so they are given as lists.
+/// Formats a field. Pass persistent maps as lists, because their Debug output shows the tree
+/// structure.
 fn text(name: &'static str, value: &(impl Debug + ?Sized)) -> (&'static str, String) {
     (name, format!("{value:?}"))
 }
@@ -270,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_name_the_noun_and_the_field() {
+    fn diff_lines_name_the_object_and_field() {
         let left = Cluster::with_running_task();
         let mut right = Cluster::with_running_task();
         right.update("t1", RUNNING, "u2", FINISHED);

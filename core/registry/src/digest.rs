@@ -1,4 +1,4 @@
-//! One number for the whole state: equal states have equal digests, whatever their history.
+//! A hash of the whole state. Equal states have equal digests, regardless of their history.
 
 use std::fmt;
 
@@ -9,8 +9,8 @@ use sha2::{Digest as _, Sha256};
 
 use crate::{FORMAT, Registry};
 
-/// SHA-256 over the records of a snapshot, without its header and trailer. The index of the
-/// last entry is no part of it.
+/// The SHA-256 of a snapshot's records, excluding its header and trailer. It does not cover the
+/// index of the last entry.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Digest(pub [u8; 32]);
 
@@ -27,8 +27,8 @@ impl fmt::Debug for Digest {
 }
 
 impl Registry {
-    /// The digest of the state. It reads all of it: some 100,000 tasks take a second or so,
-    /// hence take it of a clone where time matters.
+    /// Computes the digest. This reads the whole state and takes about a second per 100,000 tasks,
+    /// so use a clone where latency matters.
     pub fn digest(&self) -> Digest {
         let mut hasher = Hasher::new(self);
         for record in self.records() {
@@ -40,7 +40,7 @@ impl Registry {
     }
 }
 
-/// A digest in the making.
+/// Computes a digest incrementally.
 pub(crate) struct Hasher {
     sha: Sha256,
     buffer: Vec<u8>,
@@ -59,7 +59,7 @@ impl Hasher {
         }
     }
 
-    /// Adds a record, in the order of the snapshot; headers and trailers do not count.
+    /// Adds the next record in snapshot order. Headers and trailers are ignored.
     pub fn add(&mut self, chunk: &SnapshotChunk) {
         if matches!(
             chunk.chunk,

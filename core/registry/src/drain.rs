@@ -1,30 +1,30 @@
-//! An agent that is being emptied (Mesos: DRAIN_AGENT, `DrainInfo`).
+//! The drain state of an agent (Mesos: DRAIN_AGENT, `DrainInfo`).
 
 use caprock_model::{DurationMs, Millis};
 use caprock_proto::caprock::registry::DrainRecord;
 use caprock_proto::mesos::v1::{DrainConfig, DrainInfo, DrainState};
 
-/// A drain that goes on, or is finished until the agent is reactivated.
+/// A drain in progress or finished. It is kept until the agent is reactivated.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Drain {
     pub config: DrainConfig,
     pub started_at: Millis,
-    /// The agent has no task any more.
+    /// Whether the agent has no tasks left.
     pub finished: bool,
 }
 
 impl Drain {
-    /// Longest time from SIGTERM to SIGKILL, if it is bounded.
+    /// Returns the maximum time from SIGTERM to SIGKILL, if there is one.
     pub fn max_grace_period(&self) -> Option<DurationMs> {
         self.config.max_grace_period.as_ref().map(DurationMs::from)
     }
 
-    /// Whether the agent is marked gone at the end.
+    /// Returns whether the agent is marked gone once it is drained.
     pub fn marks_gone(&self) -> bool {
         self.config.mark_gone()
     }
 
-    /// As operators see it.
+    /// Converts the drain to its operator API form.
     pub fn to_info(&self) -> DrainInfo {
         let state = match self.finished {
             true => DrainState::Drained,

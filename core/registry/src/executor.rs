@@ -16,12 +16,12 @@ pub struct Executor {
     pub framework_id: FrameworkId,
     pub agent_id: AgentId,
     pub info: Arc<ExecutorInfo>,
-    /// In allocated form.
+    /// The resources, in allocated form.
     pub resources: Resources,
 }
 
 impl Executor {
-    /// Checks what a record of it needs.
+    /// Creates an executor record, validating its fields.
     pub(crate) fn new(
         info: ExecutorInfo,
         framework_id: FrameworkId,

@@ -1,4 +1,4 @@
-//! A framework: what it may be offered, and its tasks.
+//! The record of a framework: its roles, offer settings and tasks.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,45 +20,46 @@ const SCHEDULERS_MAX: usize = 16;
 #[derive(Clone, Debug)]
 pub struct Framework {
     pub id: FrameworkId,
-    /// With its id.
+    /// The framework's info, including its ID.
     pub info: Arc<FrameworkInfo>,
     pub roles: BTreeSet<Role>,
     pub capabilities: Capabilities,
-    /// Key of the call that created it, by which a repeated one finds it; empty without.
+    /// The idempotency key of the call that created the framework, by which retries find it. It is
+    /// empty if the call had none.
     pub first_key: Arc<str>,
     /// The scheduler instances that subscribed most recently, the current one last.
     pub scheduler_ids: Arc<[String]>,
     /// Roles that want no offers.
     pub suppressed: BTreeSet<Role>,
     pub constraints: Option<Arc<OfferConstraints>>,
-    /// False while disconnected, and for one that only an agent has told of.
+    /// False while the framework is disconnected or known only from agent reports.
     pub subscribed: bool,
-    /// When it is removed if it does not come back; none while it is subscribed, and for
-    /// one that only an agent has told of.
+    /// When the framework is removed unless it resubscribes. It is `None` while the framework is
+    /// subscribed or known only from agent reports.
     pub deadline: Option<Millis>,
     pub registered_at: Millis,
     pub reregistered_at: Option<Millis>,
     /// When it was removed.
     pub unregistered_at: Option<Millis>,
-    /// Live tasks, and those whose end is not acknowledged.
+    /// Active tasks and unacknowledged terminal tasks.
     pub tasks: Map<TaskId, Arc<Task>>,
-    /// Tasks of unreachable agents; bounded.
+    /// A bounded set of tasks on unreachable agents.
     pub unreachable_tasks: Map<TaskId, Arc<Task>>,
-    /// Tasks whose end is acknowledged or needs no acknowledgement; bounded.
+    /// A bounded history of terminal tasks that were acknowledged or needed no acknowledgement.
     pub completed_tasks: History<Arc<Task>>,
     /// Its custom and default executors.
     pub executors: Set<(AgentId, ExecutorId)>,
-    /// What its tasks that have not ended and its executors use, by the role that it was
-    /// allocated to; no entry for a role that uses nothing.
+    /// The resources used by its non-terminal tasks and its executors, by allocation role. Roles
+    /// that use nothing are omitted.
     pub used: Map<Role, Quantities>,
-    /// The part of it that counts against quota: neither reserved nor revocable.
+    /// The part of `used` that counts against quota, which excludes reserved and revocable
+    /// resources.
     pub charged: Map<Role, Quantities>,
-    /// The unreachable tasks by the time when their agents became so: the first is
-    /// forgotten first.
+    /// The unreachable tasks in eviction order, by the time their agents became unreachable.
     pub(crate) unreachable_order: Set<(Millis, TaskId)>,
 }
 
-/// What a scheduler says of its framework as a whole.
+/// The settings that a scheduler sends for its framework.
 #[derive(Debug)]
 pub(crate) struct Subscription<'a> {
     pub info: &'a Option<FrameworkInfo>,
@@ -67,7 +68,7 @@ pub(crate) struct Subscription<'a> {
 }
 
 impl Subscription<'_> {
-    /// The id that the info has to carry.
+    /// Returns the framework ID, which the info must contain.
     pub fn id(&self) -> Result<FrameworkId, Rejection> {
         let id = self.info.as_ref().and_then(|info| info.id.as_ref());
         match id {
@@ -80,7 +81,7 @@ impl Subscription<'_> {
 }
 
 impl Framework {
-    /// A framework of which nothing is known but its info.
+    /// Creates a framework from its info alone.
     pub(crate) fn new(id: FrameworkId, info: FrameworkInfo, now: Millis) -> Self {
         Self {
             id,
@@ -106,8 +107,8 @@ impl Framework {
         }
     }
 
-    /// Takes over what the scheduler says, but for `user` and `checkpoint`, which cannot
-    /// change (Mesos: Framework::update in src/master/framework.cpp).
+    /// Applies the scheduler's settings, except `user` and `checkpoint`, which cannot change
+    /// (Mesos: Framework::update in src/master/framework.cpp).
     pub(crate) fn update(&mut self, subscription: &Subscription<'_>) {
         if let Some(given) = subscription.info {
             let mut info = given.clone();

@@ -2,12 +2,12 @@
 
 use crate::Map;
 
-/// What has passed, oldest first; when full, the oldest item makes room.
+/// A bounded history, oldest first. When it is full, the oldest item is evicted.
 #[derive(Clone, Debug)]
 pub struct History<T> {
     items: Map<u64, T>,
-    /// Number of the next item. Numbers only give the order: they are no part of the state
-    /// that snapshots and digests see.
+    /// The sequence number of the next item. These numbers only define the order and are not part
+    /// of snapshots or digests.
     next: u64,
 }
 
@@ -38,12 +38,12 @@ impl<T> History<T> {
         self.items.values()
     }
 
-    /// Number of items.
+    /// Returns the number of items.
     pub fn len(&self) -> usize {
         self.items.size()
     }
 
-    /// Whether there is none.
+    /// Returns whether the history is empty.
     pub fn is_empty(&self) -> bool {
         self.items.is_empty()
     }
@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_oldest_item_makes_room() {
+    fn oldest_item_is_evicted_when_full() {
         let mut history = History::default();
         for number in 0..5 {
             history.push(number, 3);

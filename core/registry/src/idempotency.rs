@@ -12,7 +12,7 @@ use crate::{LogIndex, Map};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Remembered {
     pub key: Arc<str>,
-    /// Where the entry was applied.
+    /// The log index at which the entry was applied.
     pub index: LogIndex,
     pub at: Millis,
     /// Why it was rejected, if it was.
@@ -21,7 +21,7 @@ pub struct Remembered {
     pub rejected_tasks: Vec<(TaskId, Arc<str>)>,
 }
 
-/// The remembered outcomes: bounded in number and in age.
+/// The stored outcomes, bounded in number and age.
 #[derive(Clone, Debug)]
 pub(crate) struct Idempotency {
     by_key: Map<Arc<str>, Arc<Remembered>>,
@@ -40,7 +40,7 @@ impl Idempotency {
         self.by_key.get(key)
     }
 
-    /// In the order of the log.
+    /// Iterates over the outcomes in log order.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<Remembered>> {
         self.order.values().filter_map(|key| self.by_key.get(key))
     }
@@ -55,7 +55,7 @@ impl Idempotency {
         }
     }
 
-    /// Forgets the keys of the entries up to this one.
+    /// Removes the keys of the entries up to this index.
     pub fn forget_to(&mut self, index: LogIndex) {
         while self
             .order
@@ -66,9 +66,9 @@ impl Idempotency {
         }
     }
 
-    /// Forgets what is older than `window` by the times of the entries, as leaders of older builds
-    /// expect it. Their clocks differ, so an entry with an early time may stay behind one with a
-    /// later time for a while.
+    /// Removes keys older than `window` according to the entries' timestamps, as leaders running
+    /// older versions expect. Leaders' clocks differ, so an old entry may remain for a while behind
+    /// one with a later timestamp.
     pub fn expire(&mut self, now: Millis, window: DurationMs) {
         while self
             .iter()
@@ -86,7 +86,7 @@ impl Idempotency {
         }
     }
 
-    /// What is wrong with the two maps, if anything.
+    /// Describes any inconsistency between the two maps.
     pub fn check(&self, max: usize) -> Option<String> {
         let matching = |(index, key): (&LogIndex, &Arc<str>)| {
             self.by_key
@@ -123,7 +123,7 @@ impl Remembered {
         }
     }
 
-    /// The answer to a retry.
+    /// Returns the outcome for a retry.
     pub(crate) fn replay(&self) -> Outcome {
         Outcome::Duplicate {
             first: self.index,
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn a_repeated_key_applies_once_and_tells_the_first_outcome() {
+    fn repeated_key_applies_once_and_returns_the_first_outcome() {
         let mut registry = Registry::new(Limits::default());
         let launches = |at: LogIndex, registry: &mut Registry| {
             let tasks = vec![task("t1", "cpus:1"), task("t2", "cpus:9")];
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_forgotten_by_number_and_by_age() {
+    fn keys_are_evicted_by_count_and_age() {
         let mut registry = Registry::new(limits());
         for (at, key) in [(1, "k1"), (2, "k2"), (3, "k3")] {
             admit_with_key(&mut registry, at, key, 1_000);

@@ -1,5 +1,5 @@
-//! What must always hold: indexes and sums are computed anew and compared, so that tests
-//! and simulations see a mistake at once instead of when it does harm.
+//! The registry's invariants. Indexes and totals are recomputed and compared, so that tests and
+//! simulations detect a bug as soon as it occurs.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,7 +10,7 @@ use caprock_model::{AgentId, ExecutorId, FrameworkId, Resource, Resources};
 use crate::{Agent, Framework, Map, Registry, Task};
 
 impl Registry {
-    /// Checks the whole state. Each line of the error names a noun and what is wrong.
+    /// Checks the whole state. Each line of the error names an object and its problem.
     pub fn check_invariants(&self) -> Result<(), Vec<String>> {
         let mut faults = Faults::default();
         self.check_indexes(&mut faults);
@@ -318,7 +318,7 @@ fn check_statuses(task: &Task, faults: &mut Faults) {
     });
 }
 
-/// Equal keys and values, in whatever way the trees are balanced.
+/// Compares the keys and values of two maps, regardless of how the trees are balanced.
 fn same_map<K: Ord, V: PartialEq>(left: &Map<K, V>, right: &Map<K, V>) -> bool {
     left.size() == right.size() && left.iter().eq(right.iter())
 }
@@ -346,7 +346,7 @@ mod tests {
     use super::*;
     use crate::testing::{Cluster, FINISHED, task_with_executor, unreachable};
 
-    /// The faults of a registry after somebody has laid hands on it.
+    /// Returns the violations in a deliberately corrupted registry.
     fn faults(registry: &Registry) -> String {
         registry.check_invariants().unwrap_err().join("\n")
     }
@@ -360,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_sums_are_seen() {
+    fn wrong_totals_are_detected() {
         let mut registry = Cluster::with_running_task().registry;
         agent(&mut registry).clear_accounts();
         framework(&mut registry).used = Map::new_sync();
@@ -381,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_that_its_agent_does_not_list_is_seen() {
+    fn task_missing_from_its_agent_is_detected() {
         let mut registry = Cluster::with_running_task().registry;
         let tasks = agent(&mut registry).tasks.clone();
         agent(&mut registry).tasks = crate::Set::new_sync();
@@ -392,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_that_comes_back_to_life_is_seen() {
+    fn revived_terminal_task_is_detected() {
         let mut registry = Cluster::with_running_task().registry;
         let mut task = framework(&mut registry).tasks.get("t1").unwrap().clone();
         Arc::make_mut(&mut task).state = FINISHED;
@@ -403,7 +403,7 @@ mod tests {
     }
 
     #[test]
-    fn executors_in_the_wrong_place_are_seen() {
+    fn misplaced_executors_are_detected() {
         let mut cluster = Cluster::with_agent_and_framework();
         cluster.launch("f1", "a1", vec![task_with_executor("t1", "cpus:1", "e1")]);
         let mut registry = cluster.registry;
@@ -416,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn unreachable_tasks_out_of_order_are_seen() {
+    fn misordered_unreachable_tasks_are_detected() {
         let mut cluster = Cluster::with_running_task();
         cluster.apply(unreachable("a1"));
         framework(&mut cluster.registry).unreachable_order = crate::Set::new_sync();
@@ -424,7 +424,7 @@ mod tests {
     }
 
     #[test]
-    fn a_registration_of_nobody_is_seen() {
+    fn dangling_registration_is_detected() {
         let mut registry = Cluster::with_running_task().registry;
         registry
             .registrations

@@ -1,6 +1,5 @@
-//! What has changed, in order: those who keep something that they derived from the registry
-//! ask what they have to look at again. It is no part of the state: neither snapshots nor
-//! digests have it.
+//! An ordered journal of changes, which lets users of the registry update derived data
+//! incrementally. It is not part of the replicated state, so snapshots and digests exclude it.
 
 use std::collections::BTreeSet;
 
@@ -8,10 +7,10 @@ use caprock_model::{AgentId, FrameworkId};
 
 use crate::Registry;
 
-/// How many changes of a kind are kept at least.
+/// The minimum number of changes that are kept per kind.
 const KEPT: usize = 8_192;
 
-/// A place in the journal: everything before it has been read.
+/// A position in the journal, before which everything has been read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct JournalMark {
     agents: u64,
@@ -19,14 +18,14 @@ pub struct JournalMark {
     rules: u64,
 }
 
-/// What has changed since a [`JournalMark`].
+/// The changes since a [`JournalMark`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Changes {
-    /// Agents that came, went or changed.
+    /// Agents that were added, removed or changed.
     pub agents: BTreeSet<AgentId>,
-    /// Frameworks that came, went or changed.
+    /// Frameworks that were added, removed or changed.
     pub frameworks: BTreeSet<FrameworkId>,
-    /// Some quota or weight has changed.
+    /// Whether any quota or weight changed.
     pub rules: bool,
 }
 
@@ -61,7 +60,7 @@ impl Journal {
 }
 
 impl Registry {
-    /// Where the journal ends now.
+    /// Returns the current end of the journal.
     pub fn journal_mark(&self) -> JournalMark {
         JournalMark {
             agents: self.journal.agents.next,
@@ -70,8 +69,8 @@ impl Registry {
         }
     }
 
-    /// What has changed since then; None if that is so long ago that it is not known any
-    /// more, or if the registry has been restored from a snapshot since.
+    /// Returns the changes since `mark`, or `None` if they have been evicted or the registry has
+    /// since been restored from a snapshot.
     pub fn changes_since(&self, mark: JournalMark) -> Option<Changes> {
         Some(Changes {
             agents: self.journal.agents.since(mark.agents)?,
@@ -81,20 +80,20 @@ impl Registry {
     }
 }
 
-/// Newest first, on two pages: when the present one is full, the one before is forgotten.
+/// Changes on two pages, newest first. When the current page is full, the previous one is dropped.
 #[derive(Clone, Debug)]
 struct Pages<T> {
     present: Page<T>,
     before: Page<T>,
-    /// How many items are on the present page.
+    /// The number of items on the current page.
     length: usize,
-    /// Number of the next change; the first one has 1.
+    /// The sequence number of the next change, starting at 1.
     next: u64,
 }
 
 #[derive(Clone, Debug)]
 struct Page<T> {
-    /// Number of the first change that was written on it.
+    /// The sequence number of the first change on this page.
     start: u64,
     items: rpds::ListSync<(u64, T)>,
 }
@@ -117,8 +116,8 @@ impl<T: Clone + Ord> Pages<T> {
     }
 
     fn push(&mut self, item: &T) {
-        // One entry often changes the same noun in several places. The number grows all the
-        // same: somebody may have read the journal in between.
+        // One entry often changes the same object several times. The sequence number still
+        // increases, because a reader may have taken a mark in between.
         let items = &mut self.present.items;
         if items.first().is_some_and(|(_, last)| last == item) {
             items.drop_first_mut();
@@ -149,7 +148,7 @@ mod tests {
     use crate::testing::Cluster;
 
     #[test]
-    fn everything_since_a_mark_and_nothing_before_it() {
+    fn journal_returns_only_the_changes_since_a_mark() {
         let mut pages = Pages::new();
         for item in ["a", "b", "b", "b"] {
             pages.push(&item);
@@ -165,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_forgotten_is_said_to_be() {
+    fn evicted_changes_are_reported_as_unavailable() {
         let mut pages = Pages::new();
         let first = pages.next;
         for item in 0..KEPT {
@@ -184,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_registry_tells_what_changed() {
+    fn registry_reports_its_changes() {
         let mut cluster = Cluster::with_running_task();
         let mark = cluster.registry.journal_mark();
         let before = cluster.registry.clone();

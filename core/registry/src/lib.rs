@@ -1,10 +1,9 @@
 //! The replicated state of a Caprock cluster: agents, frameworks, tasks and executors, and
 //! the one function that changes them.
 //!
-//! Each member of the quorum applies the same entries of the log in the same order and so
-//! holds the same [`Registry`]. It is pure: no clock, no randomness, no I/O; the time of an
-//! entry was read by its proposer. It is not the leader's memory: offers, filters, streams
-//! and timers are in `caprock-leader`.
+//! Every member applies the same log entries in the same order, and so holds the same [`Registry`].
+//! The crate has no clock, randomness or I/O; an entry's timestamp comes from its proposer. The
+//! leader's in-memory state, such as offers, filters, streams and timers, is in `caprock-leader`.
 //!
 //! ```text
 //!   log ──► Entry ──► Registry::apply ──► Outcome ──► leader: events, orders, answers
@@ -16,16 +15,16 @@
 //!     moment          member, and back        each of them sound?
 //! ```
 //!
-//! The maps are persistent: a clone shares everything with its original, and a change
-//! copies only the path to what it changes. Hence readers and snapshots take a clone and
-//! never hold up `apply`.
+//! The maps are persistent data structures: a clone shares everything with the original, and a
+//! change copies only the path to the changed node. Readers and snapshots therefore use a clone and
+//! never block `apply`.
 //!
 //! Where to start reading:
-//! 1. the nouns: [`Agent`], [`Framework`], [`Task`], [`Executor`];
-//! 2. `registry.rs`: the state and the questions that it answers;
-//! 3. `apply.rs` and the files below it: one per family of commands;
-//! 4. `outcome.rs`: what a command may answer;
-//! 5. `accounts.rs`: who uses what, kept up to date with each change;
+//! 1. the records: [`Agent`], [`Framework`], [`Task`], [`Executor`];
+//! 2. `registry.rs`: the state and its queries;
+//! 3. `apply.rs` and its submodules: one per group of commands;
+//! 4. `outcome.rs`: the results of commands;
+//! 5. `accounts.rs`: incremental resource accounting;
 //! 6. `snapshot.rs`, `digest.rs`, `invariants.rs`, `diff.rs`: the state as a whole.
 
 mod accounts;
@@ -84,7 +83,7 @@ pub use upgrade::{Unsupported, to_revision};
 /// Position of an entry in the log.
 pub type LogIndex = u64;
 
-/// Version of the entries and records that this build writes; it reads no newer one.
+/// The format version of the entries and records that this build writes. It cannot read newer ones.
 pub const FORMAT: u32 = 1;
 
 /// Counts what entries of this format can say more than in the first version; see [`to_revision`].

@@ -1,9 +1,9 @@
-//! How much of the past the registry keeps.
+//! Limits on how much history the registry keeps.
 
 use caprock_model::DurationMs;
 
-/// Bounds of the histories. They decide what `apply` forgets, so all members must have the
-/// same: they are constants of the code and no flags.
+/// The bounds of the histories. They determine what `apply` evicts and must be equal on all
+/// members, so they are constants instead of flags.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// Mesos: `--max_completed_frameworks`.
@@ -14,9 +14,9 @@ pub struct Limits {
     pub unreachable_tasks_per_framework: usize,
     /// Mesos: `--registry_max_agent_count`.
     pub removed_agents: usize,
-    /// How many idempotency keys are remembered ...
+    /// The maximum number of idempotency keys to keep.
     pub idempotency_keys: usize,
-    /// ... and for how long.
+    /// How long idempotency keys are kept.
     pub idempotency_window: DurationMs,
 }
 

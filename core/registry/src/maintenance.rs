@@ -1,5 +1,5 @@
-//! The maintenance schedule: which machines will be taken down when, and which are down
-//! (Mesos: src/master/maintenance.cpp). A machine that is in no window is up.
+//! The maintenance schedule, and the set of machines that are down (Mesos:
+//! src/master/maintenance.cpp). A machine that is not in any window is up.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -12,7 +12,7 @@ use caprock_proto::mesos::v1::{MachineId, Unavailability};
 
 use crate::{Agent, Registry, Set};
 
-/// A machine by name, address, or both. Names do not differ by upper and lower case.
+/// A machine identified by hostname, IP address or both. Hostnames are case-insensitive.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Machine {
     hostname: Arc<str>,
@@ -29,13 +29,13 @@ impl From<&MachineId> for Machine {
 }
 
 impl Machine {
-    /// Whether the agent runs on it: all that is said of the machine is true of the agent.
-    /// (Mesos wants both name and address said, and agrees on nothing less.)
+    /// Returns whether the agent runs on this machine, meaning that every field given for the
+    /// machine matches. Mesos requires both the hostname and the IP address.
     pub fn holds(&self, agent: &Agent) -> bool {
         self.is_at(&agent.info.hostname, &agent.address)
     }
 
-    /// The same of an agent that is not in the log (yet).
+    /// Matches an agent by hostname and address, for agents that are not in the log yet.
     pub fn is_at(&self, hostname: &str, address: &str) -> bool {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         let ip = host.trim_matches(['[', ']']);
@@ -52,10 +52,10 @@ impl Machine {
     }
 }
 
-/// The schedule and what came of it.
+/// The schedule and the state of its machines.
 #[derive(Clone, Debug)]
 pub struct Maintenance {
-    /// As the operator gave it.
+    /// The schedule as the operator submitted it.
     pub schedule: Arc<Schedule>,
     /// Machines of the schedule that are down; the others are draining.
     pub down: Set<Machine>,
@@ -71,7 +71,7 @@ impl Default for Maintenance {
 }
 
 impl Maintenance {
-    /// Whether nothing is planned.
+    /// Returns whether no maintenance is scheduled.
     pub fn is_empty(&self) -> bool {
         self.schedule.windows.is_empty()
     }
@@ -89,21 +89,21 @@ impl Maintenance {
         self.down.contains(&Machine::from(machine))
     }
 
-    /// When the agent's machine will be down, if that is planned.
+    /// Returns the maintenance window of the agent's machine, if it has one.
     pub fn window_of(&self, agent: &Agent) -> Option<&Unavailability> {
         let mut machines = self.machines();
         let found = machines.find(|(id, _)| Machine::from(*id).holds(agent));
         found.map(|(_, unavailability)| unavailability)
     }
 
-    /// Whether an agent of this name and address (host:port) would be on a machine that is
+    /// Returns whether an agent with this hostname and `host:port` address is on a machine that is
     /// down.
     pub fn forbids(&self, hostname: &str, address: &str) -> bool {
         let mut down = self.down.iter();
         down.any(|machine| machine.is_at(hostname, address))
     }
 
-    /// Whether this may become the schedule; the text is Mesos'.
+    /// Validates a new schedule. Errors use Mesos' text.
     pub fn check_schedule(&self, schedule: &Schedule) -> Result<(), String> {
         let mut seen = BTreeSet::new();
         for window in &schedule.windows {
@@ -125,12 +125,12 @@ impl Maintenance {
         })
     }
 
-    /// Whether these machines may go down.
+    /// Checks that maintenance can start on these machines.
     pub fn check_start(&self, machines: &[MachineId]) -> Result<(), String> {
         self.check_scheduled(machines, false, "DRAINING", "down")
     }
 
-    /// Whether these machines may come up.
+    /// Checks that maintenance can stop on these machines.
     pub fn check_stop(&self, machines: &[MachineId]) -> Result<(), String> {
         self.check_scheduled(machines, true, "DOWN", "up")
     }
@@ -163,7 +163,7 @@ impl Maintenance {
         Ok(())
     }
 
-    /// Takes machines out of the schedule, and windows that are empty then.
+    /// Removes machines from the schedule, along with any windows that become empty.
     pub(crate) fn remove(&mut self, machines: &[MachineId]) {
         let gone: BTreeSet<Machine> = machines.iter().map(Machine::from).collect();
         let schedule = Arc::make_mut(&mut self.schedule);
@@ -194,7 +194,7 @@ impl Maintenance {
         }
     }
 
-    /// What contradicts itself, if anything.
+    /// Describes any inconsistency.
     pub(crate) fn check(&self) -> Option<String> {
         self.check_schedule(&self.schedule)
             .err()
@@ -203,7 +203,7 @@ impl Maintenance {
 }
 
 impl Registry {
-    /// What is planned, and which machines are down.
+    /// Returns the maintenance schedule and the machines that are down.
     pub fn maintenance(&self) -> &Maintenance {
         &self.maintenance
     }
@@ -238,7 +238,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_machine_is_where_all_that_is_said_of_it_is_true() {
+    fn machine_matches_when_all_its_given_fields_match() {
         let machine = |hostname: &str, ip: &str| {
             Machine::from(&MachineId {
                 hostname: Some(hostname.to_owned()),

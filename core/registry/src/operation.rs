@@ -1,5 +1,5 @@
-//! An operation on an agent's resources: in the log, and perhaps not done by the agent yet,
-//! or done and not acknowledged.
+//! The record of a committed operation on an agent's resources, which is kept until the agent has
+//! performed it and its status is acknowledged.
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,8 +12,8 @@ use caprock_proto::mesos::v1::{OperationState, OperationStatus, offer};
 use crate::LogIndex;
 use crate::outcome::Rejection;
 
-/// Names an operation in the whole cluster. It is made of the place in the log, so that an
-/// agent's operations are in the order in which they have to be carried out.
+/// A cluster-wide operation ID. It begins with the log index, so an agent's operations sort in the
+/// order in which they must be performed.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct OperationUuid([u8; 16]);
 
@@ -23,17 +23,17 @@ impl OperationUuid {
         let mut bytes = [0; 16];
         bytes[..8].copy_from_slice(&at.to_be_bytes());
         bytes[8..10].copy_from_slice(&step.to_be_bytes());
-        // Tells apart what would be the same place of a log that was begun anew.
+        // The timestamp distinguishes equal indexes in a log that was started over.
         bytes[10..].copy_from_slice(&now.0.to_be_bytes()[2..]);
         Self(bytes)
     }
 
-    /// The uuid in these bytes, if they are one.
+    /// Parses a UUID, or returns `None` if the length is wrong.
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         bytes.try_into().ok().map(Self)
     }
 
-    /// The bytes as messages carry them.
+    /// Returns the UUID in its wire form.
     pub fn to_bytes(self) -> Bytes {
         Bytes::copy_from_slice(&self.0)
     }
@@ -56,25 +56,25 @@ impl fmt::Debug for OperationUuid {
 pub struct Operation {
     pub uuid: OperationUuid,
     pub agent_id: AgentId,
-    /// None if an operator asked for it.
+    /// The requesting framework, or `None` for an operator's operation.
     pub framework_id: Option<FrameworkId>,
     pub info: Arc<offer::Operation>,
-    /// What the agent said of it; none while it is pending.
+    /// The status reported by the agent, or `None` while the operation is pending.
     pub status: Option<OperationStatus>,
 }
 
 impl Operation {
-    /// Whether the agent has not done it yet, as far as the log knows.
+    /// Returns whether the log has no result from the agent yet.
     pub fn is_pending(&self) -> bool {
         self.status.is_none()
     }
 
-    /// The id by which the framework knows it: then it wants to be told.
+    /// Returns the framework's ID for the operation. Setting one requests status updates.
     pub fn id(&self) -> Option<&str> {
         self.info.id.as_ref().map(|id| id.value.as_str())
     }
 
-    /// The newest state.
+    /// Returns the latest state.
     pub fn state(&self) -> OperationState {
         self.status
             .as_ref()
@@ -119,7 +119,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn uuids_are_in_the_order_of_the_log() {
+    fn uuids_sort_in_log_order() {
         let uuid = |at, step, now| OperationUuid::new(at, step, Millis(now));
         assert!(uuid(1, 9, 500) < uuid(2, 0, 400));
         assert!(uuid(2, 0, 400) < uuid(2, 1, 400));

@@ -1,4 +1,4 @@
-//! What applying an entry may answer. The leader makes events and replies of it.
+//! The results of applying an entry, from which the leader builds events and replies.
 
 use std::sync::Arc;
 
@@ -10,38 +10,38 @@ use crate::{LogIndex, Operation, Task};
 /// The outcome of one entry; the same on every member.
 #[derive(Clone, Debug)]
 pub enum Outcome {
-    /// Done.
+    /// The entry was applied.
     Applied,
     /// The launch was carried out; a rejected group is [`Self::Rejected`].
     Launched {
         /// Tasks that were not launched.
         rejected: Vec<(TaskId, Rejection)>,
-        /// Executors that the agent did not have: it has to start them for these tasks.
+        /// The executors that the agent must start for these tasks.
         new_executors: Vec<ExecutorId>,
     },
     /// The operation has changed its agent's resources, and is pending.
     Converted(Arc<Operation>),
-    /// What became of each step of an ACCEPT.
+    /// The outcome of each step of an ACCEPT.
     Steps(Vec<Outcome>),
-    /// The updates were recorded but for these.
+    /// The updates were recorded, except for the ignored ones.
     Recorded {
         ignored: Vec<(FrameworkId, TaskId, Rejection)>,
     },
     /// The agent is attached.
     Attached {
-        /// Tasks that were unreachable and are no more, in their present state.
+        /// Tasks that are no longer unreachable, in their current state.
         returned: Vec<Arc<Task>>,
-        /// Reported tasks that were not taken up.
+        /// Reported tasks that were not adopted.
         skipped: Vec<(FrameworkId, TaskId, Rejection)>,
     },
-    /// An agent became unreachable, or an agent or framework was removed, with these tasks:
-    /// as they are recorded now, in the order of their ids.
+    /// An agent became unreachable, or an agent or framework was removed. The affected tasks are
+    /// listed in their new state, ordered by ID.
     Ended { tasks: Vec<Arc<Task>> },
     /// Nothing was changed.
     Rejected(Rejection),
     /// An entry with this idempotency key was applied before; nothing was changed now.
     Duplicate {
-        /// Where it was applied.
+        /// The log index at which it was first applied.
         first: LogIndex,
         /// Why it was rejected, if it was.
         rejection: Option<Arc<str>>,
@@ -51,7 +51,7 @@ pub enum Outcome {
 }
 
 impl Outcome {
-    /// Why the entry as a whole changed nothing, if so.
+    /// Returns the reason if the whole entry was rejected.
     pub fn rejection(&self) -> Option<String> {
         match self {
             Self::Rejected(rejection) => Some(rejection.to_string()),
@@ -73,7 +73,7 @@ impl From<Result<Outcome, Rejection>> for Outcome {
     }
 }
 
-/// Why a command, or a part of it, was not carried out.
+/// The reason why a command, or part of it, was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Rejection {
     #[error("The log belongs to cluster {0}")]
@@ -87,7 +87,7 @@ pub enum Rejection {
     AgentRemoved(AgentId),
     #[error("Agent {0} has been marked gone")]
     AgentGone(AgentId),
-    /// Its id, or its registration id: then this is the id that it was given.
+    /// The agent ID or registration ID is already in use by the agent with this ID.
     #[error("Agent {0} has been admitted already")]
     AgentExists(AgentId),
 
@@ -97,7 +97,7 @@ pub enum Rejection {
     StillDraining(AgentId),
     #[error("Agent {0} is not deactivated")]
     NotDeactivated(AgentId),
-    /// Of the maintenance schedule, in Mesos' words.
+    /// The maintenance request is invalid. The text matches Mesos.
     #[error("{0}")]
     Maintenance(String),
 
@@ -124,7 +124,7 @@ pub enum Rejection {
     TaskEnded(TaskId, TaskState),
     #[error("The acknowledged update is not the last one of task {0}, or does not end it")]
     NotTheLastUpdate(TaskId),
-    /// Texts of resources; `required` includes that of a new executor.
+    /// The resources are formatted as text. `required` includes those of a new executor.
     #[error(
         "Total resources {required} required by task and its executor is more than \
              available {available}"
@@ -136,7 +136,7 @@ pub enum Rejection {
     )]
     NotEnoughForGroup { required: String, available: String },
 
-    /// Texts of resources.
+    /// The resources are formatted as text.
     #[error("{available} does not contain {required}")]
     NotConvertible { required: String, available: String },
     #[error("{0}")]
@@ -190,11 +190,11 @@ pub enum Rejection {
     #[error("No certificate fits")]
     UnknownCertificate,
 
-    /// The text of an entry with the same idempotency key that was applied before.
+    /// The rejection of an earlier entry with the same idempotency key.
     #[error("{0}")]
     Before(String),
 
-    /// A field that the proposer must have set and checked is not so.
+    /// A field that the proposer should have set and validated is missing or invalid.
     #[error("{0}")]
     Malformed(String),
 }
@@ -204,7 +204,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn texts_are_those_of_mesos_where_it_has_one() {
+    fn rejection_texts_match_mesos_where_possible() {
         let duplicate = Rejection::DuplicateTask(TaskId::from("t"));
         assert_eq!(duplicate.to_string(), "Task has duplicate ID: t");
         let removed = Rejection::FrameworkRemoved(FrameworkId::from("f"));

@@ -1,4 +1,4 @@
-//! Random sequences of commands over a small world, in which most ids collide.
+//! Property tests that apply random command sequences to a small cluster in which most IDs collide.
 
 use caprock_model::{DurationMs, Millis};
 use caprock_proto::caprock::registry::accept_step::Step;
@@ -28,7 +28,7 @@ use crate::testing::{
 };
 use crate::{Limits, Outcome, Registry, entry};
 
-/// So small that everything is forgotten now and then.
+/// Limits that are small enough for every history to overflow occasionally.
 const LIMITS: Limits = Limits {
     completed_frameworks: 2,
     completed_tasks_per_framework: 3,
@@ -276,7 +276,7 @@ fn identity_command() -> impl Strategy<Value = Command> {
     ]
 }
 
-/// Clocks of proposers differ, so time may go back a little.
+/// Generates entries. Proposers' clocks differ, so timestamps may go backwards slightly.
 fn entries() -> impl Strategy<Value = Vec<Entry>> {
     let command = prop_oneof![
         3 => agent_command(),
@@ -335,7 +335,7 @@ proptest! {
         let mut first = Registry::new(LIMITS);
         let mut second = Registry::new(LIMITS);
         let outcomes = apply_all(&mut first, 1, &entries);
-        // The second one is read all the time, so that it always has to copy.
+        // The second member always has readers, which forces copy-on-write.
         let mut views = Vec::new();
         for (at, (entry, outcome)) in (1..).zip(entries.iter().zip(&outcomes)) {
             views.push(second.clone());

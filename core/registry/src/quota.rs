@@ -1,6 +1,5 @@
-//! Quotas and weights: what roles are to have at least and at most, and how they share the
-//! rest. Operators set them; the leader's allocator keeps to them
-//! (Mesos: src/master/quota.cpp, src/master/weights.cpp).
+//! Role quotas and weights. Operators set them, and the leader's allocator enforces them (Mesos:
+//! src/master/quota.cpp, src/master/weights.cpp).
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -16,32 +15,32 @@ use caprock_proto::mesos::v1::{WeightInfo, value};
 use crate::Registry;
 use crate::outcome::Rejection;
 
-/// Weight of a role for which none was set.
+/// The weight of a role for which none is set.
 pub const DEFAULT_WEIGHT: f64 = 1.0;
 
-/// What a role and the roles below it are to have.
+/// The guarantees and limits of a role together with its subroles.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Quota {
-    /// At least this, if they want it; what is missing is not guaranteed.
+    /// The amounts guaranteed on demand. Omitted resources have no guarantee.
     pub guarantees: Quantities,
-    /// At most this; what is missing has no limit, and zero is nothing.
+    /// The maximum amounts. Omitted resources are unlimited, and zero allows none.
     pub limits: BTreeMap<Name, Scalar>,
 }
 
 impl Quota {
-    /// Whether a role that has this much is within the limits.
+    /// Returns whether these amounts are within the limits.
     pub fn allows(&self, amounts: &Quantities) -> bool {
         self.limits
             .iter()
             .all(|(name, limit)| amounts.of(name) <= *limit)
     }
 
-    /// Whether it asks for nothing.
+    /// Returns whether the quota has no guarantees or limits.
     pub fn is_default(&self) -> bool {
         *self == Self::default()
     }
 
-    /// The same as a message, with the role that it is for.
+    /// Converts the quota to a protobuf message for the given role.
     pub fn to_config(&self, role: &Role) -> QuotaConfig {
         let message = |(name, amount): (&Name, Scalar)| {
             let value = amount.to_f64();
@@ -70,7 +69,7 @@ impl From<&QuotaConfig> for Quota {
     }
 }
 
-/// Amounts in the alphabetical order of their names, as Mesos writes them.
+/// Formats amounts in alphabetical order by name, as Mesos does.
 pub fn amounts_text<'a>(amounts: impl Iterator<Item = (&'a Name, Scalar)>) -> String {
     let mut amounts: Vec<_> = amounts
         .map(|(name, amount)| (name.as_str(), amount))
@@ -114,7 +113,7 @@ impl Registry {
         self.weights.iter().map(|(role, weight)| (role, *weight))
     }
 
-    /// What is reserved to each role on the agents that are not unreachable.
+    /// Returns the resources reserved for each role on reachable agents.
     pub fn reservations(&self) -> BTreeMap<Role, Quantities> {
         let mut reserved: BTreeMap<Role, Quantities> = BTreeMap::new();
         for agent in self.agents().filter(|agent| agent.is_reachable()) {
@@ -125,9 +124,9 @@ impl Registry {
         reserved
     }
 
-    /// What counts against the quota of a role: whatever is reserved to it and to the roles
-    /// below it, in use or not, and what they use that is neither reserved nor revocable
-    /// (Mesos: RoleResourceBreakdown in src/master/readonly_handler.cpp).
+    /// Returns a role's quota consumption: all reservations of the role and its subroles, used or
+    /// not, plus their usage of unreserved, non-revocable resources (Mesos: RoleResourceBreakdown
+    /// in src/master/readonly_handler.cpp).
     pub fn consumed_quota(&self, role: &Role) -> Quantities {
         let mut consumed = Quantities::new();
         for (owner, reserved) in &self.reservations() {
@@ -145,7 +144,7 @@ impl Registry {
         consumed
     }
 
-    /// What guarantees can be met with: the scalars of all agents that are not unreachable.
+    /// Returns the capacity available for guarantees: the scalar resources of all reachable agents.
     pub fn quota_capacity(&self) -> Quantities {
         let mut capacity = Quantities::new();
         for agent in self.agents().filter(|agent| agent.is_reachable()) {
@@ -154,7 +153,7 @@ impl Registry {
         capacity
     }
 
-    /// Whether an update of quotas may be made now.
+    /// Validates a quota update against the current state.
     pub fn check_quotas(&self, update: &UpdateQuotas) -> Result<(), Rejection> {
         let mut quotas: BTreeMap<Role, Quota> = BTreeMap::new();
         for config in &update.configs {
@@ -204,7 +203,7 @@ impl Registry {
         }
     }
 
-    /// Sets or, if it asks for nothing, removes a quota.
+    /// Sets a quota, or removes it if it has no guarantees or limits.
     pub(crate) fn put_quota(&mut self, config: &QuotaConfig) {
         let (role, quota) = (Role::from(&config.role), Quota::from(config));
         self.journal.note_rules();
@@ -228,7 +227,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_quota_survives_its_message() {
+    fn quota_round_trips_through_protobuf() {
         let quota = Quota {
             guarantees: Quantities::parse("cpus:0.3;mem:5").unwrap(),
             limits: [("cpus".into(), Scalar(300)), ("gpus".into(), Scalar::ZERO)].into(),
@@ -239,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_limit_is_none_and_zero_is_nothing() {
+    fn missing_limit_is_unlimited_and_zero_allows_nothing() {
         let quota = Quota {
             limits: [("cpus".into(), Scalar::ZERO)].into(),
             ..Quota::default()

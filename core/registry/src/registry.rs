@@ -1,4 +1,4 @@
-//! The state, and the questions that it answers. Only `apply` changes it.
+//! The replicated state and its queries. Only `apply` modifies it.
 
 use std::sync::Arc;
 
@@ -19,21 +19,21 @@ use crate::removed::{RemovedAgent, RemovedAgents};
 use crate::upgrade::{self, Unsupported};
 use crate::{Agent, FORMAT, Framework, History, Limits, LogIndex, Map, Task, apply};
 
-/// The replicated state of a cluster. A clone costs O(1) and does not change any more.
+/// The replicated state of a cluster. A clone costs O(1) and is unaffected by later changes.
 #[derive(Clone, Debug)]
 pub struct Registry {
     pub(crate) limits: Limits,
     pub(crate) applied: LogIndex,
     pub(crate) cluster_id: Option<Arc<str>>,
     pub(crate) agents: Map<AgentId, Arc<Agent>>,
-    /// Registration ids of the agents, without empty ones.
+    /// An index of agents by non-empty registration ID.
     pub(crate) registrations: Map<Arc<str>, AgentId>,
     pub(crate) removed_agents: RemovedAgents,
     pub(crate) maintenance: Maintenance,
     pub(crate) frameworks: Map<FrameworkId, Arc<Framework>>,
     pub(crate) completed_frameworks: History<Arc<Framework>>,
     pub(crate) idempotency: Idempotency,
-    /// Of roles for which one was set, without empty ones.
+    /// The non-empty quotas, by role.
     pub(crate) quotas: Map<Role, Arc<Quota>>,
     pub(crate) weights: Map<Role, f64>,
     pub(crate) jobs: JobRecords,
@@ -42,7 +42,7 @@ pub struct Registry {
     pub(crate) journal: Journal,
 }
 
-/// An entry with the present format; `principal` and `idempotency_key` are left empty.
+/// Creates an entry in the current format, with empty `principal` and `idempotency_key`.
 pub fn entry(time: Millis, command: Command) -> Entry {
     Entry {
         format: FORMAT,
@@ -53,7 +53,7 @@ pub fn entry(time: Millis, command: Command) -> Entry {
 }
 
 impl Registry {
-    /// The state before the first entry.
+    /// Creates the state before the first entry.
     pub fn new(limits: Limits) -> Self {
         Self {
             limits,
@@ -75,9 +75,9 @@ impl Registry {
         }
     }
 
-    /// Applies the entry at this position of the log: each exactly once and in order. An
-    /// error says that this build cannot go on; a command that does not fit the state is
-    /// an [`Outcome::Rejected`] instead.
+    /// Applies the entry at this log index. Each entry must be applied exactly once and in order.
+    /// An error means that this build cannot continue; a command that is invalid in the current
+    /// state yields [`Outcome::Rejected`] instead.
     pub fn apply(&mut self, at: LogIndex, entry: &Entry) -> Result<Outcome, Unsupported> {
         upgrade::check_entry(entry)?;
         let command = entry.command.as_ref().ok_or(Unsupported::UnknownCommand)?;
@@ -138,12 +138,12 @@ impl Registry {
         self.agents.values()
     }
 
-    /// The agent that registered with this id, which it chose at random.
+    /// Returns the agent that registered with this randomly chosen registration ID.
     pub fn agent_by_registration(&self, registration_id: &str) -> Option<&Arc<Agent>> {
         self.agents.get(self.registrations.get(registration_id)?)
     }
 
-    /// What is left of an agent that was removed; bounded.
+    /// Returns a removed agent's record, if it is still in the bounded history.
     pub fn removed_agent(&self, id: &AgentId) -> Option<&RemovedAgent> {
         self.removed_agents.get(id)
     }
@@ -165,31 +165,31 @@ impl Registry {
         self.frameworks.values()
     }
 
-    /// A framework that was removed; bounded.
+    /// Returns a removed framework, if it is still in the bounded history.
     pub fn completed_framework(&self, id: &FrameworkId) -> Option<&Arc<Framework>> {
         self.completed_frameworks
             .iter()
             .find(|framework| framework.id == *id)
     }
 
-    /// The removed frameworks, in the order of their removal; bounded.
+    /// Iterates over the bounded history of removed frameworks, in order of removal.
     pub fn completed_frameworks(
         &self,
     ) -> impl DoubleEndedIterator<Item = &Arc<Framework>> + ExactSizeIterator {
         self.completed_frameworks.iter()
     }
 
-    /// A live or terminal unacknowledged task.
+    /// Returns an active or unacknowledged terminal task.
     pub fn task(&self, framework_id: &FrameworkId, task_id: &TaskId) -> Option<&Arc<Task>> {
         self.framework(framework_id)?.task(task_id)
     }
 
-    /// The outcome of an earlier entry with this key; bounded in number and age.
+    /// Returns the outcome of an earlier entry with this key, unless it has been evicted.
     pub fn remembered(&self, idempotency_key: &str) -> Option<&Arc<Remembered>> {
         self.idempotency.get(idempotency_key)
     }
 
-    /// The framework, or why there is none.
+    /// Returns the framework, or the reason why it is unavailable.
     pub(crate) fn live_framework(&self, id: &FrameworkId) -> Result<&Arc<Framework>, Rejection> {
         self.framework(id)
             .ok_or_else(|| match self.completed_framework(id) {
@@ -198,7 +198,7 @@ impl Registry {
             })
     }
 
-    /// The agent, reachable or not, or why there is none.
+    /// Returns the agent, reachable or not, or the reason why it is unavailable.
     pub(crate) fn known_agent(&self, id: &AgentId) -> Result<&Arc<Agent>, Rejection> {
         self.agent(id).ok_or_else(|| match self.removed_agent(id) {
             Some(_) => Rejection::AgentRemoved(id.clone()),
@@ -206,7 +206,7 @@ impl Registry {
         })
     }
 
-    /// The agent if it is reachable, or why not.
+    /// Returns the agent if it is reachable, or the reason why it is not.
     pub(crate) fn reachable_agent(&self, id: &AgentId) -> Result<&Arc<Agent>, Rejection> {
         let agent = self.known_agent(id)?;
         match agent.is_reachable() {
@@ -215,14 +215,14 @@ impl Registry {
         }
     }
 
-    /// An agent to change: copied if a clone of the registry still sees it.
+    /// Returns a mutable agent, copying it first if a clone of the registry shares it.
     pub(crate) fn agent_mut(&mut self, id: &AgentId) -> Option<&mut Agent> {
         let agent = self.agents.get_mut(id)?;
         self.journal.note_agent(&agent.id);
         Some(Arc::make_mut(agent))
     }
 
-    /// Takes an agent in, or another one in its place.
+    /// Inserts or replaces an agent.
     pub(crate) fn put_agent(&mut self, agent: Agent) {
         self.journal.note_agent(&agent.id);
         self.agents.insert_mut(agent.id.clone(), Arc::new(agent));
@@ -233,14 +233,14 @@ impl Registry {
         self.agents.remove_mut(id);
     }
 
-    /// A framework to change: copied if a clone of the registry still sees it.
+    /// Returns a mutable framework, copying it first if a clone of the registry shares it.
     pub(crate) fn framework_mut(&mut self, id: &FrameworkId) -> Option<&mut Framework> {
         let framework = self.frameworks.get_mut(id)?;
         self.journal.note_framework(&framework.id);
         Some(Arc::make_mut(framework))
     }
 
-    /// Takes a framework in, or another one in its place.
+    /// Inserts or replaces a framework.
     pub(crate) fn put_framework(&mut self, framework: Framework) {
         let id = framework.id.clone();
         self.journal.note_framework(&id);
@@ -259,7 +259,7 @@ mod tests {
     use crate::testing::{Cluster, admit, framework, subscribe};
 
     #[test]
-    fn what_is_newer_or_unknown_is_refused_and_changes_nothing() {
+    fn newer_or_unknown_entries_are_rejected_and_change_nothing() {
         let mut registry = Registry::new(Limits::default());
         let mut newer = entry(Millis(1), admit("a1"));
         newer.format = FORMAT + 1;

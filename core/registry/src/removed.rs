@@ -1,4 +1,5 @@
-//! The agents that were removed: a gone one may never come back, the others are unknown.
+//! The history of removed agents. An agent that was marked gone may never return; the others are
+//! treated as unknown.
 
 use caprock_model::{AgentId, Millis};
 use caprock_proto::caprock::registry::RemovedAgentRecord;
@@ -6,7 +7,7 @@ use caprock_proto::caprock::registry::remove_agent::Removal;
 
 use crate::Map;
 
-/// What is left of an agent that was removed.
+/// The record of a removed agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RemovedAgent {
     pub removal: Removal,
@@ -16,7 +17,7 @@ pub struct RemovedAgent {
 /// The removed agents, of which only the newest are remembered.
 #[derive(Clone, Debug)]
 pub(crate) struct RemovedAgents {
-    /// With the number of the removal.
+    /// The records by ID, each with its removal's sequence number.
     by_id: Map<AgentId, (u64, RemovedAgent)>,
     order: Map<u64, AgentId>,
     next: u64,
@@ -42,7 +43,7 @@ impl RemovedAgents {
             .filter_map(|id| Some((id, self.get(id)?)))
     }
 
-    /// Remembers an agent as the newest, and forgets the oldest ones beyond `max`.
+    /// Adds an agent as the newest, and evicts the oldest ones beyond `max`.
     pub fn insert(&mut self, id: AgentId, removed: RemovedAgent, max: usize) {
         self.remove(&id);
         self.by_id.insert_mut(id.clone(), (self.next, removed));
@@ -64,7 +65,7 @@ impl RemovedAgents {
         }
     }
 
-    /// What is wrong with the two maps, if anything.
+    /// Describes any inconsistency between the two maps.
     pub fn check(&self, max: usize) -> Option<String> {
         let matching = |(number, id): (&u64, &AgentId)| {
             *number < self.next && self.by_id.get(id).is_some_and(|(other, _)| other == number)
@@ -90,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_oldest_is_forgotten_and_a_second_removal_makes_an_agent_the_newest() {
+    fn oldest_agent_is_evicted_and_removing_again_makes_an_agent_newest() {
         let gone = RemovedAgent {
             removal: Removal::Gone,
             at: Millis(1),

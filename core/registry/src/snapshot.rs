@@ -1,4 +1,5 @@
-//! The state as a stream of chunks, and back: to disk, and to members that are behind.
+//! Serialises the state as a stream of chunks and restores it. Snapshots are written to disk and
+//! sent to lagging members.
 //!
 //! header, maintenance, removed agents, agents, frameworks, completed frameworks, executors,
 //! operations, tasks (live, unreachable, completed), idempotency keys, quotas, weights, records of
@@ -20,7 +21,8 @@ use crate::{FORMAT, Framework, Registry, Task, jobs, removed};
 pub use restore::RestoreError;
 
 impl Registry {
-    /// The snapshot. Take it of a clone, which nobody changes meanwhile.
+    /// Returns the snapshot's chunks. Call this on a clone so that the state does not change
+    /// meanwhile.
     pub fn chunks(&self) -> Chunks<'_> {
         Chunks {
             registry: self,
@@ -105,10 +107,10 @@ impl Registry {
     }
 }
 
-/// The chunks of a snapshot, made one by one.
+/// An iterator that produces a snapshot's chunks lazily.
 pub struct Chunks<'a> {
     registry: &'a Registry,
-    /// None before the header.
+    /// The remaining records, or `None` before the header is emitted.
     records: Option<Box<dyn Iterator<Item = Chunk> + 'a>>,
     hasher: Hasher,
     count: u64,

@@ -1,4 +1,4 @@
-//! A task from its accepted launch until its end is acknowledged, and after.
+//! The record of a task, from its accepted launch until it leaves the history of completed tasks.
 
 use std::sync::Arc;
 
@@ -18,26 +18,26 @@ pub struct Task {
     pub id: TaskId,
     pub framework_id: FrameworkId,
     pub agent_id: AgentId,
-    /// The task's own id for a command task.
+    /// The executor's ID. For a command task, this equals the task ID.
     pub executor_id: ExecutorId,
     pub info: PackedTaskInfo,
-    /// In allocated form.
+    /// The resources, in allocated form.
     pub resources: Resources,
-    /// What the scheduler was told last; STAGING before the first update.
+    /// The state last sent to the scheduler, or STAGING before the first update.
     pub state: TaskState,
-    /// What the agent knew last: the resources are free as soon as this is terminal.
+    /// The latest state known to the agent. Resources are freed as soon as this is terminal.
     pub latest_state: TaskState,
     /// The latest status of each state, newest last, without `data`.
     pub statuses: Vec<Arc<TaskStatus>>,
-    /// Of the status that the scheduler was told last; empty if that had none.
+    /// The UUID of the status last sent to the scheduler. It is empty if that status had none.
     pub status_uuid: Bytes,
-    /// Where its launch is in the log.
+    /// The log index of the launch.
     pub launch_index: LogIndex,
     pub launched_at: Millis,
     pub kill: Option<Kill>,
-    /// Launched as part of a group.
+    /// Whether the task was launched as part of a group.
     pub group: bool,
-    /// Run by the built-in command executor.
+    /// Whether the task is run by the built-in command executor.
     pub is_command: bool,
 }
 
@@ -55,7 +55,7 @@ impl Task {
         agent_id: AgentId,
         group: bool,
     ) -> Result<Self, Rejection> {
-        // Records tell the agent by the info alone.
+        // A stored record identifies the agent only through the info.
         info.agent_id = agent_id.to_proto();
         let resources = Resources::from_protos(&info.resources)
             .map_err(|error| Rejection::Malformed(format!("Task's resources: {error}")))?;
@@ -78,18 +78,19 @@ impl Task {
         })
     }
 
-    /// Whether the agent has ended it, so that it uses nothing any more.
+    /// Returns whether the task has terminated on its agent and so uses no resources.
     pub fn has_ended(&self) -> bool {
         is_terminal(self.latest_state)
     }
 
-    /// Whether the scheduler was told of its end: only the acknowledgement is missing.
+    /// Returns whether the terminal state was sent to the scheduler and only awaits
+    /// acknowledgement.
     pub fn end_was_told(&self) -> bool {
         self.has_ended() && is_terminal(self.state)
     }
 
-    /// Adds a status to the history, in the place of an earlier one of the same state
-    /// (Mesos: Master::updateTask keeps no data, which may be large).
+    /// Adds a status to the history, replacing any earlier one with the same state. Its data, which
+    /// may be large, is dropped (Mesos: Master::updateTask).
     pub(crate) fn observe(&mut self, mut status: TaskStatus) {
         status.data = None;
         self.statuses
@@ -97,8 +98,8 @@ impl Task {
         self.statuses.push(Arc::new(status));
     }
 
-    /// Takes over a status that the agent reported. What has ended stays as it ended; a
-    /// second terminal status only replaces the uuid, so that its acknowledgement counts.
+    /// Records a status from the agent. A terminal state never changes; a second terminal status
+    /// only replaces the UUID so that its acknowledgement counts.
     pub(crate) fn record(
         &mut self,
         status: TaskStatus,
@@ -126,8 +127,8 @@ impl Task {
         Ok(())
     }
 
-    /// The master ends or loses the task by itself: the scheduler is told `status`. The
-    /// state of a task that the agent has ended already is only completed by that.
+    /// Records a master-generated terminal or lost status for the scheduler. A task that already
+    /// terminated on its agent keeps that state.
     pub(crate) fn lose(&mut self, status: TaskStatus, state: TaskState) {
         if self.has_ended() {
             self.state = self.latest_state;
@@ -139,7 +140,7 @@ impl Task {
         self.observe(status);
     }
 
-    /// The agent became unreachable; `latest_state` still tells what it last reported.
+    /// Records that the agent became unreachable. `latest_state` keeps its last report.
     pub(crate) fn become_unreachable(&mut self, status: TaskStatus, state: TaskState) {
         if self.end_was_told() {
             return;
@@ -149,14 +150,14 @@ impl Task {
         self.observe(status);
     }
 
-    /// The agent is back; `report` is what it says of the task, if anything.
+    /// Records that the agent has returned. `report` is its record of the task, if it has one.
     pub(crate) fn return_from_unreachable(&mut self, report: Option<&TaskRecord>) {
         let latest_state = report.and_then(|report| TaskState::try_from(report.latest_state).ok());
         if let (Some(report), Some(latest_state), false) = (report, latest_state, self.has_ended())
         {
             self.latest_state = latest_state;
-            // The scheduler is told the latest state now: the uuid of an earlier one must
-            // not acknowledge it.
+            // The scheduler now receives the latest state, which an earlier status's UUID must not
+            // acknowledge.
             if report.state == report.latest_state {
                 self.status_uuid = report.status_uuid.clone();
             }

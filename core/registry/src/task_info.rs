@@ -1,5 +1,5 @@
-//! The `TaskInfo` of a task, kept as protobuf. As a struct it takes over 5 kB however little it
-//! says, which would be most of the memory of a large cluster; few readers ever look at it.
+//! Stores a task's `TaskInfo` as encoded protobuf. The struct takes over 5 kB even when nearly
+//! empty, which would dominate the memory of a large cluster, and few readers need it.
 
 use std::fmt;
 
@@ -7,10 +7,11 @@ use bytes::Bytes;
 use caprock_proto::mesos::v1::TaskInfo;
 use prost::Message;
 
-/// What a task was launched with. Cheap to clone.
+/// The encoded `TaskInfo` with which a task was launched. It is cheap to clone.
 #[derive(Clone)]
 pub struct PackedTaskInfo {
-    /// Two messages, which protobuf reads as one: the resources, then all the rest.
+    /// Two concatenated messages, which protobuf decodes as one: the resources, then all other
+    /// fields.
     bytes: Bytes,
     rest_at: usize,
 }
@@ -30,12 +31,13 @@ impl PackedTaskInfo {
         Self { bytes, rest_at }
     }
 
-    /// As it was given.
+    /// Decodes the complete `TaskInfo`.
     pub fn whole(&self) -> TaskInfo {
         self.unpack(0)
     }
 
-    /// Quicker, for those who have [`Task::resources`](crate::Task::resources).
+    /// Decodes everything but the resources, which is faster for callers that use
+    /// [`Task::resources`](crate::Task::resources).
     pub fn without_resources(&self) -> TaskInfo {
         self.unpack(self.rest_at)
     }
@@ -59,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_packed_comes_back_as_it_was() {
+    fn packed_task_info_round_trips() {
         let resources = |text| Resources::parse(text, "*").unwrap().to_protos();
         let rest = TaskInfo {
             name: "größe".to_owned(),

@@ -1,5 +1,4 @@
-//! What the tests of this crate are built from: a registry that checks itself after each
-//! entry, and short ways to write commands.
+//! Test helpers: a registry that checks its invariants after each entry, and command builders.
 
 pub(crate) mod identities;
 pub(crate) mod operation;
@@ -54,7 +53,8 @@ impl Cluster {
         cluster
     }
 
-    /// The same with running command task `t1` of 1 cpu and 128 MB, last update `u1`.
+    /// Adds the running command task `t1`, with 1 CPU, 128 MB and last update `u1`, to the same
+    /// setup.
     pub fn with_running_task() -> Self {
         let mut cluster = Self::with_agent_and_framework();
         cluster.launch("f1", "a1", vec![task("t1", "cpus:1;mem:128")]);
@@ -112,7 +112,7 @@ impl Cluster {
         }
     }
 
-    /// Records an update of a task of `f1`; an empty uuid is none.
+    /// Records an update for a task of `f1`. An empty UUID means none.
     pub fn update(&mut self, task: &str, state: TaskState, uuid: &str, latest: TaskState) {
         assert_eq!(self.try_update("f1", task, state, uuid, latest), None);
     }
@@ -185,7 +185,7 @@ pub(crate) fn admit(id: &str) -> Command {
     })
 }
 
-/// An agent with other resources than usual.
+/// Admits an agent with non-default resources.
 pub(crate) fn admit_with(id: &str, text: &str) -> Command {
     let mut description = description(id);
     if let Some(info) = &mut description.info {
@@ -259,7 +259,7 @@ pub(crate) fn remove_framework(framework: &str, expired_deadline_ms: Option<i64>
     })
 }
 
-/// A command task that uses something of role `eng`.
+/// Builds a command task with resources allocated to role `eng`.
 pub(crate) fn task(id: &str, resources: &str) -> TaskInfo {
     TaskInfo {
         name: id.to_owned(),
@@ -299,7 +299,7 @@ pub(crate) fn launch(framework: &str, agent: &str, tasks: Vec<TaskInfo>) -> Comm
     })
 }
 
-/// A group that runs under executor `e1`, given beside the tasks.
+/// Launches a group under executor `e1`, which is specified separately from the tasks.
 pub(crate) fn launch_group(framework: &str, agent: &str, tasks: Vec<TaskInfo>) -> Command {
     Command::Launch(Launch {
         framework_id: framework.to_owned(),
@@ -377,7 +377,7 @@ pub(crate) fn quota_config(role: &str, guarantees: &str, limits: &str) -> QuotaC
     }
 }
 
-/// Quotas by role, guarantees, limits; without any check.
+/// Builds an unchecked quota update from roles, guarantees and limits.
 pub(crate) fn update_quotas(quotas: &[(&str, &str, &str)]) -> UpdateQuotas {
     let configs = quotas
         .iter()

@@ -1,32 +1,32 @@
-//! Keys of the checkpoint store. Their byte form keeps the order of the typed form: one byte
-//! for the kind, then each id with 0x00 escaped and a terminator below every other byte, and
-//! numbers in big-endian.
+//! Keys of the checkpoint store. The encoding preserves the order of the typed keys: one byte for
+//! the kind, each ID with 0x00 escaped and a terminator that sorts below every other byte, and
+//! big-endian numbers.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use caprock_model::{ContainerId, ExecutorId, FrameworkId, TaskId};
 
-/// The name of one record.
+/// The key of one record.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Key {
-    /// Who the agent is.
+    /// The agent's identity.
     Identity,
-    /// The highest term that the agent has obeyed.
+    /// The highest term that the agent has accepted.
     Fence,
-    /// A framework that runs something here, or still has updates to receive.
+    /// A framework that has executors here or pending updates.
     Framework(FrameworkId),
     /// The run of an executor.
     Run(FrameworkId, ExecutorId),
-    /// A task that is live, or over and not yet acknowledged.
+    /// A task that is active, or terminal but unacknowledged.
     Task(FrameworkId, TaskId),
     /// One entry of the update stream of a task: a pending update or an acknowledged uuid.
     Update(FrameworkId, TaskId, u64),
-    /// A task that is over and acknowledged.
+    /// A task that is terminal and acknowledged.
     Finished(FrameworkId, TaskId),
-    /// A container that is being destroyed without an executor to belong to.
+    /// A container without an executor that is being destroyed.
     Orphan(ContainerId),
     /// An operation on the agent's resources, by its uuid.
     Operation(Bytes),
-    /// The agent's resources as operations left them.
+    /// The agent's total resources after operations.
     Converted,
     /// The agent is being drained.
     Drain,
@@ -36,9 +36,9 @@ const END: [u8; 2] = [0x00, 0x01];
 const ESCAPED_ZERO: [u8; 2] = [0x00, 0xff];
 
 impl Key {
-    /// The key as the store has it.
+    /// Encodes the key for the store.
     pub fn encode(&self) -> Bytes {
-        // Room for the usual ids, so that it need not grow.
+        // This capacity fits typical IDs without reallocating.
         let mut out = BytesMut::with_capacity(128);
         match self {
             Key::Identity => out.put_u8(0x01),
@@ -82,7 +82,7 @@ impl Key {
         out.freeze()
     }
 
-    /// The key of these bytes, if it is of a kind that this agent knows.
+    /// Decodes a key, or returns `None` if its kind is unknown to this version.
     pub fn decode(mut bytes: &[u8]) -> Option<Self> {
         let from = &mut bytes;
         let key = match from.try_get_u8().ok()? {
@@ -166,12 +166,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn bytes_keep_the_order_of_keys(a in any_key(), b in any_key()) {
+        fn encoding_preserves_key_order(a in any_key(), b in any_key()) {
             prop_assert_eq!(a.cmp(&b), a.encode().cmp(&b.encode()));
         }
 
         #[test]
-        fn a_key_survives_the_disk(key in any_key(), bytes in any::<Vec<u8>>()) {
+        fn key_round_trips(key in any_key(), bytes in any::<Vec<u8>>()) {
             prop_assert_eq!(Key::decode(&key.encode()), Some(key));
             if let Some(key) = Key::decode(&bytes) {
                 prop_assert_eq!(&key.encode()[..], &bytes[..]);

@@ -4,10 +4,10 @@ use bytes::Bytes;
 use caprock_proto::caprock::checkpoint;
 use prost::Message;
 
-/// Version of the records that this agent writes.
+/// The format version of the records that this agent writes.
 pub const FORMAT: u32 = 1;
 
-/// A record that cannot be used.
+/// The reason why a record cannot be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     #[error("the checkpoint has format {found}, but this agent supports formats up to {FORMAT}")]
@@ -16,7 +16,7 @@ pub enum DecodeError {
     Damaged(String),
 }
 
-/// The bytes of a record.
+/// Encodes a record.
 pub fn encode(record: checkpoint::record::Record) -> Bytes {
     checkpoint::Record {
         format: FORMAT,
@@ -26,7 +26,7 @@ pub fn encode(record: checkpoint::record::Record) -> Bytes {
     .into()
 }
 
-/// The record in these bytes.
+/// Decodes a record.
 pub fn decode(bytes: &[u8]) -> Result<checkpoint::record::Record, DecodeError> {
     let outer = checkpoint::Record::decode(bytes)
         .map_err(|error| DecodeError::Damaged(error.to_string()))?;
@@ -53,7 +53,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_survives_the_disk() {
+    fn record_round_trips() {
         assert_eq!(decode(&encode(fence(7))), Ok(fence(7)));
     }
 
@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_told() {
+    fn corrupt_record_is_reported() {
         assert!(matches!(
             decode(&[0xff, 0xff]),
             Err(DecodeError::Damaged(_))

@@ -1,4 +1,4 @@
-//! Reads the checkpoint records into the shapes that the agent works with.
+//! Decodes the checkpoint records into the agent's data structures.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,39 +19,40 @@ use crate::operations::PendingOperation;
 use crate::task::Task;
 use crate::view::{ExecutorKind, ExecutorState};
 
-/// All records, sorted by what they are.
+/// All records, grouped by kind.
 #[derive(Debug, Default)]
 pub(crate) struct Loaded {
     pub identity: Option<checkpoint::Identity>,
     pub fence: Fence,
     pub frameworks: BTreeMap<FrameworkId, Framework>,
-    /// In order of the streams and of the sequence.
+    /// The updates, ordered by stream and sequence number.
     pub updates: Vec<checkpoint::Update>,
     pub finished: Vec<checkpoint::Finished>,
     pub orphans: Vec<checkpoint::Orphan>,
     pub operations: Vec<PendingOperation>,
     pub converted: Option<checkpoint::Converted>,
     pub drain: Option<checkpoint::Drain>,
-    /// Records that are damaged or that belong to nothing.
+    /// Descriptions of the records that are corrupt or have no owner.
     pub damaged: Vec<String>,
-    /// Their keys.
+    /// The keys of those records.
     pub useless: Vec<Key>,
-    /// The launches that only such records know of.
+    /// The launches that are known only from those records.
     pub lost_launches: Vec<LostLaunch>,
 }
 
-/// A launch that has been done, by a record that is of no other use.
+/// A launch that is known to have happened, although its record is otherwise unusable.
 #[derive(Debug)]
 pub(crate) struct LostLaunch {
     pub framework: FrameworkId,
     pub task: TaskId,
     pub launch_index: u64,
-    /// How it ended, if it did.
+    /// The terminal status, if there is one.
     pub status: Option<TaskStatus>,
 }
 
 impl Loaded {
-    /// Fails only on a record of a newer format: that must not be overwritten.
+    /// Loads the records. This fails only on a record in a newer format, which must not be
+    /// overwritten.
     pub fn from_records(records: &[(Bytes, Bytes)]) -> Result<Self, DecodeError> {
         let mut loaded = Self::default();
         let mut runs = Vec::new();
@@ -76,7 +77,8 @@ impl Loaded {
         Ok(loaded)
     }
 
-    /// A record cannot be used. If it is about a launch, its key still says so.
+    /// Discards an unusable record. If it describes a launch, its key still proves that the launch
+    /// happened.
     fn discard(&mut self, key: &[u8], text: String) {
         self.damaged.push(text);
         let key = Key::decode(key);
@@ -88,8 +90,8 @@ impl Loaded {
                 status: None,
             });
         }
-        // The fence is written when the agent obeys a leader. Until then none may be on disk that
-        // is lower than the lost one.
+        // The fence is rewritten when the agent next accepts a leader. Until then, a fence lower
+        // than the lost one must not be stored.
         self.useless.extend(key.filter(|key| *key != Key::Fence));
     }
 
@@ -118,7 +120,7 @@ impl Loaded {
             },
             Record::Converted(converted) => self.converted = Some(converted),
             Record::Drain(drain) => self.drain = Some(drain),
-            // These have a framework to go to, see above.
+            // These are attached to their frameworks above.
             Record::Run(_) | Record::Task(_) => {}
         }
     }
@@ -165,7 +167,7 @@ impl Loaded {
         placed.insert(id, executor);
     }
 
-    /// The order in which tasks wait is that of their launches.
+    /// Sorts queued tasks into launch order.
     fn sort_queues(&mut self) {
         let executors = self
             .frameworks

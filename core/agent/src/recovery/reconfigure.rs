@@ -1,12 +1,12 @@
-//! Whether an agent may come back with other information about itself than it had
-//! (Mesos: src/slave/compatibility.cpp).
+//! Checks whether an agent may restart with a changed configuration (Mesos:
+//! src/slave/compatibility.cpp).
 
 use caprock_model::Resources;
 use caprock_proto::mesos::v1::{AgentInfo, Attribute, value};
 
 use crate::config::ReconfigurationPolicy;
 
-/// Compares what was stored with what the agent is started with.
+/// Compares the checkpointed info with the current configuration.
 pub(super) fn check(
     policy: ReconfigurationPolicy,
     before: &AgentInfo,
@@ -84,7 +84,8 @@ fn resources_of(before: &AgentInfo, after: &AgentInfo) -> Result<(Resources, Res
     Ok((old, new))
 }
 
-/// Texts and scalars must be equal, ranges and sets may grow.
+/// Returns whether `new` is compatible with `old`: text and scalar values must be equal, while
+/// ranges and sets may grow.
 fn covers(new: &Attribute, old: &Attribute) -> bool {
     if new.name != old.name || new.r#type != old.r#type {
         return false;
@@ -137,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_takes_no_change() {
+    fn equal_policy_rejects_any_change() {
         let policy = ReconfigurationPolicy::Equal;
         let before = info("cpus:4;mem:1024", 1);
         assert!(check(policy, &before, &info("mem:1024;cpus:4", 1)).is_ok());
@@ -149,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn additive_takes_additions() {
+    fn additive_policy_allows_additions() {
         let policy = ReconfigurationPolicy::Additive;
         let before = info("cpus:4;mem:1024", 1);
         assert!(check(policy, &before, &info("cpus:8;mem:1024", 1)).is_ok());

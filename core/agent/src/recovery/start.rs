@@ -1,5 +1,5 @@
-//! The first step of a life: takes over the records, and judges what became of each container
-//! meanwhile (Mesos: Slave::recover and Slave::_recover).
+//! The first step after a start, which loads the records and determines what happened to each
+//! container while the agent was down (Mesos: Slave::recover and Slave::_recover).
 
 use std::collections::BTreeMap;
 
@@ -71,7 +71,7 @@ impl Agent {
         self.follow_masters();
         let mut probes = Probes::new();
         for mut probe in recovered.containers {
-            // After a reboot whatever has the old process ids is something else.
+            // After a reboot, the old process IDs belong to unrelated processes.
             probe.alive &= !rebooted;
             probes.insert(probe.container.clone(), probe);
         }
@@ -79,8 +79,8 @@ impl Agent {
         self.resume(&probes);
     }
 
-    /// The identity is lost, or there never was one: what an agent of another name has run
-    /// is killed, and nothing of it is told under the new one.
+    /// Kills everything left by a previous agent when the agent ID is missing. None of it is
+    /// reported under the new ID.
     fn abandon_all(&mut self, containers: &[ContainerProbe]) {
         let stale = !self.frameworks.is_empty() || !self.orphans.is_empty();
         if !stale && self.operations.is_empty() && !self.converted {
@@ -148,8 +148,8 @@ impl Agent {
         }
     }
 
-    /// What became of a task whose record is damaged is not known. The leader that misses it orders
-    /// its launch again, and must not have it run twice.
+    /// Remembers a launch whose task record is corrupt. Its outcome is unknown, and the leader will
+    /// resend the launch, which must not run twice.
     fn remember_lost(&mut self, launch: LostLaunch) {
         let LostLaunch {
             framework,
@@ -164,8 +164,8 @@ impl Agent {
         }
     }
 
-    /// A task that is over stays on record until its end is acknowledged. Where the update of it
-    /// was damaged it is made again, or the framework would wait for ever.
+    /// Recreates terminal updates whose records were corrupt. A terminal task is kept until it is
+    /// acknowledged, and its framework would otherwise wait forever.
     fn renew_lost_ends(&mut self) {
         let mut lost = Vec::new();
         for (framework, found) in &self.frameworks {
@@ -184,8 +184,7 @@ impl Agent {
         }
     }
 
-    /// Applies what operations changed in the resources of before to those of now, which may
-    /// be more.
+    /// Reapplies earlier operations to the current resources, which may have grown.
     fn take_over_resources(
         &mut self,
         before: &[caprock_proto::mesos::v1::Resource],
@@ -230,7 +229,7 @@ impl Agent {
                 self.remove_framework_if_idle(framework);
             }
         }
-        // Only now it is known whom to wait for.
+        // Only now is it known which executors to wait for.
         self.phase = Phase::Recovering;
         if self.config.recover == Recover::Cleanup {
             return self.clean_up();
@@ -288,7 +287,7 @@ impl Agent {
             let (wait_status, limitation) = end_of(probe);
             self.container_exited(&container, wait_status, limitation);
         } else if terminating {
-            // Its grace period is not known any more.
+            // Its grace period was lost in the restart.
             self.destroy_executor(framework, executor, None);
         }
     }
@@ -315,7 +314,7 @@ impl Agent {
         }
     }
 
-    /// Goes on with a process that lives, or tells its end.
+    /// Resumes supervising a running process, or reports its exit.
     fn resume_process(
         &mut self,
         framework: &FrameworkId,
@@ -346,7 +345,7 @@ impl Agent {
             (process.started_at.is_some(), process.kill)
         });
         if !started {
-            // It was started in the moment when the agent went down, or is to be killed.
+            // The process was started just as the agent went down, or was about to be killed.
             if self
                 .task_in(container)
                 .is_none_or(|task| task.is_terminal())
@@ -366,8 +365,8 @@ impl Agent {
         }
     }
 
-    /// The executor of a framework that does not checkpoint: it is destroyed, its live tasks
-    /// are forgotten but for their launch, what is over and not acknowledged is still told.
+    /// Destroys the executor of a non-checkpointing framework. Only the launches of its active
+    /// tasks are remembered, and its unacknowledged terminal updates are still sent.
     fn abandon_executor(
         &mut self,
         framework: &FrameworkId,
@@ -418,7 +417,7 @@ impl Agent {
             }
         }
         if pods {
-            // It has no process whose end would give its sandbox free.
+            // This executor has no process whose exit would release its sandbox.
             self.emit(Effect::CollectSandbox(container));
         }
         self.remove_executor_if_over(framework, executor);
@@ -439,7 +438,7 @@ impl Agent {
         self.owners.insert(container.clone(), owner);
     }
 
-    /// Ends the recovery as soon as no executor is missing.
+    /// Completes recovery once no executor is awaited.
     pub(crate) fn recovered_if_complete(&mut self) {
         if self.phase != Phase::Recovering {
             return;
@@ -463,7 +462,7 @@ impl Agent {
     }
 }
 
-/// How a container ended that is dead, as far as that is known.
+/// Returns the exit status and limitation of an exited container, as far as they are known.
 fn end_of(probe: Option<&ContainerProbe>) -> (Option<i32>, Option<Limitation>) {
     let wait_status = probe.and_then(|probe| probe.wait_status);
     (

@@ -1,4 +1,4 @@
-//! Agents join, get out of sight, and leave for good.
+//! Commands that admit agents, mark them unreachable and remove them.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::outcome::{Outcome, Rejection};
 use crate::removed::RemovedAgent;
 use crate::{Agent, Reachability, Registry};
 
-/// A new agent joins. A repeated registration is rejected with the id of the first.
+/// Admits a new agent. A repeated registration is rejected with the ID assigned to the first.
 pub(super) fn admit(
     registry: &mut Registry,
     now: Millis,
@@ -35,7 +35,7 @@ pub(super) fn admit(
     Ok(Outcome::Applied)
 }
 
-/// An agent that was marked gone may never come back.
+/// Rejects an agent that was marked gone, because it may never return.
 pub(super) fn check_not_gone(registry: &Registry, id: &AgentId) -> Result<(), Rejection> {
     match registry.removed_agent(id) {
         Some(RemovedAgent {
@@ -47,7 +47,7 @@ pub(super) fn check_not_gone(registry: &Registry, id: &AgentId) -> Result<(), Re
 }
 
 impl Registry {
-    /// Adds an agent that nothing runs on.
+    /// Adds an agent that has no tasks or executors.
     pub(crate) fn add_agent(&mut self, agent: Agent) {
         self.removed_agents.remove(&agent.id);
         self.index_registration(&agent);
@@ -68,8 +68,8 @@ impl Registry {
     }
 }
 
-/// The agent gets out of sight: its tasks become unreachable, its executors are forgotten
-/// (it reports them when it is back), and it has nothing to offer.
+/// Marks an agent and its tasks unreachable. Its executors are dropped, because it reports them
+/// again when it returns, and its resources are no longer offered.
 pub(super) fn mark_unreachable(
     registry: &mut Registry,
     now: Millis,
@@ -104,7 +104,7 @@ pub(super) fn mark_unreachable(
     Ok(Outcome::Ended { tasks })
 }
 
-/// The agent leaves for good, reachable or not: its tasks are completed.
+/// Permanently removes an agent, reachable or not, and completes its tasks.
 pub(super) fn remove(
     registry: &mut Registry,
     now: Millis,

@@ -1,4 +1,4 @@
-//! A known agent comes back, and with it what it runs.
+//! Reregistration of a known agent with its tasks and executors.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,8 +16,8 @@ use crate::{Agent, Executor, Framework, Reachability, Registry, Task};
 
 type Reports<'a> = BTreeMap<(FrameworkId, TaskId), &'a TaskRecord>;
 
-/// Makes the agent reachable, replaces its description, and takes up what the log does not
-/// know yet (Mesos: Master::_reregisterSlave). The log stays the truth about what it knows.
+/// Marks the agent reachable, replaces its description, and adopts whatever the log does not have
+/// yet (Mesos: Master::_reregisterSlave). The log stays authoritative for what it already has.
 pub(super) fn attach(
     registry: &mut Registry,
     now: Millis,
@@ -59,8 +59,8 @@ pub(super) fn attach(
     Ok(Outcome::Attached { returned, skipped })
 }
 
-/// Takes over the description; answers since when the agent was unreachable, if it was. An
-/// agent that is not known, or was removed without being gone, is welcome as a new one.
+/// Stores the description, and returns when the agent became unreachable if it was. An unknown
+/// agent, or one that was removed but not marked gone, is admitted as new.
 fn describe(
     registry: &mut Registry,
     now: Millis,
@@ -98,8 +98,7 @@ fn reports_by_id(records: &[TaskRecord]) -> Reports<'_> {
         .collect()
 }
 
-/// Brings back the tasks that became unreachable with the agent; what it says of them is
-/// taken out of the reports.
+/// Restores the tasks that became unreachable with the agent, consuming their entries in `reports`.
 fn return_tasks(
     registry: &mut Registry,
     agent_id: &AgentId,
@@ -119,8 +118,8 @@ fn return_tasks(
     returned
 }
 
-/// A framework that only the agent tells of: it has no stream and no deadline until it
-/// subscribes (Mesos: Master::recoverFramework). A completed one stays so.
+/// Adds a framework that is known only from the agent's report. It has no stream or deadline until
+/// it subscribes (Mesos: Master::recoverFramework). A completed framework stays completed.
 fn recover_framework(registry: &mut Registry, now: Millis, info: &FrameworkInfo) {
     let Some(id) = info.id.as_ref().filter(|id| !id.value.is_empty()) else {
         return;
@@ -132,8 +131,8 @@ fn recover_framework(registry: &mut Registry, now: Millis, info: &FrameworkInfo)
     }
 }
 
-/// An executor that the log does not have on this agent. One of an unknown or completed
-/// framework, or with broken resources, is none of the registry's business.
+/// Adds an executor that the log does not have on this agent. It is ignored if its framework is
+/// unknown or completed, or if its resources are invalid.
 fn recover_executor(registry: &mut Registry, agent_id: &AgentId, record: &ExecutorRecord) {
     let framework_id = FrameworkId::from(record.framework_id.as_str());
     let Some(info) = &record.info else { return };

@@ -1,11 +1,11 @@
-//! The cluster as a whole.
+//! Commands that concern the whole cluster.
 
 use caprock_proto::caprock::registry::CreateCluster;
 
 use crate::Registry;
 use crate::outcome::{Outcome, Rejection};
 
-/// Gives the cluster its id, once. Members that start together may all propose one.
+/// Sets the cluster ID once. Members that start together may each propose one.
 pub(super) fn create(
     registry: &mut Registry,
     create: &CreateCluster,

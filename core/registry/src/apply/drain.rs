@@ -1,4 +1,4 @@
-//! Agents that are to run nothing, or nothing new (Mesos: DrainAgent, MarkAgentDrained,
+//! Commands that drain, deactivate and reactivate agents (Mesos: DrainAgent, MarkAgentDrained,
 //! DeactivateAgent and ReactivateAgent in src/master/registry_operations.cpp).
 
 use caprock_model::{AgentId, Millis};
@@ -21,7 +21,7 @@ fn change(
     Ok(Outcome::Applied)
 }
 
-/// A repeated drain replaces the config; one of a drained agent starts anew.
+/// Starts a drain. Repeating it replaces the configuration, and restarts a finished drain.
 pub(super) fn drain(
     registry: &mut Registry,
     now: Millis,
@@ -41,7 +41,7 @@ pub(super) fn drain(
 pub(super) fn finish(registry: &mut Registry, call: &FinishDrain) -> Result<Outcome, Rejection> {
     change(registry, &call.agent_id, |agent| {
         let id = agent.id.clone();
-        // A launch may have been under way when the drain began.
+        // A launch may have been in flight when the drain began.
         let empty = agent.tasks.is_empty() && agent.operations.is_empty();
         match agent.drain.as_mut().filter(|drain| !drain.finished) {
             None => Err(Rejection::NotDraining(id)),
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn a_drain_ends_when_no_task_is_left() {
+    fn drain_finishes_when_no_task_is_left() {
         let mut cluster = Cluster::with_running_task();
         let id = AgentId::from("a1");
         assert_eq!(
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_part_of_the_state() {
+    fn drain_is_part_of_the_replicated_state() {
         let mut cluster = Cluster::with_running_task();
         let before = cluster.registry.clone();
         cluster.done(drain());

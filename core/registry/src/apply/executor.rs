@@ -1,4 +1,4 @@
-//! Executors: they come with launches and attached agents, and go here.
+//! Removal of executors. They are added by launches and by agent reregistration.
 
 use caprock_model::{AgentId, ExecutorId, FrameworkId};
 use caprock_proto::caprock::registry::{ExecutorKey, ForgetExecutor};
@@ -6,7 +6,7 @@ use caprock_proto::caprock::registry::{ExecutorKey, ForgetExecutor};
 use crate::Registry;
 use crate::outcome::{Outcome, Rejection};
 
-/// Frees an executor that exited. Its tasks end by updates of their own.
+/// Frees an exited executor's resources. Its tasks terminate through their own status updates.
 pub(super) fn forget(
     registry: &mut Registry,
     forget: &ForgetExecutor,
@@ -22,7 +22,7 @@ pub(super) fn forget(
     }
 }
 
-/// Takes out the executor. False if there is none.
+/// Removes the executor. Returns false if it does not exist.
 pub(super) fn take(registry: &mut Registry, key: &ExecutorKey) -> bool {
     registry.take_executor(
         &AgentId::from(key.agent_id.as_str()),
@@ -37,7 +37,7 @@ mod tests {
     use crate::testing::{Cluster, FINISHED, executor_key, forget_executor, task_with_executor};
 
     #[test]
-    fn an_executor_is_charged_until_it_is_forgotten() {
+    fn executor_is_charged_until_it_is_removed() {
         let mut cluster = Cluster::with_agent_and_framework();
         cluster.launch(
             "f1",
@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn an_executor_is_known_by_agent_framework_and_id() {
+    fn executor_is_identified_by_agent_framework_and_id() {
         let mut cluster = Cluster::with_agent_and_framework();
         cluster.launch("f1", "a1", vec![task_with_executor("t1", "cpus:1", "e1")]);
         for key in [("f2", "a1", "e1"), ("f1", "a2", "e1"), ("f1", "a1", "e2")] {

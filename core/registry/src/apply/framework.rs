@@ -1,4 +1,4 @@
-//! Frameworks subscribe, change, go away and come back, and are removed.
+//! Commands that subscribe, update, disconnect and remove frameworks.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,8 +16,8 @@ use crate::framework::Subscription;
 use crate::outcome::{Outcome, Rejection};
 use crate::{Framework, Registry, Task};
 
-/// A scheduler subscribes: with a known id it replaces its predecessor, with an unknown one
-/// the framework is created as if it had existed (Mesos: Master::_subscribe).
+/// Subscribes a scheduler. With a known ID it replaces the previous scheduler; with an unknown ID
+/// the framework is created under that ID (Mesos: Master::_subscribe).
 pub(super) fn subscribe(
     registry: &mut Registry,
     now: Millis,
@@ -56,7 +56,7 @@ pub(super) fn subscribe(
     Ok(Outcome::Applied)
 }
 
-/// Replaces what the scheduler says of its framework.
+/// Replaces a framework's info, suppressed roles and offer constraints.
 pub(super) fn update(
     registry: &mut Registry,
     call: &UpdateFramework,
@@ -73,7 +73,7 @@ pub(super) fn update(
     })
 }
 
-/// The framework's stream ended; from now on its deadline counts.
+/// Records that the framework's stream closed, and starts its failover deadline.
 pub(super) fn disconnect(
     registry: &mut Registry,
     call: &DisconnectFramework,
@@ -86,7 +86,7 @@ pub(super) fn disconnect(
     })
 }
 
-/// No more offers for some roles, or for all.
+/// Suppresses offers for some or all roles.
 pub(super) fn suppress(
     registry: &mut Registry,
     call: &SuppressRoles,
@@ -99,7 +99,7 @@ pub(super) fn suppress(
     })
 }
 
-/// Offers again for some roles, or for all.
+/// Revives offers for some or all roles.
 pub(super) fn revive(registry: &mut Registry, call: &ReviveRoles) -> Result<Outcome, Rejection> {
     let id = FrameworkId::from(call.framework_id.as_str());
     change(registry, &id, |framework| {
@@ -122,7 +122,8 @@ fn change(
     Ok(Outcome::Applied)
 }
 
-/// The named roles, all of which the framework must have; without names, all that it has.
+/// Returns the named roles, all of which the framework must have, or all its roles if none are
+/// named.
 fn held_roles(framework: &Framework, names: &[String]) -> Result<BTreeSet<Role>, Rejection> {
     if names.is_empty() {
         return Ok(framework.roles.clone());
@@ -137,8 +138,8 @@ fn held_roles(framework: &Framework, names: &[String]) -> Result<BTreeSet<Role>,
     names.iter().map(held).collect()
 }
 
-/// Ends the framework: its tasks are killed as far as the registry is concerned, at once
-/// (Mesos: Master::removeFramework), and its id is remembered.
+/// Removes the framework and remembers its ID. Its tasks are immediately recorded as killed (Mesos:
+/// Master::removeFramework).
 pub(super) fn remove(
     registry: &mut Registry,
     now: Millis,
@@ -187,14 +188,14 @@ impl Registry {
             .push(framework, self.limits.completed_frameworks);
     }
 
-    /// What the framework of a task understands; nothing if it was removed.
+    /// Returns a framework's capabilities, or none if it was removed.
     pub(super) fn capabilities(&self, id: &FrameworkId) -> Capabilities {
         self.framework(id)
             .map(|framework| framework.capabilities)
             .unwrap_or_default()
     }
 
-    /// Ends a task without its agent: it is completed and returned.
+    /// Completes a task without a status from its agent, and returns it.
     pub(super) fn lose_task(
         &mut self,
         framework_id: &FrameworkId,

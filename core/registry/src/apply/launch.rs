@@ -1,6 +1,5 @@
-//! Accepted launches. The leader has validated the request as a whole; what depends on
-//! other entries of the log is judged here: ids that are taken, executors that are there,
-//! resources that are free.
+//! Applies accepted launches. The leader has validated the request itself. This module checks what
+//! depends on other log entries: whether IDs are in use, executors exist and resources are free.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,7 +12,8 @@ use super::Moment;
 use crate::outcome::{Outcome, Rejection};
 use crate::{Agent, Executor, Framework, Registry, Task};
 
-/// Launches tasks on one agent: a group as a whole or not at all, others one by one.
+/// Launches tasks on one agent. A group is all-or-nothing, and other tasks are checked
+/// individually.
 pub(super) fn launch(
     registry: &mut Registry,
     moment: Moment,
@@ -45,7 +45,7 @@ pub(super) fn launch(
     })
 }
 
-/// What a launch will add, and what it leaves free.
+/// The tasks and executors that a launch will add, and the resources that remain.
 struct Plan<'a> {
     moment: Moment,
     framework: &'a Framework,
@@ -84,7 +84,7 @@ impl<'a> Plan<'a> {
         Ok(())
     }
 
-    /// The plan is only carried out if the whole group fits.
+    /// Adds a group to the plan, or fails unless the whole group fits.
     fn add_group(&mut self, infos: &[TaskInfo]) -> Result<(), Rejection> {
         let mut required = Resources::default();
         for info in infos {
@@ -139,7 +139,7 @@ impl<'a> Plan<'a> {
         Ok(task)
     }
 
-    /// The task's executor if it has to be started for it.
+    /// Returns the task's executor if it must be started.
     fn new_executor(
         &self,
         task: &Task,
@@ -167,7 +167,7 @@ impl<'a> Plan<'a> {
     }
 }
 
-/// A task's resources, with those of an executor that is started for it.
+/// Returns a task's resources plus those of its new executor, if any.
 fn with_executor(resources: &Resources, executor: Option<&Executor>) -> Resources {
     match executor {
         Some(executor) => resources + &executor.resources,

@@ -1,5 +1,4 @@
-//! What the master itself says of tasks that end, or get out of sight, without their
-//! executor saying so.
+//! Statuses that the master generates for tasks that are lost or unreachable.
 
 use caprock_model::task::state_for;
 use caprock_model::{Capabilities, Millis};
@@ -8,10 +7,10 @@ use caprock_proto::mesos::v1::{TaskState, TaskStatus};
 
 use crate::Task;
 
-/// Why the task ends or gets out of sight.
+/// The reason why a task is lost or unreachable.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Loss<'a> {
-    /// The exact state; LOST is told instead where a framework does not know it.
+    /// The precise state. Frameworks that do not support it receive LOST.
     pub state: TaskState,
     pub reason: Reason,
     pub message: &'a str,
@@ -19,16 +18,16 @@ pub(super) struct Loss<'a> {
 }
 
 impl Loss<'_> {
-    /// The state that a framework of these capabilities is told.
+    /// Returns the state to report to a framework with these capabilities.
     pub fn state_for(&self, capabilities: Capabilities) -> TaskState {
         state_for(capabilities, self.state)
     }
 
-    /// The status that the history of the task keeps.
+    /// Builds the status that is stored in the task's history.
     pub fn status(&self, task: &Task, capabilities: Capabilities) -> TaskStatus {
         let state = self.state_for(capabilities);
         let unreachable = self.state == TaskState::TaskUnreachable;
-        // A framework that does not know GONE_BY_OPERATOR knows no operator either
+        // A framework that does not support GONE_BY_OPERATOR does not support its reason either
         // (Mesos: Master::_markGone in src/master/master.cpp).
         let reason = match (self.reason, state) {
             (Reason::AgentRemovedByOperator, TaskState::TaskLost) => Reason::AgentRemoved,

@@ -1,5 +1,5 @@
-//! The maintenance schedule changes, machines go down and come up (Mesos: UpdateSchedule,
-//! StartMaintenance and StopMaintenance in src/master/maintenance.cpp).
+//! Commands that update the maintenance schedule and start or stop maintenance (Mesos:
+//! UpdateSchedule, StartMaintenance and StopMaintenance in src/master/maintenance.cpp).
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ pub(super) fn update(
     Ok(Outcome::Applied)
 }
 
-/// The agents on the machines are removed by commands of their own.
+/// Marks machines as down. Their agents are removed by separate commands.
 pub(super) fn start(
     registry: &mut Registry,
     start: &StartMaintenance,
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_schedules_are_refused() {
+    fn invalid_schedules_are_rejected() {
         let mut cluster = Cluster::new();
         for (windows, text) in [
             (vec![window(&[], 1)], "is empty"),

@@ -1,5 +1,5 @@
-//! Operations on resources. An agent's total changes when the entry is applied; the agent
-//! follows, and its report is kept until whoever wants to know has acknowledged it.
+//! Operations on resources. An agent's total changes when the entry is applied. The agent then
+//! performs the operation, and its status is kept until it is acknowledged.
 
 use std::sync::Arc;
 
@@ -15,8 +15,8 @@ use super::{Moment, launch};
 use crate::outcome::{Outcome, Rejection};
 use crate::{Agent, Operation, OperationUuid, Registry};
 
-/// Carries out the steps of an ACCEPT in order; one that is rejected changes nothing, and
-/// those after it fail by themselves if they needed its result.
+/// Applies the steps of an ACCEPT in order. A rejected step changes nothing, and later steps fail
+/// their own validation if they needed its result.
 pub(super) fn accept(
     registry: &mut Registry,
     moment: Moment,
@@ -49,7 +49,7 @@ pub(super) fn accept(
     Ok(Outcome::Steps(outcomes))
 }
 
-/// An operation that an operator asks for.
+/// Applies an operation requested by an operator.
 pub(super) fn apply_operation(
     registry: &mut Registry,
     moment: Moment,
@@ -62,7 +62,7 @@ pub(super) fn apply_operation(
     convert(registry, uuid, &agent_id, None, info).map(Outcome::Converted)
 }
 
-/// Changes the agent's total. Only what nobody uses can be converted.
+/// Converts part of the agent's total. Only unused resources can be converted.
 fn convert(
     registry: &mut Registry,
     uuid: OperationUuid,
@@ -90,7 +90,7 @@ fn convert(
 fn converted_total(agent: &Agent, conversion: &Conversion) -> Result<Resources, Rejection> {
     let mut available = agent.available();
     if conversion.consumed.shares_with(&agent.used) {
-        // A shared volume goes only when nobody uses it.
+        // A shared volume can be destroyed only when it is unused.
         available = available.non_shared();
     }
     let total = conversion.apply(&agent.total);
@@ -101,7 +101,7 @@ fn converted_total(agent: &Agent, conversion: &Conversion) -> Result<Resources, 
             available: available.to_string(),
         });
     };
-    // Another entry may have made a volume of this id meanwhile.
+    // Another entry may have created a volume with this ID in the meantime.
     validate::resources::unique_persistence_ids(&total).map_err(Rejection::InvalidOperation)?;
     Ok(total)
 }
@@ -117,7 +117,7 @@ fn known<'a>(
         .ok_or(Rejection::UnknownOperation)
 }
 
-/// The agent has done it, or could not: then its resources are as they were before.
+/// Records the agent's result. If the operation failed, its conversion is rolled back.
 pub(super) fn record(
     registry: &mut Registry,
     record: &RecordOperation,
@@ -142,7 +142,7 @@ pub(super) fn record(
     Ok(Outcome::Applied)
 }
 
-/// Forgets an operation.
+/// Removes an acknowledged operation.
 pub(super) fn acknowledge(
     registry: &mut Registry,
     acknowledge: &AcknowledgeOperation,
@@ -161,7 +161,7 @@ pub(super) fn acknowledge(
     Ok(Outcome::Applied)
 }
 
-/// Undoes a conversion, as far as nobody uses its result.
+/// Rolls back a conversion, provided that its result is unused.
 fn take_back(registry: &mut Registry, operation: &Operation) {
     let Ok(conversion) = conversion(&operation.info) else {
         return;
@@ -175,9 +175,9 @@ fn take_back(registry: &mut Registry, operation: &Operation) {
 }
 
 impl Agent {
-    /// What operations have made of the resources that the agent describes becomes that of
-    /// the resources that it describes now (Mesos: applyCheckpointedResources in
-    /// src/common/resources_utils.cpp). What is not there any more cannot be converted.
+    /// Reapplies earlier conversions to the agent's newly described resources (Mesos:
+    /// applyCheckpointedResources in src/common/resources_utils.cpp). Resources that no longer
+    /// exist cannot be converted.
     pub(crate) fn rebase_total(&mut self, before: &Resources, total: &Resources) {
         if before == total {
             return;
@@ -186,7 +186,8 @@ impl Agent {
         let converted = total - before;
         match self.total.checked_sub(&consumed) {
             Some(rest) => self.total = rest + &converted,
-            // The agent has less than its reservations take: what it can do nobody knows.
+            // The agent has fewer resources than its reservations need, so its actual capacity is
+            // unknown.
             None => self.total = total.clone(),
         }
     }

@@ -1,11 +1,11 @@
-//! Operators set quotas and weights.
+//! Commands that set quotas and weights.
 
 use caprock_proto::caprock::registry::{UpdateQuotas, UpdateWeights};
 
 use crate::Registry;
 use crate::outcome::{Outcome, Rejection};
 
-/// Replaces the quotas of the roles that are named, all or none.
+/// Atomically replaces the quotas of the named roles.
 pub(super) fn update_quotas(
     registry: &mut Registry,
     update: &UpdateQuotas,
@@ -20,7 +20,7 @@ pub(super) fn update_quotas(
     Ok(Outcome::Applied)
 }
 
-/// Sets the weights of the roles that are named, all or none.
+/// Atomically sets the weights of the named roles.
 pub(super) fn update_weights(
     registry: &mut Registry,
     update: &UpdateWeights,
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn all_guarantees_together_fit_unless_forced() {
+    fn total_guarantees_must_fit_the_cluster_unless_forced() {
         let mut cluster = Cluster::with_agent_and_framework();
         cluster.done(checked(update_quotas(&[("a", "cpus:3", "")])));
         let more = update_quotas(&[("b", "cpus:1", ""), ("c", "cpus:0.5;gpus:1", "")]);
@@ -88,7 +88,7 @@ mod tests {
         );
         cluster.done(plain(more));
         assert_eq!(cluster.registry.quotas().count(), 3);
-        // Lowering another one replaces what it had.
+        // A lowered guarantee replaces the role's previous one in the total.
         cluster.done(checked(update_quotas(&[
             ("a", "cpus:1", ""),
             ("c", "", "cpus:9"),
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn unreachable_agents_are_no_capacity() {
+    fn unreachable_agents_do_not_count_as_capacity() {
         let mut cluster = Cluster::with_agent_and_framework();
         cluster.apply(unreachable("a1"));
         let refused = cluster.rejected(checked(update_quotas(&[("a", "cpus:1", "")])));
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_below_what_a_role_has_need_force() {
+    fn limits_below_current_usage_require_force() {
         let mut cluster = Cluster::with_running_task();
         let tight = update_quotas(&[("eng", "", "cpus:0.5")]);
         assert_eq!(
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn roles_below_and_reservations_count() {
+    fn subroles_and_reservations_count_towards_quota() {
         let mut cluster = Cluster::with_agent_and_framework();
         cluster.done(crate::testing::admit_with(
             "a2",
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn presence_is_checked_and_nothing_is_done_by_half() {
+    fn quota_presence_is_checked_and_updates_are_atomic() {
         let mut cluster = Cluster::new();
         let set = |presence: Presence, roles: &[&str]| {
             let configs = roles.iter().map(|role| quota_config(role, "", "cpus:1"));

@@ -1,4 +1,4 @@
-//! What happens to a task after its launch: updates, acknowledgements, kills.
+//! Commands for launched tasks: status updates, acknowledgements and kills.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use caprock_proto::mesos::v1::TaskState;
 use crate::outcome::{Outcome, Rejection};
 use crate::{Kill, Registry, Task};
 
-/// Records updates one by one; those that do not fit are named in the outcome.
+/// Records updates individually. The outcome lists those that were ignored.
 pub(super) fn record_updates(
     registry: &mut Registry,
     record: &RecordUpdates,
@@ -70,7 +70,7 @@ fn record_update(registry: &mut Registry, update: &RecordedUpdate) -> Result<(),
     Ok(())
 }
 
-/// The acknowledgement of a terminal update ends the task for good: its id is free again.
+/// Completes a task when its terminal update is acknowledged, which frees its ID.
 pub(super) fn acknowledge(
     registry: &mut Registry,
     call: &AcknowledgeTask,
@@ -90,7 +90,7 @@ pub(super) fn acknowledge(
     Ok(Outcome::Applied)
 }
 
-/// Remembers that the scheduler wants the task killed, until it ends. Repeating it is safe.
+/// Records a kill request until the task terminates. This is idempotent.
 pub(super) fn request_kill(
     registry: &mut Registry,
     request: &RequestKill,
@@ -112,7 +112,7 @@ pub(super) fn request_kill(
     Ok(Outcome::Applied)
 }
 
-/// A live or terminal unacknowledged task, or why there is none.
+/// Returns an active or unacknowledged terminal task, or the reason why there is none.
 fn known_task<'a>(
     registry: &'a Registry,
     framework_id: &FrameworkId,
@@ -127,7 +127,7 @@ fn known_task<'a>(
         })
 }
 
-/// Changes a task where that does not touch what it uses.
+/// Modifies a task in a way that does not affect its resource usage.
 fn edit(
     registry: &mut Registry,
     framework_id: &FrameworkId,

@@ -1,4 +1,4 @@
-//! From chunks to the state: checked for completeness and for the digest.
+//! Restores the state from chunks, verifying completeness and the digest.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::removed::RemovedAgent;
 use crate::upgrade::{self, Unsupported};
 use crate::{Agent, Digest, Executor, Framework, Limits, Operation, Registry, Task};
 
-/// Why chunks are no snapshot that this build can use.
+/// The reason why this build cannot restore a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RestoreError {
     #[error(transparent)]
@@ -39,14 +39,14 @@ pub enum RestoreError {
 }
 
 impl Registry {
-    /// The state that the chunks of a snapshot hold.
+    /// Restores the state from a snapshot's chunks.
     pub fn restore(
         chunks: impl IntoIterator<Item = SnapshotChunk>,
     ) -> Result<Registry, RestoreError> {
         Self::restore_with(Limits::default(), chunks)
     }
 
-    /// The same with other limits than the usual ones.
+    /// Restores the state with non-default limits.
     pub fn restore_with(
         limits: Limits,
         chunks: impl IntoIterator<Item = SnapshotChunk>,
@@ -79,7 +79,7 @@ impl Registry {
 struct Restorer {
     registry: Registry,
     completed: Vec<Framework>,
-    /// Where the completed frameworks are.
+    /// The position of each completed framework.
     completed_at: BTreeMap<FrameworkId, usize>,
 }
 
@@ -184,7 +184,7 @@ impl Restorer {
         Ok(())
     }
 
-    /// The id of a framework that is there, sharing its text.
+    /// Returns the ID of an existing framework, sharing its allocation.
     fn framework_id(&self, id: &str) -> Result<FrameworkId, Rejection> {
         let id = FrameworkId::from(id);
         self.registry

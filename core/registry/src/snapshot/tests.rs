@@ -1,4 +1,4 @@
-//! Snapshots are restored as they were, or not at all.
+//! Tests that a snapshot is restored exactly or not at all.
 
 use caprock_proto::caprock::registry::remove_agent::Removal;
 
@@ -71,7 +71,7 @@ fn an_empty_registry_has_a_snapshot() {
 }
 
 #[test]
-fn a_snapshot_without_any_one_chunk_is_refused() {
+fn snapshot_with_a_missing_chunk_is_rejected() {
     let chunks = chunks_of(&full());
     for missing in 0..chunks.len() {
         let mut damaged = chunks.clone();
@@ -89,7 +89,7 @@ fn a_snapshot_without_any_one_chunk_is_refused() {
 }
 
 #[test]
-fn a_snapshot_that_is_cut_off_or_goes_on_is_refused() {
+fn truncated_or_overlong_snapshot_is_rejected() {
     let chunks = chunks_of(&full());
     let found = chunks.len() as u64 - 1;
     let cut = chunks[..chunks.len() - 1].to_vec();
@@ -118,7 +118,7 @@ fn a_snapshot_that_is_cut_off_or_goes_on_is_refused() {
 }
 
 #[test]
-fn a_changed_record_does_not_fit_the_digest() {
+fn modified_record_fails_the_digest_check() {
     let mut chunks = chunks_of(&full());
     let task = chunks.iter_mut().find_map(|chunk| match &mut chunk.chunk {
         Some(Chunk::Task(task)) => Some(task),
@@ -142,7 +142,7 @@ fn a_newer_format_is_refused() {
 }
 
 #[test]
-fn records_that_refer_to_nothing_are_refused() {
+fn records_with_dangling_references_are_rejected() {
     let chunks = chunks_of(&full());
     let without = |unwanted: fn(&Chunk) -> bool| -> Vec<SnapshotChunk> {
         let kept = |chunk: &&SnapshotChunk| !unwanted(chunk.chunk.as_ref().unwrap());

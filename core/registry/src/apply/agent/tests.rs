@@ -1,4 +1,4 @@
-//! Agents join, get out of sight, and leave.
+//! Tests for admitting agents, marking them unreachable and removing them.
 
 use caprock_model::TaskId;
 use caprock_proto::mesos::v1::framework_info::capability::Type as Capability;
@@ -31,7 +31,7 @@ fn unreachable_task<'a>(cluster: &'a Cluster, framework: &str, task: &str) -> &'
 }
 
 #[test]
-fn an_admitted_agent_is_known_by_both_ids() {
+fn admitted_agent_is_found_by_agent_id_and_registration_id() {
     let mut cluster = Cluster::new();
     cluster.done(admit("a1"));
     let agent = cluster.agent("a1");
@@ -45,7 +45,7 @@ fn an_admitted_agent_is_known_by_both_ids() {
 }
 
 #[test]
-fn a_repeated_registration_names_the_first() {
+fn repeated_registration_returns_the_original_agent_id() {
     let mut cluster = Cluster::new();
     cluster.done(admit("a1"));
     let mut again = admit("a2");
@@ -67,7 +67,7 @@ fn a_repeated_registration_names_the_first() {
 }
 
 #[test]
-fn a_broken_description_is_rejected() {
+fn invalid_description_is_rejected() {
     let mut cluster = Cluster::new();
     let mut command = admit("a1");
     if let Command::AdmitAgent(AdmitAgent { agent: Some(agent) }) = &mut command {
@@ -81,7 +81,7 @@ fn a_broken_description_is_rejected() {
 }
 
 #[test]
-fn tasks_of_an_unreachable_agent_are_kept_apart_and_use_nothing() {
+fn unreachable_tasks_are_stored_separately_and_use_no_resources() {
     let mut cluster = Cluster::with_running_task();
     cluster.done(subscribe(framework("f2", &[])));
     cluster.launch("f2", "a1", vec![task_with_executor("t1", "cpus:1", "e1")]);
@@ -111,7 +111,7 @@ fn tasks_of_an_unreachable_agent_are_kept_apart_and_use_nothing() {
 }
 
 #[test]
-fn an_end_that_was_told_is_not_undone_by_the_loss_of_the_agent() {
+fn reported_terminal_state_survives_the_loss_of_the_agent() {
     let mut cluster = Cluster::with_running_task();
     cluster.update("t1", FINISHED, "u2", FINISHED);
     let tasks = ended(cluster.apply(unreachable("a1")));
@@ -122,7 +122,7 @@ fn an_end_that_was_told_is_not_undone_by_the_loss_of_the_agent() {
 }
 
 #[test]
-fn the_oldest_unreachable_tasks_are_forgotten() {
+fn oldest_unreachable_tasks_are_evicted() {
     let limits = Limits {
         unreachable_tasks_per_framework: 2,
         ..Limits::default()
@@ -145,7 +145,7 @@ fn the_oldest_unreachable_tasks_are_forgotten() {
 }
 
 #[test]
-fn a_gone_agent_ends_its_tasks_and_never_returns() {
+fn gone_agent_completes_its_tasks_and_cannot_return() {
     let mut cluster = Cluster::with_running_task();
     cluster.done(subscribe(framework("f2", &[])));
     cluster.launch("f2", "a1", vec![task_with_executor("t1", "cpus:1", "e1")]);
@@ -182,7 +182,7 @@ fn a_gone_agent_ends_its_tasks_and_never_returns() {
 }
 
 #[test]
-fn an_unregistered_agent_loses_its_tasks_for_everybody() {
+fn tasks_of_an_unregistered_agent_are_lost_for_all_frameworks() {
     let mut cluster = Cluster::with_running_task();
     let tasks = ended(cluster.apply(remove_agent("a1", Removal::Unregistered)));
     assert_eq!(tasks[0].state, LOST);
@@ -191,7 +191,7 @@ fn an_unregistered_agent_loses_its_tasks_for_everybody() {
 }
 
 #[test]
-fn unreachable_tasks_end_with_their_agent() {
+fn unreachable_tasks_complete_when_their_agent_is_removed() {
     let mut cluster = Cluster::new();
     cluster.done(admit("a1"));
     cluster.done(subscribe(framework("f1", &[Capability::PartitionAware])));
@@ -204,7 +204,7 @@ fn unreachable_tasks_end_with_their_agent() {
 }
 
 #[test]
-fn a_task_that_has_ended_keeps_its_end_when_the_agent_is_removed() {
+fn terminal_task_keeps_its_state_when_the_agent_is_removed() {
     let mut cluster = Cluster::with_running_task();
     cluster.update("t1", RUNNING, "u2", FINISHED);
     let tasks = ended(cluster.apply(remove_agent("a1", Removal::Unregistered)));

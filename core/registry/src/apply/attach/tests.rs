@@ -1,4 +1,4 @@
-//! Agents that come back.
+//! Tests for agent reregistration.
 
 use caprock_model::{ExecutorId, Resources};
 use caprock_proto::caprock::registry::entry::Command;
@@ -48,14 +48,14 @@ fn unreachable_tasks_return_in_their_latest_state() {
     assert_eq!(cluster.used("a1"), before);
     assert!(cluster.framework("f1").unreachable_tasks.is_empty());
     assert_eq!(cluster.agent("a1").reregistered_at, Some(cluster.now()));
-    // The old uuid is no way to acknowledge what the master told itself.
+    // The old UUID cannot acknowledge a status that the master generated.
     let task_id = TaskId::from("t1");
     let rejection = cluster.rejected(acknowledge("f1", "t1", "u1"));
     assert_eq!(rejection, Rejection::NotTheLastUpdate(task_id));
 }
 
 #[test]
-fn a_task_that_was_told_lost_returns_as_well() {
+fn task_reported_as_lost_also_returns() {
     let mut cluster = Cluster::new();
     cluster.done(admit("a1"));
     cluster.done(subscribe(framework("f1", &[])));
@@ -74,7 +74,7 @@ fn a_task_that_was_told_lost_returns_as_well() {
 }
 
 #[test]
-fn the_agent_says_how_its_returned_tasks_are_now() {
+fn returned_tasks_take_the_state_reported_by_the_agent() {
     let mut cluster = Cluster::with_running_task();
     cluster.apply(unreachable("a1"));
     let unknown_tasks = vec![report("f1", "t1", FINISHED)];
@@ -95,7 +95,7 @@ fn the_agent_says_how_its_returned_tasks_are_now() {
 }
 
 #[test]
-fn the_uuid_of_an_earlier_update_does_not_acknowledge_the_end() {
+fn earlier_uuid_does_not_acknowledge_the_terminal_update() {
     let mut cluster = Cluster::with_running_task();
     cluster.apply(unreachable("a1"));
     let mut report = report("f1", "t1", RUNNING);
@@ -141,7 +141,7 @@ fn the_description_is_replaced() {
 }
 
 #[test]
-fn what_the_log_does_not_know_is_taken_up() {
+fn state_missing_from_the_log_is_adopted() {
     let mut cluster = Cluster::with_agent_and_framework();
     let command = AttachAgent {
         unknown_tasks: vec![report("f2", "t7", RUNNING), report("f1", "t8", RUNNING)],
@@ -171,7 +171,7 @@ fn what_the_log_does_not_know_is_taken_up() {
 }
 
 #[test]
-fn what_does_not_fit_is_skipped_and_named() {
+fn invalid_reported_tasks_are_skipped_and_listed() {
     let mut cluster = Cluster::with_running_task();
     cluster.done(admit("a2"));
     cluster.launch("f1", "a2", vec![task("t2", "cpus:1")]);
@@ -222,7 +222,7 @@ fn lost_executors_are_freed() {
 }
 
 #[test]
-fn an_unknown_or_unregistered_agent_is_welcome() {
+fn unknown_or_unregistered_agent_is_admitted() {
     let mut cluster = Cluster::new();
     attached(&mut cluster, attach("a1"));
     assert!(cluster.agent("a1").is_reachable());
@@ -232,7 +232,7 @@ fn an_unknown_or_unregistered_agent_is_welcome() {
 }
 
 #[test]
-fn a_broken_description_changes_nothing() {
+fn invalid_description_changes_nothing() {
     let mut cluster = Cluster::with_running_task();
     cluster.apply(unreachable("a1"));
     let mut command = attach("a1");

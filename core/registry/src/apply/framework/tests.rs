@@ -1,4 +1,4 @@
-//! Frameworks subscribe, change, go away and come back, and are removed.
+//! Tests for subscribing, updating, disconnecting and removing frameworks.
 
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::mesos::v1::framework_info::capability::Type as Capability;
@@ -58,7 +58,7 @@ fn a_framework_needs_an_id() {
 }
 
 #[test]
-fn a_subscription_with_a_known_id_replaces_all_but_user_and_checkpoint() {
+fn resubscription_replaces_everything_except_user_and_checkpoint() {
     let mut cluster = Cluster::with_running_task();
     cluster.done(suppress("f1", &[]));
     cluster.done(disconnect("f1", 99_000));
@@ -97,7 +97,7 @@ fn a_subscription_with_a_known_id_replaces_all_but_user_and_checkpoint() {
 }
 
 #[test]
-fn an_update_leaves_the_subscription_alone() {
+fn update_does_not_change_the_subscription_state() {
     let mut cluster = Cluster::with_agent_and_framework();
     cluster.done(disconnect("f1", 99_000));
     let update = |id: &str| {
@@ -185,7 +185,7 @@ fn a_removed_framework_frees_everything_and_its_id_is_remembered() {
 }
 
 #[test]
-fn an_expired_deadline_does_not_remove_a_framework_that_came_back() {
+fn expired_deadline_does_not_remove_a_resubscribed_framework() {
     let mut cluster = Cluster::with_agent_and_framework();
     cluster.done(disconnect("f1", 5_000));
     cluster.done(subscribe(framework("f1", &[])));

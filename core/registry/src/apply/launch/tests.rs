@@ -1,4 +1,4 @@
-//! Launches.
+//! Tests for launches.
 
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::mesos::v1::ExecutorInfo;
@@ -39,7 +39,7 @@ fn a_launched_task_is_staging_and_charged() {
 }
 
 #[test]
-fn tasks_are_judged_one_by_one() {
+fn tasks_are_validated_individually() {
     let mut cluster = Cluster::with_agent_and_framework();
     let tasks = vec![
         task("t1", "cpus:3"),
@@ -62,7 +62,7 @@ fn tasks_are_judged_one_by_one() {
 }
 
 #[test]
-fn the_same_port_is_not_given_twice() {
+fn port_is_not_allocated_twice() {
     let mut cluster = Cluster::with_agent_and_framework();
     cluster.launch("f1", "a1", vec![task("t1", "ports:[3-4]")]);
     let rejected = cluster.try_launch("f1", "a1", vec![task("t2", "ports:[4-5]")]);
@@ -73,7 +73,7 @@ fn the_same_port_is_not_given_twice() {
 }
 
 #[test]
-fn an_id_is_free_again_only_after_the_acknowledgement() {
+fn task_id_is_reusable_only_after_acknowledgement() {
     let mut cluster = Cluster::with_running_task();
     let again = || vec![task("t1", "cpus:1")];
     let duplicate = [(task_id("t1"), Rejection::DuplicateTask(task_id("t1")))];
@@ -118,7 +118,7 @@ fn an_executor_is_charged_once() {
 }
 
 #[test]
-fn a_launch_tells_which_executors_it_starts() {
+fn launch_outcome_lists_new_executors() {
     let mut cluster = Cluster::with_agent_and_framework();
     let mut started = |task: &str| {
         let tasks = vec![task_with_executor(task, "cpus:0.1", "e1")];
@@ -132,7 +132,7 @@ fn a_launch_tells_which_executors_it_starts() {
 }
 
 #[test]
-fn the_executor_counts_for_the_task_that_starts_it() {
+fn executor_resources_count_towards_the_task_that_starts_it() {
     let mut cluster = Cluster::with_agent_and_framework();
     let tasks = vec![
         task_with_executor("t1", "cpus:4", "e1"),
@@ -148,7 +148,7 @@ fn the_executor_counts_for_the_task_that_starts_it() {
 }
 
 #[test]
-fn an_executor_of_the_same_id_must_be_the_same() {
+fn executors_with_the_same_id_must_match() {
     let mut cluster = Cluster::with_agent_and_framework();
     cluster.launch("f1", "a1", vec![task_with_executor("t1", "cpus:1", "e1")]);
     let mut other = task_with_executor("t2", "cpus:1", "e1");
@@ -197,7 +197,7 @@ fn a_group_is_rejected_as_a_whole() {
 }
 
 #[test]
-fn tasks_of_a_group_may_share_a_port_and_free_it_with_the_last() {
+fn port_shared_in_a_group_is_freed_with_its_last_task() {
     let mut cluster = Cluster::with_agent_and_framework();
     let tasks = vec![task("t1", "ports:[5-5]"), task("t2", "ports:[5-6]")];
     cluster.apply(launch_group("f1", "a1", tasks));
@@ -249,7 +249,7 @@ fn a_launch_needs_its_framework_and_a_reachable_agent() {
 }
 
 #[test]
-fn the_id_of_an_unreachable_task_is_not_free() {
+fn id_of_an_unreachable_task_cannot_be_reused() {
     let mut cluster = Cluster::with_running_task();
     cluster.done(admit("a2"));
     cluster.apply(unreachable("a1"));
@@ -261,7 +261,7 @@ fn the_id_of_an_unreachable_task_is_not_free() {
 }
 
 #[test]
-fn broken_resources_are_rejected() {
+fn invalid_resources_are_rejected() {
     let mut cluster = Cluster::with_agent_and_framework();
     let mut broken = task("t1", "cpus:1");
     broken.resources[0].scalar = None;

@@ -1,4 +1,4 @@
-//! Operations in the log: what they change, when they are rejected, and what is kept of them.
+//! Tests for the effects, rejection and retention of operations.
 
 use bytes::Bytes;
 use caprock_proto::caprock::registry::AttachAgent;
@@ -82,7 +82,7 @@ fn a_reservation_changes_the_total_until_it_is_undone() {
 }
 
 #[test]
-fn what_is_used_or_not_there_is_not_converted() {
+fn used_or_missing_resources_are_not_converted() {
     let mut cluster = cluster();
     cluster.launch("f1", "a1", vec![task("t1", "cpus:3")]);
     let rejection = cluster.rejected(by_operator("a1", reserve("cpus:2")));
@@ -124,7 +124,7 @@ fn the_steps_of_an_accept_build_on_each_other() {
     let expected = ["converted", "converted", "rejected", "launched", "refused"];
     assert_eq!(kinds, expected);
     assert!(cluster.task("t1").is_some());
-    // In use: neither destroyed nor unreserved.
+    // A volume in use can be neither destroyed nor unreserved.
     cluster.rejected(by_operator("a1", destroy(40, "v")));
     cluster.update("t1", FINISHED, "", FINISHED);
     convert_one(&mut cluster, destroy(40, "v"));
@@ -136,7 +136,7 @@ fn the_steps_of_an_accept_build_on_each_other() {
 }
 
 #[test]
-fn ids_of_volumes_are_unique_in_their_role() {
+fn volume_ids_are_unique_within_a_role() {
     let mut cluster = cluster();
     convert_one(&mut cluster, reserve("disk:100"));
     convert_one(&mut cluster, create(40, "v"));
@@ -165,7 +165,7 @@ fn an_operation_is_kept_until_it_is_acknowledged() {
 }
 
 #[test]
-fn what_the_agent_could_not_do_is_taken_back() {
+fn operation_that_failed_on_the_agent_is_rolled_back() {
     let mut cluster = cluster();
     let before = total(&cluster);
     let failed = OperationState::OperationFailed;
@@ -179,7 +179,7 @@ fn what_the_agent_could_not_do_is_taken_back() {
 }
 
 #[test]
-fn reservations_outlive_the_absence_and_the_growth_of_an_agent() {
+fn reservations_survive_an_agent_becoming_unreachable_or_growing() {
     let mut cluster = cluster();
     convert_one(&mut cluster, reserve("cpus:2"));
     cluster.apply(unreachable("a1"));
@@ -194,7 +194,7 @@ fn reservations_outlive_the_absence_and_the_growth_of_an_agent() {
 }
 
 #[test]
-fn an_unknown_agent_brings_its_reservations() {
+fn reservations_of_an_unknown_agent_are_adopted() {
     let mut cluster = Cluster::new();
     let mut checkpointed = reserved("cpus:1");
     checkpointed.extend(resources("cpus:3;mem:1024;ports:[1-10]"));

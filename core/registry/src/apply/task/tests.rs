@@ -1,4 +1,4 @@
-//! Updates, acknowledgements and kills.
+//! Tests for status updates, acknowledgements and kills.
 
 use caprock_model::AgentId;
 use caprock_proto::caprock::registry::entry::Command;
@@ -28,7 +28,7 @@ fn an_update_sets_state_and_uuid() {
 }
 
 #[test]
-fn statuses_are_bounded_by_state_and_without_data() {
+fn one_status_per_state_is_kept_without_its_data() {
     let mut cluster = Cluster::with_running_task();
     let mut again = update("f1", "t1", RUNNING, "u2", RUNNING);
     let status = again.status.as_mut().unwrap();
@@ -46,7 +46,7 @@ fn statuses_are_bounded_by_state_and_without_data() {
 }
 
 #[test]
-fn a_terminal_latest_state_frees_the_resources_before_the_end_is_told() {
+fn terminal_latest_state_frees_resources_before_it_is_forwarded() {
     let mut cluster = Cluster::with_running_task();
     cluster.update("t1", RUNNING, "u2", FINISHED);
     assert!(cluster.agent("a1").used.is_empty());
@@ -54,7 +54,7 @@ fn a_terminal_latest_state_frees_the_resources_before_the_end_is_told() {
     let task = cluster.task("t1").unwrap();
     assert_eq!((task.state, task.latest_state), (RUNNING, FINISHED));
 
-    // An update that was sent before does not bring the task back to life.
+    // A delayed earlier update does not revive the task.
     cluster.update("t1", RUNNING, "u3", RUNNING);
     assert_eq!(cluster.task("t1").unwrap().latest_state, FINISHED);
     cluster.update("t1", FINISHED, "u4", FINISHED);
@@ -62,7 +62,7 @@ fn a_terminal_latest_state_frees_the_resources_before_the_end_is_told() {
 }
 
 #[test]
-fn an_ended_task_stays_until_its_end_is_acknowledged() {
+fn terminal_task_stays_until_acknowledged() {
     let mut cluster = Cluster::with_running_task();
     let early = Rejection::NotTheLastUpdate(task_id("t1"));
     assert_eq!(
@@ -88,7 +88,7 @@ fn an_ended_task_stays_until_its_end_is_acknowledged() {
 }
 
 #[test]
-fn an_end_without_uuid_needs_no_acknowledgement() {
+fn terminal_update_without_uuid_needs_no_acknowledgement() {
     let mut cluster = Cluster::with_running_task();
     cluster.update("t1", FAILED, "", FAILED);
     assert!(cluster.task("t1").is_none());
@@ -107,8 +107,8 @@ fn a_terminal_state_is_never_left() {
     );
     assert_eq!(cluster.task("t1").unwrap().status_uuid, "u2");
 
-    // A second end: the first stays, but the acknowledgement of the second counts, or the
-    // task would stay for ever.
+    // A second terminal update does not change the state, but its acknowledgement must count or the
+    // task would stay forever.
     cluster.update("t1", FAILED, "u4", FAILED);
     let task = cluster.task("t1").unwrap();
     assert_eq!((task.state, task.latest_state), (FINISHED, FINISHED));
@@ -118,7 +118,7 @@ fn a_terminal_state_is_never_left() {
 }
 
 #[test]
-fn updates_that_do_not_fit_are_ignored_and_named() {
+fn invalid_updates_are_ignored_and_listed() {
     let mut cluster = Cluster::with_running_task();
     let unknown = cluster.try_update("f1", "t9", RUNNING, "u2", RUNNING);
     assert_eq!(unknown, Some(Rejection::UnknownTask(task_id("t9"))));
@@ -165,7 +165,7 @@ fn an_update_of_an_unreachable_task_is_ignored() {
 }
 
 #[test]
-fn a_kill_is_remembered_until_the_end() {
+fn kill_request_is_kept_until_the_task_terminates() {
     let mut cluster = Cluster::with_running_task();
     cluster.done(kill("f1", "t1"));
     assert_eq!(cluster.task("t1").unwrap().kill, Some(Kill::default()));
