@@ -98,8 +98,7 @@ pub struct LaunchSpec {
     pub resources: ContainerResources,
     /// User to run as; the shell decides by `--switch-user`.
     pub user: Option<String>,
-    /// Environment in order; later entries override earlier ones. Entries that only the
-    /// shell knows (paths, endpoint) are added by it before `command.environment`.
+    /// Whether the framework checkpoints, so that the container survives an agent restart.
     pub checkpoint: bool,
     pub allocation_role: Option<String>,
     pub is_command_task: bool,

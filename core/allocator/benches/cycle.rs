@@ -1,5 +1,6 @@
-//! How long cycles of the allocator alone take on large clusters. What the leader needs for the
-//! same, with a plot of how it grows, is measured by `cargo bench -p caprock-leader`.
+//! Measures allocation cycles on large clusters, for the allocator alone.
+//! `cargo bench -p caprock-leader` measures the same cases for the whole leader and plots how they
+//! scale.
 
 mod shapes;
 
@@ -13,7 +14,7 @@ fn main() {
     divan::main();
 }
 
-/// A cycle over everything, from the same state each time.
+/// Measures a full cycle, starting from the same state each time.
 fn bench_full(bencher: Bencher<'_, '_>, allocator: &Allocator, restrictions: &dyn Restrictions) {
     bencher
         .with_inputs(|| allocator.clone())
@@ -27,7 +28,7 @@ fn decline_offers_first(bencher: Bencher<'_, '_>, agents: usize) {
     bench_full(bencher, &allocator, &Unrestricted);
 }
 
-/// The same when all offers were declined 48 times, by another framework each time.
+/// The same benchmark after all offers were declined 48 times, by a different framework each time.
 #[divan::bench(args = [1_000, 5_000, 10_000], sample_count = 20, sample_size = 1)]
 fn decline_offers_49th(bencher: Bencher<'_, '_>, agents: usize) {
     let mut allocator = Cluster::new(agents, 50, &flat(1)).allocator();
@@ -45,7 +46,7 @@ fn add_agents(bencher: Bencher<'_, '_>, agents: usize) {
         .bench_local_refs(|allocator| shapes::add_agents(&cluster, allocator, &Unrestricted));
 }
 
-/// The same with one cycle for all of them, as when they come faster than cycles.
+/// Adds agents with a single cycle for all of them, as when they arrive faster than cycles run.
 #[divan::bench(args = [1_000, 5_000, 10_000], sample_count = 10, sample_size = 1)]
 fn add_agents_at_once(bencher: Bencher<'_, '_>, agents: usize) {
     let cluster = Cluster::new(agents, 50, &flat(1));
@@ -87,7 +88,7 @@ fn full_20_000_agents_2_000_frameworks(bencher: Bencher<'_, '_>) {
     bench_full(bencher, &allocator, &Unrestricted);
 }
 
-/// How a cycle from idle grows with agents, for 200 frameworks.
+/// Measures how a cycle from idle scales with agents, for 200 frameworks.
 #[divan::bench(
     args = [1_000, 10_000, 50_000],
     consts = [0, 1, 2, 3, 4],
@@ -98,7 +99,7 @@ fn full_by_agents<const SHAPE: usize>(bencher: Bencher<'_, '_>, agents: usize) {
     bench_shape(bencher, Shape::ALL[SHAPE], agents, 200);
 }
 
-/// How it grows with frameworks, on 10,000 agents.
+/// Measures how a cycle from idle scales with frameworks, on 10,000 agents.
 #[divan::bench(
     args = [1, 50, 200, 1_000],
     consts = [0, 1, 2, 3, 4],
@@ -115,7 +116,7 @@ fn bench_shape(bencher: Bencher<'_, '_>, shape: Shape, agents: usize, frameworks
     bench_full(bencher, &allocator, &Filters::new(&refusals));
 }
 
-/// All 200 frameworks have refused everything: each agent is tried with each of them.
+/// All 200 frameworks have declined everything, so every agent is checked against each of them.
 #[divan::bench(args = [1_000, 10_000, 50_000], sample_count = 5, sample_size = 1)]
 fn full_all_declined(bencher: Bencher<'_, '_>, agents: usize) {
     let cluster = Cluster::new(agents, 200, &flat(20));
@@ -131,14 +132,14 @@ fn full_all_declined(bencher: Bencher<'_, '_>, agents: usize) {
     bench_full(bencher, &cluster.allocator(), &Filters::new(&refusals));
 }
 
-/// The function that keeps nothing.
+/// Measures the stateless allocation function.
 #[divan::bench(args = [1_000, 10_000, 50_000], sample_count = 10, sample_size = 1)]
 fn full_from_scratch(bencher: Bencher<'_, '_>, agents: usize) {
     let cluster = Cluster::new(agents, 200, &flat(20));
     bencher.bench_local(|| allocate(&cluster.request(), &Unrestricted));
 }
 
-/// Work on one agent ends, and is offered again: 50,000 agents and so many frameworks.
+/// Frees and reoffers one agent out of 50,000, for varying numbers of frameworks.
 #[divan::bench(args = [1, 50, 200, 1_000])]
 fn one_agent_event(bencher: Bencher<'_, '_>, frameworks: usize) {
     let mut allocator = Cluster::new(50_000, frameworks, &flat(20)).allocator();
@@ -154,7 +155,7 @@ fn one_agent_event(bencher: Bencher<'_, '_>, frameworks: usize) {
     });
 }
 
-/// The same if all 200 frameworks refuse the agent.
+/// Frees one agent that all 200 frameworks have filtered.
 #[divan::bench]
 fn one_agent_event_all_declined(bencher: Bencher<'_, '_>) {
     struct Closed;

@@ -1,4 +1,4 @@
-//! What a cycle comes to: grants, and the reasons for everything that was not granted.
+//! The result of a cycle: its grants, and the reasons why other resources were not granted.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,56 +8,56 @@ use caprock_model::{AgentId, FrameworkId, Resources, Role};
 /// The result of a cycle.
 #[derive(Debug, Clone, Default)]
 pub struct Allocation {
-    /// In the order in which they were made. At most one per framework, role and agent.
+    /// The grants in the order in which they were made, at most one per framework, role and agent.
     pub grants: Vec<Grant>,
-    /// For each framework in each of its roles, how its turns ended.
+    /// The results for each framework in each of its roles.
     pub tallies: BTreeMap<(Role, FrameworkId), Tally>,
-    /// How many agents had something free.
+    /// The number of agents that had free resources.
     pub agents: u32,
 }
 
 /// Resources of one agent that one framework is to be offered in one role.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Grant {
-    /// Who.
+    /// The framework that receives the offer.
     pub framework: FrameworkId,
-    /// In which role.
+    /// The role that the resources are allocated to.
     pub role: Role,
-    /// Whose.
+    /// The agent that has the resources.
     pub agent: AgentId,
-    /// What, allocated to the role.
+    /// The resources, in allocated form.
     pub resources: Resources,
 }
 
 /// Why a framework was not offered an agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Reason {
-    /// Others came first and left nothing.
+    /// Other frameworks came first and took everything.
     NothingLeft,
-    /// What is free is reserved to roles that are neither this one nor above it.
+    /// The free resources are reserved for roles other than this one and its ancestors.
     ReservedToOthers,
     /// The agent has GPUs, and the framework does not ask for them.
     GpuAgent,
-    /// The agent lies in another region, and the framework is not aware of regions.
+    /// The agent is in another region, and the framework is not region-aware.
     RemoteAgent,
-    /// The framework may have several roles, which the agent does not understand.
+    /// The framework is multi-role, which the agent does not support.
     AgentLacksMultiRole,
-    /// The role has a parent, which the agent does not understand.
+    /// The role is hierarchical, which the agent does not support.
     AgentLacksHierarchicalRole,
-    /// All that is free is shared, revocable or reserved in a way that the framework does
-    /// not understand.
+    /// All free resources are shared, revocable or reserved in a way that the framework does not
+    /// support.
     NotUnderstood,
-    /// Less than the minimum of an offer.
+    /// The resources are below the minimum offer size.
     BelowMinimum,
     /// The role has reached the limits of its quota.
     QuotaLimit,
-    /// What is free is kept for the guarantees of other roles.
+    /// The free resources are headroom for other roles' guarantees.
     QuotaHeadroom,
-    /// The framework refused as much of this agent before.
+    /// The framework has an active filter for these resources on this agent.
     Filtered,
     /// The framework's offer constraints exclude the agent.
     Constraints,
-    /// A task of the framework has failed on the agent as soon as it was launched.
+    /// One of the framework's tasks failed on the agent right after its launch.
     TaskFailed,
     /// Only shared volumes are free, and the framework has an offer of them already.
     AlreadyOffered,
@@ -84,7 +84,7 @@ impl Reason {
 }
 
 impl Reason {
-    /// The reason as one word, for programs.
+    /// Returns the machine-readable name of the reason.
     pub fn as_str(self) -> &'static str {
         match self {
             Reason::NothingLeft => "NOTHING_LEFT",
@@ -130,16 +130,16 @@ impl fmt::Display for Reason {
     }
 }
 
-/// How the turns of one framework in one role ended, over all agents with something free.
+/// The results for one framework in one role, over all agents with free resources.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Tally {
-    /// How many agents it was granted something of.
+    /// The number of agents on which it was granted resources.
     pub granted: u32,
     refused: [u32; Reason::ALL.len()],
 }
 
 impl Tally {
-    /// How many agents it was not granted for this reason.
+    /// Returns the number of agents that were not granted for this reason.
     pub fn refused(&self, reason: Reason) -> u32 {
         self.refused[reason as usize]
     }
@@ -157,8 +157,8 @@ impl Tally {
         self.refused[reason as usize] += 1;
     }
 
-    /// Settles the account: agents that were neither granted nor refused were used up before
-    /// the framework's turn came.
+    /// Completes the tally. Agents that were neither granted nor refused were exhausted before the
+    /// framework's turn.
     pub(crate) fn settle(&mut self, agents: u32, reserved_to_others: u32) {
         self.refused[Reason::ReservedToOthers as usize] += reserved_to_others;
         let seen: u32 = self.granted + self.refused.iter().sum::<u32>();

@@ -1,5 +1,5 @@
-//! The allocator that remembers: what a view would say again in each cycle is told to it once,
-//! and then only what changes. The results are those of [`allocate_within`] on the whole view.
+//! The incremental allocator. It receives the cluster state once and only changes after that. Its
+//! results equal those of [`allocate_within`] on the full state.
 //!
 //! [`allocate_within`]: crate::allocate_within
 
@@ -24,9 +24,9 @@ struct Agent {
     capacity: Quantities,
 }
 
-/// Who wants offers, what is free, and the rules, kept from one cycle to the next. The grants
-/// of a cycle are counted at once, as offered; all other changes are notices. What would
-/// happen if something were different can be tried on a clone.
+/// The demand, free resources and options, kept between cycles. A cycle's grants immediately count
+/// as offered; the caller must report all other changes. Clone the allocator to try out
+/// hypothetical changes.
 #[derive(Debug, Clone)]
 pub struct Allocator {
     options: Options,
@@ -36,7 +36,7 @@ pub struct Allocator {
 }
 
 impl Allocator {
-    /// An allocator of an empty cluster. The seed of the options is not used.
+    /// Creates an allocator for an empty cluster. The seed in the options is not used.
     pub fn new(options: Options) -> Self {
         Self {
             book: Book::new(&options),
@@ -46,7 +46,7 @@ impl Allocator {
         }
     }
 
-    /// An allocator of this cluster. What is free elsewhere has to be told by
+    /// Creates an allocator for this cluster. Free resources on other agents must be added with
     /// [`Allocator::set_agent`].
     pub fn load(request: &Request<'_>, surroundings: &Surroundings) -> Self {
         let mut allocator = Self::new(request.options.clone());
@@ -61,15 +61,15 @@ impl Allocator {
         allocator
     }
 
-    /// The scalars of all agents have changed: see [`Request::total`].
+    /// Sets the cluster's total scalar resources; see [`Request::total`].
     pub fn set_total(&mut self, total: &Quantities) {
         self.total.clone_from(total);
         let excluded = &self.options.excluded_from_shares;
         self.book.dimensions.set_totals(total, excluded);
     }
 
-    /// An agent may be offered, or has changed. The capacity is what it has in all; only
-    /// [`Placement`](crate::Placement) asks for it, and empty means that it is idle.
+    /// Adds or updates an offerable agent. `capacity` is its total resources, which only
+    /// [`Placement`](crate::Placement) uses; if it is empty, the agent counts as idle.
     pub fn set_agent(&mut self, supply: AgentSupply, capacity: Quantities) {
         self.count_free(&supply.available, 1);
         let id = supply.id.clone();
@@ -79,14 +79,14 @@ impl Allocator {
         }
     }
 
-    /// An agent may not be offered any more: it is gone, deactivated, or draining.
+    /// Removes an agent that is gone, deactivated or draining.
     pub fn remove_agent(&mut self, agent: &AgentId) {
         if let Some(before) = self.agents.remove(agent) {
             self.count_free(&before.supply.available, -1);
         }
     }
 
-    /// What is free on an agent, as far as this allocator knows.
+    /// Returns an agent's free resources as known to this allocator.
     pub fn available(&self, agent: &AgentId) -> Option<&Resources> {
         Some(&self.agents.get(agent)?.supply.available)
     }
@@ -98,28 +98,27 @@ impl Allocator {
         self.book.quotas.change_free(&free);
     }
 
-    /// A role is new, or everything about it may have changed, frameworks included.
+    /// Adds a role or replaces all its data, including its frameworks.
     pub fn set_role(&mut self, role: &Role, demand: &RoleDemand) {
         self.book.set_role(role, demand);
     }
 
-    /// A role has no frameworks, no allocations, no weight and no quota any more.
+    /// Removes a role that no longer has frameworks, allocations, a weight or a quota.
     pub fn remove_role(&mut self, role: &Role) {
         self.book.remove_role(role);
     }
 
-    /// The weight of a role has changed.
+    /// Sets a role's weight.
     pub fn set_weight(&mut self, role: &Role, weight: f64) {
         self.book.set_weight(role, weight);
     }
 
-    /// The quota of a role has changed.
+    /// Sets or removes a role's quota.
     pub fn set_quota(&mut self, role: &Role, quota: Option<&Quota>) {
         self.book.set_quota(role, quota);
     }
 
-    /// What a role has is this, whatever was counted before: `allocated`, `grants` and
-    /// `charged` of [`RoleDemand`].
+    /// Overwrites a role's usage: `allocated`, `grants` and `charged` of [`RoleDemand`].
     pub fn set_usage(
         &mut self,
         role: &Role,
@@ -130,7 +129,7 @@ impl Allocator {
         self.book.set_usage(role, allocated, grants, charged);
     }
 
-    /// A framework wants offers in a role, or has changed.
+    /// Adds or updates a framework that wants offers for a role.
     pub fn set_framework(
         &mut self,
         role: &Role,
@@ -140,13 +139,13 @@ impl Allocator {
         self.book.set_framework(role, framework, demand);
     }
 
-    /// A framework wants no offers in a role any more. What it has still counts for the role.
+    /// Stops offers to a framework for a role. Its allocation still counts towards the role.
     pub fn remove_framework(&mut self, role: &Role, framework: &FrameworkId) {
         self.book.remove_framework(role, framework);
     }
 
-    /// Resources that were offered or allocated are free again. Those of agents that are not
-    /// known just leave the accounts of the role and the framework.
+    /// Frees resources that were offered or allocated. If their agent is unknown, they are only
+    /// subtracted from the role and the framework.
     pub fn release(
         &mut self,
         role: &Role,
@@ -165,7 +164,7 @@ impl Allocator {
         }
     }
 
-    /// Resources have become allocated without having been granted.
+    /// Records resources that were allocated without a grant.
     pub fn occupy(
         &mut self,
         role: &Role,
@@ -184,7 +183,7 @@ impl Allocator {
         }
     }
 
-    /// Runs one cycle over some agents; those that are not known are left out.
+    /// Runs one cycle over the given agents, skipping unknown ones.
     pub fn cycle<'i>(
         &mut self,
         seed: u64,
@@ -230,12 +229,13 @@ impl Allocator {
         grants
     }
 
-    /// How a framework's turns of the last cycle ended; None if it wants no offers in the role.
+    /// Returns a framework's results from the last cycle, or `None` if it wants no offers for the
+    /// role.
     pub fn tally(&self, role: &Role, framework: &FrameworkId) -> Option<Tally> {
         self.book.tally(role, framework)
     }
 
-    /// How all turns of the last cycle ended.
+    /// Returns all results from the last cycle.
     pub fn tallies(&self) -> BTreeMap<(Role, FrameworkId), Tally> {
         self.book.tallies()
     }
@@ -260,7 +260,7 @@ impl Agent {
         }
     }
 
-    /// Keeps what a cycle left of it. Shared volumes can be offered again.
+    /// Stores the resources that remain after a cycle. Shared volumes can be offered again.
     fn keep(&mut self, rest: Resources) {
         let available = &mut self.supply.available;
         if faults::is(Fault::LoseWhatIsLeft) {

@@ -1,5 +1,5 @@
-//! Who has what: the roles with their frameworks, in order, and the accounts of quota. It is
-//! kept between cycles; notices change what they are about, and nothing else.
+//! The allocator's bookkeeping: the sorted roles with their frameworks, and quota accounts. It is
+//! kept between cycles, and each update touches only the affected entries.
 
 use std::collections::BTreeMap;
 
@@ -17,11 +17,11 @@ use caprock_model::faults::{self, Fault};
 #[derive(Debug, Clone)]
 pub(crate) struct RoleState {
     pub(crate) role: Role,
-    /// Its places in the tree: its own, and that of the role without a parent above it.
+    /// The role's own leaf in the tree, followed by the node of its top-level role.
     pub(crate) leaf: u32,
     pub(crate) top: u32,
     pub(crate) is_nested: bool,
-    /// What it has itself against its quota.
+    /// The role's own quota consumption, excluding its subroles.
     charged: Vec<i64>,
     pub(crate) clients: Clients,
 }
@@ -32,11 +32,11 @@ pub(crate) struct Book {
     pub(crate) dimensions: Dimensions,
     pub(crate) tree: Tree,
     pub(crate) quotas: Quotas,
-    /// Those that were removed keep their slots until others come.
+    /// The role slots. Slots of removed roles are reused.
     pub(crate) roles: Vec<RoleState>,
     vacant: Vec<u32>,
     by_name: BTreeMap<Role, u32>,
-    /// The number of the last cycle, and of the agents that had something free in it.
+    /// The number of the last cycle, followed by how many agents had free resources in it.
     pub(crate) cycle: u64,
     pub(crate) agents: u32,
 }
@@ -61,7 +61,7 @@ impl Book {
         self.by_name.get(role).copied()
     }
 
-    /// The role's number; it is taken in if it is new.
+    /// Returns the role's slot, adding the role if it is new.
     fn require(&mut self, role: &Role) -> u32 {
         if let Some(number) = self.by_name.get(role) {
             return *number;
@@ -85,7 +85,7 @@ impl Book {
         number
     }
 
-    /// Takes a role in, or what has become of it, with all its frameworks.
+    /// Adds or replaces a role with all its frameworks.
     pub(crate) fn set_role(&mut self, role: &Role, demand: &RoleDemand) {
         self.set_weight(role, demand.weight);
         self.set_usage(role, &demand.allocated, demand.grants, &demand.charged);
@@ -182,8 +182,8 @@ impl Book {
         }
     }
 
-    /// Counts what a framework took outside of a cycle, or gave back. A framework that wants
-    /// no offers counts for its role alone.
+    /// Records resources that a framework acquired or released outside a cycle. If it wants no
+    /// offers, they count only towards its role.
     pub(crate) fn record(
         &mut self,
         role: &Role,
@@ -223,7 +223,7 @@ impl Book {
         self.quotas.consume(state.top, &by_quota);
     }
 
-    /// Counts a grant that has been charged already, for the order of turns.
+    /// Applies an already charged grant to the shares that determine the allocation order.
     pub(crate) fn settle(&mut self, role: u32, client: u32, amounts: &[i64]) {
         let state = &mut self.roles[role as usize];
         state.clients.adjust(client, &self.dimensions, amounts, 1);
@@ -237,13 +237,13 @@ impl Book {
         self.quotas.grant(state.top, charged);
     }
 
-    /// How the turns of the last cycle ended.
+    /// Returns a framework's results from the last cycle.
     pub(crate) fn tally(&self, role: &Role, framework: &FrameworkId) -> Option<Tally> {
         let clients = &self.roles[self.find(role)? as usize].clients;
         Some(clients.tally(clients.find(framework)?, self.cycle, self.agents))
     }
 
-    /// How all turns of the last cycle ended.
+    /// Returns all results from the last cycle.
     pub(crate) fn tallies(&self) -> BTreeMap<(Role, FrameworkId), Tally> {
         let mut tallies = BTreeMap::new();
         for (role, number) in &self.by_name {

@@ -1,4 +1,4 @@
-//! The frameworks of one role, in the order of their turns, kept between cycles.
+//! The frameworks of one role in allocation order, kept between cycles.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -18,7 +18,7 @@ pub(crate) struct Client {
     pub(crate) capabilities: Capabilities,
     pub(crate) min_allocatable: Option<Vec<Quantities>>,
     standing: Standing,
-    /// Of the cycle with the number `seen`.
+    /// The results of cycle number `seen`.
     tally: Tally,
     seen: u64,
 }
@@ -26,21 +26,21 @@ pub(crate) struct Client {
 /// The frameworks of one role.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Clients {
-    /// Those that left keep their slots until others come.
+    /// The framework slots. Slots of removed frameworks are reused.
     slots: Vec<Client>,
     vacant: Vec<u32>,
     by_id: BTreeMap<FrameworkId, u32>,
     order: Vec<u32>,
     is_sorted: bool,
-    /// The totals that the shares are of.
+    /// The version of the cluster totals from which the shares were computed.
     version: u64,
-    /// Agents on which nothing was for this role, in the cycle with the number `seen`.
+    /// The number of agents whose free resources were all reserved for other roles in cycle `seen`.
     reserved_to_others: u32,
     seen: u64,
 }
 
 impl Clients {
-    /// How many there are.
+    /// Returns the number of frameworks.
     pub(crate) fn len(&self) -> usize {
         self.order.len()
     }
@@ -70,7 +70,7 @@ impl Clients {
         self.client(index).standing.amounts()
     }
 
-    /// Takes a framework in, or what has become of it.
+    /// Adds or updates a framework.
     pub(crate) fn set(
         &mut self,
         id: &FrameworkId,
@@ -127,7 +127,7 @@ impl Clients {
         self.vacant.push(index);
     }
 
-    /// Counts more or less for a framework, and so many grants.
+    /// Adjusts a framework's allocation and grant count.
     pub(crate) fn adjust(
         &mut self,
         index: u32,
@@ -150,7 +150,7 @@ impl Clients {
         reposition(&mut self.order, place, |a, b| compare(slots, a, b));
     }
 
-    /// Brings everything into order before the role's turn, if it is not.
+    /// Sorts the frameworks, if necessary, before the role's turn.
     pub(crate) fn prepare(&mut self, cycle: u64, dimensions: &Dimensions, sorter: Sorter) {
         let is_first_turn = self.seen != cycle;
         if is_first_turn {
@@ -177,7 +177,8 @@ impl Clients {
         }
     }
 
-    /// Whose turn is at this place; whoever had none yet, if the order is random.
+    /// Returns the framework at this position. With random sorting, draws one that has not had a
+    /// turn.
     pub(crate) fn turn(&mut self, place: usize, sorter: Sorter, random: &mut Random) -> u32 {
         if sorter == Sorter::Random {
             let waiting = (self.order.len() - place) as u64;
@@ -208,7 +209,7 @@ impl Clients {
         &mut client.tally
     }
 
-    /// How the framework's turns of a cycle with so many agents ended.
+    /// Returns a framework's results for a cycle with this many agents.
     pub(crate) fn tally(&self, index: u32, cycle: u64, agents: u32) -> Tally {
         let client = self.client(index);
         let mut tally = if client.seen == cycle {

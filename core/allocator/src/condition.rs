@@ -1,19 +1,19 @@
-//! Whether an agent may be offered at all: said here for whoever offers, and for whoever explains.
+//! Decides whether an agent may be offered at all. Both allocation and explanations use this.
 
 use std::fmt;
 
-/// What is known of an agent.
+/// The facts that determine an agent's condition.
 #[derive(Debug, Clone, Copy)]
 pub struct AgentFacts {
-    /// It is thought to run.
+    /// The agent is believed to be running.
     pub reachable: bool,
-    /// An operator wants nothing of it to be offered.
+    /// An operator has stopped offers for the agent.
     pub deactivated: bool,
-    /// An operator empties it.
+    /// An operator is draining the agent.
     pub draining: bool,
-    /// It takes orders from this leader, and nothing about it is being decided.
+    /// The agent is attached to this leader, with no pending change to its registration.
     pub attached: bool,
-    /// An operator has taken its machine down; agents leave such machines.
+    /// An operator has taken the agent's machine down, which removes its agents.
     pub machine_down: bool,
 }
 
@@ -22,15 +22,15 @@ pub struct AgentFacts {
 pub enum AgentCondition {
     /// It may be offered.
     Active,
-    /// It has not attached to this leader, or its stream broke.
+    /// The agent has not attached to this leader, or its stream broke.
     NotAttached,
-    /// It does not answer.
+    /// The agent does not respond.
     Unreachable,
     /// An operator has deactivated it.
     Deactivated,
-    /// An operator empties it.
+    /// An operator is draining the agent.
     Draining,
-    /// It is not attached, as an operator has taken its machine down.
+    /// The agent is not attached because an operator has taken its machine down.
     MachineDown,
 }
 

@@ -1,6 +1,6 @@
-//! The cycle (Mesos: src/master/allocator/mesos/hierarchical.cpp). Two passes over the
-//! agents: guarantees first, then fair shares. In each, every agent is offered to each role by
-//! share, and in a role to each framework by share.
+//! The allocation cycle (Mesos: src/master/allocator/mesos/hierarchical.cpp). It makes two passes
+//! over the agents: guarantees first, then fair shares. In each pass, every agent is offered to the
+//! roles in share order, and within a role to the frameworks in share order.
 
 use caprock_model::{Quantities, Resources};
 
@@ -20,11 +20,11 @@ use caprock_model::faults::{self, Fault};
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Candidate<'a> {
     pub(crate) supply: &'a AgentSupply,
-    /// What it has in all, as far as that is known.
+    /// The agent's total resources, if known.
     pub(crate) capacity: Option<&'a Quantities>,
 }
 
-/// Who was granted something.
+/// The recipient of a grant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Owner {
     role: u32,
@@ -40,15 +40,15 @@ pub(crate) struct Cycle<'a> {
     random: Random,
     walk: Walk,
     portions: Portions,
-    /// What is left of each candidate.
+    /// The remaining resources of each candidate.
     rest: Vec<Resources>,
     grants: Vec<Grant>,
-    /// Of each grant.
+    /// The recipient of each grant.
     owners: Vec<Owner>,
-    /// By candidate, its grants in the pass for guarantees; empty if there was none.
+    /// Each candidate's grants from the guarantee pass. It is empty if that pass was skipped.
     early: Vec<(usize, usize)>,
-    /// Grants of the present agent that do not count in shares yet, with their amounts: one
-    /// vector after the other.
+    /// The current agent's grants that do not count towards shares yet. Their amounts are stored as
+    /// concatenated vectors.
     unsettled: Vec<Owner>,
     unsettled_amounts: Vec<i64>,
     charged: Vec<i64>,
@@ -56,8 +56,7 @@ pub(crate) struct Cycle<'a> {
     watch: Option<&'a mut Watch>,
 }
 
-/// What a cycle leaves: grants in the order in which they were made, and the rest of each
-/// candidate.
+/// The result of a cycle: its grants in order, and each candidate's remaining resources.
 pub(crate) struct Outcome {
     pub(crate) grants: Vec<Grant>,
     pub(crate) rest: Vec<Resources>,
@@ -92,7 +91,7 @@ impl<'a> Cycle<'a> {
         }
     }
 
-    /// Writes down how the turns of one framework end.
+    /// Records the result of each of one framework's turns.
     pub(crate) fn watch(&mut self, watch: &'a mut Watch) {
         self.watch = Some(watch);
     }
@@ -148,8 +147,8 @@ impl<'a> Cycle<'a> {
         }
     }
 
-    /// Offers one agent to everybody in turn, until nothing is left of it. The order is that
-    /// of the beginning: shares change when the agent is done.
+    /// Offers one agent to each framework in turn until it is exhausted. The order stays fixed
+    /// meanwhile, because shares are updated only after the agent is done.
     fn share_out(&mut self, at: usize) {
         if self.rest[at].is_empty() {
             return;
@@ -198,7 +197,7 @@ impl<'a> Cycle<'a> {
         }
     }
 
-    /// Looks at what is free for the role now; answers whether there is anything.
+    /// Recomputes the resources available to the role, and returns whether there are any.
     fn restart_portions(&mut self, role: u32, at: usize) -> bool {
         let state = &self.book.roles[role as usize];
         let free = self.rest[at].available_to(&state.role);
@@ -206,7 +205,7 @@ impl<'a> Cycle<'a> {
             return false;
         }
         self.portions.restart(free);
-        // Roles below a guaranteed one get nothing of its guarantee, as in Mesos.
+        // As in Mesos, subroles do not receive their parent's guarantee.
         let own = (!state.is_nested).then_some(state.top);
         let limits = (!state.is_nested || self.options.limits_hold_below).then_some(state.top);
         let allowance = &mut self.portions.allowance;
@@ -216,7 +215,8 @@ impl<'a> Cycle<'a> {
         true
     }
 
-    /// What the framework is granted of the agent, or why it is granted nothing.
+    /// Returns the resources to grant to the framework on this agent, or the reason for granting
+    /// none.
     fn judge(&mut self, pass: Pass, owner: Owner, at: usize) -> Result<Resources, Reason> {
         let state = &self.book.roles[owner.role as usize];
         let client = state.clients.client(owner.client);
@@ -267,7 +267,7 @@ impl<'a> Cycle<'a> {
         });
     }
 
-    /// Counts what a grant is, for quota at once and for shares when the agent is done.
+    /// Charges a grant to quota immediately, and queues it for the share update after this agent.
     fn count_amounts(&mut self, owner: Owner, at: usize, resources: &Resources) {
         let book = &mut *self.book;
         self.charged.clear();
@@ -288,7 +288,7 @@ impl<'a> Cycle<'a> {
         self.unsettled_amounts.extend_from_slice(&self.amounts);
     }
 
-    /// Counts the grants of the agent that is done, for the order on the next one.
+    /// Applies the finished agent's grants to the shares, which sets the order for the next agent.
     fn settle(&mut self) {
         let length = self.book.dimensions.len();
         for (number, owner) in self.unsettled.drain(..).enumerate() {
@@ -319,7 +319,7 @@ impl<'a> Cycle<'a> {
             .iter()
             .any(|entry| entry.is_available_to(&state.role))
         {
-            // It was there, but others came first.
+            // The resources were available, but other frameworks came first.
             return;
         }
         state.clients.count_reserved_to_others();
@@ -331,7 +331,7 @@ impl<'a> Cycle<'a> {
     }
 }
 
-/// Takes a part that is in it; the usual part is everything.
+/// Subtracts a subset, with a fast path for the common case of taking everything.
 fn take(rest: &mut Resources, part: &Resources) {
     if rest == part {
         *rest = Resources::new();

@@ -1,4 +1,5 @@
-//! Whether an agent can be offered to a framework at all, and what is worth an offer.
+//! Checks whether an agent is compatible with a framework, and whether resources are large enough
+//! to offer.
 
 use caprock_model::{Capabilities, Quantities, Resource, Resources, Scalar};
 
@@ -27,8 +28,8 @@ pub(crate) fn receivable(
     Ok(())
 }
 
-/// Whether resources are enough for an offer: at least one of the alternatives is in them.
-/// Ranges and sets count by their members. Without alternatives anything is enough.
+/// Returns whether the resources contain at least one of the alternative minimums. Ranges and sets
+/// count by their members. With no alternatives, anything is enough.
 pub fn is_allocatable(resources: &Resources, alternatives: &[Quantities]) -> bool {
     let all = resources
         .iter()
@@ -36,7 +37,7 @@ pub fn is_allocatable(resources: &Resources, alternatives: &[Quantities]) -> boo
     is_enough(&all, alternatives)
 }
 
-/// The same for amounts that are not in a collection.
+/// Performs the same check on an iterator of amounts.
 pub(crate) fn is_enough<'a>(
     amounts: &(impl Iterator<Item = (&'a Resource, Scalar)> + Clone),
     alternatives: &[Quantities],

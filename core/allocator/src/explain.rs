@@ -1,5 +1,5 @@
-//! Why one framework gets what it gets in one role: a cycle, watched from its side. What it
-//! would get if something were different is the same on another request.
+//! Explains one framework's allocation in one role by recording its turns during a cycle. To
+//! explain a hypothetical change, pass a modified request.
 
 use std::collections::BTreeMap;
 
@@ -11,36 +11,36 @@ use crate::from_scratch::FromScratch;
 use crate::request::{Request, Surroundings};
 use crate::restrictions::Restrictions;
 
-/// How a framework's turn with an agent ended.
+/// The result of a framework's turn on an agent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Verdict {
-    /// It was granted this.
+    /// The framework was granted these resources.
     Granted(Resources),
-    /// It was granted nothing.
+    /// The framework was granted nothing, for this reason.
     Refused(Reason),
 }
 
-/// Why a framework gets what it gets.
+/// The explanation of a framework's allocation.
 #[derive(Debug, Clone)]
 pub struct Explanation {
     /// Its dominant share in the role before the cycle. Smaller shares come first.
     pub share: f64,
-    /// The share of the role with all below it, divided by its weight.
+    /// The share of the role and its subroles, divided by its weight.
     pub role_share: f64,
-    /// What counts against the quota of the role without a parent that it belongs to.
+    /// The quota consumption of the framework's top-level role.
     pub consumed: Quantities,
-    /// What is missing of the guarantees of that role.
+    /// The unmet part of that role's guarantees.
     pub missing: Quantities,
-    /// How much that role may still take; what is missing has no limit.
+    /// That role's remaining room below its limits. Omitted resources are unlimited.
     pub below_limits: BTreeMap<caprock_model::Name, Scalar>,
-    /// How its turns ended.
+    /// A summary of the framework's turns.
     pub tally: Tally,
-    /// The same for each agent that had something free.
+    /// The result for each agent that had free resources.
     pub agents: BTreeMap<AgentId, Verdict>,
 }
 
-/// Runs a cycle, and tells how it went for one framework in one role; None if the framework
-/// wants no offers in it.
+/// Runs a cycle and explains the result for one framework in one role. Returns `None` if the
+/// framework wants no offers for that role.
 pub fn explain(
     request: &Request<'_>,
     surroundings: &Surroundings,
@@ -92,12 +92,12 @@ pub fn explain(
     Some(explanation)
 }
 
-/// Notes on one framework's turns.
+/// A record of one framework's turns.
 #[derive(Debug)]
 pub(crate) struct Watch {
     role: u32,
     client: u32,
-    /// By candidate.
+    /// The verdict for each candidate.
     noted: BTreeMap<usize, Verdict>,
 }
 

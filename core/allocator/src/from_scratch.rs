@@ -1,4 +1,4 @@
-//! A cycle on a view of the cluster, with nothing kept from before.
+//! Stateless allocation: one cycle on a full view of the cluster.
 
 use caprock_model::Resources;
 
@@ -65,7 +65,7 @@ impl<'a> FromScratch<'a> {
     }
 }
 
-/// Adds what counts for guarantees.
+/// Adds the resources that count towards guarantees.
 pub(crate) fn add_charged(dimensions: &mut Dimensions, vector: &mut Vec<i64>, all: &Resources) {
     for entry in all.iter().filter(|entry| entry.counts_against_quota()) {
         dimensions.add_entry(vector, entry);

@@ -1,9 +1,9 @@
-//! Who is offered what: one allocation cycle as a pure function.
+//! Decides which framework is offered which resources. An allocation cycle is a pure function.
 //!
-//! It knows no sessions and no time, and sends no offers. Whatever depends on those (filters,
-//! constraints) it asks of the caller's [`Restrictions`]. [`allocate`] keeps nothing between two
-//! cycles; [`Allocator`] keeps what a [`Request`] says, is told of changes, and answers the
-//! same.
+//! The crate has no sessions or clock, and sends no offers. It asks the caller's [`Restrictions`]
+//! about anything that depends on those, such as filters and constraints. [`allocate`] is
+//! stateless. [`Allocator`] keeps the contents of a [`Request`], receives incremental updates, and
+//! produces the same results.
 //!
 //! ```text
 //!   Request ----> book <---- notices           Allocation
@@ -18,16 +18,16 @@
 //!                  +-- restrictions: does anything stand against this offer?
 //! ```
 //!
-//! Agents are visited in random order, or by [`Placement`]. Each agent is offered to roles in
-//! the order of their dominant shares, and within a role to frameworks likewise; the first
-//! that wants it takes all of it that it is entitled to. So shares move while the cycle runs
-//! (Mesos: src/master/allocator/mesos/hierarchical.cpp).
+//! Agents are visited in random order, or according to [`Placement`]. Each agent is offered to
+//! roles in order of their dominant shares, and within a role to its frameworks in the same way.
+//! The first framework that wants the agent takes everything that it is entitled to, so shares
+//! change as the cycle runs (Mesos: src/master/allocator/mesos/hierarchical.cpp).
 //!
-//! To read it: [`Request`] and [`Allocation`], then `cycle`, which is the algorithm; `tree` and
-//! `clients` keep the order, `shares` computes them, `quota` has guarantees and limits;
-//! `condition`, `entitlement`, `portions` and `restrictions` say what may be offered, `policy` and
-//! `placement` what an operator chooses; `from_scratch`, `allocator` and `explain` are the ways to
-//! run a cycle.
+//! Reading order: [`Request`] and [`Allocation`], then the algorithm in `cycle`. `tree` and
+//! `clients` keep the order, `shares` computes shares, and `quota` handles guarantees and limits.
+//! `condition`, `entitlement`, `portions` and `restrictions` decide what may be offered. `policy`
+//! and `placement` hold the operator's settings. `from_scratch`, `allocator` and `explain` are the
+//! entry points that run a cycle.
 
 mod allocation;
 mod allocator;

@@ -1,4 +1,4 @@
-//! In which order agents are offered.
+//! The order in which agents are offered.
 
 use caprock_model::{Quantities, Resources};
 
@@ -7,7 +7,7 @@ use crate::policy::Placement;
 use crate::shuffle::Random;
 
 impl Placement {
-    /// The places of the candidates in the order of their turns.
+    /// Returns the candidates' indexes in the order in which they are offered.
     pub(crate) fn order(
         &self,
         candidates: &[Candidate<'_>],
@@ -29,13 +29,13 @@ impl Placement {
         scored.into_iter().map(|(_, at)| at).collect()
     }
 
-    /// How good a place an agent is; the best is offered first.
+    /// Scores an agent. The highest score is offered first.
     ///
     /// The weighted score is `alpha * f + (1 - alpha) * g`. The affinity `f` is the sum of
-    /// `task * free` over the sum of `free`, over the names that the task needs: it is large
-    /// where most of what is free is what the task needs most of. The load `g` is the mean
-    /// utilisation of the same names once the task runs there: it is 1 where the task fits
-    /// exactly. Amounts are taken as they are, so the unit decides how much `f` counts.
+    /// `task * free` divided by the sum of `free`, over the resources that the task needs. It is
+    /// high where the free resources are mostly those that the task needs most. The load `g` is the
+    /// mean utilisation of the same resources after placing the task, and is 1 for an exact fit.
+    /// Amounts are not normalised, so their units affect the weight of `f`.
     ///
     /// ```
     /// use caprock_allocator::Placement;
@@ -81,7 +81,7 @@ impl Placement {
     }
 }
 
-/// The mean over all names of the part that is in use.
+/// Returns the mean utilisation over all resources.
 fn utilisation(capacity: &Quantities, free: &Quantities) -> f64 {
     let used = capacity
         .iter()
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn used_agents_last_or_first() {
+    fn spread_and_bin_pack_order_agents_by_utilisation() {
         let capacity = quantities("cpus:4;mem:8");
         let score = |policy: Placement, free: &str| policy.score(&capacity, &quantities(free));
         assert_eq!(score(Placement::BinPack, "cpus:4;mem:8"), 0.0);
@@ -116,7 +116,7 @@ mod tests {
     /// Six tasks on the four nodes: the small ones are filled first, then one large node
     /// after the other, though each could take two.
     #[test]
-    fn the_four_nodes() {
+    fn weighted_placement_fills_small_nodes_first() {
         let capacity = [
             "cpus:4;mem:8",
             "cpus:4;mem:8",
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn affinity_is_where_the_task_needs_most() {
+    fn affinity_favours_the_resource_that_the_task_needs_most() {
         let policy = Placement::Weighted {
             alpha: 1.0,
             task: quantities("cpus:2;mem:4"),

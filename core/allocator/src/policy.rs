@@ -1,21 +1,22 @@
-//! Policies that an operator chooses by name.
+//! The allocation policies that an operator selects by name.
 
 use std::str::FromStr;
 
 use caprock_model::Quantities;
 
-/// An order of turns.
+/// The order in which roles or frameworks receive offers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Sorter {
     /// By dominant share, divided by the weight.
     #[default]
     Drf,
-    /// At random, with chances in proportion to the weights, whatever anybody has.
+    /// At random, with probabilities proportional to the weights, regardless of current
+    /// allocations.
     Random,
 }
 
-/// In which order agents are offered, and so in which order they stand in the offers that a
-/// framework gets. Agents that are equal in it come in random order.
+/// The order in which agents are allocated, and so the order of a framework's offers. Ties are
+/// broken at random.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub enum Placement {
     /// As Mesos does.
@@ -25,11 +26,11 @@ pub enum Placement {
     Spread,
     /// The most used agents first: whole agents remain free.
     BinPack,
-    /// The best place for a task first, by [`Placement::score`].
+    /// The best agent for a given task first, according to [`Placement::score`].
     Weighted {
-        /// How much affinity counts; the rest is utilisation. From 0 to 1.
+        /// The weight of affinity, from 0 to 1. Utilisation gets the remaining weight.
         alpha: f64,
-        /// What the task needs. Agents where it does not fit come last.
+        /// The task's resources. Agents on which it does not fit come last.
         task: Quantities,
     },
 }
@@ -37,7 +38,7 @@ pub enum Placement {
 impl FromStr for Sorter {
     type Err = String;
 
-    /// Reads `drf` or `random`.
+    /// Parses `drf` or `random`.
     fn from_str(text: &str) -> Result<Self, String> {
         match text {
             "drf" => Ok(Self::Drf),
@@ -50,8 +51,8 @@ impl FromStr for Sorter {
 impl FromStr for Placement {
     type Err = String;
 
-    /// Reads `random`, `spread`, `bin-pack`, or `weighted(0.5,cpus:2;mem:4096)`: the factor of
-    /// affinity, and the task.
+    /// Parses `random`, `spread`, `bin-pack` or `weighted(0.5,cpus:2;mem:4096)`, whose arguments
+    /// are the affinity weight and the task.
     fn from_str(text: &str) -> Result<Self, String> {
         let unknown = || {
             format!(
@@ -87,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names() {
+    fn policy_names_are_parsed() {
         assert_eq!("drf".parse(), Ok(Sorter::Drf));
         assert_eq!("random".parse(), Ok(Sorter::Random));
         assert!("fair".parse::<Sorter>().is_err());

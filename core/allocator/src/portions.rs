@@ -1,7 +1,7 @@
-//! What of an agent's free resources a framework may be offered in a role: what it
-//! understands, cut to what quota allows (Mesos: shrinkResources in
-//! src/common/resources_utils.cpp). Most frameworks of a role may have the same: each portion
-//! is made once, in room that is used again.
+//! Computes the part of an agent's free resources that a framework may be offered for a role: the
+//! resources that it supports, shrunk to fit quota (Mesos: shrinkResources in
+//! src/common/resources_utils.cpp). Most frameworks in a role get the same portion, so each is
+//! computed once, in reusable buffers.
 
 use caprock_model::{Amount, Capabilities, Quantities, Resource, Resources, Scalar};
 
@@ -11,21 +11,21 @@ use crate::quota::{Allowance, Pass};
 use crate::shares::Dimensions;
 use crate::shuffle::Random;
 
-/// What frameworks with the same capabilities may be offered.
+/// The resources that frameworks with the same capabilities may be offered.
 #[derive(Debug, Default)]
 struct Portion {
     is_made: bool,
-    /// What they understand.
+    /// The resources that these frameworks support.
     whole: Resources,
-    /// How much quota leaves of each entry, if it leaves not everything.
+    /// The amount of each entry that quota allows, if it does not allow everything.
     kept: Vec<Scalar>,
-    /// Why it left not everything.
+    /// The reason why the resources were shrunk.
     cut: Option<Reason>,
-    /// Whether it is enough for an offer by the general minimum.
+    /// Whether the portion meets the default minimum offer size.
     is_enough: bool,
-    /// Whether it brings a guarantee forward.
+    /// Whether the portion contributes to an unmet guarantee.
     meets_guarantee: bool,
-    /// What quota leaves, once somebody asked for it.
+    /// The shrunk resources, computed on first use.
     rest: Option<Resources>,
 }
 
@@ -58,7 +58,7 @@ impl Portion {
     }
 }
 
-/// The circumstances under which portions are made.
+/// The parameters for computing portions.
 #[derive(Debug)]
 pub(crate) struct Terms<'a> {
     pub(crate) pass: Pass,
@@ -72,12 +72,12 @@ pub(crate) struct Portions {
     free: Resources,
     portions: [Portion; 8],
     pub(crate) allowance: Allowance,
-    /// Room to count what is left of the allowance.
+    /// A scratch buffer for the remaining allowance.
     left: Vec<i64>,
 }
 
 impl Portions {
-    /// Begins anew with what is free for the role. The allowance has to be set, too.
+    /// Resets the portions for the role's free resources. The caller must also set the allowance.
     pub(crate) fn restart(&mut self, free: Resources) {
         self.free = free;
         for portion in &mut self.portions {
@@ -85,7 +85,7 @@ impl Portions {
         }
     }
 
-    /// What a framework with these capabilities and this minimum may be offered.
+    /// Returns the resources to offer to a framework with these capabilities and this minimum.
     pub(crate) fn offer(
         &mut self,
         capabilities: Capabilities,
@@ -141,8 +141,8 @@ impl Portions {
     }
 }
 
-/// Keeps of each name no more than is allowed. Indivisible entries are kept whole or not at
-/// all. If entries of a name compete, which comes first is random.
+/// Shrinks each resource to its allowance. Indivisible entries are kept whole or dropped. Competing
+/// entries of the same resource are considered in random order.
 fn cut(
     portion: &mut Portion,
     allowance: &Allowance,
@@ -192,7 +192,7 @@ fn charged(entry: &Resource, dimensions: &Dimensions) -> Option<(i64, usize)> {
     Some((entry.scalar()?.0, dimensions.place(entry.name())?))
 }
 
-/// Whether there is more than is left. Uses up `left`.
+/// Returns whether the entries exceed the remaining allowance. This consumes `left`.
 fn exceeds(entries: &[Resource], left: &mut [i64], dimensions: &Dimensions) -> bool {
     let charged = entries
         .iter()

@@ -1,4 +1,4 @@
-//! Quota: what roles without a parent have of it, what has to stay free for guarantees, and
+//! Quota accounting: the consumption of top-level roles, the headroom needed for guarantees, and
 //! how much of an agent a role may therefore take (Mesos: src/master/allocator/mesos).
 
 use std::collections::BTreeSet;
@@ -10,11 +10,11 @@ use caprock_model::faults::{self, Fault};
 
 const UNLIMITED: i64 = i64::MAX;
 
-/// One role without a parent, with all below it.
+/// The quota account of a top-level role and its subroles.
 #[derive(Debug, Clone, Default)]
 struct Account {
     guarantee: Vec<i64>,
-    /// Names beyond its end are unlimited.
+    /// The limits. Resources beyond the end of the vector are unlimited.
     limit: Vec<i64>,
     consumed: Vec<i64>,
 }
@@ -37,42 +37,42 @@ fn amount(vector: &[i64], at: usize) -> i64 {
     vector.get(at).copied().unwrap_or(0)
 }
 
-/// All accounts, by place in the tree.
+/// All accounts, indexed by tree node.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Quotas {
     accounts: Vec<Account>,
     guaranteed: BTreeSet<u32>,
     limited: BTreeSet<u32>,
-    /// What is free, unreserved and not revocable on all agents.
+    /// The free, unreserved, non-revocable resources on all agents.
     free: Vec<i64>,
-    /// What of it has to stay free for guarantees. Of the present cycle.
+    /// The headroom that must stay free for guarantees in the current cycle.
     required: Vec<i64>,
 }
 
 /// The pass of a cycle.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Pass {
-    /// Guarantees are met.
+    /// The first pass, which satisfies guarantees.
     Guarantees,
-    /// The rest is shared out.
+    /// The second pass, which shares the remaining resources fairly.
     Fair,
 }
 
-/// How much of each name a role may take, as far as quota goes.
+/// The amount of each resource that quota allows a role to take.
 #[derive(Debug, Default)]
 pub(crate) struct Allowance {
-    /// By limits and headroom.
+    /// The allowance under both limits and headroom.
     pub(crate) amounts: Vec<i64>,
-    /// By limits alone.
+    /// The allowance under limits alone.
     by_limits: Vec<i64>,
-    /// What is missing of the role's own guarantee.
+    /// The unmet part of the role's own guarantee.
     pub(crate) missing: Vec<i64>,
-    /// Whether it can keep anything back.
+    /// Whether the allowance restricts anything.
     pub(crate) is_engaged: bool,
 }
 
 impl Allowance {
-    /// What keeps this name back.
+    /// Returns whether a limit or the headroom restricts this resource.
     pub(crate) fn reason(&self, at: usize) -> Reason {
         if self.by_limits[at] <= self.amounts[at] {
             Reason::QuotaLimit
@@ -122,7 +122,7 @@ impl Quotas {
         account.limit = limit;
     }
 
-    /// Counts more or less against a quota, outside of a cycle.
+    /// Adjusts a role's quota consumption outside a cycle.
     pub(crate) fn consume(&mut self, top: u32, change: &[i64]) {
         accumulate(&mut self.account(top).consumed, change);
     }
@@ -134,12 +134,12 @@ impl Quotas {
         *self.account(top) = Account::default();
     }
 
-    /// Counts more or less that is free.
+    /// Adjusts the total of free resources.
     pub(crate) fn change_free(&mut self, change: &[i64]) {
         accumulate(&mut self.free, change);
     }
 
-    /// Whether what is free on agents matters.
+    /// Returns whether any role has a guarantee. Free resources need to be tracked only then.
     pub(crate) fn has_guarantees(&self) -> bool {
         !self.guaranteed.is_empty()
     }
@@ -159,7 +159,7 @@ impl Quotas {
         }
     }
 
-    /// Whether some guarantee is not met.
+    /// Returns whether any guarantee is unmet.
     pub(crate) fn is_anything_missing(&self) -> bool {
         self.required.iter().any(|required| *required > 0)
     }
@@ -172,7 +172,7 @@ impl Quotas {
         }
     }
 
-    /// Counts a grant: of what is free that much is in use.
+    /// Records a grant, moving its amounts from free to consumed.
     pub(crate) fn grant(&mut self, top: u32, granted: &[i64]) {
         let is_guaranteed = self.guaranteed.contains(&top);
         if is_guaranteed {
@@ -189,8 +189,8 @@ impl Quotas {
         }
     }
 
-    /// How much the frameworks of a role may take now. `own` is the role whose guarantee is
-    /// for them, `limits` the one whose limits hold.
+    /// Computes how much a role's frameworks may take now. `own` is the role whose guarantee they
+    /// can use, and `limits` is the role whose limits apply.
     pub(crate) fn allow(
         &self,
         own: Option<u32>,
@@ -215,7 +215,7 @@ impl Quotas {
             let below_limit = limits.map_or(UNLIMITED, |account| account.below_limit(at));
             let required = amount(&self.required, at);
             let by_headroom = if required > 0 && !faults::is(Fault::IgnoreHeadroom) {
-                // What the role itself lacks is kept free for nobody else.
+                // The role may use the headroom that is kept for its own guarantee.
                 let surplus = amount(&self.free, at).saturating_sub(required).max(0);
                 surplus.saturating_add(missing)
             } else {
@@ -227,7 +227,8 @@ impl Quotas {
         }
     }
 
-    /// What a role without a parent has consumed, lacks and may still take: per name.
+    /// Returns a top-level role's consumption, unmet guarantee and remaining limit for one
+    /// resource.
     pub(crate) fn balance(&self, top: u32, at: usize) -> (i64, i64, Option<i64>) {
         let Some(account) = self.accounts.get(top as usize) else {
             return (0, 0, None);

@@ -1,4 +1,4 @@
-//! What a cycle is given: who wants offers, what is free, and the rules.
+//! The input of a cycle: demand, free resources and options.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,31 +12,33 @@ use crate::policy::{Placement, Sorter};
 /// A view of the cluster, as it is when the cycle runs.
 #[derive(Debug)]
 pub struct Request<'a> {
-    /// The scalars of all agents, whether reserved, revocable or in use: what shares are of.
+    /// The total scalar resources of all agents, including reserved, revocable and used ones.
+    /// Shares are fractions of this.
     pub total: &'a Quantities,
-    /// The roles that want offers, and those that only count: with allocations or a weight.
+    /// The roles that want offers, and those that affect shares through their allocations or
+    /// weight.
     pub roles: &'a BTreeMap<Role, RoleDemand>,
     /// The agents that may be offered now.
     pub agents: &'a [AgentSupply],
-    /// The rules.
+    /// The allocation options.
     pub options: &'a Options,
 }
 
-/// A role, with what it has and who wants offers in it.
+/// A role's allocation and the frameworks that want offers for it.
 #[derive(Debug, Clone)]
 pub struct RoleDemand {
-    /// Divides the share when siblings are compared; 1 if nobody set it.
+    /// The divisor of the role's share when siblings are compared. The default is 1.
     pub weight: f64,
-    /// Everything offered or allocated in this role, not in roles below it. It includes what
-    /// suppressed, disconnected and recovered frameworks have.
+    /// Everything offered or allocated to this role, excluding its subroles. This includes the
+    /// resources of suppressed, disconnected and recovered frameworks.
     pub allocated: Quantities,
-    /// How often something was granted in this role before: equal shares take turns by it.
+    /// The number of earlier grants to this role, which breaks ties between equal shares.
     pub grants: u64,
-    /// What counts against the role's quota: everything reserved to it, in use or not, and
-    /// what is unreserved, not revocable and offered or allocated in it. As for `allocated`,
-    /// roles below it count for themselves. It is not needed where no quota is set.
+    /// The role's quota consumption: all its reservations, used or not, plus the unreserved,
+    /// non-revocable resources offered or allocated to it. Like `allocated`, it excludes subroles.
+    /// It may be omitted if no quota is set.
     pub charged: Quantities,
-    /// Its quota. It has an effect on roles without a parent only.
+    /// The role's quota, which takes effect only for top-level roles.
     pub quota: Option<Quota>,
     /// The frameworks that want offers in this role: subscribed, connected, not suppressed.
     pub frameworks: BTreeMap<FrameworkId, FrameworkDemand>,
@@ -60,32 +62,32 @@ impl Default for RoleDemand {
 pub struct FrameworkDemand {
     /// Everything offered or allocated to it in this role.
     pub allocated: Quantities,
-    /// How often it was granted something in this role before.
+    /// The number of earlier grants to the framework in this role.
     pub grants: u64,
-    /// What it understands.
+    /// The framework's capabilities.
     pub capabilities: Capabilities,
     /// Its own minimum for this role, instead of [`Options::min_allocatable`].
     pub min_allocatable: Option<Vec<Quantities>>,
 }
 
-/// An agent, with what is free on it.
+/// An agent and its free resources.
 #[derive(Debug, Clone)]
 pub struct AgentSupply {
     /// The agent.
     pub id: AgentId,
-    /// What is neither offered nor allocated, in unallocated form. Shared volumes are always
-    /// in it, once.
+    /// The resources that are neither offered nor allocated, in unallocated form. This always
+    /// includes one copy of each shared volume.
     pub available: Resources,
     /// Whether its total has `gpus`, free or not.
     pub has_gpus: bool,
-    /// Whether it lies in another region than the master.
+    /// Whether the agent is in a different region from the master.
     pub is_remote: bool,
-    /// What it understands.
+    /// The agent's capabilities.
     pub capabilities: AgentCapabilities,
 }
 
 impl AgentSupply {
-    /// A local agent of this build without graphics processors.
+    /// Creates a local agent with this build's capabilities and no GPUs.
     pub fn new(id: AgentId, available: Resources) -> Self {
         Self {
             id,
@@ -97,27 +99,27 @@ impl AgentSupply {
     }
 }
 
-/// What a cycle has to know of agents beyond those that it may offer. By default nothing:
-/// then there are no other agents, and all agents are taken to be idle.
+/// Additional data about agents that a cycle may need. The default means that there are no other
+/// agents and that all agents are idle.
 #[derive(Debug, Clone, Default)]
 pub struct Surroundings {
-    /// What is free, unreserved and not revocable on active agents that are not among
-    /// [`Request::agents`]: guarantees may be met there.
+    /// The free, unreserved, non-revocable resources on active agents outside [`Request::agents`].
+    /// They count as headroom for guarantees.
     pub free_elsewhere: Quantities,
-    /// What agents have in all, for [`Placement`].
+    /// The total resources of each agent, for [`Placement`].
     pub capacities: BTreeMap<AgentId, Quantities>,
 }
 
-/// What a role without a parent is to have at least, and at most.
+/// The guarantees and limits of a top-level role.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Quota {
-    /// So much is kept free for it; what is missing is not guaranteed.
+    /// The amounts kept available for the role. Omitted resources have no guarantee.
     pub guarantees: Quantities,
-    /// It is not offered more than this; what is missing has no limit, zero is nothing.
+    /// The maximum amounts. Omitted resources are unlimited, and zero allows none.
     pub limits: BTreeMap<Name, Scalar>,
 }
 
-/// The rules of all cycles, but for the seed.
+/// The allocation options. All but the seed stay the same between cycles.
 #[derive(Debug, Clone)]
 pub struct Options {
     /// An offer holds at least one of these (`--min_allocatable_resources`); empty means that
@@ -128,21 +130,21 @@ pub struct Options {
     pub filter_gpu_resources: bool,
     /// Names that do not count in shares (`--fair_sharing_excluded_resource_names`).
     pub excluded_from_shares: BTreeSet<String>,
-    /// Who has the first turn among siblings in the tree of roles (`--role_sorter`).
+    /// The order of sibling roles (`--role_sorter`).
     pub role_sorter: Sorter,
-    /// Who has the first turn among the frameworks of a role (`--framework_sorter`).
+    /// The order of the frameworks within a role (`--framework_sorter`).
     pub framework_sorter: Sorter,
     /// Which agents are offered first.
     pub placement: Placement,
-    /// Whether a role's limits hold for each role below it, too. Mesos checks a role without
-    /// a parent only, though what roles below it have counts against its quota.
+    /// Whether a role's limits also restrict offers to its subroles. Mesos restricts only the
+    /// top-level role, although its subroles' allocations count against its quota.
     pub limits_hold_below: bool,
-    /// Where the random order of agents begins. Another one for each cycle.
+    /// The seed for the random agent order. It should differ for each cycle.
     pub seed: u64,
 }
 
 impl Default for Options {
-    /// Mesos' defaults: 0.01 processors or 32 MB are enough for an offer.
+    /// Returns Mesos' defaults, where 0.01 CPUs or 32 MB are enough for an offer.
     fn default() -> Self {
         let single = |name: &str, amount| Quantities::from_iter([(name.into(), amount)]);
         Self {

@@ -1,15 +1,13 @@
-//! Who may not be offered what, beyond what a [`Request`](crate::Request) says. The caller
-//! knows the facts; what follows from them is said here, for everybody who allocates or
-//! explains.
+//! Restrictions on offers that are not part of a [`Request`](crate::Request). The caller supplies
+//! the facts, and this module applies them for both allocation and explanations.
 
 use caprock_model::{AgentId, FrameworkId, Resource, Resources, Role};
 
 use crate::allocation::Reason;
 
-/// What the caller knows of frameworks and agents. By default nothing is known, so that
-/// nothing stands against an offer.
+/// The caller's knowledge of frameworks and agents. The default methods impose no restrictions.
 pub trait Restrictions {
-    /// The cycle comes to this agent: what it asks next is about it, until it says so again.
+    /// Announces that all queries until the next call concern this agent.
     fn turn_to(&self, agent: &AgentId) {
         let _ = agent;
     }
@@ -20,15 +18,15 @@ pub trait Restrictions {
         false
     }
 
-    /// Whether a task of the framework has failed on the agent as soon as it was launched, so
-    /// that the framework has to wait before it may try again there.
+    /// Returns whether the framework is throttled on the agent because one of its tasks failed
+    /// there right after launch.
     fn has_to_wait(&self, framework: &FrameworkId, agent: &AgentId) -> bool {
         let _ = (framework, agent);
         false
     }
 
-    /// Whether the framework has refused as much of the agent in this role, and the time of that
-    /// refusal is not over. The resources are in unallocated form.
+    /// Returns whether the framework has an unexpired filter that covers these resources, given in
+    /// unallocated form, for this role and agent.
     fn has_refused(
         &self,
         framework: &FrameworkId,
@@ -40,27 +38,27 @@ pub trait Restrictions {
         false
     }
 
-    /// The offers of the agent that the framework has not answered.
+    /// Returns the framework's outstanding offers on the agent.
     fn unanswered<'a>(&'a self, framework: &FrameworkId, agent: &AgentId) -> Vec<&'a Resources> {
         let _ = (framework, agent);
         Vec::new()
     }
 
-    /// What the framework's tasks and executors use of the agent.
+    /// Returns the resources that the framework's tasks and executors use on the agent.
     fn used<'a>(&'a self, framework: &FrameworkId, agent: &AgentId) -> Option<&'a Resources> {
         let _ = (framework, agent);
         None
     }
 }
 
-/// Nothing stands against any offer.
+/// An implementation that restricts nothing.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Unrestricted;
 
 impl Restrictions for Unrestricted {}
 
-/// Why this framework must not be offered these resources (in unallocated form) of this agent in
-/// this role; None if it may.
+/// Returns why the framework must not be offered these unallocated resources on this agent for this
+/// role, or `None` if it may.
 pub(crate) fn reason_against(
     known: &dyn Restrictions,
     framework: &FrameworkId,
@@ -74,8 +72,8 @@ pub(crate) fn reason_against(
     if known.has_to_wait(framework, agent) {
         return Some(Reason::TaskFailed);
     }
-    // A shared volume stays free when it is offered. One that the framework can accept already
-    // is no reason for another offer.
+    // A shared volume stays free while it is offered, so it does not justify another offer to a
+    // framework that already holds one for it.
     if offered.iter().all(Resource::is_shared) {
         let mut unanswered = known.unanswered(framework, agent).into_iter();
         if unanswered.any(|offer| offer.unallocated().suffice_for(offered)) {

@@ -1,4 +1,4 @@
-//! Dominant shares, on dense vectors: one number per scalar name that was ever met.
+//! Dominant shares, computed on dense vectors with one element per scalar resource name.
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
@@ -7,14 +7,14 @@ use caprock_model::{Name, Quantities, Resource};
 
 use caprock_model::faults::{self, Fault};
 
-/// The scalar names, each with the total of the cluster. Names are never dropped: vectors
-/// keep their meaning, and those that are shorter hold nothing of the later names.
+/// The scalar resource names and their cluster totals. Names are never removed, so vector positions
+/// stay valid, and a shorter vector is zero for the later names.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Dimensions {
     names: Vec<Name>,
     /// Zero for names that do not count in shares.
     totals: Vec<i64>,
-    /// Grows when a total changes, for then all shares change.
+    /// Incremented whenever a total changes, because that changes all shares.
     version: u64,
 }
 
@@ -46,7 +46,7 @@ impl Dimensions {
         }
     }
 
-    /// The place of a name, which it gets if it has none.
+    /// Returns a name's position, assigning one if it is new.
     pub(crate) fn intern(&mut self, name: &Name) -> usize {
         self.place(name).unwrap_or_else(|| {
             self.names.push(name.clone());
@@ -59,7 +59,7 @@ impl Dimensions {
         self.names.iter().position(|present| present == name)
     }
 
-    /// The same amounts as a vector.
+    /// Converts amounts to a vector.
     pub(crate) fn vector(&mut self, amounts: &Quantities) -> Vec<i64> {
         let mut vector = Vec::new();
         self.add_quantities(&mut vector, amounts);
@@ -94,7 +94,7 @@ impl Dimensions {
     }
 }
 
-/// The element of a vector that is long enough afterwards.
+/// Returns an element of a vector, growing the vector if necessary.
 fn slot(vector: &mut Vec<i64>, at: usize) -> &mut i64 {
     if vector.len() <= at {
         vector.resize(at + 1, 0);
@@ -112,7 +112,7 @@ pub(crate) fn accumulate(vector: &mut Vec<i64>, more: &[i64]) {
     }
 }
 
-/// What has to be added to `old` to make it `new`.
+/// Returns `new` minus `old`.
 pub(crate) fn difference(new: &[i64], old: &[i64]) -> Vec<i64> {
     let at = |vector: &[i64], place: usize| vector.get(place).copied().unwrap_or(0);
     (0..new.len().max(old.len()))
@@ -120,13 +120,13 @@ pub(crate) fn difference(new: &[i64], old: &[i64]) -> Vec<i64> {
         .collect()
 }
 
-/// What has to be added to `present` to take `part` away; it stops at zero.
+/// Returns the change that subtracts `part` from `present` without going below zero.
 pub(crate) fn removal(present: &[i64], part: &[i64]) -> Vec<i64> {
     let limited = |(present, part): (&i64, &i64)| -(*part.min(present)).max(0);
     present.iter().zip(part).map(limited).collect()
 }
 
-/// What somebody has, and how that compares.
+/// The allocation of a role or framework, and its resulting share.
 #[derive(Debug, Clone)]
 pub(crate) struct Standing {
     amounts: Vec<i64>,
@@ -164,7 +164,8 @@ impl Standing {
         self.share
     }
 
-    /// Sets the weight. What is not a positive number would reverse the order: it is 1.
+    /// Sets the weight. Anything but a positive number would reverse the order and is replaced
+    /// by 1.
     pub(crate) fn set_weight(&mut self, dimensions: &Dimensions, weight: f64) {
         self.weight = if weight.is_finite() && weight > 0.0 {
             weight
@@ -174,14 +175,14 @@ impl Standing {
         self.rescore(dimensions);
     }
 
-    /// Counts more, or less, and so many grants.
+    /// Adjusts the allocation and the grant count.
     pub(crate) fn adjust(&mut self, dimensions: &Dimensions, change: &[i64], grants: i64) {
         accumulate(&mut self.amounts, change);
         self.grants = self.grants.saturating_add(grants);
         self.rescore(dimensions);
     }
 
-    /// Computes the share anew, when totals have changed.
+    /// Recomputes the share after the totals have changed.
     pub(crate) fn rescore(&mut self, dimensions: &Dimensions) {
         self.share = match faults::is(Fault::ForgetShares) {
             true => 0.0,
@@ -189,7 +190,7 @@ impl Standing {
         };
     }
 
-    /// Who comes first: the smaller share, then the one that was granted less often.
+    /// Orders by share, then by grant count, lowest first.
     pub(crate) fn compare(&self, other: &Standing) -> Ordering {
         self.share
             .total_cmp(&other.share)
@@ -197,7 +198,7 @@ impl Standing {
     }
 }
 
-/// Moves the element at `place`, which has changed, to where it belongs. The rest is in order.
+/// Moves the changed element at `place` to its sorted position. All other elements must be sorted.
 pub(crate) fn reposition(
     order: &mut [u32],
     place: usize,
@@ -262,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_total_is_noticed() {
+    fn changed_total_invalidates_shares() {
         let mut dimensions = dimensions("cpus:10", &[]);
         let before = dimensions.version();
         dimensions.set_totals(&Quantities::parse("cpus:10").unwrap(), &BTreeSet::new());
@@ -272,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn vectors_of_different_lengths() {
+    fn vectors_of_different_lengths_can_be_combined() {
         assert_eq!(difference(&[1, 2], &[3]), [-2, 2]);
         assert_eq!(difference(&[1], &[3, 4]), [-2, -4]);
         assert_eq!(removal(&[5, 1], &[2, 3, 4]), [-2, -1]);

@@ -1,8 +1,8 @@
-//! The random order of agents, from a seed: the same on every machine.
+//! Seeded randomness for the agent order, which is the same on every machine.
 
 use caprock_model::SplitMix64;
 
-/// The choices of one cycle.
+/// The random number generator for one cycle.
 #[derive(Debug)]
 pub(crate) struct Random(SplitMix64);
 
@@ -16,7 +16,7 @@ impl Random {
         ((u128::from(self.0.next_u64()) * u128::from(bound)) >> 64) as u64
     }
 
-    /// A number from 0 to below 1.
+    /// Returns a number in the range from 0 up to but excluding 1.
     pub(crate) fn fraction(&mut self) -> f64 {
         (self.0.next_u64() >> 11) as f64 / (1u64 << 53) as f64
     }
@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_number_comes_once() {
+    fn permutation_contains_every_number_once() {
         let mut order = Random::new(7).permutation(100);
         assert_ne!(order, (0..100).collect::<Vec<u32>>());
         order.sort_unstable();
@@ -46,14 +46,14 @@ mod tests {
     }
 
     #[test]
-    fn the_seed_decides() {
+    fn seed_determines_the_permutation() {
         let order = |seed| Random::new(seed).permutation(50);
         assert_eq!(order(1), order(1));
         assert_ne!(order(1), order(2));
     }
 
     #[test]
-    fn every_place_is_as_likely() {
+    fn all_positions_are_equally_likely() {
         let mut first = [0u32; 4];
         for seed in 0..4000 {
             first[Random::new(seed).permutation(4)[0] as usize] += 1;

@@ -1,5 +1,4 @@
-//! A cluster in memory for the tests: grants are accounted for, so that cycles can follow one
-//! another.
+//! An in-memory cluster for tests. It records grants so that cycles can be run in sequence.
 
 #[cfg(feature = "fault-injection")]
 mod broken;
@@ -45,7 +44,7 @@ impl Restrictions for BTreeSet<(FrameworkId, AgentId)> {
 }
 
 impl World {
-    /// So many agents with these resources, and frameworks as `role/framework` in each role.
+    /// Creates identical agents, and one framework for each `(role, framework)` pair.
     fn new(agents: usize, resources: &str, frameworks: &[(&str, &str)]) -> Self {
         let mut world = Self::default();
         for _ in 0..agents {
@@ -74,7 +73,7 @@ impl World {
         self.roles.entry(role.into()).or_default().weight = weight;
     }
 
-    /// Sets a quota, as texts; limits count where they are given.
+    /// Sets a quota. Only the listed resources are limited.
     fn quota(&mut self, role: &str, guarantees: &str, limits: &[(&str, i64)]) {
         let limits = limits
             .iter()
@@ -123,7 +122,7 @@ impl World {
         allocate(&self.request(), restrictions)
     }
 
-    /// How many agents each role was granted, over several seeds which must agree.
+    /// Returns the number of agents granted to each role, which must be the same for several seeds.
     fn agents_by_role(&mut self) -> BTreeMap<String, usize> {
         let mut results = (0..20).map(|seed| {
             self.options.seed = seed;
@@ -141,7 +140,7 @@ impl World {
         first
     }
 
-    /// Gives a framework something for good.
+    /// Permanently allocates resources to a framework.
     fn allocate(&mut self, role: &str, framework: &str, agent: usize, taken: &Resources) {
         let supply = &mut self.agents[agent];
         let shared = supply.available.shared();

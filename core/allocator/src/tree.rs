@@ -1,6 +1,6 @@
-//! The tree of roles, in the order of their turns: `a/x` and `a/y` share what `a` gets, and
-//! `a` competes with its siblings only (Mesos: src/master/allocator/mesos/sorter/drf). It is
-//! kept between cycles: a change moves the nodes on one path, nothing else.
+//! The tree of roles in allocation order. `a/x` and `a/y` share what `a` gets, and `a` competes
+//! only with its siblings (Mesos: src/master/allocator/mesos/sorter/drf). The tree is kept between
+//! cycles, and a change repositions only the nodes on one path.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -20,12 +20,12 @@ struct Node {
     /// The last component of the path.
     name: Box<str>,
     parent: u32,
-    /// The first node on the way down to it: quota is set there.
+    /// The node's top-level ancestor, on which quota is set.
     top: u32,
-    /// Of everything in and below it.
+    /// The combined allocation of this node and its descendants.
     standing: Standing,
     children: BTreeMap<Box<str>, u32>,
-    /// Children under which some framework wants offers, in the order of their turns.
+    /// The children under which some framework wants offers, in allocation order.
     order: Vec<u32>,
     /// The role whose frameworks get their turns here.
     role: u32,
@@ -54,21 +54,21 @@ pub(crate) struct Tree {
     nodes: Vec<Node>,
     vacant: Vec<u32>,
     sorter: Sorter,
-    /// Whether all orders are in order. Not before the first cycle, and never if the order
-    /// is random.
+    /// Whether all children are sorted. This is false before the first cycle and with random
+    /// sorting.
     is_sorted: bool,
-    /// The totals that the shares are of.
+    /// The version of the cluster totals from which the shares were computed.
     version: u64,
-    /// How many weights are not 1.
+    /// The number of weights other than 1.
     weights: u32,
-    /// Room to draw in.
+    /// A scratch buffer for random draws.
     times: Vec<(f64, u32)>,
 }
 
-/// A walk over the roles in the order of their turns.
+/// A traversal of the roles in allocation order.
 #[derive(Debug, Default)]
 pub(crate) struct Walk {
-    /// The nodes on the way down, each with the place of the child to visit next.
+    /// The nodes on the current path, each with the position of the next child to visit.
     path: Vec<(u32, usize)>,
 }
 
@@ -98,7 +98,7 @@ impl Tree {
         self.sorter = sorter;
     }
 
-    /// Makes a place for a role that is new; answers the leaf that stands for it.
+    /// Inserts a new role and returns its leaf.
     pub(crate) fn insert(&mut self, path: &str, role: u32) -> u32 {
         let mut at = ROOT;
         for name in path.split('/').chain([DIRECT]) {
@@ -129,7 +129,7 @@ impl Tree {
         at
     }
 
-    /// Gives up the place of a role that has nothing and wants nothing.
+    /// Removes a role that has no allocation or demand.
     pub(crate) fn remove(&mut self, leaf: u32) {
         debug_assert!(!self.nodes[leaf as usize].is_active);
         let mut at = leaf;
@@ -141,22 +141,22 @@ impl Tree {
         }
     }
 
-    /// Whether some role still needs this first component of its path.
+    /// Returns whether any role still exists under this top-level node.
     pub(crate) fn exists(&self, top: u32) -> bool {
         !self.nodes[top as usize].children.is_empty()
     }
 
-    /// The place that stands for the whole first component of the path.
+    /// Returns the top-level node above a leaf.
     pub(crate) fn top(&self, leaf: u32) -> u32 {
         self.nodes[leaf as usize].top
     }
 
-    /// What was counted for a role itself.
+    /// Returns a role's own allocation, excluding its subroles.
     pub(crate) fn standing(&self, leaf: u32) -> &Standing {
         &self.nodes[leaf as usize].standing
     }
 
-    /// The share of a role with all below it, divided by its weight.
+    /// Returns the share of a role and its subroles, divided by its weight.
     pub(crate) fn share(&self, leaf: u32) -> f64 {
         let parent = self.nodes[leaf as usize].parent;
         self.nodes[parent as usize].standing.share()
@@ -175,7 +175,7 @@ impl Tree {
         self.weights += is_set(self);
     }
 
-    /// Counts more or less for a role, and for all above it.
+    /// Adjusts the allocation of a role and its ancestors.
     pub(crate) fn adjust(
         &mut self,
         leaf: u32,
@@ -205,7 +205,7 @@ impl Tree {
         self.nodes[parent].order = order;
     }
 
-    /// Says whether some framework wants offers in the role.
+    /// Sets whether any framework wants offers for the role.
     pub(crate) fn set_active(&mut self, leaf: u32, is_active: bool) {
         let mut at = leaf;
         while at != ROOT && self.nodes[at as usize].is_active != is_active {
@@ -231,7 +231,7 @@ impl Tree {
         }
     }
 
-    /// Brings everything into order before a cycle, if it is not.
+    /// Sorts the tree, if necessary, before a cycle.
     pub(crate) fn prepare(&mut self, dimensions: &Dimensions) {
         if self.version != dimensions.version() {
             self.version = dimensions.version();
@@ -257,7 +257,7 @@ impl Tree {
         self.is_sorted = self.sorter == Sorter::Drf;
     }
 
-    /// The next role of a walk. Shares must not change while it lasts.
+    /// Returns the next role of a traversal. Shares must not change during the traversal.
     pub(crate) fn next_role(&mut self, walk: &mut Walk, random: &mut Random) -> Option<u32> {
         while let Some((at, place)) = walk.path.last_mut() {
             let Some(child) = self.turn(*at, *place, random) else {
@@ -273,12 +273,12 @@ impl Tree {
         None
     }
 
-    /// The first component of a path whose turn is at this place.
+    /// Returns the top-level node at this position in the allocation order.
     pub(crate) fn next_top(&mut self, place: usize, random: &mut Random) -> Option<u32> {
         self.turn(ROOT, place, random)
     }
 
-    /// The role that is this first component itself, if frameworks want offers in it.
+    /// Returns the top-level role itself, if any framework wants offers for it.
     pub(crate) fn role_of_top(&self, top: u32) -> Option<u32> {
         let direct = *self.nodes[top as usize].children.get(DIRECT)?;
         let direct = &self.nodes[direct as usize];
@@ -295,9 +295,9 @@ impl Tree {
         Some(self.nodes[at as usize].order[place])
     }
 
-    /// Draws one of the children that had no turn yet: the chance is its weight over the sum
-    /// of theirs (Mesos: src/master/allocator/mesos/sorter/random). With weights, all are
-    /// drawn at the first turn: the times of a race are exponential with the weights as rates.
+    /// Draws one of the children that have not had a turn, with probability proportional to its
+    /// weight (Mesos: src/master/allocator/mesos/sorter/random). With weights, the whole order is
+    /// drawn on the first turn by sorting exponential variates whose rates are the weights.
     fn draw(&mut self, at: u32, place: usize, random: &mut Random) {
         let order = &mut self.nodes[at as usize].order;
         if self.weights == 0 {
@@ -321,7 +321,7 @@ impl Tree {
     }
 }
 
-/// Siblings by standing, then by name.
+/// Orders siblings by share and grant count, then by name.
 fn compare(nodes: &[Node], a: u32, b: u32) -> Ordering {
     let (left, right) = (&nodes[a as usize], &nodes[b as usize]);
     left.standing

@@ -1,4 +1,4 @@
-//! Reasons as lines of an answer, with what an operator or a framework can do about them.
+//! Formats allocation reasons, each with advice for the operator or framework.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use caprock_model::{AgentId, Name, Quantities, Scalar};
 
 use crate::answer::{Amounts, ReasonLine};
 
-/// Agents named as examples of a reason.
+/// The maximum number of agents listed as examples of a reason.
 const EXAMPLES: usize = 3;
 
 fn advice(reason: Reason) -> &'static str {
@@ -42,7 +42,7 @@ fn advice(reason: Reason) -> &'static str {
     }
 }
 
-/// A reason that holds for these agents.
+/// Builds the line for a reason that applies to these agents.
 pub(crate) fn line(reason: Reason, agents: u32, examples: &[&AgentId]) -> ReasonLine {
     let some = examples.iter().take(EXAMPLES);
     ReasonLine {

@@ -1,4 +1,4 @@
-//! Who an agent is offered to, and why not to the others.
+//! Explains which frameworks are offered an agent, and why the others are not.
 
 use caprock_allocator::{AgentSupply, Grant, Verdict};
 use caprock_model::{AgentId, FrameworkId, Role};
@@ -34,9 +34,9 @@ pub(crate) fn explain(cluster: &ClusterView, id: &AgentId) -> Option<AgentAnswer
     })
 }
 
-/// Everybody who wants offers. A whole cycle tells who would get it; whoever would not is
-/// asked about this agent alone, so that the reason is about it and not about a turn that
-/// never came.
+/// Evaluates every framework that wants offers. A full cycle determines the recipients. Each other
+/// framework is evaluated against this agent alone, so that its reason is more specific than never
+/// having had a turn.
 fn candidates(cluster: &ClusterView, id: &AgentId, agent: &AgentView) -> Vec<Candidate> {
     let grants = cluster.allocate().grants;
     let alone = [agent.supply.clone()];

@@ -1,4 +1,4 @@
-//! What is told: data for programs, with the sentences that a person reads.
+//! The answers, as structured data with human-readable summaries.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ pub enum Answer {
 /// Scalar amounts by resource name.
 pub type Amounts = BTreeMap<String, f64>;
 
-/// Why a framework gets no offers, or what it would get.
+/// Explains why a framework gets no offers, or what it would get.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct FrameworkAnswer {
     pub framework_id: String,
@@ -26,32 +26,32 @@ pub struct FrameworkAnswer {
     pub summary: String,
     pub connected: bool,
     pub roles: Vec<RoleOfFramework>,
-    /// Offers that it has not answered.
+    /// The framework's outstanding offers.
     pub offers: Vec<OfferLine>,
-    /// Refusals that still hold.
+    /// The framework's active offer filters.
     pub refusals: Vec<RefusalLine>,
 }
 
-/// How a framework stands in one of its roles.
+/// A framework's state in one of its roles.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RoleOfFramework {
     pub role: String,
     pub suppressed: bool,
     /// Dominant share of the framework within the role.
     pub share: f64,
-    /// Dominant share of the role with all below it, divided by its weight.
+    /// The dominant share of the role and its subroles, divided by its weight.
     pub role_share: f64,
     pub weight: f64,
     pub allocated: Amounts,
-    /// The quota of the role without a parent that it belongs to, if there is one.
+    /// The quota of the top-level role, if it has one.
     pub quota: Option<QuotaLine>,
-    /// What the next run would offer it.
+    /// The resources that the next cycle would offer.
     pub would_get: Vec<AgentLine>,
-    /// Why it would not be offered the other agents that have something free.
+    /// The reasons why other agents with free resources would not be offered.
     pub refused: Vec<ReasonLine>,
 }
 
-/// A quota, and how far it is used up.
+/// A quota and its consumption.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct QuotaLine {
     /// The role that it is set on.
@@ -59,7 +59,7 @@ pub struct QuotaLine {
     pub guarantees: Amounts,
     pub limits: Amounts,
     pub consumed: Amounts,
-    /// What is missing of the guarantees.
+    /// The unmet part of the guarantees.
     pub missing: Amounts,
     /// How much the role may still take.
     pub below_limits: Amounts,
@@ -73,16 +73,16 @@ pub struct AgentLine {
     pub resources: String,
 }
 
-/// A reason, and for how many agents it holds.
+/// A reason and the number of agents that it applies to.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ReasonLine {
-    /// One word, for programs.
+    /// The machine-readable name of the reason.
     pub reason: String,
     pub text: String,
     /// What to do about it.
     pub advice: String,
     pub agents: u32,
-    /// Some of them.
+    /// A few of the affected agents.
     pub examples: Vec<String>,
 }
 
@@ -98,7 +98,7 @@ pub struct OfferLine {
     pub resources: String,
 }
 
-/// A refusal.
+/// An active offer filter.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RefusalLine {
     pub role: String,
@@ -108,7 +108,7 @@ pub struct RefusalLine {
     pub remaining_seconds: f64,
 }
 
-/// Who gets what in a role.
+/// Explains the allocation within a role.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct RoleAnswer {
     pub role: String,
@@ -120,7 +120,7 @@ pub struct RoleAnswer {
     pub frameworks: Vec<FrameworkInRole>,
 }
 
-/// A framework as one of those in a role, in the order of their shares.
+/// One of a role's frameworks. They are listed in share order.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct FrameworkInRole {
     pub framework_id: String,
@@ -129,14 +129,14 @@ pub struct FrameworkInRole {
     pub suppressed: bool,
     pub share: f64,
     pub allocated: Amounts,
-    /// Agents that the next run would offer it.
+    /// The number of agents that the next cycle would offer.
     pub would_get_agents: u32,
     pub would_get: Amounts,
-    /// Why not more, by number of agents.
+    /// The reasons why it would not get more, with their agent counts.
     pub refused: Vec<ReasonLine>,
 }
 
-/// Who an agent is offered to.
+/// Explains which frameworks are offered an agent.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct AgentAnswer {
     pub agent_id: String,
@@ -145,26 +145,27 @@ pub struct AgentAnswer {
     pub condition: String,
     pub total: String,
     pub free: String,
-    /// Outstanding offers of it.
+    /// The agent's outstanding offers.
     pub offers: Vec<OfferLine>,
-    /// Who the next run would offer it to, and why it would not to the others.
+    /// The frameworks that want offers, each with its result in the next cycle.
     pub candidates: Vec<Candidate>,
 }
 
-/// A framework that wants offers, looked at from an agent.
+/// The result for one framework on the agent.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Candidate {
     pub framework_id: String,
     pub name: String,
     pub role: String,
-    /// What it would be offered; empty: nothing.
+    /// The resources that it would be offered, or an empty string for none.
     pub resources: String,
-    /// Why not, as one word and as a sentence; empty if it would be.
+    /// The machine-readable reason for no offer, followed by its description. Both are empty if
+    /// there is an offer.
     pub reason: String,
     pub text: String,
 }
 
-/// Where a task stands.
+/// Explains a task's state.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct TaskAnswer {
     pub task_id: String,
@@ -176,6 +177,6 @@ pub struct TaskAnswer {
     pub agent_id: String,
     pub hostname: String,
     pub agent_condition: String,
-    /// Its framework, of which it may be one of many.
+    /// The explanation for the task's framework.
     pub framework: Option<FrameworkAnswer>,
 }

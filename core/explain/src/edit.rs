@@ -1,4 +1,4 @@
-//! Changes to a view of a cluster, in the words of `--set KEY=VALUE`.
+//! Hypothetical changes to a cluster view, in the syntax of `--set KEY=VALUE`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use caprock_proto::mesos::v1::AgentInfo;
 
 use crate::view::{AgentView, ClusterView};
 
-/// What `--set` takes, for `--help`.
+/// The help text for `--set`.
 pub const HELP: &str = "\
 quota.ROLE.NAME=N       guarantee and limit of one resource (none: no quota on it)
 guarantee.ROLE.NAME=N   the guarantee alone
@@ -38,14 +38,14 @@ pub enum Edit {
     MinAllocatable(Vec<Quantities>),
 }
 
-/// Agents that one edit may add.
+/// The maximum number of agents that one edit may add.
 const AGENTS_MAX: u32 = 100_000;
 
 impl Edit {
-    /// Reads `KEY=VALUE`. One text can stand for two changes: a quota is guarantee and limit.
+    /// Parses `KEY=VALUE`. A quota setting produces two edits, a guarantee and a limit.
     ///
     /// # Errors
-    /// A sentence that says what is wrong.
+    /// Returns a description of the syntax error.
     pub fn parse(text: &str) -> Result<Vec<Self>, String> {
         let shape = || format!("'{text}' is not KEY=VALUE");
         let (key, value) = text.split_once('=').ok_or_else(shape)?;
@@ -66,10 +66,10 @@ impl Edit {
         Ok(vec![edit])
     }
 
-    /// Carries the change out.
+    /// Applies the change.
     ///
     /// # Errors
-    /// There is no framework or agent of that name.
+    /// Fails if there is no framework or agent with that name.
     pub fn apply(&self, cluster: &mut ClusterView) -> Result<(), String> {
         match self {
             Edit::Guarantee(role, name, amount) => {
@@ -111,7 +111,7 @@ impl Edit {
 }
 
 fn quota(kind: &str, rest: &str, value: &str) -> Result<Vec<Edit>, String> {
-    // A role may have dots in it; the name of a resource comes last.
+    // A role name may contain dots, so the resource name is the last component.
     let cut = rest.rsplit_once('.');
     let (of, name) = cut.ok_or_else(|| format!("'{kind}.{rest}' is not {kind}.ROLE.NAME"))?;
     let of = role(of)?;

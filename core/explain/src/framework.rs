@@ -1,4 +1,4 @@
-//! Why a framework gets no offers, or what it would get.
+//! Explains why a framework gets no offers, or what it would get.
 
 use std::collections::BTreeMap;
 
@@ -78,7 +78,7 @@ fn in_role(
     }
 }
 
-/// The share of a role in which the framework takes no part, without the roles below it.
+/// Returns the share of a role in which the framework is not active, excluding subroles.
 pub(crate) fn own_share(cluster: &ClusterView, role: &Role) -> f64 {
     let known = cluster.roles.get(role);
     known.map_or(0.0, |known| {
@@ -86,8 +86,8 @@ pub(crate) fn own_share(cluster: &ClusterView, role: &Role) -> f64 {
     })
 }
 
-/// A cycle, watched. Where others came first and left nothing, a cycle without them tells
-/// whether the framework would have been offered it: if not, that is the better reason.
+/// Runs a cycle and records the framework's turns. Where other frameworks took everything first, a
+/// second cycle without them looks for a more specific reason.
 fn watch(
     cluster: &ClusterView,
     agents: &[AgentSupply],
@@ -120,7 +120,8 @@ fn watch(
     Some(explained)
 }
 
-/// The quota that holds for a role; the balance comes from a cycle of one of its frameworks.
+/// Describes the quota that applies to a role. Its balance comes from a cycle of one of the role's
+/// frameworks.
 pub(crate) fn quota_line(
     cluster: &ClusterView,
     role: &Role,

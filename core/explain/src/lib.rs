@@ -1,8 +1,8 @@
-//! Why things are allocated as they are, and how they would be if something were different.
+//! Explains allocation decisions, and simulates how changes would affect them.
 //!
-//! A [`ClusterView`] is everything that the allocator sees at one moment, as data of its own: it
-//! can be taken from a leader or from a snapshot of the registry, and be changed without changing
-//! anything in the cluster. Answers come from the allocator's own cycle and its reasons.
+//! A [`ClusterView`] is a copy of everything that the allocator sees at one moment. It can be taken
+//! from a leader or a registry snapshot, and modified without affecting the cluster. Answers come
+//! from running the real allocator on it.
 //!
 //! ```text
 //!   leader, or registry of a snapshot ──► ClusterView ──► explain(question) ──► Answer
@@ -10,8 +10,8 @@
 //!                                       edits ─┴────────► simulate ─────────► Simulation
 //! ```
 //!
-//! Reading order: [`view`]; [`answer`], what is told; `framework`, `role`, `agent` and `task`,
-//! one file per question; [`edit`] and [`simulate`].
+//! Reading order: [`view`]; [`answer`] for the result types; `framework`, `role`, `agent` and
+//! `task`, one module per question; then [`edit`] and [`simulate`].
 
 mod advice;
 mod agent;
@@ -34,19 +34,19 @@ pub use view::ClusterView;
 
 use caprock_model::{AgentId, FrameworkId, Role};
 
-/// What somebody wants to know. Tasks are explained by [`explain_task`], as a view of
-/// the cluster has none.
+/// The subject of an explanation. Tasks are not part of a cluster view and are handled by
+/// [`explain_task`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Question {
     /// Why a framework gets no offers, or what it would get.
     Framework(FrameworkId),
-    /// Who gets what in a role, and what stands in its way.
+    /// How a role's resources are allocated, and what restricts it.
     Role(Role),
-    /// Who an agent is offered to, and why not to the others.
+    /// Which frameworks are offered an agent, and why the others are not.
     Agent(AgentId),
 }
 
-/// Answers a question; None if there is nothing of that name.
+/// Answers a question, or returns `None` if its subject does not exist.
 pub fn explain(cluster: &ClusterView, question: &Question) -> Option<Answer> {
     match question {
         Question::Framework(id) => framework::explain(cluster, id).map(Answer::Framework),
@@ -55,7 +55,7 @@ pub fn explain(cluster: &ClusterView, question: &Question) -> Option<Answer> {
     }
 }
 
-/// Tells where a task stands, and what its framework may expect.
+/// Explains a task's state and its framework's prospects for offers.
 pub fn explain_task(cluster: &ClusterView, facts: &TaskFacts) -> Answer {
     Answer::Task(Box::new(task::explain(cluster, facts)))
 }

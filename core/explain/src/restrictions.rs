@@ -1,4 +1,4 @@
-//! What a view of a cluster knows against offers. What follows from it is the allocator's to say.
+//! Supplies the allocator with the offer restrictions in a cluster view.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use caprock_model::{AgentId, AgentTraits, FrameworkId, Resources, Role};
 
 use crate::view::ClusterView;
 
-/// A view, with refusals and offers where they can be found.
+/// A cluster view with indexes of its filters and offers.
 #[derive(Debug)]
 pub(crate) struct Known<'a> {
     cluster: &'a ClusterView,

@@ -1,4 +1,4 @@
-//! Who gets what in a role, and what stands in its way.
+//! Explains how a role's resources are allocated, and what restricts it.
 
 use caprock_allocator::{Allocation, Explanation, Tally};
 use caprock_model::{FrameworkId, Quantities, Role};
@@ -24,7 +24,7 @@ pub(crate) fn explain(cluster: &ClusterView, role: &Role) -> Option<RoleAnswer> 
         .map(|(id, framework)| in_role(cluster, &allocation, (id, framework), role))
         .collect();
     frameworks.sort_by(|a, b| a.share.total_cmp(&b.share));
-    // The balance of the quota is the same for all who want offers in the role.
+    // The quota balance is the same for all frameworks in the role.
     let explained = members
         .iter()
         .find_map(|(id, _)| watched(cluster, role, id));

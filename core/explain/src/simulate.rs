@@ -1,4 +1,4 @@
-//! The same allocator on a cluster that is changed a little: who would get what, before and after.
+//! Runs the allocator before and after hypothetical changes, and compares the offers.
 
 use std::collections::BTreeMap;
 
@@ -11,47 +11,47 @@ use crate::answer::{Amounts, ReasonLine};
 use crate::edit::Edit;
 use crate::view::ClusterView;
 
-/// What a simulation starts from.
+/// The initial conditions of a simulation.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Start {
-    /// Outstanding offers stay with whom they were made to; otherwise they are taken back.
+    /// Whether outstanding offers are kept instead of being rescinded.
     pub keep_offers: bool,
-    /// Refusals are forgotten.
+    /// Whether offer filters are ignored.
     pub forget_refusals: bool,
 }
 
-/// Who would get what.
+/// The result of a simulation.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Simulation {
-    /// What was changed, as it was asked for.
+    /// The changes, as they were requested.
     pub changes: Vec<String>,
-    /// Everybody who would be offered something, before or after, in any of their roles.
+    /// One line for each framework and role that would get an offer before or after the changes.
     pub shares: Vec<ShareLine>,
-    /// What would be offered to nobody.
+    /// The resources that would not be offered to any framework.
     pub left: Amounts,
     pub left_after: Amounts,
 }
 
-/// What a framework would be offered in a role.
+/// The resources that a framework would be offered for a role.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct ShareLine {
     pub role: String,
     pub framework_id: String,
     pub name: String,
-    /// What it has already.
+    /// The framework's current allocation.
     pub allocated: Amounts,
     pub agents: u32,
     pub offered: Amounts,
     pub agents_after: u32,
     pub offered_after: Amounts,
-    /// Why it would not get more, afterwards.
+    /// The reasons why it would not get more after the changes.
     pub refused_after: Vec<ReasonLine>,
 }
 
 /// Runs one cycle before the changes and one after.
 ///
 /// # Errors
-/// A change that cannot be read or carried out.
+/// Fails if a change cannot be parsed or applied.
 pub fn simulate(
     cluster: &ClusterView,
     sets: &[String],

@@ -1,4 +1,4 @@
-//! Where a task stands, and what it waits for.
+//! Explains a task's state and what it is waiting for.
 
 use caprock_allocator::AgentCondition;
 use caprock_model::{AgentId, FrameworkId};
@@ -7,7 +7,7 @@ use crate::answer::TaskAnswer;
 use crate::framework;
 use crate::view::ClusterView;
 
-/// What the registry knows of a task.
+/// The registry's data about a task.
 #[derive(Debug, Clone, Default)]
 pub struct TaskFacts {
     pub task_id: String,

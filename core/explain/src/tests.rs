@@ -1,4 +1,4 @@
-//! A small cluster, asked about and changed.
+//! Tests that query and modify a small cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -77,7 +77,7 @@ fn framework(cluster: &ClusterView, id: &str) -> crate::answer::FrameworkAnswer 
 }
 
 #[test]
-fn a_framework_is_told_what_it_would_get() {
+fn framework_answer_lists_the_next_offers() {
     let answer = framework(&cluster(), "f-web");
     assert_eq!(
         answer.roles[0].would_get.len(),
@@ -93,7 +93,7 @@ fn a_framework_is_told_what_it_would_get() {
 }
 
 #[test]
-fn a_framework_is_told_why_it_gets_nothing() {
+fn framework_answer_explains_missing_offers() {
     let mut cluster = cluster();
     for agent in ["a1", "a2"] {
         cluster.refusals.push(Refusal {
@@ -137,7 +137,7 @@ fn a_framework_is_told_why_it_gets_nothing() {
 }
 
 #[test]
-fn a_quota_that_is_used_up_is_the_reason() {
+fn exhausted_quota_is_reported_as_the_reason() {
     let mut cluster = cluster();
     let web = cluster.roles.get_mut("web").unwrap();
     web.quota = Some(Quota {
@@ -171,7 +171,7 @@ fn a_role_lists_its_frameworks() {
 }
 
 #[test]
-fn an_agent_lists_who_would_get_it() {
+fn agent_answer_lists_the_recipients() {
     let mut cluster = cluster();
     let Some(Answer::Agent(answer)) = explain(&cluster, &Question::Agent("a1".into())) else {
         panic!("the agent is known");
@@ -192,7 +192,7 @@ fn an_agent_lists_who_would_get_it() {
 }
 
 #[test]
-fn a_task_that_waits_for_its_agent_says_so() {
+fn task_answer_reports_waiting_for_the_agent() {
     let mut cluster = cluster();
     cluster.agents.get_mut("a1").unwrap().condition = AgentCondition::NotAttached;
     let facts = TaskFacts {
@@ -228,7 +228,7 @@ fn a_simulation_shows_what_a_change_does() {
 }
 
 #[test]
-fn offers_are_taken_back_first() {
+fn simulation_rescinds_offers_first() {
     let mut cluster = cluster();
     let taken = resources("cpus:4;mem:4096");
     cluster.agents.get_mut("a1").unwrap().supply.available = Resources::new();
@@ -256,7 +256,7 @@ fn offers_are_taken_back_first() {
 }
 
 #[test]
-fn mistakes_are_named() {
+fn invalid_edits_are_explained() {
     let cluster = cluster();
     for (set, part) in [
         ("quota", "not KEY=VALUE"),

@@ -1,4 +1,4 @@
-//! Everything that the allocator sees at one moment, and what is known beside it.
+//! A copy of everything that the allocator sees at one moment, with related details.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,24 +12,24 @@ use caprock_proto::mesos::v1::AgentInfo;
 
 use crate::restrictions::Known;
 
-/// The allocator's view of a cluster, with what an operator calls things.
+/// The allocator's view of a cluster, together with display names.
 #[derive(Debug, Clone)]
 pub struct ClusterView {
-    /// The scalars of all reachable agents: what shares are of.
+    /// The total scalar resources of all reachable agents. Shares are fractions of this.
     pub total: Quantities,
-    /// Roles that have something, have a quota or a weight, or want offers. The frameworks in
-    /// them are those that want offers now.
+    /// The roles that have an allocation, a quota, a weight or demand. They list only the
+    /// frameworks that currently want offers.
     pub roles: BTreeMap<Role, RoleDemand>,
     pub frameworks: BTreeMap<FrameworkId, FrameworkView>,
     pub agents: BTreeMap<AgentId, AgentView>,
     /// Offers that no framework has answered yet.
     pub offers: Vec<OfferView>,
-    /// Refusals that still hold.
+    /// The active offer filters.
     pub refusals: Vec<Refusal>,
-    /// Who has to wait, and for which agent, because a task failed there as soon as it was
-    /// launched.
+    /// The frameworks that are throttled on an agent because a task failed there right after
+    /// launch.
     pub waiting: BTreeSet<(FrameworkId, AgentId)>,
-    /// The rules.
+    /// The allocation options.
     pub options: Options,
 }
 
@@ -41,7 +41,7 @@ pub struct FrameworkView {
     pub connected: bool,
     /// Its roles, and whether it has suppressed offers in them.
     pub roles: BTreeMap<Role, bool>,
-    /// What it has in each of its roles, and what it understands.
+    /// The framework's allocation and capabilities in each of its roles.
     pub demands: BTreeMap<Role, FrameworkDemand>,
     pub constraints: Option<OfferConstraints>,
 }
@@ -64,17 +64,17 @@ pub struct OfferView {
     pub framework: FrameworkId,
     pub role: Role,
     pub agent: AgentId,
-    /// Allocated to the role.
+    /// The resources, in allocated form.
     pub resources: Resources,
 }
 
-/// What a framework does not want to be offered for a while.
+/// An offer filter, which withholds declined resources from a framework for a while.
 #[derive(Debug, Clone)]
 pub struct Refusal {
     pub framework: FrameworkId,
     pub role: Role,
     pub agent: AgentId,
-    /// Offers that hold no more than this, in unallocated form, are not made.
+    /// The declined resources in unallocated form. Offers that are a subset of them are not made.
     pub resources: Resources,
     pub remaining_ms: i64,
 }
@@ -114,7 +114,7 @@ impl ClusterView {
         )
     }
 
-    /// Takes all outstanding offers back, as if they had been declined without a filter.
+    /// Returns all outstanding offers, as if they had been declined without a filter.
     pub fn return_offers(&mut self) {
         for offer in std::mem::take(&mut self.offers) {
             let amounts = offer.resources.quantities();
@@ -137,7 +137,7 @@ impl ClusterView {
         }
     }
 
-    /// What a framework is called.
+    /// Returns a framework's display name.
     pub(crate) fn name_of(&self, framework: &FrameworkId) -> String {
         let found = self.frameworks.get(framework);
         found
@@ -145,7 +145,7 @@ impl ClusterView {
             .unwrap_or_default()
     }
 
-    /// What an agent is called.
+    /// Returns an agent's hostname.
     pub(crate) fn host_of(&self, agent: &AgentId) -> String {
         let found = self.agents.get(agent);
         found
@@ -153,7 +153,7 @@ impl ClusterView {
             .unwrap_or_default()
     }
 
-    /// Wherever a name is a framework's id, or the name of exactly one framework.
+    /// Finds a framework by its ID or unique name.
     pub fn framework_named(&self, name: &str) -> Option<FrameworkId> {
         let id = FrameworkId::from(name);
         if self.frameworks.contains_key(&id) {
@@ -167,7 +167,7 @@ impl ClusterView {
         found.filter(|_| named.next().is_none())
     }
 
-    /// Likewise for agents and their hostnames.
+    /// Finds an agent by its ID or unique hostname.
     pub fn agent_named(&self, name: &str) -> Option<AgentId> {
         let id = AgentId::from(name);
         if self.agents.contains_key(&id) {

@@ -4,7 +4,7 @@ use caprock_proto::mesos::v1::{Attribute, value};
 
 use crate::resources::{ResourceError, parse_value};
 
-/// Reads the text form of attributes. A value is a scalar, ranges, a set, or else text.
+/// Parses the text form of attributes. A value is a scalar, ranges, a set, or otherwise text.
 pub fn parse(text: &str) -> Result<Vec<Attribute>, ResourceError> {
     text.split([';', '\n'])
         .filter(|token| !token.trim().is_empty())
@@ -35,7 +35,7 @@ fn parse_one(token: &str) -> Result<Attribute, ResourceError> {
     })
 }
 
-/// The first attribute of this name: the one that offer constraints look at.
+/// Returns the first attribute with this name, which is the one that offer constraints use.
 pub fn first<'a>(attributes: &'a [Attribute], name: &str) -> Option<&'a Attribute> {
     attributes.iter().find(|attribute| attribute.name == name)
 }
@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn values_of_all_types() {
+    fn all_value_types_are_parsed() {
         let attributes =
             parse("rack:a;zone:7;free:[1-2, 4-4];disks:{sda,sdb};url:http://x").unwrap();
         let types: Vec<i32> = attributes
@@ -68,14 +68,14 @@ mod tests {
     }
 
     #[test]
-    fn the_first_of_a_name_counts() {
+    fn first_attribute_with_a_name_wins() {
         let attributes = parse("rack:a;rack:b").unwrap();
         assert_eq!(first(&attributes, "rack").and_then(text_of), Some("a"));
         assert_eq!(first(&attributes, "row"), None);
     }
 
     #[test]
-    fn broken_text_is_refused() {
+    fn invalid_text_is_rejected() {
         for text in ["rack", "rack:", ":a", "rack:[1-", "rack:{a"] {
             assert!(parse(text).is_err(), "{text}");
         }

@@ -1,25 +1,25 @@
-//! What a framework or an agent says that it understands.
+//! The capabilities that frameworks and agents declare.
 
 use caprock_proto::mesos::v1::{AgentInfo, FrameworkInfo, agent_info, framework_info};
 
 /// The capabilities of a framework. Unknown ones are ignored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Capabilities {
-    /// Has a list of roles; sees `allocation_info`.
+    /// The framework has a list of roles and receives `allocation_info`.
     pub multi_role: bool,
-    /// Understands `reservations[]`, and refined reservations.
+    /// The framework supports `reservations[]` and refined reservations.
     pub reservation_refinement: bool,
-    /// Wants the exact state instead of LOST.
+    /// The framework receives precise states instead of LOST.
     pub partition_aware: bool,
-    /// Wants KILLING before the end.
+    /// The framework receives TASK_KILLING before the terminal state.
     pub task_killing_state: bool,
-    /// Is offered agents with GPUs.
+    /// The framework is offered agents with GPUs.
     pub gpu_resources: bool,
-    /// Is offered shared volumes.
+    /// The framework is offered shared volumes.
     pub shared_resources: bool,
-    /// Is offered oversubscribed resources.
+    /// The framework is offered revocable (oversubscribed) resources.
     pub revocable_resources: bool,
-    /// Is offered agents of other regions.
+    /// The framework is offered agents in other regions.
     pub region_aware: bool,
 }
 
@@ -48,26 +48,26 @@ impl From<&FrameworkInfo> for Capabilities {
 /// The capabilities of an agent. Unknown ones are ignored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AgentCapabilities {
-    /// Can run frameworks that have several roles.
+    /// The agent supports multi-role frameworks.
     pub multi_role: bool,
-    /// Can run frameworks of roles that contain `/`.
+    /// The agent supports roles that contain `/`.
     pub hierarchical_role: bool,
-    /// Understands refined reservations.
+    /// The agent supports refined reservations.
     pub reservation_refinement: bool,
-    /// Has resource providers.
+    /// The agent supports resource providers.
     pub resource_provider: bool,
-    /// Can grow and shrink volumes.
+    /// The agent can grow and shrink volumes.
     pub resize_volume: bool,
-    /// Reports on operations on its own resources.
+    /// The agent reports the status of operations on its own resources.
     pub agent_operation_feedback: bool,
-    /// Can be drained.
+    /// The agent can be drained.
     pub agent_draining: bool,
-    /// Understands limits of tasks above their requests.
+    /// The agent supports task limits above their requests.
     pub task_resource_limits: bool,
 }
 
 impl AgentCapabilities {
-    /// What an agent of this build can do.
+    /// The capabilities of this build's agent.
     pub const ALL: Self = Self {
         multi_role: true,
         hierarchical_role: true,
@@ -141,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn framework_capabilities_with_an_unknown_number() {
+    fn unknown_framework_capability_is_ignored() {
         let capability = |number| framework_info::Capability {
             r#type: Some(number),
         };
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn agent_capabilities_survive_the_wire() {
+    fn agent_capabilities_round_trip() {
         let protos = AgentCapabilities::ALL.to_protos();
         assert_eq!(protos.len(), 8);
         assert_eq!(AgentCapabilities::from(&protos[..]), AgentCapabilities::ALL);

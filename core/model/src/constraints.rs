@@ -14,7 +14,7 @@ use crate::role::Role;
 use attribute_constraint::predicate::Predicate as ProtoPredicate;
 use attribute_constraint::selector::{PseudoattributeType, Selector as ProtoSelector};
 
-/// What constraints look at in an agent.
+/// The properties of an agent that constraints can test.
 #[derive(Clone, Copy, Debug)]
 pub struct AgentTraits<'a> {
     /// The agent's hostname.
@@ -41,11 +41,12 @@ impl<'a> From<&'a AgentInfo> for AgentTraits<'a> {
 /// Constraints that are ready to be evaluated.
 #[derive(Clone, Debug, Default)]
 pub struct OfferConstraints {
-    /// By role: any group must match. No entry means no restriction.
+    /// The constraint groups of each role, any one of which must match. A role without an entry is
+    /// unrestricted.
     roles: BTreeMap<Role, Vec<Group>>,
 }
 
-/// All of them must match.
+/// A group of constraints, all of which must match.
 type Group = Vec<Constraint>;
 
 #[derive(Clone, Debug)]
@@ -73,20 +74,20 @@ enum Predicate {
     TextNotMatches(Regex),
 }
 
-/// What a selector finds in an agent.
+/// The value that a selector finds on an agent.
 enum Found<'a> {
     Nothing,
     Text(&'a str),
-    /// An attribute that is a number, ranges or a set: text predicates let it pass, so that
-    /// the framework sees the agent and decides.
+    /// A scalar, ranges or set attribute. Text predicates accept it, so the framework sees the
+    /// agent and can decide for itself.
     NotText,
 }
 
-/// Memory that one compiled expression may take, as Mesos' default.
+/// The memory limit for one compiled regular expression, which is Mesos' default.
 const REGEX_BYTES_MAX: usize = 4096;
 
 impl OfferConstraints {
-    /// Checks and compiles.
+    /// Validates and compiles the constraints.
     pub fn parse(proto: &scheduler::OfferConstraints) -> Result<Self, String> {
         let mut roles = BTreeMap::new();
         for (role, constraints) in &proto.role_constraints {
@@ -115,7 +116,7 @@ impl OfferConstraints {
         self.roles.keys()
     }
 
-    /// Whether there are none.
+    /// Returns whether there are no constraints.
     pub fn is_empty(&self) -> bool {
         self.roles.is_empty()
     }
@@ -176,9 +177,9 @@ impl Constraint {
     }
 }
 
-/// Expressions match the whole text.
+/// Compiles a regular expression that must match the whole text.
 fn full_match(regex: &str) -> Result<Regex, String> {
-    // Alone first: a parenthesis of the pattern must not close the group around it.
+    // Compile the pattern alone first, so that its parentheses cannot close the enclosing group.
     let error = |error| format!("regex '{regex}' is not accepted: {error}");
     Regex::new(regex).map_err(error)?;
     let whole = format!("^(?:{regex})$");
@@ -252,7 +253,7 @@ mod tests {
     const NONE: &str = r#""attribute_name":"none""#;
 
     #[test]
-    fn predicates_on_the_first_attribute_of_a_name() {
+    fn predicates_test_the_first_attribute_with_a_name() {
         assert!(matches(DISK, r#""exists":{}"#));
         assert!(!matches(DISK, r#""not_exists":{}"#));
         assert!(matches(DISK, r#""text_equals":{"value":"ssd"}"#));
@@ -267,7 +268,7 @@ mod tests {
     }
 
     #[test]
-    fn absent_attributes_and_numbers() {
+    fn absent_and_numeric_attributes_are_handled() {
         assert!(!matches(NONE, r#""text_matches":{"regex":".*"}"#));
         assert!(matches(NONE, r#""text_not_equals":{"value":"x"}"#));
         assert!(matches(NONE, r#""not_exists":{}"#));
@@ -280,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn pseudo_attributes() {
+    fn pseudo_attributes_can_be_tested() {
         let host = r#""pseudoattribute_type":"HOSTNAME""#;
         let region = r#""pseudoattribute_type":"REGION""#;
         let zone = r#""pseudoattribute_type":"ZONE""#;
@@ -290,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn any_group_all_constraints_and_other_roles() {
+    fn any_group_must_match_fully_and_other_roles_are_unrestricted() {
         let json = r#"{"role_constraints":{"eng":{"groups":[
             {"attribute_constraints":[
                 {"selector":{"attribute_name":"a"},"predicate":{"exists":{}}},
@@ -316,7 +317,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_constraints() {
+    fn invalid_constraints_are_rejected() {
         assert!(parse("").is_err(), "an empty group");
         for constraint in [
             r#"{"selector":{},"predicate":{"exists":{}}}"#,

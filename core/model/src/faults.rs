@@ -1,9 +1,9 @@
-//! Deliberate faults, each at the place where a promise is kept: with them the simulators and the
-//! tests show that they notice a broken promise. Without the feature `fault-injection`, which no
-//! product build has, every one is off for good.
+//! Injectable faults, each placed where the code upholds a guarantee. Simulators and tests use them
+//! to prove that they detect a violation. Without the `fault-injection` feature, which release
+//! builds never enable, all faults are permanently off.
 //!
-//! [`set`](switch::set) switches a fault on in one thread, the variable `CAPROCK_FAULT` in a whole
-//! process, so that real clusters can be broken, too.
+//! [`set`](switch::set) enables a fault in one thread. The `CAPROCK_FAULT` environment variable
+//! enables one in a whole process, so that real clusters can be tested too.
 
 #[cfg(feature = "fault-injection")]
 mod switch;
@@ -24,25 +24,25 @@ macro_rules! faults {
 }
 
 faults! {
-    // Noticed by simulated clusters (chaos/sim).
+    // Detected by simulated clusters (chaos/sim).
 
     /// ACCEPT is answered with success although the log refused the launch.
     LoseLaunches,
-    /// Launches are ordered again, and the agent does not remember what it has launched.
+    /// Launches are resent, and the agent does not detect the duplicates.
     LaunchAgain,
-    /// What tasks use is offered as well.
+    /// Resources in use by tasks are also offered.
     OfferWhatIsUsed,
-    /// What one framework is offered is offered to others too.
+    /// Resources offered to one framework are also offered to others.
     OfferTwice,
-    /// The agent obeys leaders of former terms.
+    /// The agent accepts orders from leaders of earlier terms.
     ObeyTheDeposed,
-    /// Now and then a member skips an entry of the log.
+    /// A member occasionally skips a log entry.
     SkipEntries,
-    /// The agent goes on with updates that were acknowledged.
+    /// The agent keeps resending acknowledged updates.
     RepeatUpdates,
-    /// The agent tells each update once only.
+    /// The agent never resends an update.
     TellOnce,
-    /// Reconciliation says that a task is lost that waits for its agent.
+    /// Reconciliation reports a task as lost while it is waiting for its agent.
     LieInReconciliation,
     /// A framework is removed as soon as it disconnects.
     RemoveAtOnce,
@@ -52,90 +52,90 @@ faults! {
     IgnoreQuota,
     /// Answers to pings are not counted.
     IgnorePongs,
-    /// Updates that the log did not take are not tried again.
+    /// Updates that failed to commit are not retried.
     GiveUpUpdates,
     /// KILL is answered twice.
     AnswerTwice,
-    /// The end of an executor is not logged.
+    /// An executor's exit is not logged.
     IgnoreExits,
-    /// An agent that comes back is not ordered what it has missed of operations.
+    /// A returning agent is not sent the operations that it missed.
     ForgetOperations,
     /// An agent that is gone keeps its certificates.
     KeepCertificates,
     /// A resumed stream does not receive the events that it missed.
     SkipCatchUp,
 
-    // Noticed by the properties of the allocator (core/allocator).
+    // Detected by the allocator's property tests (core/allocator).
 
-    /// What was granted stays free for the next one.
+    /// Granted resources stay free for the next framework.
     GrantTwice,
-    /// What a cycle leaves of an agent is forgotten.
+    /// An agent's remaining resources are lost after a cycle.
     LoseWhatIsLeft,
-    /// Refusals and constraints are not heeded.
+    /// Filters and constraints are ignored.
     IgnoreRestrictions,
-    /// An agent that the first framework does not want is offered to nobody.
+    /// An agent that the first framework does not want is not offered to the others.
     AskOnlyTheFirst,
-    /// Limits do not hold.
+    /// Quota limits are ignored.
     IgnoreLimits,
-    /// Nothing is kept free for guarantees.
+    /// No headroom is kept for guarantees.
     IgnoreHeadroom,
-    /// Nobody comes first because of a guarantee, nor is anything kept free for it.
+    /// Guarantees are neither served first nor given headroom.
     ForgetGuarantees,
-    /// What somebody has does not count in the order of turns.
+    /// Allocations do not affect the allocation order.
     ForgetShares,
-    /// What comes back does not leave the accounts.
+    /// Released resources are still counted as allocated.
     MissReleases,
-    /// What was given back is not free again.
+    /// Released resources do not become free.
     ForgetReleases,
 
-    // Noticed by simulated logs (chaos/raft-sim).
+    // Detected by the Raft simulator (chaos/raft-sim).
 
     /// A vote is given before it is on disk.
     VoteNotSynced,
     /// Entries are acknowledged before they are on disk.
     AppendNotSynced,
-    /// A snapshot says that it has one command more than it has.
+    /// A snapshot claims to contain one more command than it does.
     SnapshotShort,
-    /// Now and then a committed command is not applied.
+    /// A committed command is occasionally not applied.
     ApplySkipped,
     /// Reads are answered without asking a quorum.
     StaleRead,
-    /// The end of the log that a new leader replaced stays on disk.
+    /// Log entries that a new leader truncated stay on disk.
     TruncateForgotten,
-    /// A member that lost its disk is taken in again under its old id.
+    /// A member that lost its disk is readmitted under its old ID.
     WipedAdmitted,
-    /// Now and then two commands that are committed together take each other's place.
+    /// Two commands that are committed together are occasionally swapped.
     CommandsSwapped,
-    /// Now and then two proposers are told each other's outcome.
+    /// Two proposers occasionally receive each other's outcome.
     OutcomesSwapped,
-    /// A repeated command is not known as one. For the state machine above the log to make.
+    /// A repeated command is not recognised. The state machine above the log implements this fault.
     KeysForgotten,
-    /// A leader trusts its lease for ever.
+    /// A leader's lease never expires.
     LeaseForever,
-    /// A log whose last write was torn is taken for damaged.
+    /// A log whose last write was torn is treated as corrupt.
     TornRefused,
-    /// Entries that a snapshot has are not purged.
+    /// Entries covered by a snapshot are not purged.
     PurgeForgotten,
-    /// No member takes a snapshot of the leader's.
+    /// Members reject the leader's snapshots.
     SnapshotRefused,
-    /// A damaged log is gone on with.
+    /// A corrupt log is accepted.
     DamageAccepted,
 
-    // Noticed by tests of single crates and of real clusters (script/broken-promises).
+    // Detected by unit tests and end-to-end tests (script/broken-promises).
 
     /// The log is kept in memory only.
     LogInMemory,
     /// The checksum of a file is not compared.
     ChecksumNotRead,
-    /// Nobody looks whose data directory it is.
+    /// The owner of a data directory is not checked.
     AnyDirectory,
-    /// An id of a removed member is taken again.
+    /// A removed member's ID is reused.
     OldIdsAgain,
-    /// Nobody counts who would be left after a change of members.
+    /// Membership changes are not checked for loss of quorum.
     QuorumNotCounted,
-    /// A gateway ends its streams with the leader's.
+    /// A gateway closes its streams when the leader's streams close.
     StreamsEndWithLeaders,
-    /// A leader stops at once, without handing over.
+    /// A leader stops immediately, without transferring leadership.
     StopAtOnce,
     /// A body that cannot be read makes the handler panic.
     PanicOnBadInput,
@@ -143,18 +143,18 @@ faults! {
     ReconcileWhenAgentsAreBack,
     /// A new leader forgets drains.
     ForgetDrains,
-    /// A mass of missing agents is given up like a single one.
+    /// Agents are marked unreachable even when very many are missing at once.
     GiveUpMasses,
-    /// An agent that comes back is not told what it missed.
+    /// A returning agent is not sent the orders that it missed.
     DropLostOrders,
-    /// Agents compare terms and no epochs.
+    /// Agents compare terms but ignore epochs.
     IgnoreEpochs,
-    /// An agent kills what it finds when it starts.
+    /// An agent kills its recovered containers at startup.
     KillWhatWasRecovered,
 }
 
 impl Fault {
-    /// The fault of this name; names are those of the variants.
+    /// Returns the fault with this variant name.
     pub fn named(name: &str) -> Option<Self> {
         let mut all = Self::ALL.iter().copied();
         all.find(|fault| format!("{fault:?}") == name)
@@ -165,13 +165,13 @@ impl Fault {
 mod switch {
     use super::Fault;
 
-    /// Never: this build has no faults.
+    /// Returns false, because this build has no fault injection.
     #[inline]
     pub const fn is(_which: Fault) -> bool {
         false
     }
 
-    /// Never: this build has no faults.
+    /// Returns false, because this build has no fault injection.
     #[inline]
     pub const fn every(_times: u64, _which: Fault) -> bool {
         false

@@ -1,4 +1,4 @@
-//! What a FrameworkInfo says about roles.
+//! Reads the roles from a `FrameworkInfo`.
 
 use std::collections::BTreeSet;
 
@@ -22,7 +22,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn single_and_multi_role() {
+    fn roles_are_read_from_single_and_multi_role_frameworks() {
         let mut info = FrameworkInfo::default();
         assert_eq!(roles_of(&info), BTreeSet::from([Role::from("*")]));
         info.role = Some("eng".into());

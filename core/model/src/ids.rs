@@ -1,4 +1,4 @@
-//! Typed ids: cheap to clone, ordered, and not to be mixed up with one another.
+//! Typed IDs, which are ordered, cheap to clone and cannot be confused with one another.
 
 use caprock_proto::mesos::v1;
 
@@ -196,7 +196,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_id_survives_the_wire() {
+    fn id_round_trips_through_protobuf() {
         let id = AgentId::from("S0");
         assert_eq!(AgentId::from(&id.to_proto()), id);
         assert_eq!(id, id.to_proto());
@@ -204,14 +204,14 @@ mod tests {
     }
 
     #[test]
-    fn a_map_of_ids_is_asked_with_text() {
+    fn map_of_ids_can_be_queried_by_string() {
         let map = BTreeMap::from([(TaskId::from("t-1"), 1), (TaskId::from("t-2"), 2)]);
         assert_eq!(map.get("t-2"), Some(&2));
         assert_eq!(map.get("t-3"), None);
     }
 
     #[test]
-    fn text_forms() {
+    fn ids_are_formatted_as_text() {
         let id = OfferId::from("m-O1");
         assert_eq!(id.to_string(), "m-O1");
         assert_eq!(format!("{id:?}"), "OfferId(m-O1)");

@@ -1,6 +1,6 @@
-//! What an agent is and what it runs, in one canonical form: master and agent digest it, and
-//! equal digests tell that they are of one mind without a word more. States of tasks are no
-//! part of it, as the agent repeats each update that is not acknowledged.
+//! A canonical description of an agent and what it runs. The master and the agent each compute its
+//! digest, and equal digests prove that they agree. Task states are excluded, because the agent
+//! resends every unacknowledged update anyway.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,34 +11,34 @@ use sha2::{Digest as _, Sha256};
 
 use crate::{AgentCapabilities, AgentId, Resources};
 
-/// Version of the canonical form: members and agents of different forms never agree, and
-/// fall back to the full report.
+/// The version of the canonical form. Digests of different versions never match, so the agent falls
+/// back to a full report.
 const FORM: u64 = 1;
 
-/// One agent. Whatever the order in which it is filled, equal inventories have equal digests.
+/// The inventory of one agent. Equal inventories have equal digests, regardless of insertion order.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Inventory<'a> {
     pub agent_id: &'a str,
-    /// Whether with its id or without.
+    /// The agent's info, with or without its ID.
     pub info: Option<&'a AgentInfo>,
     pub version: &'a str,
     pub address: &'a str,
     pub registration_id: &'a str,
     pub capabilities: AgentCapabilities,
-    /// All that the agent has, as operations left it.
+    /// The agent's total resources after operations.
     pub resources: Resources,
     /// Frameworks that have something on the agent, by id.
     pub frameworks: BTreeMap<&'a str, &'a FrameworkInfo>,
     /// Custom and default executors: framework id, executor id.
     pub executors: BTreeSet<(&'a str, &'a str)>,
-    /// Framework id, task id, where the launch is in the log.
+    /// Tasks, as framework ID, task ID and the log index of the launch.
     pub tasks: BTreeSet<(&'a str, &'a str, u64)>,
     /// Uuids of operations that are not acknowledged.
     pub operations: BTreeSet<Vec<u8>>,
 }
 
 impl<'a> Inventory<'a> {
-    /// What an agent reports.
+    /// Builds the inventory from an agent's report.
     pub fn of(attach: &'a Attach) -> Self {
         let described = attach.info.as_ref().map(|info| &info.resources);
         let resources = match attach.checkpointed_resources.is_empty() {
@@ -61,7 +61,7 @@ impl<'a> Inventory<'a> {
             address: &attach.address,
             registration_id: &attach.registration_id,
             capabilities: AgentCapabilities::from(&attach.capabilities[..]),
-            // An agent whose resources make no sense agrees with nobody.
+            // An agent with invalid resources will not match any digest.
             resources: Resources::from_protos(resources).unwrap_or_default(),
             frameworks: infos
                 .filter_map(|info| Some((info.id.as_ref()?.value.as_str(), info)))
@@ -117,7 +117,7 @@ impl<'a> Inventory<'a> {
     }
 }
 
-/// Each field with its length, so that no two inventories have the same form.
+/// Hashes length-prefixed fields, so that different inventories have different encodings.
 #[derive(Default)]
 struct Form {
     sha: Sha256,

@@ -1,8 +1,8 @@
-//! The nouns of the cluster and their arithmetic: ids, time, roles, resources, tasks, and what
-//! makes a message valid.
+//! The cluster's value types and their arithmetic: IDs, time, roles, resources, tasks and message
+//! validation.
 //!
-//! It is not where state is kept and not where anything is decided: nothing here knows which
-//! agents, frameworks or offers exist. Everything is a pure function of its arguments.
+//! This crate holds no state and makes no decisions: it does not know which agents, frameworks or
+//! offers exist. Every function is pure.
 //!
 //! ```text
 //!   wire messages (caprock_proto)
@@ -15,9 +15,9 @@
 //!   validate: Ok, or Mesos' error message
 //! ```
 //!
-//! To read it: [`ids`], [`time`], [`role`]; then [`resources`], which everything is about;
-//! [`task`], [`framework`], [`capabilities`]; [`attribute`] and [`constraints`];
-//! [`inventory`], by which master and agent compare; [`validate`] last.
+//! Reading order: [`ids`], [`time`], [`role`]; then [`resources`], the central type; [`task`],
+//! [`framework`], [`capabilities`]; [`attribute`] and [`constraints`]; [`inventory`], which master
+//! and agent use to compare state; and finally [`validate`].
 
 pub mod attribute;
 pub mod capabilities;

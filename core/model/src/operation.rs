@@ -1,6 +1,6 @@
-//! Operations on resources: what each takes, and what it puts in its place (Mesos:
-//! getResourceConversions in src/common/resources_utils.cpp). Nothing is made and nothing is
-//! lost by them: only the reservation, or the use of a disk, is another one afterwards.
+//! The resources that each operation consumes and produces (Mesos: getResourceConversions in
+//! src/common/resources_utils.cpp). Operations conserve quantities and change only a reservation or
+//! the use of a disk.
 
 use caprock_proto::mesos::v1::offer::Operation;
 use caprock_proto::mesos::v1::offer::operation::{self, Type};
@@ -9,7 +9,7 @@ use caprock_proto::mesos::v1::{self, value};
 
 use crate::resources::{ResourceError, Resources, Scalar};
 
-/// What an operation takes of an agent's resources, and what they become.
+/// The resources that an operation consumes, and what it converts them to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Conversion {
     pub consumed: Resources,
@@ -17,7 +17,7 @@ pub struct Conversion {
 }
 
 impl Conversion {
-    /// The same of resources that are offered to nobody.
+    /// Returns the conversion in unallocated form.
     pub fn unallocated(&self) -> Self {
         Self {
             consumed: self.consumed.unallocated(),
@@ -25,7 +25,7 @@ impl Conversion {
         }
     }
 
-    /// What undoes it.
+    /// Returns the inverse conversion.
     pub fn reversed(self) -> Self {
         Self {
             consumed: self.converted,
@@ -33,15 +33,14 @@ impl Conversion {
         }
     }
 
-    /// The resources after it; none if they do not hold what it takes.
+    /// Applies the conversion, or returns `None` if the resources do not contain its input.
     pub fn apply(&self, resources: &Resources) -> Option<Resources> {
         let rest = resources.checked_sub(&self.consumed)?;
         Some(rest + &self.converted)
     }
 }
 
-/// The conversion that an operation means. Launches, and operations of resource providers,
-/// mean none.
+/// Returns an operation's conversion. Launches and resource provider operations have none.
 pub fn conversion(operation: &Operation) -> Result<Conversion, ResourceError> {
     let absent = || {
         let kind = operation.r#type().as_str_name();
@@ -70,7 +69,7 @@ pub fn conversion(operation: &Operation) -> Result<Conversion, ResourceError> {
     .unwrap_or_else(|| Err(absent()))
 }
 
-/// The lists of resources that an operation names, to bring them into another form.
+/// Returns an operation's resource lists, so that their format can be changed.
 pub fn resources_mut(operation: &mut Operation) -> Vec<&mut Vec<v1::Resource>> {
     let mut lists = Vec::new();
     if let Some(reserve) = &mut operation.reserve {
@@ -102,12 +101,12 @@ pub fn resource_mut(operation: &mut Operation) -> Vec<&mut v1::Resource> {
     found
 }
 
-/// What remains of a resource when the last reservation is taken off.
+/// Removes a resource's last reservation.
 pub fn pop_reservation(resource: &mut v1::Resource) {
     resource.reservations.pop();
 }
 
-/// The plain disk that a volume was made of.
+/// Turns a volume back into the plain disk from which it was created.
 pub fn strip_volume(resource: &mut v1::Resource) {
     resource.shared = None;
     if let Some(disk) = resource.disk.take() {
@@ -129,7 +128,7 @@ fn reserve(reserve: &operation::Reserve) -> Result<Conversion, ResourceError> {
     })
 }
 
-/// Takes resources, and puts there what each of them was before.
+/// Builds a conversion from the resources to their state after `undo`.
 fn undo(
     resources: &[v1::Resource],
     undo: fn(&mut v1::Resource),

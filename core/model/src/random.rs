@@ -1,6 +1,6 @@
-//! Random numbers that follow from a seed alone, the same on every machine.
+//! Seeded random numbers that are the same on every machine.
 
-/// A stream of random numbers (SplitMix64). Good enough to be fair, and for nothing secret.
+/// A SplitMix64 random number generator. It is adequate for fairness, but not for secrets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SplitMix64(u64);
 
@@ -16,7 +16,8 @@ impl SplitMix64 {
         mixed ^ (mixed >> 31)
     }
 
-    /// A stream of its own for one part, so that a change there does not shift what others get.
+    /// Derives an independent generator for one component, so that changes there do not shift the
+    /// numbers that others get.
     pub const fn fork(self, part: u64) -> Self {
         let seed = self.0 ^ part.wrapping_mul(0xd134_2543_de82_ef95);
         Self(Self(seed).next_u64())
@@ -29,7 +30,7 @@ mod tests {
 
     /// Values of the reference implementation (Vigna, splitmix64.c).
     #[test]
-    fn the_stream_is_that_of_the_reference() {
+    fn output_matches_the_reference_implementation() {
         let mut random = SplitMix64::new(1_234_567);
         let stream = [(); 3].map(|()| random.next_u64());
         let expected = [

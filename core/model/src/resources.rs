@@ -1,7 +1,7 @@
 //! Collections of resources and their arithmetic (Mesos: src/common/resources.cpp).
 //!
-//! Entries are merged, kept in one order and shared between copies until one is changed, so
-//! that a copy costs one counter and equality is equality of lists.
+//! Entries are merged, sorted and shared copy-on-write, so a clone only increments a reference
+//! count and equality is list equality.
 
 mod convert;
 mod name;
@@ -34,20 +34,20 @@ pub use set::Items;
 pub use usage::usage;
 pub use value::Amount;
 
-/// Text or messages that are no resources; the text is Mesos'.
+/// The error for text or messages that are not valid resources. Its message matches Mesos.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct ResourceError(pub String);
 
-/// A collection of resources. No entry is empty, no two entries could be one.
+/// A collection of resources. No entry is empty, and no two entries can be merged.
 #[derive(Clone, Default)]
 pub struct Resources {
-    /// None is empty, so that nothing costs nothing.
+    /// The entries, or `None` for an empty collection, which therefore needs no allocation.
     entries: Option<Arc<Vec<Resource>>>,
 }
 
 impl Resources {
-    /// Nothing.
+    /// Creates an empty collection.
     pub const fn new() -> Self {
         Self { entries: None }
     }
@@ -62,17 +62,17 @@ impl Resources {
         self.entries().iter()
     }
 
-    /// How many entries there are.
+    /// Returns the number of entries.
     pub fn len(&self) -> usize {
         self.entries().len()
     }
 
-    /// Whether there is nothing.
+    /// Returns whether the collection is empty.
     pub fn is_empty(&self) -> bool {
         self.entries().is_empty()
     }
 
-    /// Takes entries that are in order and apart already.
+    /// Wraps entries that are already sorted and merged.
     fn from_ordered(entries: Vec<Resource>) -> Self {
         debug_assert!(entries.iter().all(|entry| !entry.is_empty()));
         debug_assert!(
@@ -112,8 +112,8 @@ impl Resources {
         }
     }
 
-    /// Takes one entry away. What is not there is ignored; if more is taken than is there,
-    /// nothing remains of the entry.
+    /// Subtracts one entry. Missing resources are ignored, and subtracting more than is present
+    /// removes the entry.
     pub fn remove(&mut self, entry: &Resource) {
         if entry.is_empty() {
             return;
@@ -134,7 +134,7 @@ impl Resources {
         }
     }
 
-    /// Whether everything of `other` is in it: each entry within a single entry.
+    /// Returns whether this contains all of `other`, with each entry contained in a single entry.
     pub fn contains(&self, other: &Resources) -> bool {
         if let (Some(left), Some(right)) = (&self.entries, &other.entries)
             && Arc::ptr_eq(left, right)
@@ -143,7 +143,7 @@ impl Resources {
         }
         let wanted = other.entries();
         wanted.iter().enumerate().all(|(at, entry)| {
-            // Mostly both have the same kinds of entries, which then have the same places.
+            // Both sides usually have the same kinds of entries at the same positions.
             let beside = self.entries().get(at);
             let is_there =
                 beside.is_some_and(|present| present.compare_slot(entry) == Ordering::Equal);
@@ -157,14 +157,14 @@ impl Resources {
             if entry.merges() {
                 return self.entries()[found].amount.contains(&entry.amount);
             }
-            // Indivisible ones of a kind stand side by side: compare how many.
+            // Equal indivisible entries are adjacent, so compare their counts.
             let same = |present: &&Resource| present.compare_slot(entry) == Ordering::Equal;
             let before = wanted[..at].iter().rev().take_while(same).count();
             self.iter().filter(same).count() > before
         })
     }
 
-    /// What remains for others when `taken` is used: shared volumes do, in one copy.
+    /// Returns what remains available when `taken` is used. One copy of each shared volume remains.
     pub fn left_by(&self, taken: &Resources) -> Resources {
         let mut rest = self.clone();
         for entry in taken.iter().filter(|entry| !entry.is_shared()) {
@@ -173,12 +173,13 @@ impl Resources {
         rest.in_single_copies()
     }
 
-    /// Whether all of `wanted` may be used: of a shared volume, as many copies as are wanted.
+    /// Returns whether all of `wanted` can be used, allowing any number of copies of a shared
+    /// volume.
     pub fn suffice_for(&self, wanted: &Resources) -> bool {
         self.contains(&wanted.in_single_copies())
     }
 
-    /// The same with one copy of each shared volume.
+    /// Returns the resources with one copy of each shared volume.
     pub fn in_single_copies(&self) -> Resources {
         if self.iter().all(|entry| entry.copies == 1) {
             return self.clone();
@@ -190,7 +191,7 @@ impl Resources {
         Self::from_ordered(self.iter().map(single).collect())
     }
 
-    /// Whether a shared volume of these is among others, whoever has those.
+    /// Returns whether any of these shared volumes is in `others`, ignoring allocation.
     pub fn shares_with(&self, others: &Resources) -> bool {
         let shared = || self.iter().filter(|entry| entry.is_shared());
         others
@@ -198,7 +199,7 @@ impl Resources {
             .any(|other| shared().any(|entry| entry.is_same_volume(other)))
     }
 
-    /// What remains when `other` is taken, if all of it is there.
+    /// Subtracts `other`, or returns `None` unless all of it is present.
     pub fn checked_sub(&self, other: &Resources) -> Option<Resources> {
         self.contains(other).then(|| self - other)
     }

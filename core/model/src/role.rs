@@ -1,4 +1,4 @@
-//! Roles: whom resources are for. A role is a path such as `eng/web`; `*` is everybody.
+//! Role names. A role is a path such as `eng/web`, and `*` is the default role.
 
 use crate::ids::text_newtype;
 
@@ -7,7 +7,7 @@ text_newtype!(
     Role
 );
 
-/// The role of resources that nobody has reserved.
+/// The role of unreserved resources.
 pub const ANY: &str = "*";
 /// Maximum length of a role name.
 const BYTES_MAX: usize = 4_096;
@@ -26,13 +26,13 @@ impl Role {
     }
 }
 
-/// Whether `role` lies strictly below `ancestor`: `eng/web` below `eng`.
+/// Returns whether `role` is a strict descendant of `ancestor`, as `eng/web` is of `eng`.
 pub fn is_strict_subrole(role: &str, ancestor: &str) -> bool {
     role.strip_prefix(ancestor)
         .is_some_and(|rest| rest.starts_with('/'))
 }
 
-/// Whether `role` is this one, or lies below it.
+/// Returns whether `role` is `ancestor` or one of its descendants.
 pub fn is_within(role: &str, ancestor: &str) -> bool {
     role == ancestor || is_strict_subrole(role, ancestor)
 }
@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn valid_names() {
+    fn valid_names_are_accepted() {
         for name in [
             "*", "eng", "eng/web", "a/b/c", "a.b", "...", "é", "a-b", "a*",
         ] {
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_names() {
+    fn invalid_names_are_rejected() {
         for (name, text) in [
             ("", "Empty role name is invalid"),
             ("/a", "Role '/a' cannot start with a slash"),

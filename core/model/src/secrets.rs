@@ -1,5 +1,4 @@
-//! Descriptions of tasks and executors as readers of the state see them: a secret is there, but
-//! its value is not.
+//! Redacts the values of secrets from the task and executor descriptions shown to readers.
 
 use caprock_proto::mesos::v1::{
     CommandInfo, ContainerInfo, Environment, ExecutorInfo, HealthCheck, Image, Secret,

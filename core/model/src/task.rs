@@ -1,4 +1,4 @@
-//! The states of a task and what a TaskInfo says about its executor.
+//! Task states, and the executor that a `TaskInfo` implies.
 
 use caprock_proto::mesos::v1::container_info::{self, MesosInfo};
 use caprock_proto::mesos::v1::{ContainerInfo, ExecutorInfo, Image, TaskInfo, TaskState, image};
@@ -7,8 +7,8 @@ use crate::capabilities::Capabilities;
 use crate::ids::ExecutorId;
 use crate::resources::{ResourceError, Resources};
 
-/// Whether a task in this state has ended for good (Mesos: isTerminalState in
-/// src/common/protobuf_utils.cpp). UNREACHABLE and UNKNOWN are not terminal.
+/// Returns whether a task state is final (Mesos: isTerminalState in src/common/protobuf_utils.cpp).
+/// UNREACHABLE and UNKNOWN are not terminal.
 pub fn is_terminal(state: TaskState) -> bool {
     match state {
         TaskState::TaskFinished
@@ -28,23 +28,23 @@ pub fn is_terminal(state: TaskState) -> bool {
     }
 }
 
-/// Whether a task may go from one state to another. No order is enforced among the states
-/// that executors report; what ended stays so, but for the loss of an agent that was only
-/// unreachable (LOST or UNREACHABLE, then whatever the agent reports when it is back).
+/// Returns whether a task may move from one state to another. No order is enforced among the states
+/// that executors report. Terminal states are final, except that a task that was LOST or
+/// UNREACHABLE with its agent may take any state that the returning agent reports.
 pub fn may_follow(from: TaskState, to: TaskState) -> bool {
     let reportable = !matches!(to, TaskState::TaskUnknown);
     match from {
         TaskState::TaskLost => reportable,
         _ if is_terminal(from) => {
-            // Agent loss is told about terminal, unacknowledged tasks as well.
+            // Agent loss is also reported for unacknowledged terminal tasks.
             from == to || matches!(to, TaskState::TaskGoneByOperator)
         }
         _ => reportable && (to != TaskState::TaskStaging || from == to),
     }
 }
 
-/// The state that a framework is told: without PARTITION_AWARE everything that means
-/// "not there" is LOST.
+/// Returns the state to report to a framework. Without PARTITION_AWARE, every state that means the
+/// task is absent becomes LOST.
 pub fn state_for(capabilities: Capabilities, state: TaskState) -> TaskState {
     if capabilities.partition_aware {
         return state;
@@ -73,7 +73,7 @@ pub fn is_command_task(task: &TaskInfo) -> bool {
     task.executor.is_none()
 }
 
-/// What a launch takes: the task's resources, and the executor's if that is new on its
+/// Returns the resources that a launch needs: the task's, plus the executor's if it is new on the
 /// agent.
 pub fn resources_of_launch(
     task: &TaskInfo,
@@ -86,7 +86,7 @@ pub fn resources_of_launch(
     Ok(resources)
 }
 
-/// A container that is an image, and asks for nothing else.
+/// Builds a `ContainerInfo` that specifies only an image.
 pub fn container_of(image: &str) -> ContainerInfo {
     let docker = image::Docker {
         name: image.to_owned(),
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn what_ended_stays_so() {
+    fn terminal_states_are_final() {
         use TaskState::*;
 
         assert!(may_follow(TaskStaging, TaskRunning));
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_launch_takes_its_new_executor_too() {
+    fn launch_includes_the_resources_of_a_new_executor() {
         let protos = |text: &str| Resources::parse(text, "*").unwrap().to_protos();
         let executor = ExecutorInfo {
             executor_id: ExecutorId::from("e").to_proto(),

@@ -5,7 +5,7 @@ use std::ops::{Add, AddAssign, Sub, SubAssign};
 
 use caprock_proto::mesos::v1::{DurationInfo, TimeInfo};
 
-/// A moment: milliseconds since 1970, as some process read its clock.
+/// A wall-clock time in milliseconds since the Unix epoch, as read by some process.
 #[derive(
     Clone,
     Copy,
@@ -39,7 +39,7 @@ pub struct Millis(pub i64);
 #[serde(transparent)]
 pub struct DurationMs(pub i64);
 
-/// A text that is no duration.
+/// The error for text that is not a valid duration.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("'{0}' is not a duration: expected a number and a unit, such as 200ms, 10secs or 5mins")]
 pub struct DurationError(pub String);
@@ -52,12 +52,12 @@ impl Millis {
         self.0 as f64 / 1000.0
     }
 
-    /// The moment so many seconds after 1970; what does not fit is clamped.
+    /// Converts seconds since the Unix epoch, clamping values that are out of range.
     pub fn from_seconds_f64(seconds: f64) -> Self {
         Self((seconds * 1000.0).round() as i64)
     }
 
-    /// The time since `earlier`; zero if that lies in the future.
+    /// Returns the time since `earlier`, or zero if `earlier` is in the future.
     pub fn since(self, earlier: Millis) -> DurationMs {
         DurationMs(self.0.saturating_sub(earlier.0).max(0))
     }
@@ -77,16 +77,16 @@ impl From<&TimeInfo> for Millis {
 }
 
 impl DurationMs {
-    /// No time at all.
+    /// The zero duration.
     pub const ZERO: DurationMs = DurationMs(0);
 
-    /// So many whole seconds.
+    /// Creates a duration from whole seconds.
     pub const fn from_secs(seconds: i64) -> Self {
         Self(seconds.saturating_mul(1000))
     }
 
-    /// So many seconds, or nothing if that is no duration: not a number, or more than
-    /// the 292 years that 64 bits of nanoseconds hold (Mesos: stout/duration.hpp).
+    /// Converts seconds, or returns `None` for NaN or for more than the 292 years that fit in 64
+    /// bits of nanoseconds (Mesos: stout/duration.hpp).
     pub fn from_seconds_f64(seconds: f64) -> Option<Self> {
         const MAX_SECONDS: f64 = i64::MAX as f64 / 1e9;
         let fits = seconds.is_finite() && seconds.abs() < MAX_SECONDS;
@@ -180,8 +180,8 @@ const UNITS: [(&str, i64); 6] = [
     ("weeks", 604_800_000),
 ];
 
-/// Reads `200ms`, `10secs`, `1.5hrs` and the plain units `us s m h d w`. What is shorter
-/// than a millisecond is rounded to the nearest.
+/// Parses `200ms`, `10secs`, `1.5hrs` and the short units `us s m h d w`, rounding to the nearest
+/// millisecond.
 pub fn parse_duration(text: &str) -> Result<DurationMs, DurationError> {
     let error = || DurationError(text.to_owned());
     let trimmed = text.trim();
@@ -232,7 +232,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_as_mesos_writes_them() {
+    fn durations_are_formatted_as_in_mesos() {
         for (ms, text) in [
             (0, "0ns"),
             (200, "200ms"),
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn durations_are_read() {
+    fn durations_are_parsed() {
         for (text, ms) in [
             ("200ms", 200),
             ("10secs", 10_000),
@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn moments() {
+    fn timestamps_support_conversion_and_arithmetic() {
         let now = Millis(1_500);
         assert_eq!(now + DurationMs::from_secs(2), Millis(3_500));
         assert_eq!(now.since(Millis(2_000)), DurationMs::ZERO);
@@ -293,7 +293,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_is_read(seconds in 0i64..100_000_000) {
+        fn formatted_durations_round_trip(seconds in 0i64..100_000_000) {
             let duration = DurationMs::from_secs(seconds);
             prop_assert_eq!(parse_duration(&format_duration(duration)), Ok(duration));
         }

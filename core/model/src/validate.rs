@@ -1,5 +1,5 @@
-//! Whether messages are valid, as far as that can be told from themselves. The errors are
-//! Mesos' sentences (Mesos: src/master/validation.cpp, src/common/validation.cpp).
+//! Stateless validation of messages. The error texts match Mesos (Mesos: src/master/validation.cpp,
+//! src/common/validation.cpp).
 
 pub mod check;
 pub mod container;
@@ -25,7 +25,7 @@ pub use operation::{Asker, normalize_operation, operation};
 pub use scheduler_call::scheduler_call;
 pub use task::{limits, task, task_executor};
 
-/// What a validation says.
+/// The result of a validation.
 pub type Validity = Result<(), String>;
 
 /// Puts a context in front of an error.

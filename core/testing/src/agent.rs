@@ -1,4 +1,5 @@
-//! An agent with a disk, a clock and a leader that the test plays, and what its effects say.
+//! A test harness for the agent, with a simulated disk, clock and leader, and helpers that inspect
+//! its effects.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +26,7 @@ pub const LINK: LinkId = LinkId(0);
 pub const AGENT: &str = "S0";
 pub const FRAMEWORK: &str = "F";
 
-/// The agent and what it stands on.
+/// The agent and its simulated environment.
 #[derive(Debug)]
 pub struct AgentRig {
     pub agent: Agent,
@@ -116,7 +117,7 @@ impl AgentRig {
         effects
     }
 
-    /// Lets time pass and fires what becomes due.
+    /// Advances the clock and fires the timers that become due.
     pub fn advance(&mut self, ms: i64) -> Effects {
         let end = Millis(self.now.0 + ms);
         let mut effects = Effects::new();
@@ -145,8 +146,7 @@ impl AgentRig {
         containers_in(&self.records()).unwrap()
     }
 
-    /// The process dies and is started again with its disk; `probe` says what became of each
-    /// container.
+    /// Restarts the agent from its simulated disk. `probe` returns the state of each container.
     pub fn restart(&mut self, probe: impl Fn(&StoredContainer) -> ContainerProbe) -> Effects {
         let containers = self.stored().iter().map(probe).collect();
         self.restart_with(containers, false)
@@ -264,7 +264,7 @@ impl AgentRig {
         }))
     }
 
-    /// Acknowledges what is sent until nothing more comes; the statuses in order.
+    /// Acknowledges updates until none remain, and returns them in order.
     pub fn acknowledge_all(&mut self, effects: &Effects) -> Vec<TaskStatus> {
         let mut seen = Vec::new();
         let mut waiting = updates(effects);

@@ -1,4 +1,4 @@
-//! A leader without a shell: its proposals are applied at once, its timers fire when asked.
+//! A test harness for the leader. Proposals are applied immediately, and timers fire on demand.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use caprock_registry::{Limits, Registry};
 
 use crate::MOST_TIMERS;
 
-/// When each cluster begins.
+/// The start time of every test cluster.
 const START: Millis = Millis(1_000_000);
 
 /// The leader, its registry and its timers.
@@ -33,23 +33,23 @@ pub struct LeaderRig {
     pub registry: Registry,
     pub now: Millis,
     pub wakes: BTreeSet<(Millis, TimerKey)>,
-    /// Everything since the last look, with the proposals that reached the log.
+    /// The effects since they were last taken, including the proposals that reached the log.
     pub effects: Effects,
-    /// Proposals are applied, and the leader does not learn of it.
+    /// Whether proposals are applied without the leader learning the result.
     pub answers_are_lost: bool,
-    /// Proposals are refused: the leader has lost its lease for a moment.
+    /// Whether proposals are rejected, as if the leader had briefly lost its lease.
     pub log_refuses: bool,
-    /// Agents live and answer the pings of their sessions.
+    /// Whether agents answer pings automatically.
     pub answers_pings: bool,
-    /// Proposals that wait for `let_go`, if they are to wait.
+    /// The proposals that are waiting for `let_go`, if proposals are being held.
     pub held: Option<VecDeque<(ProposalId, Entry)>>,
-    /// Whether leader and registry have to be sound after each step.
+    /// Whether the invariants of the leader and the registry are checked after each step.
     pub is_checked: bool,
-    /// Whether that includes the allocator, which takes a whole cycle each time.
+    /// Whether the checks include the allocator, which costs a full cycle each time.
     pub is_allocator_checked: bool,
-    /// A clock that counts what the leader takes.
+    /// The clock used to measure the leader's steps.
     pub stopwatch: fn() -> Duration,
-    /// What the leader took in all.
+    /// The total time spent in the leader.
     pub spent: Duration,
     term: u64,
     next: u64,
@@ -82,7 +82,7 @@ fn stream_id(session: SessionId) -> String {
 }
 
 impl Default for LeaderRig {
-    /// Offers come a millisecond after what they are made for.
+    /// Creates a harness in which offers follow their trigger by one millisecond.
     fn default() -> Self {
         Self::with(Config {
             batch_delay: DurationMs(1),
@@ -122,7 +122,7 @@ impl LeaderRig {
         rig
     }
 
-    /// A new leadership begins. As in a master, it has no timers of the one before.
+    /// Starts a new term. As in a real master, the previous term's timers are dropped.
     pub fn elect(&mut self) {
         self.term += 1;
         self.wakes.clear();
@@ -134,7 +134,7 @@ impl LeaderRig {
         self.step(Input::Elected { term, master });
     }
 
-    /// A number that no other has, for ids.
+    /// Returns a unique number for IDs.
     pub fn fresh(&mut self) -> u64 {
         self.next += 1;
         self.next
@@ -195,7 +195,7 @@ impl LeaderRig {
         }
     }
 
-    /// The entry reaches the log; what the leader is told of it.
+    /// Applies the entry, and returns the input that reports its result to the leader.
     fn apply(&mut self, proposal: ProposalId, entry: Entry) -> Input {
         let index = self.registry.applied() + 1;
         let outcome = self.registry.apply(index, &entry);
@@ -209,7 +209,7 @@ impl LeaderRig {
         Input::Applied { proposal, result }
     }
 
-    /// The first proposal that is held reaches the log.
+    /// Applies the first held proposal.
     pub fn let_go(&mut self) {
         let held = self.held.as_mut().and_then(VecDeque::pop_front);
         let (proposal, entry) = held.expect("nothing is held");
@@ -256,7 +256,7 @@ impl LeaderRig {
         session
     }
 
-    /// What an agent that runs nothing says of itself. Its id is empty until it is admitted.
+    /// Builds the report of an idle agent. Its ID is empty until it is admitted.
     pub fn attach(&self, registration: &str, id: &str, text: &str) -> Attach {
         Attach {
             agent_id: id.to_owned(),
@@ -332,7 +332,7 @@ impl LeaderRig {
         }
     }
 
-    /// A subscription as it is, with the framework id of the call around it.
+    /// Sends a SUBSCRIBE unchanged, with the framework ID of the enclosing call.
     pub fn send_subscribe(
         &mut self,
         caller: Caller,
@@ -378,7 +378,7 @@ impl LeaderRig {
         self.reply_to(request)
     }
 
-    /// A call as it is.
+    /// Sends a call unchanged.
     pub fn send_call(&mut self, caller: Caller, call: scheduler::Call) -> RequestId {
         let request = RequestId(self.fresh());
         self.step(Input::Call {
@@ -389,7 +389,7 @@ impl LeaderRig {
         request
     }
 
-    /// An operator's call; with a key it may be sent again.
+    /// Sends an operator call, optionally with an idempotency key.
     pub fn operate(&mut self, key: Option<&str>, call: master::Call) -> Reply {
         let request = RequestId(self.fresh());
         self.step(Input::Operator {
@@ -421,7 +421,7 @@ impl LeaderRig {
         self.call(scheduler, call::Type::Accept, call)
     }
 
-    /// The answer to a request: there is one.
+    /// Returns the reply to a request, which must exist.
     pub fn reply_to(&self, wanted: RequestId) -> Reply {
         let reply = |effect: &Effect| match effect {
             Effect::Reply { request, reply } if *request == wanted => Some(reply.clone()),
@@ -432,7 +432,7 @@ impl LeaderRig {
         replies[0].clone()
     }
 
-    /// The agent of the log, if there is one only.
+    /// Returns the ID of the only agent in the registry.
     pub fn only_agent(&self) -> AgentId {
         self.registry.agents().next().unwrap().id.clone()
     }
@@ -442,7 +442,7 @@ impl LeaderRig {
         agents.filter(|agent| !agent.is_reachable()).count()
     }
 
-    /// How many lines of the log of the process contain this.
+    /// Counts the log messages that contain this text.
     pub fn logged(&self, part: &str) -> usize {
         let logs = self.effects.iter();
         logs.filter(|effect| matches!(effect, Effect::Log { text, .. } if text.contains(part)))

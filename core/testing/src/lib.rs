@@ -1,5 +1,5 @@
-//! What the tests, fuzzers and benchmarks of the core stand on: the leader or an agent with a clock
-//! that goes when asked, and with what is behind it. No product code depends on it.
+//! Test harnesses for the leader and the agent, with a manual clock and a simulated environment.
+//! Tests, fuzzers and benchmarks use them; production code does not.
 //!
 //! ```text
 //!   test ── Input ──► LeaderRig: leader ── proposals ──► registry ── Applied ──┐
@@ -16,5 +16,5 @@ pub mod leader;
 pub use agent::AgentRig;
 pub use leader::LeaderRig;
 
-/// So many timers may fire in a row: one that sets itself at once would go on for ever.
+/// The maximum number of timers fired in a row, which stops a timer that keeps rescheduling itself.
 const MOST_TIMERS: usize = 10_000;

@@ -1,6 +1,6 @@
-//! The clusters that are measured: those of Mesos' own benchmarks
-//! (src/tests/hierarchical_allocator_tests.cpp, hierarchical_allocator_benchmarks.cpp), and
-//! some that are harder. The leader's benchmark builds the same ones.
+//! The benchmark clusters: those of Mesos' own benchmarks
+//! (src/tests/hierarchical_allocator_tests.cpp, hierarchical_allocator_benchmarks.cpp) and some
+//! harder ones. The leader's benchmark builds the same clusters.
 
 #![allow(dead_code, reason = "each benchmark uses its part")]
 
@@ -15,7 +15,7 @@ use caprock_model::{AgentId, FrameworkId, Quantities, Resources, Role};
 
 pub const AGENT: &str = "cpus:24;mem:4096;disk:4096;ports:[31000-32000]";
 
-/// So many roles have the frameworks, unless it is said otherwise.
+/// The default number of roles that the frameworks are spread over.
 pub const ROLES: usize = 20;
 
 /// What makes a cluster harder than the plain one.
@@ -26,7 +26,7 @@ pub enum Shape {
     Nested,
     /// Half of the roles have a guarantee of a fiftieth of the cluster, and twice that as limit.
     Quota,
-    /// Every agent was refused by ten frameworks.
+    /// Ten frameworks have a filter on every agent.
     Filters,
     /// Every agent has ten reservations, for two of the roles.
     Reservations,
@@ -58,7 +58,7 @@ impl Shape {
         }
     }
 
-    /// How often everything is refused before the cluster is measured.
+    /// Returns how many times all offers are declined before the measurement.
     pub fn refusals(self) -> u64 {
         match self {
             Self::Filters => 10,
@@ -81,7 +81,7 @@ impl Shape {
         text
     }
 
-    /// Guarantees and limits of a role, for so many agents.
+    /// Returns a role's guarantees and limits for a cluster of this size.
     pub fn quota(self, role: usize, agents: usize) -> Option<[Quantities; 2]> {
         let of_cluster = |per_agent: usize, times| per_agent * agents / 50 * times;
         let amounts = |times| {
@@ -107,7 +107,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Equal agents. Frameworks are dealt to the roles in turn.
+    /// Builds a cluster of identical agents, with frameworks assigned to the roles round-robin.
     pub fn new(agents: usize, frameworks: usize, roles: &[Role]) -> Self {
         let mut cluster = Self {
             total: Quantities::new(),
@@ -212,13 +212,13 @@ pub fn large_and_small(sorter: Sorter) -> Allocator {
     cluster.allocator()
 }
 
-/// Refusals as a master keeps them: by agent, then by framework.
+/// Offer filters, indexed as in a master: by agent, then by framework.
 #[derive(Clone, Default)]
 pub struct Refusals {
     pub by_agent: BTreeMap<AgentId, BTreeMap<FrameworkId, Resources>>,
 }
 
-/// The refusals of the agent whose turn it is.
+/// The filters, with a cache for the agent that is being allocated.
 pub struct Filters<'a> {
     refusals: &'a Refusals,
     present: Cell<Option<&'a BTreeMap<FrameworkId, Resources>>>,
@@ -251,7 +251,7 @@ impl Restrictions for Filters<'_> {
     }
 }
 
-/// Runs cycles, each of whose offers are declined for long: by another framework each time.
+/// Runs cycles whose offers are all declined with long filters, by a different framework each time.
 pub fn refuse(allocator: &mut Allocator, times: u64) -> Refusals {
     let mut refusals = Refusals::default();
     for seed in 0..times {
@@ -274,7 +274,7 @@ pub fn release(allocator: &mut Allocator, grant: &Grant) {
     );
 }
 
-/// Agents come one by one, and each is offered at once.
+/// Adds agents one by one, offering each immediately.
 pub fn add_agents(cluster: &Cluster, allocator: &mut Allocator, restrictions: &dyn Restrictions) {
     let mut total = Quantities::new();
     let mut grants = 0;

@@ -1,5 +1,5 @@
-//! Each property is seen to fail when the allocator is broken on purpose: otherwise it would
-//! prove nothing. The table in docs/allocation.md is this one.
+//! Checks that each property test fails when a fault is injected into the allocator. The table in
+//! docs/allocation.md mirrors this module.
 
 use std::fmt::Debug;
 
@@ -9,7 +9,7 @@ use proptest::test_runner::{RngAlgorithm, TestCaseResult, TestError, TestRng, Te
 use super::{divisible, incremental, properties, quota_properties};
 use caprock_model::faults::{self, Fault};
 
-/// Looks for a case that shows the fault.
+/// Searches for a case that exposes the fault.
 fn shows<V: Debug>(
     fault: Fault,
     cases: &impl Strategy<Value = V>,
@@ -21,7 +21,7 @@ fn shows<V: Debug>(
         failure_persistence: None,
         ..ProptestConfig::default()
     };
-    // The same cases each time.
+    // Use the same cases on every run.
     let random = TestRng::deterministic_rng(RngAlgorithm::ChaCha);
     let mut runner = TestRunner::new_with_rng(config, random);
     faults::set(Some(fault));
@@ -34,7 +34,7 @@ fn shows<V: Debug>(
 }
 
 #[test]
-fn every_property_sees_its_fault() {
+fn every_property_detects_its_fault() {
     let worlds = properties::any_world();
     shows(Fault::LoseWhatIsLeft, &worlds, |world| {
         properties::conserved(&world)

@@ -1,6 +1,6 @@
-//! What "Dominant Resource Fairness" (NSDI 2011) proves of demands that can be divided: nobody
-//! gets less than an equal split would give (by weight), and nobody would rather have what
-//! another one got. Here demands are tasks that are small beside an agent.
+//! The properties that "Dominant Resource Fairness" (NSDI 2011) proves for divisible demands: no
+//! user gets less than a weighted equal split, and no user prefers another's allocation. Here the
+//! demands are tasks that are small relative to an agent.
 
 use proptest::prelude::*;
 use proptest::test_runner::TestCaseResult;
@@ -8,7 +8,7 @@ use proptest::test_runner::TestCaseResult;
 use super::*;
 use crate::{Allocator, Surroundings};
 
-/// The largest task needs so much of each resource; the smallest one needs one.
+/// The maximum amount of each resource that a task needs. The minimum is 1.
 const TASK_MAX: u32 = 5;
 const NAMES: [&str; 4] = ["A", "B", "C", "D"];
 
@@ -19,14 +19,14 @@ pub(super) struct User {
     weight: u32,
 }
 
-/// Agents of different sizes, but with as much memory to a processor, and users.
+/// A set of users and differently sized agents with the same ratio of memory to CPUs.
 #[derive(Debug, Clone)]
 pub(super) struct Cluster {
     sizes: Vec<u32>,
     cpus: u32,
     mem: u32,
     users: Vec<User>,
-    /// As frameworks of one role, instead of each in a role of its own.
+    /// Whether the users are frameworks in one role instead of having a role each.
     in_one_role: bool,
 }
 
@@ -71,8 +71,8 @@ impl Cluster {
         world
     }
 
-    /// How many tasks each user runs when no more fit. One agent is filled after another:
-    /// each time somebody is offered what is left of it, he launches one task of it.
+    /// Returns each user's task count once the cluster is full. Agents are filled one at a time,
+    /// and a user launches one task per offer.
     fn fill(&self) -> Vec<u32> {
         let mut world = self.world();
         let mut allocator = Allocator::load(&world.request(), &Surroundings::default());
@@ -108,8 +108,8 @@ impl Cluster {
     }
 }
 
-/// Both guarantees, as near as whole tasks come to it: who is the last to find room on an agent
-/// may launch as many tasks as the others' next task is larger than his.
+/// Checks both guarantees with a tolerance for whole tasks: the last user whose task fits on an
+/// agent may launch extra tasks, by the factor that the others' next task is larger.
 pub(super) fn fair(cluster: &Cluster) -> TestCaseResult {
     let runs = cluster.fill();
     let size: u32 = cluster.sizes.iter().sum();
@@ -130,7 +130,7 @@ pub(super) fn fair(cluster: &Cluster) -> TestCaseResult {
             "{share} of {equal}: {runs:?}"
         );
         for (other, count) in cluster.users.iter().zip(&runs) {
-            // What the other one has, as much as the weights make of it.
+            // Scale the other user's allocation by the ratio of the weights.
             let scale = f64::from(*count) * f64::from(user.weight) / f64::from(other.weight);
             let of_cpus = scale * f64::from(other.cpus) / f64::from(user.cpus);
             let of_mem = scale * f64::from(other.mem) / f64::from(user.mem);

@@ -1,4 +1,4 @@
-//! What a framework is told about its offers.
+//! Tests for the explanation of a framework's offers.
 
 use super::*;
 use crate::{Explanation, Verdict, explain};
@@ -14,7 +14,7 @@ fn ask(world: &World, role: &str, framework: &str) -> Option<Explanation> {
 }
 
 #[test]
-fn agent_by_agent() {
+fn explanation_has_a_verdict_for_each_agent() {
     let mut world = World::new(2, "cpus:4;mem:64", &[("a", "f1"), ("b", "f2")]);
     world.agent("cpus(b):1");
     world.agent("");
@@ -36,7 +36,7 @@ fn agent_by_agent() {
 }
 
 #[test]
-fn shares_and_quota() {
+fn explanation_reports_shares_and_quota() {
     let mut world = World::new(2, "cpus:4;mem:64", &[("a/x", "f1"), ("a", "f2")]);
     world.quota("a", "cpus:3", &[("mem", 64)]);
     world.weight("a", 2.0);
@@ -63,7 +63,7 @@ fn shares_and_quota() {
 }
 
 #[test]
-fn what_if_there_were_no_quota() {
+fn explanation_reflects_a_removed_quota() {
     let mut world = World::new(1, "cpus:4;mem:64", &[("a", "f1")]);
     world.quota("b", "cpus:4;mem:64", &[]);
     let refused = ask(&world, "a", "f1").unwrap();

@@ -1,5 +1,5 @@
-//! The allocator that remembers, against the function that does not: whatever happens, both
-//! grant the same.
+//! Checks that the incremental and the stateless allocator make the same grants after any sequence
+//! of changes.
 
 use proptest::prelude::*;
 use proptest::test_runner::TestCaseResult;
@@ -123,18 +123,18 @@ pub(super) fn any_options() -> impl Strategy<Value = Options> {
     )
 }
 
-/// The truth, from which views are made anew for each cycle.
+/// The reference state, from which a new view is built for each cycle.
 #[derive(Default)]
 struct Model {
     world: World,
-    /// By agent, what it has in all, and what is free of it.
+    /// The total and free resources of each agent.
     agents: BTreeMap<AgentId, (Resources, Resources)>,
     outstanding: Vec<Grant>,
     grants: BTreeMap<(Role, FrameworkId), u64>,
 }
 
 impl Model {
-    /// Counts everything again.
+    /// Recomputes all totals.
     fn refresh(&mut self) {
         let roles = &mut self.world.roles;
         self.world.total = Quantities::new();
@@ -161,7 +161,7 @@ impl Model {
         }
     }
 
-    /// The view of a cycle over these agents.
+    /// Returns the expected result of a cycle over these agents.
     fn expect(&mut self, agents: &[AgentId], seed: u64) -> Allocation {
         self.refresh();
         let world = &mut self.world;
@@ -211,7 +211,7 @@ fn framework(number: u8) -> FrameworkId {
     format!("f{number}").into()
 }
 
-/// Applies a step to the model, and tells the allocator.
+/// Applies a step to the model and reports it to the allocator.
 fn apply(step: Step, model: &mut Model, allocator: &mut Allocator) {
     match step {
         Step::Want {
@@ -296,7 +296,7 @@ fn apply_to_agents(step: &Step, model: &mut Model, allocator: &mut Allocator) {
             resync(model, allocator);
         }
         Step::Part { agent: number } => {
-            // What it had comes back with it, or never.
+            // The agent's allocations return with it or not at all.
             model.agents.remove(&agent(number));
             allocator.remove_agent(&agent(number));
             resync(model, allocator);
@@ -338,7 +338,7 @@ fn apply_to_agents(step: &Step, model: &mut Model, allocator: &mut Allocator) {
     }
 }
 
-/// Tells the allocator what follows for totals and roles.
+/// Sends the resulting totals and roles to the allocator.
 fn resync(model: &mut Model, allocator: &mut Allocator) {
     model.refresh();
     allocator.set_total(&model.world.total);
@@ -350,7 +350,7 @@ fn resync(model: &mut Model, allocator: &mut Allocator) {
     }
 }
 
-/// Lets both live through the same, and compares them after each cycle.
+/// Applies the same steps to both allocators and compares them after each cycle.
 pub(super) fn equal(options: &Options, steps: Vec<Step>) -> TestCaseResult {
     let mut model = Model::default();
     model.world.options = options.clone();
@@ -387,7 +387,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(512))]
 
     #[test]
-    fn both_grant_the_same(options in any_options(), steps in any_steps()) {
+    fn incremental_and_full_allocation_agree(options in any_options(), steps in any_steps()) {
         equal(&options, steps)?;
     }
 }

@@ -1,4 +1,4 @@
-//! What Mesos' allocator does with whole agents, roles, weights, reservations, capabilities.
+//! Tests that whole agents, roles, weights, reservations and capabilities are handled as in Mesos.
 
 use caprock_model::{AgentCapabilities, Reservation, Resource, Scalar};
 
@@ -14,13 +14,13 @@ fn counts<const N: usize>(expected: [(&str, usize); N]) -> BTreeMap<String, usiz
 }
 
 #[test]
-fn two_agents_for_two_roles() {
+fn two_roles_get_one_of_two_agents_each() {
     let mut world = World::new(2, AGENT, &[("a", "f1"), ("b", "f2")]);
     assert_eq!(world.agents_by_role(), counts([("a", 1), ("b", 1)]));
 }
 
 #[test]
-fn one_agent_goes_to_the_next_when_declined() {
+fn declined_agent_goes_to_the_next_framework() {
     let mut world = World::new(1, AGENT, &[("a", "f1"), ("b", "f2")]);
     let grants = world.run().grants;
     assert_eq!(grants.len(), 1);
@@ -70,7 +70,7 @@ fn direct_use_of_a_role_competes_with_its_children() {
 }
 
 #[test]
-fn a_weight_of_an_inner_role_counts_for_all_below_it() {
+fn weight_of_a_parent_role_applies_to_its_subroles() {
     let mut world = World::new(6, AGENT, &[("a/x", "f1"), ("a/y", "f2"), ("b", "f3")]);
     world.weight("a", 2.0);
     assert_eq!(
@@ -92,13 +92,13 @@ fn frameworks_of_a_role_take_turns() {
 }
 
 #[test]
-fn what_inactive_frameworks_have_counts_for_their_role() {
+fn inactive_frameworks_count_towards_their_role() {
     let mut world = World::new(2, AGENT, &[("a", "f1"), ("b", "f2")]);
     world.total += &Quantities::parse("cpus:16").unwrap();
     world.roles.get_mut("a").unwrap().allocated = Quantities::parse("cpus:16").unwrap();
     assert_eq!(world.agents_by_role(), counts([("b", 2)]));
 
-    // Roles without any framework count for those above them.
+    // Roles without frameworks still count towards their ancestors.
     let mut world = World::new(2, AGENT, &[("a/x", "f1"), ("b", "f2")]);
     world.total += &Quantities::parse("cpus:16").unwrap();
     let gone = RoleDemand {
@@ -110,14 +110,14 @@ fn what_inactive_frameworks_have_counts_for_their_role() {
 }
 
 #[test]
-fn equal_shares_take_turns_by_grants() {
+fn grant_counts_break_ties_between_equal_shares() {
     let mut world = World::new(1, AGENT, &[("a", "f1"), ("b", "f2")]);
     world.roles.get_mut("a").unwrap().grants = 1;
     assert_eq!(world.run().grants[0].framework, "f2");
 }
 
 #[test]
-fn excluded_names_do_not_count() {
+fn excluded_resources_do_not_affect_shares() {
     let mut world = World::new(1, AGENT, &[("a", "f1"), ("b", "f2")]);
     world.roles.get_mut("a").unwrap().allocated = Quantities::parse("mem:512").unwrap();
     assert_eq!(world.run().grants[0].framework, "f2");
@@ -126,7 +126,7 @@ fn excluded_names_do_not_count() {
 }
 
 #[test]
-fn reservations_go_to_their_role_and_those_below() {
+fn reservations_are_offered_to_their_role_and_its_subroles() {
     let all = "cpus:1;cpus(a):2;cpus(a/x):4";
     let granted = |role: &str| {
         let world = World::new(1, all, &[(role, "f")]);
@@ -153,7 +153,7 @@ fn reservations_go_to_their_role_and_those_below() {
 }
 
 #[test]
-fn what_the_first_may_not_have_goes_to_the_next() {
+fn resources_unavailable_to_the_first_framework_go_to_the_next() {
     let world = World::new(1, "cpus:1;mem:64;cpus(b):2", &[("a", "f1"), ("b", "f2")]);
     let grants = world.run().grants;
     assert_eq!(grants.len(), 2);
@@ -170,7 +170,7 @@ fn a_framework_with_two_roles_gets_an_offer_in_each() {
 }
 
 #[test]
-fn agents_with_gpus_are_kept_for_those_who_ask() {
+fn gpu_agents_are_offered_only_to_gpu_frameworks() {
     let mut world = World::new(0, "", &[("a", "f")]);
     world.agent("cpus:1;mem:64;gpus:1").has_gpus = true;
     let allocation = world.run();
@@ -189,7 +189,7 @@ fn agents_with_gpus_are_kept_for_those_who_ask() {
 }
 
 #[test]
-fn agents_that_cannot_be_received() {
+fn incompatible_agents_are_not_offered() {
     let reason = |change: &dyn Fn(&mut World)| {
         let mut world = World::new(1, AGENT, &[("a/b", "f")]);
         change(&mut world);
@@ -225,7 +225,7 @@ fn agents_that_cannot_be_received() {
 }
 
 #[test]
-fn only_what_the_framework_understands() {
+fn only_supported_resources_are_offered() {
     let volume = r#"[{"name":"disk","type":"SCALAR","scalar":{"value":10},
         "reservations":[{"type":"STATIC","role":"a"}],"shared":{},
         "disk":{"persistence":{"id":"v"},"volume":{"container_path":"d","mode":"RW"}}}]"#;
@@ -271,7 +271,7 @@ fn a_framework_sets_its_own_minimum() {
 }
 
 #[test]
-fn the_rest_is_told_to_be_used_up() {
+fn later_frameworks_are_told_that_nothing_is_left() {
     let world = World::new(3, AGENT, &[("a", "f1"), ("b", "f2")]);
     let allocation = world.run();
     assert_eq!(allocation.agents, 3);

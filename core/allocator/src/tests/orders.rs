@@ -1,9 +1,9 @@
-//! Orders other than fair shares: random sorters, and placement.
+//! Tests for random sorters and placement policies.
 
 use super::*;
 use crate::{Placement, Sorter, Surroundings, allocate_within};
 
-/// How often each role comes first, on one agent.
+/// Counts how often each role is offered a single agent first.
 fn firsts(world: &mut World, seeds: u64) -> BTreeMap<String, u64> {
     let mut firsts = BTreeMap::new();
     for seed in 0..seeds {
@@ -15,7 +15,7 @@ fn firsts(world: &mut World, seeds: u64) -> BTreeMap<String, u64> {
 }
 
 #[test]
-fn chances_are_as_weights() {
+fn random_sorter_is_proportional_to_weights() {
     let mut world = World::new(1, "cpus:1", &[("a", "f1"), ("b", "f2"), ("c/x", "f3")]);
     world.options.role_sorter = Sorter::Random;
     world.roles.get_mut("a").unwrap().allocated = Quantities::parse("cpus:1").unwrap();
@@ -33,7 +33,7 @@ fn chances_are_as_weights() {
 }
 
 #[test]
-fn frameworks_in_random_order() {
+fn random_sorter_shuffles_frameworks() {
     let mut world = World::new(1, "cpus:1", &[("a", "f1"), ("a", "f2")]);
     world.options.framework_sorter = Sorter::Random;
     let mut first = 0;
@@ -45,7 +45,7 @@ fn frameworks_in_random_order() {
 }
 
 #[test]
-fn everybody_has_a_turn_in_random_order() {
+fn random_order_gives_every_framework_a_turn() {
     let frameworks = [
         ("a", "f1"),
         ("a/x", "f2"),
@@ -70,8 +70,8 @@ fn everybody_has_a_turn_in_random_order() {
     }
 }
 
-/// The order in which a single framework is offered agents of four processors each, of which
-/// so many are free.
+/// Returns the order in which one framework is offered 4-CPU agents with the given numbers of free
+/// CPUs.
 fn visited(placement: Placement, free: &[u32]) -> Vec<String> {
     let mut world = World::new(0, "", &[("a", "f")]);
     let mut surroundings = Surroundings::default();
@@ -90,7 +90,7 @@ fn visited(placement: Placement, free: &[u32]) -> Vec<String> {
 }
 
 #[test]
-fn agents_in_the_order_of_placement() {
+fn agents_are_offered_in_placement_order() {
     let free = [2, 4, 1, 3];
     assert_eq!(visited(Placement::Spread, &free), ["S1", "S3", "S0", "S2"]);
     assert_eq!(visited(Placement::BinPack, &free), ["S2", "S0", "S3", "S1"]);
@@ -99,9 +99,9 @@ fn agents_in_the_order_of_placement() {
     assert_eq!(visited(weighted, &free), ["S0", "S3", "S1", "S2"]);
 }
 
-/// Nodes of 4, 4, 2 and 2 processors, and a task that fills the small ones.
+/// The nodes have 4, 4, 2 and 2 CPUs, and the task exactly fills a small one.
 #[test]
-fn the_four_nodes_in_a_cycle() {
+fn weighted_placement_offers_small_nodes_first() {
     let mut world = World::new(0, "", &[("a", "f")]);
     for node in [
         "cpus:4;mem:8",

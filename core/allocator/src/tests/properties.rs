@@ -1,4 +1,4 @@
-//! What has to hold for every cluster.
+//! Property tests that must hold for every cluster.
 
 use proptest::prelude::*;
 use proptest::test_runner::TestCaseResult;
@@ -72,7 +72,7 @@ impl std::fmt::Debug for World {
     }
 }
 
-/// What the grants of a cycle are of each agent, with what the allocator knows to be left.
+/// Checks that each agent's grants and remaining resources add up to what was free.
 pub(super) fn conserved(world: &World) -> TestCaseResult {
     let mut allocator = Allocator::load(&world.request(), &Surroundings::default());
     let grants = allocator.cycle_all(world.options.seed, &world.refused);
@@ -87,7 +87,7 @@ pub(super) fn conserved(world: &World) -> TestCaseResult {
     Ok(())
 }
 
-/// What is left of each agent, if no more was granted than there was.
+/// Returns each agent's remaining resources, failing if more was granted than was free.
 fn rest(
     world: &World,
     allocation: &Allocation,
@@ -156,7 +156,7 @@ pub(super) fn used_up(world: &World) -> TestCaseResult {
 
 proptest! {
     #[test]
-    fn granted_and_rest_are_what_was_free(world in any_world()) {
+    fn granted_and_remaining_resources_add_up_to_free_resources(world in any_world()) {
         conserved(&world)?;
     }
 
@@ -171,7 +171,7 @@ proptest! {
     }
 
     #[test]
-    fn nothing_is_left_that_somebody_may_have(world in any_world()) {
+    fn no_wanted_and_allowed_resources_are_left_over(world in any_world()) {
         used_up(&world)?;
     }
 
@@ -193,9 +193,9 @@ proptest! {
         prop_assert_eq!(granted as usize, allocation.grants.len());
     }
 
-    /// With equal agents and no preferences, no two roles are further apart than one agent.
+    /// With identical agents and no preferences, no two roles differ by more than one agent.
     #[test]
-    fn equal_roles_get_equally_much(agents in 1usize..20, roles in 1usize..6, seed: u64) {
+    fn equal_roles_get_equal_shares(agents in 1usize..20, roles in 1usize..6, seed: u64) {
         let names: Vec<String> = (0..roles).map(|number| format!("r{number}")).collect();
         let frameworks: Vec<_> = names.iter().map(|name| (name.as_str(), "f")).collect();
         let mut world = World::new(agents, "cpus:1;mem:64", &frameworks);

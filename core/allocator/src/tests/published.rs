@@ -1,10 +1,10 @@
-//! The examples of "Dominant Resource Fairness" (NSDI 2011): frameworks take one task's worth
-//! of each offer and give the rest back.
+//! The examples from "Dominant Resource Fairness" (NSDI 2011). Frameworks launch one task from each
+//! offer and return the rest.
 
 use super::*;
 
-/// Lets the frameworks of roles `A`, `B`, ... launch tasks until no task fits. Answers who
-/// launched, in order.
+/// Lets the frameworks of roles `A`, `B`, ... launch tasks until none fits. Returns the order of
+/// the launches.
 fn launch_all(world: &mut World, demands: &[(&str, &str)]) -> Vec<String> {
     let mut launched = Vec::new();
     let tasks: BTreeMap<&str, Resources> = demands
@@ -22,7 +22,7 @@ fn launch_all(world: &mut World, demands: &[(&str, &str)]) -> Vec<String> {
             world.allocate(&name, &name, 0, task);
             launched.push(name);
         } else {
-            // Its task does not fit any more: it declines for good.
+            // The framework's task no longer fits, so it declines permanently.
             world
                 .refused
                 .insert((grant.framework.clone(), grant.agent.clone()));
@@ -44,7 +44,7 @@ fn count(launched: &[String], name: &str) -> usize {
 const PAPER: [(&str, &str); 2] = [("A", "cpus:1;mem:4"), ("B", "cpus:3;mem:1")];
 
 #[test]
-fn nine_processors_and_eighteen_gigabytes() {
+fn paper_example_with_nine_cpus_and_eighteen_gigabytes() {
     let mut world = cluster("cpus:9;mem:18", &PAPER);
     let launched = launch_all(&mut world, &PAPER);
     assert_eq!(launched.concat(), "ABABA");
@@ -58,7 +58,7 @@ fn nine_processors_and_eighteen_gigabytes() {
 }
 
 #[test]
-fn shares_step_by_step() {
+fn shares_follow_the_paper_at_each_step() {
     let mut world = cluster("cpus:9;mem:18", &PAPER);
     let mut trace = Vec::new();
     for (name, task) in
@@ -76,10 +76,10 @@ fn shares_step_by_step() {
     }
 }
 
-/// One resource is used up by both alike; more of the other one changes nothing (bottleneck
-/// fairness).
+/// Both users exhaust one resource equally, and adding more of the other changes nothing
+/// (bottleneck fairness).
 #[test]
-fn two_users_of_one_bottleneck() {
+fn two_users_split_a_bottleneck_equally() {
     for memory in [77, 154] {
         let demands = [("A", "cpus:0.4;mem:0.2"), ("B", "cpus:0.1;mem:0.1")];
         let mut world = cluster(&format!("cpus:77;mem:{memory}"), &demands);
@@ -92,14 +92,14 @@ fn two_users_of_one_bottleneck() {
 }
 
 #[test]
-fn ten_times_as_much() {
+fn paper_example_scales_tenfold() {
     let mut world = cluster("cpus:90;mem:180", &PAPER);
     let launched = launch_all(&mut world, &PAPER);
     assert_eq!((count(&launched, "A"), count(&launched, "B")), (30, 20));
 }
 
 #[test]
-fn twice_the_weight() {
+fn double_weight_doubles_the_share() {
     let mut world = cluster("cpus:90;mem:180", &PAPER);
     world.weight("A", 2.0);
     let launched = launch_all(&mut world, &PAPER);
@@ -109,7 +109,7 @@ fn twice_the_weight() {
 }
 
 #[test]
-fn three_users() {
+fn three_users_get_fair_shares() {
     let demands = [
         ("A", "cpus:1;mem:1"),
         ("B", "cpus:2;mem:1"),
@@ -122,7 +122,7 @@ fn three_users() {
 }
 
 #[test]
-fn within_a_role_as_between_roles() {
+fn frameworks_in_a_role_share_as_roles_do() {
     let frameworks = [("r", "A"), ("r", "B")];
     let mut world = World::new(1, "cpus:9;mem:18", &frameworks);
     world.options.min_allocatable = Vec::new();

@@ -1,4 +1,4 @@
-//! What Mesos' allocator does with guarantees and limits.
+//! Tests that guarantees and limits are handled as in Mesos.
 
 use super::*;
 
@@ -15,7 +15,7 @@ fn quantities(text: &str) -> Quantities {
     Quantities::parse(text).unwrap()
 }
 
-/// The same over many orders of agents.
+/// Runs the check with many different agent orders.
 fn for_all_seeds(world: &mut World, mut check: impl FnMut(&World)) {
     for seed in 0..20 {
         world.options.seed = seed;
@@ -36,7 +36,7 @@ fn a_guarantee_comes_before_fair_shares() {
 }
 
 #[test]
-fn what_is_declined_is_kept_free_for_the_guarantee() {
+fn declined_resources_stay_free_for_the_guarantee() {
     let mut world = World::new(2, "cpus:1;mem:1024", &[("q", "f1"), ("r", "f2")]);
     world.quota("q", "cpus:2;mem:2048", &[]);
     for agent in ["S0", "S1"] {
@@ -48,7 +48,7 @@ fn what_is_declined_is_kept_free_for_the_guarantee() {
     assert_eq!(tally("r", "f2").refused(Reason::QuotaHeadroom), 2);
     assert_eq!(tally("q", "f1").refused(Reason::Filtered), 2);
 
-    // As much elsewhere is as good.
+    // Free resources on other agents also count as headroom.
     let elsewhere = crate::Surroundings {
         free_elsewhere: quantities("cpus:1;mem:1024"),
         ..Default::default()
@@ -58,7 +58,7 @@ fn what_is_declined_is_kept_free_for_the_guarantee() {
 }
 
 #[test]
-fn a_limit_cuts_the_offer() {
+fn limit_shrinks_the_offer() {
     let world = |more: &[(&str, i64)]| {
         let mut world = World::new(1, "cpus:10;mem:10240", &[("q", "f1"), ("r", "f2")]);
         let limits: Vec<_> = [("cpus", 4)].iter().chain(more).copied().collect();
@@ -75,7 +75,7 @@ fn a_limit_cuts_the_offer() {
 }
 
 #[test]
-fn a_role_at_its_limits_is_told_so() {
+fn reaching_the_limit_is_reported_as_the_reason() {
     let mut world = World::new(2, "cpus:4;mem:64", &[("q", "f")]);
     world.quota("q", "", &[("cpus", 4), ("mem", 64)]);
     let allocation = world.run();
@@ -94,7 +94,7 @@ fn beyond_its_guarantee_a_role_takes_up_to_its_limit() {
 }
 
 #[test]
-fn what_nobody_claims_is_kept_free_all_the_same() {
+fn unclaimed_guarantee_is_still_kept_free() {
     let mut world = World::new(1, "cpus:10;mem:10240", &[("r", "f")]);
     world.quota("q", "cpus:4", &[]);
     let allocation = world.run();
@@ -141,7 +141,7 @@ fn a_mounted_disk_is_taken_whole_or_not_at_all() {
     assert_eq!(granted(50), quantities("cpus:1"));
     assert_eq!(granted(100), quantities("cpus:1;disk:100"));
 
-    // Which of two disks fits is not always the same one.
+    // The choice between two fitting disks varies.
     let two = mount.replace(r#"{"root":"/m"}"#, r#"{"root":"/n"}"#);
     let mut world = World::new(1, "cpus:1", &[("q", "f")]);
     world.agents[0].available += &Resources::parse(mount, "*").unwrap();
@@ -170,7 +170,7 @@ fn a_guaranteed_role_gets_the_rest_of_the_agent_too() {
 
 #[test]
 fn guarantees_of_others_stay_free() {
-    // Both lack two processors; what is more than four is anybody's.
+    // Both roles lack two CPUs, so anything beyond four is available to any role.
     let frameworks = [("q", "f1"), ("p", "f2"), ("r", "f3")];
     let mut world = World::new(1, "cpus:5;mem:96", &frameworks);
     world.quota("q", "cpus:2", &[]);
@@ -182,7 +182,7 @@ fn guarantees_of_others_stay_free() {
 }
 
 #[test]
-fn guarantees_hold_even_if_there_are_too_many() {
+fn overcommitted_guarantees_are_still_enforced() {
     let mut world = World::new(1, "cpus:3", &[("p", "f1"), ("q", "f2")]);
     world.quota("p", "cpus:2", &[]);
     world.quota("q", "cpus:2", &[]);
@@ -192,7 +192,7 @@ fn guarantees_hold_even_if_there_are_too_many() {
 }
 
 #[test]
-fn what_roles_below_have_counts_but_is_not_limited() {
+fn subrole_usage_counts_against_quota_but_is_not_limited() {
     let world = |hold_below| {
         let mut world = World::new(2, "cpus:4", &[("q/x", "f1"), ("q", "f2")]);
         world.quota("q", "", &[("cpus", 4)]);
@@ -202,7 +202,7 @@ fn what_roles_below_have_counts_but_is_not_limited() {
     for_all_seeds(&mut world(false), |world| {
         let grants = world.run().grants;
         let roles: Vec<_> = grants.iter().map(|grant| grant.role.as_str()).collect();
-        // The first agent goes to the role itself, the second below it: as Mesos does.
+        // As in Mesos, the first agent goes to the role itself and the second to its subrole.
         assert_eq!(roles, ["q", "q/x"]);
     });
     for_all_seeds(&mut world(true), |world| {
@@ -214,7 +214,7 @@ fn what_roles_below_have_counts_but_is_not_limited() {
 }
 
 #[test]
-fn revocable_resources_are_outside_of_quota() {
+fn revocable_resources_are_exempt_from_quota() {
     let revocable = r#"[{"name":"cpus","type":"SCALAR","scalar":{"value":4},"revocable":{}}]"#;
     let mut world = World::new(1, "", &[("q", "f")]);
     world.agents[0].available = Resources::parse(revocable, "*").unwrap();
@@ -224,7 +224,7 @@ fn revocable_resources_are_outside_of_quota() {
 }
 
 #[test]
-fn both_passes_make_one_grant() {
+fn grants_from_both_passes_are_merged() {
     // The second framework's reserved part comes with its turn in the second pass.
     let mut world = World::new(1, "cpus:4;cpus(q):2", &[("q", "f1"), ("r", "f2")]);
     world.quota("q", "cpus:3", &[("cpus", 5)]);

@@ -1,4 +1,4 @@
-//! What has to hold for every cluster with quota.
+//! Property tests that must hold for every cluster with quotas.
 
 use proptest::prelude::*;
 use proptest::test_runner::TestCaseResult;
@@ -9,7 +9,7 @@ use super::*;
 const ROLES: [&str; 4] = ["a", "a/x", "b", "c"];
 const TOPS: [&str; 3] = ["a", "b", "c"];
 
-/// Guarantee and room above it up to the limit, in processors and memory.
+/// A guarantee in CPUs and memory, and the optional margin from there to the limit.
 type AnyQuota = Option<(i64, i64, Option<i64>)>;
 
 fn any_quota() -> impl Strategy<Value = AnyQuota> {
@@ -63,7 +63,7 @@ pub(super) fn any_world() -> impl Strategy<Value = World> {
 }
 
 impl World {
-    /// What counts against the quota of a role, with all below it.
+    /// Returns the quota consumption of a role and its subroles.
     fn consumed(&self, top: &str) -> Quantities {
         let mut consumed = Quantities::new();
         for (role, demand) in &self.roles {
@@ -118,7 +118,7 @@ pub(super) fn limited(world: &World) -> TestCaseResult {
     Ok(())
 }
 
-/// Whoever refuses what: what guarantees lack stays free, if it was.
+/// Checks that existing headroom for unmet guarantees stays free, regardless of filters.
 pub(super) fn kept_free(mut world: World) -> TestCaseResult {
     let was_enough = world.free().contains(&world.missing());
     let grants = world.run_with(&world.refused).grants;
@@ -151,7 +151,7 @@ proptest! {
     }
 
     #[test]
-    fn what_guarantees_lack_stays_free(world in any_world()) {
+    fn headroom_for_unmet_guarantees_stays_free(world in any_world()) {
         kept_free(world)?;
     }
 
@@ -161,7 +161,7 @@ proptest! {
     }
 
     #[test]
-    fn quota_loses_nothing_and_doubles_nothing(world in any_world()) {
+    fn quota_neither_loses_nor_duplicates_resources(world in any_world()) {
         conserved(&world)?;
         disjoint(&world)?;
         let allocation = world.run_with(&world.refused);

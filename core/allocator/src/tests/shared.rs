@@ -1,4 +1,4 @@
-//! Shared volumes: many may have them, but in one cycle each is offered once.
+//! Tests for shared volumes, which many frameworks may hold but which are offered once per cycle.
 
 use super::*;
 
@@ -19,7 +19,7 @@ fn world() -> World {
 }
 
 #[test]
-fn once_in_a_cycle_and_again_in_the_next() {
+fn shared_volume_is_offered_once_per_cycle() {
     let mut world = world();
     let first = world.run().grants;
     assert_eq!(first.len(), 1);
@@ -34,7 +34,7 @@ fn once_in_a_cycle_and_again_in_the_next() {
 }
 
 #[test]
-fn the_allocator_keeps_offering_them() {
+fn incremental_allocator_keeps_offering_shared_volumes() {
     let world = world();
     let mut allocator = crate::Allocator::load(&world.request(), &Default::default());
     for expected in ["f1", "f2", "f1"] {
@@ -54,7 +54,7 @@ fn the_allocator_keeps_offering_them() {
     assert_eq!(*available, world.agents[0].available);
 }
 
-/// Somebody who uses the volume, and somebody who has an offer of it.
+/// One framework that uses the volume, and one that holds an offer for it.
 struct Holders {
     user: &'static str,
     offered: &'static str,
@@ -95,12 +95,12 @@ fn several_copies_count_once() {
             .framework
     };
     assert_eq!(share_after(""), FrameworkId::from("f2"));
-    // The first still has no share, but has had one grant more.
+    // The first framework's share is still zero, but it has had one more grant.
     assert_eq!(share_after("f1"), FrameworkId::from("f2"));
 }
 
 #[test]
-fn who_is_offered_a_volume_gets_no_second_offer_of_it_alone() {
+fn offered_volume_alone_does_not_trigger_a_second_offer() {
     let mut world = world();
     world.agents[0].available = world.agents[0].available.shared();
     let granted = |world: &World, offered| {
@@ -112,7 +112,7 @@ fn who_is_offered_a_volume_gets_no_second_offer_of_it_alone() {
     let allocation = world.run_with(&Holders::new("", "f1"));
     let tally = &allocation.tallies[&("a".into(), "f1".into())];
     assert_eq!(tally.refused(Reason::AlreadyOffered), 1);
-    // With something else it is worth an offer.
+    // Together with other resources, the volume is offered again.
     world.agents[0].available += &Resources::parse("cpus:2", "*").unwrap();
     assert_eq!(granted(&world, "f1"), FrameworkId::from("f1"));
 }

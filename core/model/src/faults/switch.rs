@@ -1,11 +1,11 @@
-//! Which fault is on: that of the thread, else that of the process.
+//! Selects the active fault. A thread's setting overrides the process's.
 
 use std::cell::Cell;
 use std::sync::LazyLock;
 
 use super::Fault;
 
-/// Has the name of the fault of the whole process; empty is none.
+/// The environment variable that names the process-wide fault. An empty value means none.
 const VARIABLE: &str = "CAPROCK_FAULT";
 
 #[expect(
@@ -38,7 +38,7 @@ pub fn is(which: Fault) -> bool {
     OF_THREAD.get().or(*OF_PROCESS) == Some(which)
 }
 
-/// Whether it is on, and its turn has come again.
+/// Returns true on every `times`-th call while this fault is enabled.
 pub fn every(times: u64, which: Fault) -> bool {
     COUNT.set(COUNT.get() + 1);
     is(which) && COUNT.get().is_multiple_of(times)

@@ -1,4 +1,4 @@
-//! Equal reports have equal digests, and others have others.
+//! Tests that equivalent reports have equal digests and different reports do not.
 
 use caprock_proto::caprock::session::{Attach, ReportedFramework, ReportedTask};
 use caprock_proto::mesos::v1::{
@@ -83,7 +83,7 @@ prop_compose! {
     }
 }
 
-/// The same in other words: another order, and states, which do not count.
+/// Returns an equivalent report with a different order and different task states.
 fn reworded(mut attach: Attach) -> Attach {
     attach.frameworks.reverse();
     attach.tasks.reverse();
@@ -105,7 +105,7 @@ fn reworded(mut attach: Attach) -> Attach {
     attach
 }
 
-/// One thing is another.
+/// Returns the report with one significant change.
 fn changed(mut attach: Attach, what: u8, at: Index) -> Attach {
     fn remove<T>(from: &mut Vec<T>, at: Index) -> bool {
         let some = !from.is_empty();
@@ -163,13 +163,13 @@ fn changed(mut attach: Attach, what: u8, at: Index) -> Attach {
 
 proptest! {
     #[test]
-    fn the_digest_is_that_of_the_meaning(attach in reports()) {
+    fn equivalent_reports_have_equal_digests(attach in reports()) {
         let other = reworded(attach.clone());
         prop_assert_eq!(Inventory::of(&attach).digest(), Inventory::of(&other).digest());
     }
 
     #[test]
-    fn each_difference_is_seen(attach in reports(), what in 0..11_u8, at in any::<Index>()) {
+    fn differences_change_digest(attach in reports(), what in 0..11_u8, at in any::<Index>()) {
         let other = changed(attach.clone(), what, at);
         prop_assert_ne!(Inventory::of(&attach).digest(), Inventory::of(&other).digest());
     }

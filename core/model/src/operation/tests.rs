@@ -1,4 +1,4 @@
-//! Operations: examples of each kind, and that nothing is made or lost.
+//! Tests for each kind of operation, and for the conservation of quantities.
 
 use caprock_proto::mesos::v1::resource::disk_info::Persistence;
 use caprock_proto::mesos::v1::resource::{ReservationInfo, reservation_info};
@@ -101,7 +101,7 @@ fn after(total: &Resources, operation: &Operation) -> Resources {
 }
 
 #[test]
-fn reserve_refine_and_back() {
+fn reservation_is_made_refined_and_undone() {
     let plain = Resources::parse("cpus:4;disk:100", "*").unwrap();
     let first = after(&plain, &reserve_of(reserved("cpus:3", &["eng"])));
     assert_eq!(first.reserved_to("eng").cpus(), Scalar::from_f64(3.0));
@@ -116,7 +116,7 @@ fn reserve_refine_and_back() {
 }
 
 #[test]
-fn what_is_not_there_is_not_converted() {
+fn missing_resources_are_not_converted() {
     let plain = Resources::parse("cpus:4", "*").unwrap();
     let applied = |operation| conversion(&operation).unwrap().apply(&plain);
     assert_eq!(applied(reserve_of(reserved("cpus:5", &["eng"]))), None);
@@ -125,7 +125,7 @@ fn what_is_not_there_is_not_converted() {
 }
 
 #[test]
-fn a_volume_grows_shrinks_and_goes() {
+fn volume_is_grown_shrunk_and_destroyed() {
     let plain = Resources::parse("disk:100", "*").unwrap();
     let disk = after(&plain, &reserve_of(reserved("disk:100", &["eng"])));
     let small = after(&disk, &create_of(vec![volume(40.0, "v")]));
@@ -135,14 +135,14 @@ fn a_volume_grows_shrinks_and_goes() {
     assert_eq!(large.persistent_volumes().disk(), Scalar::from_f64(90.0));
     let again = after(&large, &shrink_of(volume(90.0, "v"), 50.0));
     assert_eq!(again, small);
-    // A volume is one thing: another size is another volume.
+    // A volume is indivisible, so a different size does not match it.
     let wrong = conversion(&destroy_of(vec![volume(39.0, "v")])).unwrap();
     assert_eq!(wrong.apply(&again), None);
     assert_eq!(after(&again, &destroy_of(vec![volume(40.0, "v")])), disk);
 }
 
 #[test]
-fn launches_and_broken_operations_convert_nothing() {
+fn launches_and_invalid_operations_convert_nothing() {
     assert!(conversion(&of(Type::Launch)).is_err());
     assert!(conversion(&of(Type::Reserve)).is_err());
     assert!(conversion(&shrink_of(volume(40.0, "v"), 40.0)).is_err());
@@ -174,9 +174,9 @@ fn any_operation() -> impl Strategy<Value = Operation> {
 }
 
 proptest! {
-    /// Quantities never change, whatever is done; and what was done can be undone.
+    /// Quantities never change, and every operation can be undone.
     #[test]
-    fn nothing_is_made_or_lost(operations in proptest::collection::vec(any_operation(), 0..30)) {
+    fn quantities_are_conserved(operations in proptest::collection::vec(any_operation(), 0..30)) {
         let mut total = Resources::parse("cpus:8;disk:200", "*").unwrap();
         let quantities = total.quantities();
         for operation in operations {

@@ -1,5 +1,5 @@
-//! Resources from and to the wire, in all reservation formats
-//! (Mesos: src/common/resources_utils.cpp).
+//! Converts resources from and to protobuf, in all reservation formats (Mesos:
+//! src/common/resources_utils.cpp).
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::role;
 use crate::validate;
 
 impl Resources {
-    /// Takes messages in the old or the new reservation format, after validating each.
+    /// Validates and converts messages in the old or the new reservation format.
     pub fn from_protos(protos: &[v1::Resource]) -> Result<Resources, ResourceError> {
         let mut result = Resources::new();
         for proto in protos {
@@ -22,7 +22,7 @@ impl Resources {
         result.within_bounds()
     }
 
-    /// Each amount was checked when it was read; their sum may still be too much.
+    /// Checks the sums, which may be too large even though each amount was valid.
     pub(super) fn within_bounds(self) -> Result<Self, ResourceError> {
         let too_much =
             |entry: &&Resource| matches!(entry.amount, Amount::Scalar(sum) if sum > Scalar::MAX);
@@ -42,15 +42,14 @@ impl Resources {
         self.to_protos_for(true, true)
     }
 
-    /// The messages for one framework. Without `refinement` they are in the old format, and
-    /// what it cannot express is left out; without `show_allocation` they do not say whom
-    /// they are offered to.
+    /// Returns the messages for one framework. Without `refinement` they use the old format and
+    /// omit what it cannot express. Without `show_allocation` they omit the allocation role.
     pub fn to_protos_for(&self, refinement: bool, show_allocation: bool) -> Vec<v1::Resource> {
         let format = if refinement { Format::New } else { Format::Old };
         self.write(format, show_allocation)
     }
 
-    /// The messages for operators: in both formats at once as far as that is possible.
+    /// Returns the messages for operators, in both formats at once where possible.
     pub fn to_protos_for_endpoints(&self) -> Vec<v1::Resource> {
         self.write(Format::Both, true)
     }
@@ -74,7 +73,7 @@ enum Format {
 }
 
 impl Resource {
-    /// Takes a message in the old or the new reservation format, after validating it.
+    /// Validates and converts a message in the old or the new reservation format.
     pub fn from_proto(proto: &v1::Resource) -> Result<Resource, ResourceError> {
         validate::resources::resource(proto).map_err(ResourceError)?;
         let amount = match (&proto.scalar, &proto.ranges, &proto.set) {
@@ -104,7 +103,7 @@ impl Resource {
         })
     }
 
-    /// The message in the new format; of a shared resource, one copy.
+    /// Returns the message in the new format, with one copy if the resource is shared.
     pub fn to_proto(&self) -> v1::Resource {
         let mut proto = self.write_unreserved(true);
         proto.reservations = self
@@ -143,7 +142,7 @@ impl Resource {
         proto
     }
 
-    /// None if the old format cannot express it.
+    /// Returns the message in the given format, or `None` if the old format cannot express it.
     fn write(&self, format: Format, show_allocation: bool) -> Option<v1::Resource> {
         if format == Format::Old && self.is_refined() {
             return None;
@@ -171,7 +170,7 @@ fn write_old_format(proto: &mut v1::Resource, last: Option<&Reservation>) {
         .map(Reservation::to_old_proto);
 }
 
-/// The stack of a valid message.
+/// Returns the reservation stack of a valid message.
 fn reservations_of(proto: &v1::Resource) -> Vec<Reservation> {
     if !proto.reservations.is_empty() {
         let element = |info: &resource::ReservationInfo| {

@@ -1,4 +1,4 @@
-//! Names of resources: the five that Mesos knows cost nothing to copy.
+//! Resource names. The five standard Mesos names need no allocation.
 
 use std::fmt;
 use std::sync::Arc;
@@ -6,9 +6,9 @@ use std::sync::Arc;
 /// The name of a resource. The order is the one in which agents list their resources.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Name {
-    /// Processors.
+    /// CPUs.
     Cpus,
-    /// Graphics processors, whole ones only.
+    /// GPUs, in whole units only.
     Gpus,
     /// Memory in MB.
     Mem,
@@ -33,7 +33,7 @@ impl Name {
         }
     }
 
-    /// The name for this text, if it is one that needs no memory.
+    /// Returns the standard name for this text, if it is one.
     fn known(text: &str) -> Option<Self> {
         Some(match text {
             "cpus" => Name::Cpus,

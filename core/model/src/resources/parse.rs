@@ -8,7 +8,7 @@ use super::{Amount, Items, Ranges, Reservation, Resource, ResourceError, Resourc
 use crate::role;
 
 impl Resources {
-    /// Reads the text of `--resources`. What names no role is for `default_role`.
+    /// Parses the value of `--resources`. Resources without a role get `default_role`.
     pub fn parse(text: &str, default_role: &str) -> Result<Resources, ResourceError> {
         if text.trim_start().starts_with('[') {
             return Self::parse_json(text, default_role);
@@ -24,7 +24,7 @@ impl Resources {
     }
 
     fn parse_json(text: &str, default_role: &str) -> Result<Resources, ResourceError> {
-        // Any message that is nothing but a list of resources carries the array.
+        // Parse the array by wrapping it in a message that is only a list of resources.
         let message = format!("{{\"resources\":{text}}}");
         let list = offer::operation::Unreserve::from_json(message.as_bytes()).map_err(|error| {
             ResourceError(format!(
@@ -96,7 +96,7 @@ fn amount_of(name: &str, value: &Value) -> Result<Amount, ResourceError> {
     Ok(amount)
 }
 
-/// Reads a value: a scalar, `[1-2, 5-7]`, `{a, b}`, or else text.
+/// Parses a value: a scalar, `[1-2, 5-7]`, `{a, b}`, or otherwise text.
 pub fn parse_value(text: &str) -> Result<Value, ResourceError> {
     let text = text.trim();
     let mut value = Value::default();
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn all_types() {
+    fn all_value_types_are_parsed() {
         let all = parse("cpus:4;mem:8192;disk:10240;ports:[31000-32000];disks:{b, a};gpus:2");
         assert_eq!(
             all.to_string(),
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn static_reservations() {
+    fn static_reservations_are_parsed() {
         let all = parse("cpus(eng):2;cpus:1;mem(*):64");
         assert_eq!(
             all.to_string(),
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn json() {
+    fn json_is_parsed() {
         let text = r#"[{"name":"cpus","type":"SCALAR","scalar":{"value":4}},
             {"name":"mem","type":"SCALAR","scalar":{"value":64},"role":"eng"}]"#;
         assert_eq!(parse(text), parse("cpus:4;mem(eng):64"));
@@ -212,9 +212,9 @@ mod tests {
         assert!(error("[").starts_with("Some JSON resources"));
     }
 
-    /// Found by fuzzing: more came back from the wire as a little less.
+    /// Fuzzing found that larger amounts lose precision in a protobuf round trip.
     #[test]
-    fn amounts_are_bounded_by_what_the_wire_can_say() {
+    fn amounts_are_limited_to_what_protobuf_represents_exactly() {
         let most = parse("disk:1125899906842.624");
         assert_eq!(Resources::from_protos(&most.to_protos()), Ok(most));
         assert!(error("disk:1125899906842.625").ends_with("value is too large"));
@@ -223,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn broken_text_is_refused() {
+    fn invalid_text_is_rejected() {
         assert_eq!(
             error("cpus"),
             "Bad value for resources, missing or extra ':' in cpus"

@@ -1,23 +1,23 @@
-//! How much of each scalar resource, whatever it is reserved for: the vectors that shares,
-//! quotas and metrics are computed on (Mesos: src/common/resource_quantities.cpp).
+//! The amount of each scalar resource, ignoring reservations. Shares, quotas and metrics are
+//! computed on these (Mesos: src/common/resource_quantities.cpp).
 
 use std::fmt;
 use std::ops::{Add, AddAssign, Sub, SubAssign};
 
 use super::{Name, ResourceError, Scalar};
 
-/// A map from name to a positive amount, in the order of names. What is missing is zero,
-/// and subtraction stops at zero.
+/// A sorted map from name to a positive amount. Missing names are zero, and subtraction saturates
+/// at zero.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Quantities(Vec<(Name, Scalar)>);
 
 impl Quantities {
-    /// Nothing of anything.
+    /// Creates empty quantities.
     pub const fn new() -> Self {
         Self(Vec::new())
     }
 
-    /// Reads `cpus:1;mem:32`.
+    /// Parses text such as `cpus:1;mem:32`.
     pub fn parse(text: &str) -> Result<Self, ResourceError> {
         let mut result = Self::new();
         for token in text.split(';').filter(|token| !token.trim().is_empty()) {
@@ -32,13 +32,13 @@ impl Quantities {
         Ok(result)
     }
 
-    /// How much of this name.
+    /// Returns the amount of the resource with this name.
     pub fn get(&self, name: &str) -> Scalar {
         let found = self.0.iter().find(|(present, _)| present.as_str() == name);
         found.map_or(Scalar::ZERO, |(_, amount)| *amount)
     }
 
-    /// How much of this name.
+    /// Returns the amount of this resource.
     pub fn of(&self, name: &Name) -> Scalar {
         self.find(name).map_or(Scalar::ZERO, |at| self.0[at].1)
     }
@@ -58,7 +58,7 @@ impl Quantities {
         }
     }
 
-    /// Takes from one name; stops at zero.
+    /// Subtracts from one resource, saturating at zero.
     pub fn take(&mut self, name: &Name, amount: Scalar) {
         if let Ok(at) = self.find(name) {
             self.0[at].1 = self.0[at].1.minus_clamped(amount);
@@ -68,12 +68,12 @@ impl Quantities {
         }
     }
 
-    /// Whether at least this much is there of every name.
+    /// Returns whether every amount is at least that in `other`.
     pub fn contains(&self, other: &Quantities) -> bool {
         other.iter().all(|(name, amount)| self.of(name) >= amount)
     }
 
-    /// Whether there is nothing at all.
+    /// Returns whether all amounts are zero.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -83,7 +83,7 @@ impl Quantities {
         self.0.iter().map(|(name, amount)| (name, *amount))
     }
 
-    /// The largest share that these amounts are of `total`.
+    /// Returns the largest fraction of `total` that any of these amounts represents.
     pub fn dominant_share(&self, total: &Quantities) -> f64 {
         self.iter()
             .map(|(name, amount)| amount.share_of(total.of(name)))
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn arithmetic_by_name() {
+    fn arithmetic_is_per_resource_name() {
         let sum = quantities("cpus:0.1;mem:5") + &quantities("cpus:0.2;x:1");
         assert_eq!(sum, quantities("x:1;mem:5;cpus:0.3"));
         assert!(sum.contains(&quantities("cpus:0.3")));
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn broken_text_is_refused() {
+    fn invalid_text_is_rejected() {
         for text in ["cpus", "cpus:x", "cpus:-1", "cpus:inf"] {
             assert!(Quantities::parse(text).is_err(), "{text}");
         }

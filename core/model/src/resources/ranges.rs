@@ -1,21 +1,21 @@
-//! Closed ranges of whole numbers, such as ports: sorted, apart, and not touching.
+//! Closed ranges of integers, such as ports. They are sorted, disjoint and non-adjacent.
 
 use std::fmt;
 use std::sync::Arc;
 
 use caprock_proto::mesos::v1::value;
 
-/// A set of numbers as few closed ranges `(first, last)` as possible.
+/// A set of integers, stored as the fewest possible closed ranges `(first, last)`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ranges(Arc<[(u64, u64)]>);
 
 impl Ranges {
-    /// Sorts and merges; ranges that end before they begin hold nothing.
+    /// Sorts and merges ranges. A range that ends before it begins is empty.
     pub fn new(ranges: impl IntoIterator<Item = (u64, u64)>) -> Self {
         let mut sorted: Vec<_> = ranges.into_iter().filter(|(a, b)| a <= b).collect();
         sorted.sort_unstable();
         sorted.dedup_by(|next, kept| {
-            // u64::MAX has no successor: everything after it begins within it.
+            // u64::MAX has no successor, so every later range overlaps one that ends there.
             let touches = kept.1.checked_add(1).is_none_or(|after| next.0 <= after);
             if touches {
                 kept.1 = kept.1.max(next.1);
@@ -35,7 +35,7 @@ impl Ranges {
         self.0.is_empty()
     }
 
-    /// How many numbers there are.
+    /// Returns the number of integers in the set.
     pub fn count(&self) -> u64 {
         self.iter().fold(0, |sum, (a, b)| {
             sum.saturating_add((b - a).saturating_add(1))
@@ -60,7 +60,7 @@ impl Ranges {
         })
     }
 
-    /// The numbers of either.
+    /// Returns the union of both sets.
     pub fn union(&self, other: &Ranges) -> Ranges {
         Self::new(self.iter().chain(other.iter()))
     }
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn touching_ranges_merge() {
+    fn adjacent_ranges_merge() {
         assert_eq!(ranges(&[(4, 6), (1, 3)]), ranges(&[(1, 6)]));
         assert_eq!(ranges(&[(1, 9), (2, 3), (8, 12)]).to_string(), "[1-12]");
         assert_eq!(ranges(&[(1, 2), (4, 4)]).to_string(), "[1-2, 4-4]");
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_number_is_cut_off() {
+    fn last_number_can_be_subtracted() {
         let all = ranges(&[(0, u64::MAX)]);
         assert_eq!(
             all.minus(&ranges(&[(u64::MAX, u64::MAX)])),
@@ -159,7 +159,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn they_behave_as_sets_of_numbers(a in members(), b in members()) {
+        fn ranges_behave_as_sets_of_numbers(a in members(), b in members()) {
             let (left, right) = (of_members(&a), of_members(&b));
             prop_assert_eq!(left.count(), a.len() as u64);
             prop_assert_eq!(left.union(&right), of_members(&(&a | &b)));
@@ -169,7 +169,7 @@ mod tests {
         }
 
         #[test]
-        fn they_are_normalised(raw in prop::collection::vec((0u64..99, 0u64..99), 0..9)) {
+        fn ranges_are_normalised(raw in prop::collection::vec((0u64..99, 0u64..99), 0..9)) {
             let ranges = Ranges::new(raw);
             let all: Vec<_> = ranges.iter().collect();
             prop_assert!(all.windows(2).all(|pair| pair[0].1 + 1 < pair[1].0));

@@ -1,4 +1,4 @@
-//! Reservations: a stack of roles, each below the one before.
+//! Reservations, which form a stack in which each role is a subrole of the previous one.
 
 use std::fmt;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use resource::reservation_info::Type;
 
 use crate::role::Role;
 
-/// Who made a reservation, and how durable it is.
+/// Whether a reservation is static or dynamic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ReservationKind {
     /// Configured at the agent.
@@ -20,18 +20,18 @@ pub enum ReservationKind {
 /// One element of the stack.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Reservation {
-    /// Whom the resources are for.
+    /// The role that the resources are reserved for.
     pub role: Role,
-    /// Who may undo it.
+    /// Whether the reservation can be undone at run time.
     pub kind: ReservationKind,
-    /// Who made it.
+    /// The principal that made the reservation.
     pub principal: Option<Arc<str>>,
     /// Labels in order; two reservations with different labels do not merge.
     pub labels: Vec<(String, Option<String>)>,
 }
 
 impl Reservation {
-    /// A reservation of an agent's configuration.
+    /// Creates a static reservation.
     pub fn fixed(role: impl Into<Role>) -> Self {
         let kind = ReservationKind::Static;
         Self {
@@ -42,7 +42,7 @@ impl Reservation {
         }
     }
 
-    /// A reservation made at run time.
+    /// Creates a dynamic reservation.
     pub fn dynamic(role: impl Into<Role>, principal: Option<&str>) -> Self {
         let kind = ReservationKind::Dynamic;
         let principal = principal.map(Arc::from);
@@ -54,7 +54,8 @@ impl Reservation {
         }
     }
 
-    /// Takes what a message says; kind and role come from elsewhere in the old format.
+    /// Builds a reservation from a message. Kind and role are passed separately, because the old
+    /// format stores them elsewhere.
     pub(super) fn from_parts(
         role: &str,
         kind: ReservationKind,
@@ -97,7 +98,7 @@ impl Reservation {
     }
 }
 
-/// Labels as a sorted list, because their order means nothing.
+/// Returns labels as a sorted list, because their order is not significant.
 pub(super) fn sorted_labels(labels: Option<&v1::Labels>) -> Vec<(String, Option<String>)> {
     let pair = |label: &v1::Label| (label.key.clone(), label.value.clone());
     let mut sorted: Vec<_> = labels

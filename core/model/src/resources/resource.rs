@@ -1,5 +1,5 @@
-//! One entry of a collection: an amount of one name, with everything that keeps it from
-//! merging with other amounts of that name.
+//! One entry of a resource collection: a named amount, with the metadata that distinguishes it from
+//! other amounts of the same name.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -11,19 +11,20 @@ use super::reservation::sorted_labels;
 use super::{Amount, Name, Reservation, ReservationKind, Scalar};
 use crate::role::{Role, is_within};
 
-/// One entry. Names, roles and stacks are shared, so that a copy costs a few counters.
+/// One entry. Names, roles and reservation stacks are shared, so a clone only increments a few
+/// reference counts.
 #[derive(Clone, Debug)]
 pub struct Resource {
     pub(super) name: Name,
     pub(super) amount: Amount,
     pub(super) allocation: Option<Role>,
-    /// None is the empty stack.
+    /// The reservation stack, or `None` if it is empty.
     pub(super) reservations: Option<Arc<[Reservation]>>,
     pub(super) disk: Option<Arc<v1::resource::DiskInfo>>,
     pub(super) provider: Option<Arc<str>>,
     pub(super) revocable: bool,
     pub(super) shared: bool,
-    /// How many copies of a shared resource; 1 otherwise.
+    /// The number of copies of a shared resource, or 1 for others.
     pub(super) copies: u32,
 }
 
@@ -43,12 +44,12 @@ impl Resource {
         }
     }
 
-    /// What it is of.
+    /// Returns the resource's name.
     pub fn name(&self) -> &Name {
         &self.name
     }
 
-    /// How much.
+    /// Returns the resource's amount.
     pub fn amount(&self) -> &Amount {
         &self.amount
     }
@@ -78,7 +79,7 @@ impl Resource {
             .map(|reservation| &reservation.role)
     }
 
-    /// Whether it is reserved to nobody.
+    /// Returns whether the resource is unreserved.
     pub fn is_unreserved(&self) -> bool {
         self.reservations.is_none()
     }
@@ -94,25 +95,25 @@ impl Resource {
         self.reservations().len() > 1
     }
 
-    /// Whether frameworks of this role may be offered it: it is unreserved, or reserved to
-    /// the role or to one above it.
+    /// Returns whether the resource may be offered to this role: it is unreserved, or reserved for
+    /// the role or an ancestor.
     pub fn is_available_to(&self, role: &str) -> bool {
         self.reservation_role()
             .is_none_or(|reserved| is_within(role, reserved))
     }
 
-    /// Whether it counts against the quota of the role that it is offered or allocated to. What
-    /// is reserved does not: it counts for the role that it is reserved to, in use or not.
+    /// Returns whether the resource counts against the quota of its allocation role. A reserved
+    /// resource instead counts for its reservation role, whether or not it is used.
     pub fn counts_against_quota(&self) -> bool {
         self.is_unreserved() && !self.revocable && self.scalar().is_some()
     }
 
-    /// The disk that it is, or the volume on it.
+    /// Returns the resource's disk or volume information.
     pub fn disk(&self) -> Option<&v1::resource::DiskInfo> {
         self.disk.as_deref()
     }
 
-    /// The id of the persistent volume that it is.
+    /// Returns the persistence ID if the resource is a persistent volume.
     pub fn persistence_id(&self) -> Option<&str> {
         let persistence = self.disk.as_ref()?.persistence.as_ref()?;
         Some(&persistence.id)
@@ -123,7 +124,7 @@ impl Resource {
         self.persistence_id().is_some()
     }
 
-    /// Whether it may be taken back at any time.
+    /// Returns whether the resource may be revoked at any time.
     pub fn is_revocable(&self) -> bool {
         self.revocable
     }
@@ -133,7 +134,7 @@ impl Resource {
         self.shared
     }
 
-    /// Whether it is the same shared volume, whoever has it and in however many copies.
+    /// Returns whether both are the same shared volume, ignoring allocation and copy count.
     pub fn is_same_volume(&self, other: &Self) -> bool {
         self.shared
             && other.shared
@@ -172,12 +173,12 @@ impl Resource {
             }
     }
 
-    /// Whether it is nothing.
+    /// Returns whether the amount is empty.
     pub fn is_empty(&self) -> bool {
         self.copies == 0 || self.amount.is_empty()
     }
 
-    /// The same with another amount.
+    /// Returns a copy with a different amount.
     pub fn with_amount(&self, amount: Amount) -> Self {
         Self {
             amount,
@@ -185,7 +186,7 @@ impl Resource {
         }
     }
 
-    /// The same, offered or allocated to a role.
+    /// Returns a copy with a different allocation role.
     pub fn with_allocation(&self, role: Option<&Role>) -> Self {
         Self {
             allocation: role.cloned(),
@@ -193,7 +194,7 @@ impl Resource {
         }
     }
 
-    /// The same with another stack of reservations.
+    /// Returns a copy with a different reservation stack.
     pub fn with_reservations(&self, reservations: &[Reservation]) -> Self {
         let reservations = (!reservations.is_empty()).then(|| reservations.into());
         Self {
@@ -202,8 +203,8 @@ impl Resource {
         }
     }
 
-    /// Orders entries by what keeps them apart. Equal entries merge, or are two of a kind
-    /// if they are indivisible.
+    /// Orders entries by everything but their amount. Equal entries are merged, or stored side by
+    /// side if they are indivisible.
     pub(super) fn compare_slot(&self, other: &Self) -> Ordering {
         self.name
             .cmp(&other.name)
@@ -230,7 +231,8 @@ impl Resource {
         }
     }
 
-    /// The `volume` says how a disk is used, not which one it is: it does not count.
+    /// Compares disks, ignoring `volume`, which describes how a disk is used and not which one it
+    /// is.
     fn compare_disks(&self, other: &Self) -> Ordering {
         match (&self.disk, &other.disk) {
             (None, None) => Ordering::Equal,
@@ -242,13 +244,13 @@ impl Resource {
         }
     }
 
-    /// Whether an equal entry is added to this one instead of standing beside it.
+    /// Returns whether an equal entry is merged into this one instead of being stored beside it.
     pub(super) fn merges(&self) -> bool {
         self.shared || !self.is_indivisible()
     }
 }
 
-/// What tells disks apart.
+/// The fields that identify a disk.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct DiskKey<'a> {
     persistence_id: Option<&'a str>,

@@ -10,20 +10,20 @@ use std::ops::{Add, AddAssign, Sub, SubAssign};
 pub struct Scalar(pub i64);
 
 impl Scalar {
-    /// Nothing.
+    /// The zero amount.
     pub const ZERO: Scalar = Scalar(0);
 
-    /// The most that there may be of a resource on one agent, some 10^12 units: on the wire amounts
-    /// are doubles, and up to here these are good to the thousandth there and back.
+    /// The maximum amount of a resource on one agent, about 10^12 units. Amounts are doubles on the
+    /// wire, and round-trip to the thousandth only up to this value.
     pub const MAX: Scalar = Scalar(1 << 50);
 
-    /// So many whole units.
+    /// Creates an amount from whole units.
     pub const fn from_units(units: i64) -> Self {
         Self(units.saturating_mul(1000))
     }
 
-    /// Rounds to the nearest thousandth, halves away from zero. What does not fit is
-    /// clamped, and not-a-number is nothing; validation refuses both before.
+    /// Rounds to the nearest thousandth, with halves away from zero. Out-of-range values are
+    /// clamped and NaN becomes zero; validation rejects both earlier.
     pub fn from_f64(value: f64) -> Self {
         Self((value * 1000.0).round() as i64)
     }
@@ -33,17 +33,17 @@ impl Scalar {
         self.0 as f64 / 1000.0
     }
 
-    /// Whether this is nothing.
+    /// Returns whether the amount is zero.
     pub const fn is_zero(self) -> bool {
         self.0 == 0
     }
 
-    /// The difference, or nothing if that would be negative.
+    /// Subtracts, saturating at zero.
     pub fn minus_clamped(self, other: Scalar) -> Scalar {
         Scalar(self.0.saturating_sub(other.0).max(0))
     }
 
-    /// This amount as a share of `total`; zero of nothing.
+    /// Returns this amount as a fraction of `total`, or zero if `total` is zero.
     pub fn share_of(self, total: Scalar) -> f64 {
         if total.0 <= 0 {
             0.0
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn text() {
+    fn scalars_are_formatted_as_text() {
         for (thousandths, text) in [
             (0, "0"),
             (4000, "4"),
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn clamped_and_shares() {
+    fn subtraction_saturates_and_shares_are_fractions() {
         assert_eq!(Scalar(5).minus_clamped(Scalar(7)), Scalar::ZERO);
         assert_eq!(Scalar(1000).share_of(Scalar(4000)), 0.25);
         assert_eq!(Scalar(1000).share_of(Scalar::ZERO), 0.0);

@@ -1,4 +1,4 @@
-//! Parts and views of a collection: by role, by kind, by name, and as quantities.
+//! Filters and projections of a resource collection: by role, by kind, by name, and as quantities.
 
 use std::collections::BTreeMap;
 
@@ -23,17 +23,17 @@ impl Resources {
         (Self::from_ordered(yes), Self::from_ordered(no))
     }
 
-    /// The same, offered or allocated to one role.
+    /// Returns the resources allocated to one role.
     pub fn allocated_to(&self, role: &str) -> Resources {
         self.with_allocation(Some(&Role::from(role)))
     }
 
-    /// The same, offered or allocated to nobody.
+    /// Returns the resources in unallocated form.
     pub fn unallocated(&self) -> Resources {
         self.with_allocation(None)
     }
 
-    /// The same with this allocation everywhere.
+    /// Returns the resources with this allocation on every entry.
     pub fn with_allocation(&self, role: Option<&Role>) -> Resources {
         let Some(first) = self.entries().first() else {
             return Resources::new();
@@ -44,7 +44,7 @@ impl Resources {
             if old == role {
                 return self.clone();
             }
-            // One allocation everywhere becomes another: neither order nor merging changes.
+            // Replacing a uniform allocation affects neither the order nor merging.
             return Self::from_ordered(changed.collect());
         }
         changed.collect()
@@ -72,17 +72,17 @@ impl Resources {
             .then_some(role)
     }
 
-    /// What is reserved to nobody.
+    /// Returns the unreserved resources.
     pub fn unreserved(&self) -> Resources {
         self.filter(Resource::is_unreserved)
     }
 
-    /// What is reserved to somebody.
+    /// Returns the reserved resources.
     pub fn reserved(&self) -> Resources {
         self.filter(|entry| !entry.is_unreserved())
     }
 
-    /// What is reserved to exactly this role.
+    /// Returns the resources reserved for exactly this role.
     pub fn reserved_to(&self, role: &str) -> Resources {
         self.filter(|entry| {
             entry
@@ -105,18 +105,18 @@ impl Resources {
             .collect()
     }
 
-    /// What frameworks of this role may be offered: unreserved, or reserved to the role or
-    /// to one above it.
+    /// Returns the resources that may be offered to this role: unreserved, or reserved for the role
+    /// or an ancestor.
     pub fn available_to(&self, role: &str) -> Resources {
         self.filter(|entry| entry.is_available_to(role))
     }
 
-    /// What may be taken back at any time.
+    /// Returns the revocable resources.
     pub fn revocable(&self) -> Resources {
         self.filter(Resource::is_revocable)
     }
 
-    /// What may not be taken back.
+    /// Returns the non-revocable resources.
     pub fn non_revocable(&self) -> Resources {
         self.filter(|entry| !entry.is_revocable())
     }
@@ -141,7 +141,7 @@ impl Resources {
         self.filter(|entry| entry.scalar().is_some())
     }
 
-    /// The sum of the scalar amounts of a name, whatever they are reserved for.
+    /// Returns the total scalar amount of a resource, ignoring reservations.
     pub fn scalar(&self, name: &str) -> Scalar {
         self.named(name).filter_map(Resource::scalar).sum()
     }
@@ -150,7 +150,7 @@ impl Resources {
         self.iter().filter(move |entry| entry.name.as_str() == name)
     }
 
-    /// Processors.
+    /// Returns the number of CPUs.
     pub fn cpus(&self) -> Scalar {
         self.scalar("cpus")
     }
@@ -165,12 +165,12 @@ impl Resources {
         self.scalar("disk")
     }
 
-    /// Whole graphics processors.
+    /// Returns the number of GPUs.
     pub fn gpus(&self) -> Scalar {
         self.scalar("gpus")
     }
 
-    /// The ports, whatever they are reserved for.
+    /// Returns the ports, ignoring reservations.
     pub fn ports(&self) -> Ranges {
         self.ranges("ports")
     }
@@ -192,20 +192,20 @@ impl Resources {
         names
     }
 
-    /// How much of each scalar. Several copies of a shared volume count once.
+    /// Returns the amount of each scalar resource. Several copies of a shared volume count once.
     pub fn quantities(&self) -> Quantities {
         let scalar = |entry: &Resource| Some((entry.name.clone(), entry.scalar()?));
         self.iter().filter_map(scalar).collect()
     }
 
-    /// What of it counts against the quota of the role that it is offered or allocated to.
+    /// Returns the amounts that count against the quota of the allocation role.
     pub fn charged(&self) -> Quantities {
         let charged = self.iter().filter(|entry| entry.counts_against_quota());
         let scalar = |entry: &Resource| Some((entry.name.clone(), entry.scalar()?));
         charged.filter_map(scalar).collect()
     }
 
-    /// How much is reserved to each role.
+    /// Returns the amounts reserved for each role.
     pub fn reserved_quantities(&self) -> BTreeMap<Role, Quantities> {
         let mut reserved: BTreeMap<Role, Quantities> = BTreeMap::new();
         for entry in self {
@@ -217,8 +217,8 @@ impl Resources {
         reserved
     }
 
-    /// How many of everything: units of scalars, members of ranges and sets. This is what
-    /// minimum amounts of offers are compared with.
+    /// Returns the size of every resource: units for scalars, and members for ranges and sets.
+    /// Minimum offer sizes are compared with this.
     pub fn counts(&self) -> Quantities {
         self.iter()
             .map(|entry| (entry.name.clone(), entry.amount.count()))

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use caprock_proto::mesos::v1::value;
 
-/// A set of texts. Unlike Mesos' own comparison, the order of items never matters.
+/// A set of strings. Unlike in Mesos' comparison, the order of the items never matters.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Items(Arc<[Arc<str>]>);
 
@@ -23,12 +23,12 @@ impl Items {
         self.0.iter().map(|item| &**item)
     }
 
-    /// How many items there are.
+    /// Returns the number of items.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether there is none.
+    /// Returns whether the set is empty.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -42,7 +42,7 @@ impl Items {
         other.0.iter().all(|item| self.has(item))
     }
 
-    /// The items of either.
+    /// Returns the union of both sets.
     pub fn union(&self, other: &Items) -> Items {
         Self::new(self.0.iter().chain(other.0.iter()).cloned())
     }
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn arithmetic() {
+    fn sets_support_union_and_difference() {
         let (left, right) = (items(&["a", "b"]), items(&["b", "c"]));
         assert_eq!(left.union(&right), items(&["a", "b", "c"]));
         assert_eq!(left.minus(&right), items(&["a"]));

@@ -1,4 +1,4 @@
-//! The arithmetic as Mesos has it, and what has to hold for all collections.
+//! Tests that resource arithmetic matches Mesos, and properties of all collections.
 
 use caprock_proto::MesosMessage;
 use caprock_proto::mesos::v1;
@@ -55,7 +55,7 @@ fn entries_merge_only_within_one_reservation() {
 }
 
 #[test]
-fn subtraction_takes_what_is_there() {
+fn subtraction_removes_only_what_is_present() {
     assert_eq!(
         parse("cpus:4;mem:8") - &parse("cpus:1;gpus:1"),
         parse("cpus:3;mem:8")
@@ -77,7 +77,7 @@ fn subtraction_takes_what_is_there() {
 }
 
 #[test]
-fn one_name_of_two_types_does_not_mix() {
+fn different_types_of_one_name_do_not_mix() {
     let both = parse("x:1") + &parse("x:{a}");
     assert_eq!(both.len(), 2);
     assert_eq!(both - &parse("x:{a}"), parse("x:1"));
@@ -107,7 +107,7 @@ fn volumes_are_taken_whole_or_not_at_all() {
 }
 
 #[test]
-fn equal_mounts_stand_side_by_side() {
+fn equal_mount_disks_are_not_merged() {
     let one = mount(10, "/m");
     let two = &one + &one;
     assert_eq!(two.len(), 2);
@@ -159,7 +159,7 @@ fn roles_see_their_own_and_their_ancestors_reservations() {
 }
 
 #[test]
-fn both_reservation_formats_are_one() {
+fn both_reservation_formats_are_equivalent() {
     let old = entry(&format!(r#"{CPUS},"role":"eng""#));
     let new = entry(&format!(
         r#"{CPUS},"reservations":[{{"type":"STATIC","role":"eng"}}]"#
@@ -183,7 +183,7 @@ fn both_reservation_formats_are_one() {
 }
 
 #[test]
-fn formats_that_are_sent() {
+fn resources_are_sent_in_the_requested_format() {
     let fields = |resources: &Resources, refinement, allocation| {
         let protos = resources.to_protos_for(refinement, allocation);
         let shape = |proto: &v1::Resource| {
@@ -232,7 +232,7 @@ fn formats_that_are_sent() {
 }
 
 #[test]
-fn invalid_amounts() {
+fn invalid_amounts_are_rejected() {
     let scalar = |value: &str| {
         error(&format!(
             r#""name":"cpus","type":"SCALAR","scalar":{{"value":{value}}}"#
@@ -291,7 +291,7 @@ fn invalid_amounts() {
 }
 
 #[test]
-fn invalid_reservations() {
+fn invalid_reservations_are_rejected() {
     let cpus = |fields: &str| error(&format!("{CPUS},{fields}"));
     let stack = |stack: &str| cpus(&format!(r#""reservations":[{stack}]"#));
     const ENG: &str = r#"{"type":"DYNAMIC","role":"eng"}"#;
@@ -321,7 +321,7 @@ fn invalid_reservations() {
 }
 
 #[test]
-fn what_only_disks_can_be() {
+fn disk_only_fields_are_rejected_on_other_resources() {
     assert_eq!(
         error(&format!(r#"{CPUS},"disk":{{}}"#)),
         "DiskInfo should not be set for cpus resource"
@@ -371,7 +371,7 @@ fn what_only_disks_can_be() {
 }
 
 #[test]
-fn text_of_everything() {
+fn all_resource_kinds_are_formatted_as_text() {
     let all = &parse("cpus:1.5;mem(eng):64").allocated_to("eng") + &volume(10, "v", "");
     assert_eq!(
         all.to_string(),
@@ -387,7 +387,7 @@ fn text_of_everything() {
 }
 
 #[test]
-fn a_copy_shares_until_it_changes() {
+fn clone_shares_entries_until_modified() {
     let one = parse("cpus:1;mem:2");
     let mut other = one.clone();
     other += &parse("cpus:1");
@@ -397,7 +397,7 @@ fn a_copy_shares_until_it_changes() {
 }
 
 #[test]
-fn counts_are_for_all_types() {
+fn counts_cover_all_value_types() {
     let counts = parse("cpus:1.5;ports:[1-10];disks:{a,b}").counts();
     assert_eq!(
         counts,
@@ -409,7 +409,8 @@ fn counts_are_for_all_types() {
     );
 }
 
-/// Names, roles, stacks, allocations and disks of a small world, so that entries meet.
+/// Generates entries from few names, roles, stacks, allocations and disks, so that they often
+/// collide.
 fn any_resource() -> impl Strategy<Value = Resource> {
     let range = (0u64..20, 0u64..5).prop_map(|(first, more)| (first, first + more));
     let amount = prop_oneof![
@@ -453,8 +454,8 @@ fn any_resources() -> impl Strategy<Value = Resources> {
     prop::collection::vec(any_resource(), 0..7).prop_map(|entries| entries.into_iter().collect())
 }
 
-/// Scalars and counted or indivisible entries: what addition does not absorb. The union of
-/// ranges or sets forgets what was on both sides.
+/// Generates resources for which addition is reversible. Ranges and sets are excluded, because a
+/// union loses track of overlaps.
 fn any_countable() -> impl Strategy<Value = Resources> {
     let counts = |entry: &Resource| entry.scalar().is_some();
     any_resources().prop_map(move |resources| resources.filter(counts))
@@ -479,12 +480,12 @@ proptest! {
     }
 
     #[test]
-    fn what_was_added_can_be_taken(a in any_countable(), b in any_countable()) {
+    fn subtraction_undoes_addition(a in any_countable(), b in any_countable()) {
         prop_assert_eq!(&(&a + &b) - &b, a);
     }
 
     #[test]
-    fn what_was_taken_can_be_added(sum in any_resources(), mask in any::<u8>()) {
+    fn addition_undoes_subtraction(sum in any_resources(), mask in any::<u8>()) {
         let mut at = 0;
         let part = sum.filter(|_| { at += 1; mask >> at & 1 == 1 });
         prop_assert!(sum.contains(&part));
@@ -493,7 +494,7 @@ proptest! {
     }
 
     #[test]
-    fn containment_is_what_subtraction_undoes(a in any_resources(), b in any_resources()) {
+    fn contained_part_can_be_subtracted_and_added(a in any_resources(), b in any_resources()) {
         prop_assert_eq!(a.contains(&b), &(&a - &b) + &b == a);
     }
 
@@ -503,7 +504,7 @@ proptest! {
     }
 
     #[test]
-    fn nothing_minus_anything_is_nothing(a in any_resources()) {
+    fn subtracting_from_empty_gives_empty(a in any_resources()) {
         prop_assert!((&Resources::new() - &a).is_empty());
         prop_assert!((&a - &a).is_empty());
     }
@@ -516,12 +517,12 @@ proptest! {
     }
 
     #[test]
-    fn the_wire_keeps_everything(a in any_resources()) {
+    fn resources_round_trip_through_protobuf(a in any_resources()) {
         prop_assert_eq!(Resources::from_protos(&a.to_protos()), Ok(a));
     }
 
     #[test]
-    fn plain_text_is_read_back(a in any_resources()) {
+    fn resources_round_trip_through_text(a in any_resources()) {
         let plain = |entry: &Resource| {
             entry.is_unreserved() && !entry.is_revocable() && entry.disk().is_none()
         };
@@ -531,7 +532,7 @@ proptest! {
     }
 
     #[test]
-    fn parts_make_the_whole(a in any_resources()) {
+    fn partitions_add_up_to_the_whole(a in any_resources()) {
         let (revocable, rest) = a.partition(Resource::is_revocable);
         prop_assert_eq!(&(&revocable + &rest), &a);
         prop_assert_eq!(&(&a.unreserved() + &a.reserved()), &a);
@@ -540,7 +541,7 @@ proptest! {
     }
 
     #[test]
-    fn any_text_is_read_or_refused(text in "[a-z0-9:;()\\[\\]{},. -]{0,30}") {
+    fn parsing_arbitrary_text_does_not_panic(text in "[a-z0-9:;()\\[\\]{},. -]{0,30}") {
         if let Ok(resources) = Resources::parse(&text, "*") {
             prop_assert!(resources.iter().all(|entry| !entry.is_empty()));
         }
@@ -548,7 +549,7 @@ proptest! {
 }
 
 #[test]
-fn a_shared_volume_is_left_however_often_it_is_used() {
+fn shared_volume_stays_available_however_often_it_is_used() {
     const VOLUME: &str = r#"[{"name":"disk","type":"SCALAR","scalar":{"value":10},
         "reservations":[{"type":"STATIC","role":"a"}],"shared":{},
         "disk":{"persistence":{"id":"v"},"volume":{"container_path":"d","mode":"RW"}}}]"#;

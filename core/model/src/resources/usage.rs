@@ -1,4 +1,4 @@
-//! How much of what there is is used, under the names that metrics have.
+//! Resource usage, under the names that the metrics use.
 
 use super::Resources;
 
@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn everything_has_a_total_a_use_and_a_share() {
+    fn every_resource_has_total_used_and_percent_metrics() {
         let resources = |text| Resources::parse(text, "*").unwrap();
         let used = resources("cpus:1;mem:64").allocated_to("eng");
         let values = usage(&resources("cpus:4;mem:256;disk:10"), &used);

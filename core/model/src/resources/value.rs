@@ -10,16 +10,16 @@ use super::{Items, Ranges, Scalar};
 /// An amount. Amounts of different types never mix.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Amount {
-    /// So much.
+    /// A scalar quantity.
     Scalar(Scalar),
-    /// These numbers.
+    /// Ranges of integers.
     Ranges(Ranges),
-    /// These items.
+    /// A set of items.
     Set(Items),
 }
 
 impl Amount {
-    /// Whether it is nothing.
+    /// Returns whether the amount is empty.
     pub fn is_empty(&self) -> bool {
         match self {
             Amount::Scalar(scalar) => scalar.0 <= 0,
@@ -28,7 +28,7 @@ impl Amount {
         }
     }
 
-    /// How many there are in it: units of a scalar, members of ranges and sets.
+    /// Returns the size: units for a scalar, and members for ranges and sets.
     pub fn count(&self) -> Scalar {
         match self {
             Amount::Scalar(scalar) => *scalar,
@@ -65,7 +65,7 @@ impl Amount {
         }
     }
 
-    /// Adds an amount of the same type; of another type nothing is added.
+    /// Adds an amount of the same type. Other types are ignored.
     pub(super) fn add(&mut self, other: &Amount) {
         match (self, other) {
             (Amount::Scalar(left), Amount::Scalar(right)) => *left += *right,
@@ -75,7 +75,7 @@ impl Amount {
         }
     }
 
-    /// Takes away an amount of the same type; of another type nothing is taken.
+    /// Subtracts an amount of the same type. Other types are ignored.
     pub(super) fn subtract(&mut self, other: &Amount) {
         match (self, other) {
             (Amount::Scalar(left), Amount::Scalar(right)) => *left -= *right,

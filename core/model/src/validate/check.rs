@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn checks() {
+    fn checks_are_validated() {
         assert_eq!(checked("{}"), Err("CheckInfo must specify 'type'".into()));
         let command = r#"{"type":"COMMAND","command":{"command":{"value":"true"}}}"#;
         assert_eq!(checked(command), Ok(()));
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn health_checks() {
+    fn health_checks_are_validated() {
         assert_eq!(health("{}"), Err("HealthCheck must specify 'type'".into()));
         assert_eq!(
             health(r#"{"type":"HTTP","http":{"port":1,"scheme":"https"}}"#),

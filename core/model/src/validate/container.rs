@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn docker() {
+    fn docker_containers_are_validated() {
         assert_eq!(check(r#""type":"MESOS""#), Ok(()));
         assert!(check(r#""type":"DOCKER""#).is_err());
         assert_eq!(check(r#""type":"DOCKER","docker":{"image":"i"}"#), Ok(()));
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn volumes_have_one_origin() {
+    fn volumes_have_exactly_one_source() {
         let volume = |fields: &str| {
             check(&format!(
                 r#""type":"MESOS","volumes":[{{"mode":"RW","container_path":"p"{fields}}}]"#

@@ -4,7 +4,7 @@ use caprock_proto::mesos::v1::{CommandInfo, Environment, Secret, environment, se
 
 use super::{Validity, ensure};
 
-/// Whether a command is valid: only its environment is looked at.
+/// Validates a command. Only its environment is checked.
 pub fn command(command: &CommandInfo) -> Validity {
     command.environment.as_ref().map_or(Ok(()), environment)
 }
@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn variables() {
+    fn variables_are_validated() {
         assert_eq!(check(r#"{"name":"A","value":""}"#), Ok(()));
         assert_eq!(
             check(r#"{"name":"A"}"#),
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn secrets() {
+    fn secrets_are_validated() {
         let with_nul = r#"{"name":"A","type":"SECRET","secret":
             {"type":"VALUE","value":{"data":"AAE="}}}"#;
         assert!(check(with_nul).unwrap_err().contains("null bytes"));

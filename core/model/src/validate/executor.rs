@@ -1,5 +1,5 @@
-//! Executors: what is demanded of one, and when two are the same
-//! (Mesos: the namespace `executor` of src/master/validation.cpp, src/common/type_utils.cpp).
+//! Validates and compares executors (Mesos: the `executor` namespace in src/master/validation.cpp,
+//! src/common/type_utils.cpp).
 
 use caprock_proto::mesos::v1::{
     CommandInfo, Environment, ExecutorInfo, Resource, container_info, executor_info,
@@ -9,7 +9,7 @@ use super::resources::{no_mixed_revocables, resources, taken, unique_persistence
 use super::{Prefixed, Validity, container, ensure, environment, id};
 use crate::ids::FrameworkId;
 
-/// The rules for executors of all kinds, but for the one about the framework id.
+/// Applies the rules for all kinds of executor, except the framework ID check.
 pub fn executor(executor: &ExecutorInfo) -> Validity {
     kind(executor)?;
     id::id(&executor.executor_id.value)?;
@@ -58,7 +58,7 @@ fn kind(executor: &ExecutorInfo) -> Validity {
     }
 }
 
-/// Executors may use nothing at all.
+/// Validates an executor's resources, which may be empty.
 fn uses(protos: &[Resource]) -> Validity {
     const INVALID: &str = "Executor uses invalid resources: ";
     resources(protos).prefixed(INVALID)?;
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_by_type() {
+    fn each_executor_type_has_its_own_rules() {
         let command = r#""command":{"value":"x"}"#;
         assert_eq!(executor(&info(command)), Ok(()));
         assert_eq!(executor(&info(r#""type":"DEFAULT""#)), Ok(()));
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn grace_period_and_resources() {
+    fn grace_period_and_resources_are_validated() {
         let error = |fields: &str| executor(&info(fields)).unwrap_err();
         assert!(error(r#""shutdown_grace_period":{"nanoseconds":-1}"#).contains("non-negative"));
         let negative = r#""resources":[{"name":"cpus","type":"SCALAR","scalar":{"value":-1}}]"#;
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn the_framework_is_the_callers() {
+    fn executor_must_belong_to_the_calling_framework() {
         let of = |framework: &str| info(&format!(r#""framework_id":{{"value":"{framework}"}}"#));
         let expected = FrameworkId::from("f");
         assert_eq!(executor_framework_id(&of("f"), &expected), Ok(()));
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn what_makes_executors_equal() {
+    fn executor_equality_ignores_grace_period_and_labels() {
         let resources = |text: &str| {
             let mut info = info(r#""command":{"value":"x","uris":[{"value":"a"},{"value":"b"}]}"#);
             info.resources = crate::Resources::parse(text, "*").unwrap().to_protos();

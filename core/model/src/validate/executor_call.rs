@@ -1,4 +1,5 @@
-//! The shape of executor calls (Mesos: validateExecutorCall in src/common/validation.cpp).
+//! Validates the structure of executor calls (Mesos: validateExecutorCall in
+//! src/common/validation.cpp).
 
 use caprock_proto::mesos::v1::executor::{Call, call};
 use caprock_proto::mesos::v1::{CheckStatusInfo, TaskState, TaskStatus, check_info, task_status};
@@ -6,7 +7,7 @@ use caprock_proto::mesos::v1::{CheckStatusInfo, TaskState, TaskStatus, check_inf
 use super::scheduler_call::present;
 use super::{Prefixed, Validity, ensure, id};
 
-/// Whether the call has what its type demands.
+/// Checks that the call has the fields that its type requires.
 pub fn executor_call(call: &Call) -> Validity {
     use call::Type;
 
@@ -97,7 +98,7 @@ mod tests {
     const RUNNING: &str = r#","state":"TASK_RUNNING""#;
 
     #[test]
-    fn payloads() {
+    fn each_call_type_requires_its_payload() {
         assert_eq!(check(""), Err("Expecting 'type' to be present".into()));
         assert_eq!(check(r#","type":"HEARTBEAT""#), Ok(()));
         for name in ["SUBSCRIBE", "UPDATE", "MESSAGE"] {
@@ -110,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn updates() {
+    fn updates_are_validated() {
         assert_eq!(update(&format!("{RUNNING}{UUID}{SOURCE}")), Ok(()));
         assert_eq!(
             update(&format!("{RUNNING}{SOURCE}")),
@@ -137,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn check_statuses() {
+    fn check_statuses_are_validated() {
         let with = |status: &str| {
             update(&format!(
                 r#"{RUNNING}{UUID}{SOURCE},"check_status":{status}"#

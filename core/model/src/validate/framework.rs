@@ -1,5 +1,5 @@
-//! Whether a FrameworkInfo is valid, and what comes with it in a subscription
-//! (Mesos: the namespace `framework` of src/master/validation.cpp).
+//! Validates a `FrameworkInfo` and the other parts of a subscription (Mesos: the `framework`
+//! namespace in src/master/validation.cpp).
 
 use std::collections::BTreeSet;
 
@@ -81,7 +81,7 @@ pub fn offer_constraints(
 ) -> Validity {
     let roles = roles_of(info);
     for role in constraints.role_constraints.keys() {
-        // The missing blank is Mesos'.
+        // The missing space matches Mesos.
         ensure(
             roles.contains(role.as_str()),
             format!(
@@ -114,7 +114,7 @@ mod tests {
     const MULTI: &str = r#""capabilities":[{"type":"MULTI_ROLE"}]"#;
 
     #[test]
-    fn roles_by_capability() {
+    fn role_fields_must_match_the_multi_role_capability() {
         assert_eq!(framework(&info("")), Ok(()));
         assert_eq!(framework(&info(r#""role":"eng/web""#)), Ok(()));
         assert_eq!(framework(&info(MULTI)), Ok(()));
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn id_and_failover_timeout() {
+    fn id_and_failover_timeout_are_validated() {
         assert_eq!(framework(&info(r#""id":{"value":""}"#)), Ok(()));
         assert_eq!(
             error(r#""id":{"value":"a/b"}"#),
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn suppressed_roles_are_roles() {
+    fn suppressed_roles_must_belong_to_the_framework() {
         let info = info(&format!(r#"{MULTI},"roles":["a","b"]"#));
         assert_eq!(suppressed_roles(&info, &["a".into()]), Ok(()));
         assert_eq!(

@@ -11,7 +11,7 @@ use super::{Prefixed, Validity, ensure, executor, task};
 use crate::ids::AgentId;
 use crate::resources::Scalar;
 
-/// The least that the executor of a group has to have.
+/// The minimum resources for a group's executor.
 const EXECUTOR_CPUS_MIN: Scalar = Scalar(10);
 const EXECUTOR_MEM_MIN: Scalar = Scalar::from_units(32);
 
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn tasks_of_a_group() {
+    fn tasks_of_a_group_are_validated() {
         assert_eq!(check(""), Ok(()));
         assert_eq!(
             check(r#","container":{"type":"DOCKER","docker":{"image":"i"}}"#),
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn executors_of_groups() {
+    fn group_executors_are_validated() {
         let error = |resources: &str, fields: &str| {
             group_executor(&executor(resources, fields)).unwrap_err()
         };

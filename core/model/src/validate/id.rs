@@ -1,8 +1,8 @@
-//! The rule for ids that others choose: they become names of folders.
+//! Validates user-supplied IDs, which are used as directory names.
 
 use super::{Validity, ensure};
 
-/// The longest file name of the usual file systems.
+/// The maximum file name length on common file systems.
 const BYTES_MAX: usize = 255;
 
 /// Whether text may be the id of a task, executor, framework or volume.
@@ -23,7 +23,7 @@ pub fn id(text: &str) -> Validity {
     )
 }
 
-/// Whether bytes are a UUID of a version that there is.
+/// Checks that the bytes are a UUID of a known version.
 pub fn uuid(bytes: &[u8]) -> Validity {
     let known = bytes.len() == 16 && matches!(bytes[6] >> 4, 1..=5);
     ensure(known, "Not a valid UUID")
@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids() {
+    fn ids_are_validated() {
         for text in ["a", "a b:c", "é", "...", &"x".repeat(255)] {
             assert_eq!(id(text), Ok(()), "{text}");
         }
@@ -51,7 +51,7 @@ mod tests {
     }
 
     #[test]
-    fn uuids() {
+    fn uuids_are_validated() {
         let mut bytes = [7u8; 16];
         bytes[6] = 0x4d;
         assert_eq!(uuid(&bytes), Ok(()));

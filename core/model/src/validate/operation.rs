@@ -1,5 +1,5 @@
-//! Operations besides launches (Mesos: the namespace `operation` of
-//! src/master/validation.cpp). What they need of an offer is for the caller to check.
+//! Validates operations other than launches (Mesos: the `operation` namespace in
+//! src/master/validation.cpp). The caller must check that the offer contains their resources.
 
 use std::collections::BTreeSet;
 
@@ -16,19 +16,19 @@ use crate::operation::strip_volume;
 use crate::resources::{Resource, Resources, Scalar};
 use crate::role;
 
-/// Who asks for an operation, and where.
+/// The requester of an operation, and the target agent.
 #[derive(Debug, Clone, Copy)]
 pub struct Asker<'a> {
-    /// None for an operator.
+    /// The requesting framework, or `None` for an operator.
     pub framework: Option<&'a FrameworkInfo>,
     pub principal: Option<&'a str>,
     pub agent: AgentCapabilities,
-    /// All that the agent has, and what is used of it, in unallocated form.
+    /// The agent's total resources, followed by its used resources, in unallocated form.
     pub total: &'a Resources,
     pub used: &'a Resources,
 }
 
-/// Whether an operation is valid. Launches are for [`super::task`].
+/// Validates an operation. Launches are validated by [`super::task`].
 pub fn operation(operation: &Operation, asker: &Asker<'_>) -> Validity {
     match operation.r#type() {
         Type::Reserve => {
@@ -69,7 +69,7 @@ fn absent(field: &str) -> String {
     format!("Expecting '{field}' to be present")
 }
 
-/// What all lists of resources need; the entries, which are not empty.
+/// Applies the checks common to all resource lists, and returns the non-empty entries.
 fn listed(protos: &[v1::Resource]) -> Result<Vec<Resource>, String> {
     const INVALID: &str = "Invalid resources: ";
     resources(protos).prefixed(INVALID)?;
@@ -140,7 +140,7 @@ fn reserve(reserve: &operation::Reserve, asker: &Asker<'_>) -> Validity {
     one_allocation_role(&collected(&entries)).prefixed("Invalid reservation resources: ")
 }
 
-/// A reservation that takes the place of another: the amounts have to be the same.
+/// Validates a reservation that replaces another. The amounts must be equal.
 fn moved(source: &[v1::Resource], target: &[Resource]) -> Validity {
     let source = listed(source).map_err(|error| format!("Invalid source: {error}"))?;
     let plain = |entries: &[Resource]| -> Resources {
@@ -166,7 +166,8 @@ fn moved(source: &[v1::Resource], target: &[Resource]) -> Validity {
     )
 }
 
-/// Old agents know neither roles with a path nor stacks of reservations.
+/// Checks agent capabilities, because old agents support neither hierarchical roles nor reservation
+/// stacks.
 fn capable(noun: &str, entry: &Resource, done: &str, asker: &Asker<'_>) -> Validity {
     let role = entry.reservation_role().map_or("*", |role| role.as_str());
     ensure(
@@ -415,8 +416,8 @@ fn amount(proto: &v1::Resource) -> Scalar {
     }
 }
 
-/// Writes what an operation names in the format that is used inside: with `reservations[]`,
-/// and, of a framework, with the role that was offered where none is given.
+/// Converts an operation's resources to the internal format, which uses `reservations[]`. For a
+/// framework, the allocation role defaults to the offered role.
 pub fn normalize_operation(operation: &mut Operation, role: Option<&str>) -> Validity {
     let allocate = |resource: &mut v1::Resource| {
         if let Some(role) = role
@@ -439,7 +440,8 @@ pub fn normalize_operation(operation: &mut Operation, role: Option<&str>) -> Val
     Ok(())
 }
 
-/// An invalid number or an unknown type is an error; nothing is said of its use.
+/// Converts one resource to the new format. An invalid amount or unknown type is an error; its use
+/// is not validated.
 fn upgrade(proto: &mut v1::Resource) -> Validity {
     *proto = Resource::from_proto(proto)
         .map_err(|error| error.to_string())?

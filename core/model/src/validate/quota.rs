@@ -1,5 +1,5 @@
-//! What operators ask for roles: quotas and weights (Mesos: src/master/quota.cpp,
-//! src/master/quota_handler.cpp, src/master/weights_handler.cpp).
+//! Validates quota and weight requests (Mesos: src/master/quota.cpp, src/master/quota_handler.cpp,
+//! src/master/weights_handler.cpp).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,14 +11,14 @@ use super::{Prefixed, Validity, ensure, resources};
 use crate::resources::Scalar;
 use crate::role;
 
-/// One exabyte in MB: the most that `mem` and `disk` may be.
+/// One exabyte in MB, the maximum for `mem` and `disk`.
 const EXABYTE: f64 = (1_u64 << 40) as f64;
-/// The most that anything else may be.
+/// The maximum for all other resources.
 const TRILLION: f64 = 1e12;
 
 type Amounts = BTreeMap<String, value::Scalar>;
 
-/// Whether all configs of UPDATE_QUOTA are valid; `is_known` says which roles there may be.
+/// Validates all configs of UPDATE_QUOTA. `is_known` decides which roles are allowed.
 pub fn quota_configs(configs: &[QuotaConfig], is_known: impl Fn(&str) -> bool) -> Validity {
     let mut roles = BTreeSet::new();
     for config in configs {
@@ -41,7 +41,7 @@ pub fn quota_configs(configs: &[QuotaConfig], is_known: impl Fn(&str) -> bool) -
     Ok(())
 }
 
-/// Whether guarantees and limits are, and fit together.
+/// Checks that guarantees and limits are valid and consistent.
 fn quota_config(config: &QuotaConfig) -> Validity {
     let QuotaConfig {
         guarantees, limits, ..
@@ -170,7 +170,7 @@ fn quota_info(request: &QuotaRequest) -> Validity {
     Ok(())
 }
 
-/// The config that a request of SET_QUOTA means: its guarantee is its limit as well.
+/// Converts a SET_QUOTA request to a config, in which the guarantee is also the limit.
 pub fn config_of_request(request: &QuotaRequest) -> QuotaConfig {
     let amount = |resource: &caprock_proto::mesos::v1::Resource| {
         let scalar = resource.scalar.unwrap_or_default();
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn roles_of_configs() {
+    fn quota_roles_are_validated() {
         assert_eq!(check(config("eng", &[], &[])), Ok(()));
         assert_eq!(check(config("*", &[], &[("cpus", 1.0)])), Ok(()));
         for (role, expected) in [
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn amounts_of_configs() {
+    fn quota_amounts_are_validated() {
         let good: [(&[_], &[_]); 4] = [
             (&[("cpus", 1.0)], &[("cpus", 1.0), ("mem", 0.0)]),
             (&[("cpus", 0.0)], &[]),
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_of_the_old_form() {
+    fn legacy_quota_requests_are_validated() {
         let check = |request: &QuotaRequest| quota_request(request, |role| role != "unknown");
         let good = request("eng", "cpus:1;mem:64");
         assert_eq!(check(&good), Ok(()));

@@ -1,5 +1,5 @@
-//! Whether messages are resources (Mesos: Resources::validate in src/common/resources.cpp
-//! and the namespace `resource` of src/master/validation.cpp).
+//! Validates resource messages (Mesos: Resources::validate in src/common/resources.cpp and the
+//! `resource` namespace in src/master/validation.cpp).
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use super::{Prefixed, Validity, ensure, id};
 use crate::resources::{Resources, Scalar};
 use crate::role;
 
-/// Everything that tasks, executors and operations demand of their resources.
+/// Applies the checks common to the resources of tasks, executors and operations.
 pub fn resources(protos: &[Resource]) -> Validity {
     for proto in protos {
         resource(proto).map_err(|error| {
@@ -84,7 +84,7 @@ fn amount(proto: &Resource) -> Validity {
     }
 }
 
-/// Whether a number may be the amount of this resource. Zero may: it vanishes.
+/// Validates a scalar amount. Zero is allowed and is dropped later.
 pub fn scalar(name: &str, value: f64) -> Validity {
     ensure(
         value.is_finite(),
@@ -98,7 +98,7 @@ pub fn scalar(name: &str, value: f64) -> Validity {
     ensure(whole, "The 'gpus' resource must be an unsigned integer")
 }
 
-/// Whether ranges are ordered and apart; they need not be sorted or coalesced.
+/// Checks that ranges are well-formed and disjoint. They need not be sorted or coalesced.
 pub fn ranges(ranges: &value::Ranges) -> Validity {
     let mut sorted: Vec<_> = ranges
         .range
@@ -238,7 +238,7 @@ fn persistence(proto: &Resource) -> Option<&resource::disk_info::Persistence> {
     proto.disk.as_ref()?.persistence.as_ref()
 }
 
-/// Whether the DiskInfo says a volume or a disk, and only what the resource allows.
+/// Checks that the `DiskInfo` describes a volume or a disk, and is allowed for this resource.
 fn disk_use(proto: &Resource) -> Validity {
     let Some(disk) = &proto.disk else {
         return Ok(());
@@ -319,7 +319,7 @@ pub fn no_mixed_revocables(resources: &Resources) -> Validity {
     Ok(())
 }
 
-/// Takes valid messages as resources; the error text is that of the first invalid one.
+/// Validates and converts messages, returning the error for the first invalid one.
 pub(super) fn taken(protos: &[v1::Resource]) -> Result<Resources, String> {
     Resources::from_protos(protos).map_err(|error| error.0)
 }

@@ -1,13 +1,13 @@
-//! The shape of scheduler calls (Mesos: the namespace `scheduler::call` of
-//! src/master/validation.cpp). The caller puts "Failed to validate scheduler::Call: " in
-//! front of the error.
+//! Validates the structure of scheduler calls (Mesos: the `scheduler::call` namespace in
+//! src/master/validation.cpp). The caller prefixes errors with "Failed to validate scheduler::Call:
+//! ".
 
 use caprock_proto::mesos::v1::FrameworkId;
 use caprock_proto::mesos::v1::scheduler::{Call, call};
 
 use super::{Validity, ensure, id};
 
-/// Whether the call has what its type demands.
+/// Checks that the call has the fields that its type requires.
 pub fn scheduler_call(call: &Call) -> Validity {
     ensure(call.r#type.is_some(), "Expecting 'type' to be present")?;
     if call.r#type() == call::Type::Subscribe {
@@ -70,7 +70,7 @@ fn payload(call: &Call) -> Validity {
     }
 }
 
-/// The field, or Mesos' sentence about its absence.
+/// Returns the field, or Mesos' error text if it is missing.
 pub(super) fn present<'a, T>(name: &str, field: Option<&'a T>) -> Result<&'a T, String> {
     field.ok_or_else(|| format!("Expecting '{name}' to be present"))
 }
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn subscribe() {
+    fn subscribe_is_validated() {
         let subscribe = |id: &str, inner: &str| {
             check(&format!(
                 r#"{{"type":"SUBSCRIBE"{id},
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn acknowledgements() {
+    fn acknowledgements_are_validated() {
         let acknowledge = |uuid: &str| {
             of_framework(&format!(
                 r#""type":"ACKNOWLEDGE","acknowledge":{{"agent_id":{{"value":"S0"}},
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn update_framework() {
+    fn update_framework_is_validated() {
         let update = r#""type":"UPDATE_FRAMEWORK","update_framework":
             {"framework_info":{"user":"u","name":"n","id":{"value":"g"}}}"#;
         assert_eq!(

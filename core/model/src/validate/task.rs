@@ -1,5 +1,5 @@
-//! Tasks of a LAUNCH, in Mesos' order of checks (Mesos: the namespace `task` of
-//! src/master/validation.cpp). What needs other tasks or agents to judge is not here.
+//! Validates the tasks of a LAUNCH, in the same order as Mesos (Mesos: the `task` namespace in
+//! src/master/validation.cpp). Checks that need other tasks or agents are done elsewhere.
 
 use caprock_proto::mesos::v1::{ContainerInfo, ExecutorInfo, TaskInfo, executor_info};
 
@@ -20,7 +20,7 @@ pub fn task(task: &TaskInfo, agent_id: &AgentId) -> Validity {
     task_executor(task)
 }
 
-/// The rules for tasks alone and in groups alike.
+/// Applies the rules common to single tasks and tasks in groups.
 pub(super) fn common(task: &TaskInfo, agent_id: &AgentId) -> Validity {
     id::id(&task.task_id.value)?;
     ensure(
@@ -71,8 +71,8 @@ fn uses(task: &TaskInfo) -> Result<Resources, String> {
     Ok(used)
 }
 
-/// Whether each limit is above what is requested. Limits may be infinite. The agent has to
-/// be capable of them, which is for the caller to check.
+/// Checks that each limit is at least the request. Limits may be infinite. The caller must check
+/// that the agent supports limits.
 pub fn limits(task: &TaskInfo, used: &Resources) -> Validity {
     for (name, limit) in &task.limits {
         ensure(
@@ -102,7 +102,7 @@ pub fn limits(task: &TaskInfo, used: &Resources) -> Validity {
     Ok(())
 }
 
-/// What a task says about whether its container has cgroups of its own.
+/// Returns a container's `share_cgroups` setting, if it has one.
 pub(super) fn share_cgroups(container: Option<&ContainerInfo>) -> Option<bool> {
     container?.linux_info.as_ref()?.share_cgroups
 }
@@ -173,12 +173,12 @@ mod tests {
     }
 
     #[test]
-    fn a_valid_task() {
+    fn valid_task_is_accepted() {
         assert_eq!(check(&format!("{CPUS},{COMMAND}")), Ok(()));
     }
 
     #[test]
-    fn the_agent_is_that_of_the_offer() {
+    fn task_agent_must_match_the_offer() {
         let task = info(&format!("{CPUS},{COMMAND}"));
         assert_eq!(
             super::task(&task, &AgentId::from("S1")),
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn parts_are_named_in_front_of_their_errors() {
+    fn errors_are_prefixed_with_the_invalid_part() {
         let cases = [
             (
                 r#""check":{}"#,
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn resources_of_a_task() {
+    fn task_resources_are_validated() {
         let error = |resources: &str| {
             check(&format!(r#""resources":[{resources}],{COMMAND}"#)).unwrap_err()
         };
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn own_cgroups_are_for_groups() {
+    fn separate_cgroups_require_a_task_group() {
         let own = r#""container":{"type":"MESOS","linux_info":{"share_cgroups":false}}"#;
         assert_eq!(
             with(own),
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn either_a_command_or_an_executor() {
+    fn task_needs_exactly_one_of_command_and_executor() {
         const EITHER: &str =
             "Task should have at least one (but not both) of CommandInfo or ExecutorInfo present";
         assert_eq!(check(CPUS), Err(EITHER.into()));

@@ -1,4 +1,4 @@
-//! Each rule once.
+//! Tests that cover each validation rule once.
 
 use caprock_proto::mesos::v1::offer::operation::{Create, Destroy, Reserve, Unreserve};
 use caprock_proto::mesos::v1::resource::disk_info::Persistence;
@@ -57,7 +57,7 @@ fn framework(capabilities: &[framework_info::capability::Type]) -> FrameworkInfo
     }
 }
 
-/// Judges with an agent that has volume `v` of 32 MB.
+/// Validates an operation against an agent that has the 32 MB volume `v`.
 fn judge(
     operation: &Operation,
     framework: Option<&FrameworkInfo>,
@@ -106,7 +106,7 @@ fn has(validity: Validity, text: &str) {
 }
 
 #[test]
-fn reservations_of_operators() {
+fn operator_reservations_are_validated() {
     let reserve = |resource| judge(&reserve_of(vec![resource], vec![]), None, Some("al"), &[]);
     assert_eq!(reserve(reserved("cpus:1", &["a"], Some("al"))), Ok(()));
     has(
@@ -130,7 +130,7 @@ fn reservations_of_operators() {
 }
 
 #[test]
-fn reservations_of_frameworks() {
+fn framework_reservations_are_validated() {
     let info = framework(&[]);
     let reserve = |resource| judge(&reserve_of(vec![resource], vec![]), Some(&info), None, &[]);
     let eng = || reserved("cpus:1", &["eng"], None);
@@ -142,7 +142,7 @@ fn reservations_of_frameworks() {
 }
 
 #[test]
-fn reservations_that_move() {
+fn reservation_updates_are_validated() {
     let of = |amount: &str, role: &str| vec![reserved(amount, &[role], None)];
     let judged = |from, to| judge(&reserve_of(to, from), None, None, &[]);
     assert_eq!(judged(of("cpus:1", "a"), of("cpus:1", "b")), Ok(()));
@@ -246,7 +246,7 @@ fn volumes_are_resized() {
 }
 
 #[test]
-fn both_formats_become_one() {
+fn both_reservation_formats_are_normalised() {
     let mut old = Resources::parse("cpus:1", "*").unwrap().to_protos();
     old[0].role = Some("eng".to_owned());
     old[0].reservation = Some(ReservationInfo::default());
