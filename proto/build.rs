@@ -16,7 +16,7 @@ use prost_types::{DescriptorProto, EnumDescriptorProto, FileDescriptorSet};
 
 use schema::Schema;
 
-/// The folders that hold `.proto` files; every file in them is compiled.
+/// The directories that contain `.proto` files, all of which are compiled.
 const FOLDERS: [&str; 2] = ["mesos", "caprock"];
 
 fn main() -> Result<(), Box<dyn Error>> {
@@ -63,8 +63,8 @@ fn collect_protos(folder: &Path, files: &mut Vec<PathBuf>) -> io::Result<()> {
     Ok(())
 }
 
-/// A deprecated field is one that a new client should not use. A server has to read it all the
-/// same, without a compiler warning at each place that does.
+/// Removes deprecation markers. A server must still read deprecated fields, and should not get a
+/// compiler warning each time.
 fn forget_deprecations(descriptors: &mut FileDescriptorSet) {
     for file in &mut descriptors.file {
         file.enum_type.iter_mut().for_each(forget_in_enum);

@@ -15,7 +15,7 @@ const KEYWORDS: &str = " abstract as async await become box break const continue
     final fn for gen if impl in let loop macro match mod move mut override priv pub ref return \
     static struct trait true false try type typeof unsafe unsized use virtual where while yield ";
 
-/// What the generators do not know how to write.
+/// The error for a construct that the generators do not support.
 #[derive(Debug)]
 pub struct Unsupported(pub String);
 

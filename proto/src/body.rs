@@ -1,5 +1,5 @@
-//! The body of a request or answer: one message in one of the media types. The texts of
-//! [`BadBody`] are those that Mesos answers with status 400.
+//! A request or response body, which holds one message in one of the media types. The texts of
+//! [`BadBody`] match Mesos' 400 responses.
 
 use bytes::Bytes;
 
@@ -27,30 +27,31 @@ pub fn encode<T: MesosMessage>(media: MediaType, message: &T, out: &mut Vec<u8>)
 /// A body that is not the expected message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadBody {
-    /// It is no protobuf of that message, or lacks required fields. Mesos does not say which.
+    /// The body is not valid protobuf for that message, or lacks required fields. Mesos does not
+    /// say which.
     #[error("Failed to parse body into {message} protobuf")]
     Protobuf {
         /// The short name of the message.
         message: &'static str,
     },
-    /// It is no JSON.
+    /// The body is not valid JSON.
     #[error("Failed to parse body into JSON: {detail}")]
     JsonSyntax {
-        /// What the parser says.
+        /// The parser's error message.
         detail: String,
     },
-    /// It is JSON, of something else.
+    /// The body is valid JSON but does not match the message.
     #[error("Failed to convert JSON into {message} protobuf: {detail}")]
     JsonConversion {
         /// The short name of the message.
         message: &'static str,
-        /// What does not fit.
+        /// A description of the mismatch.
         detail: String,
     },
 }
 
 impl BadBody {
-    /// What is wrong with JSON that was to be such a message.
+    /// Converts a JSON error for a message of type `T`.
     #[must_use]
     pub fn of_json<T: MesosMessage>(error: JsonError) -> Self {
         let message = T::TABLE.short_name();
@@ -86,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_body_is_reported_in_the_words_of_mesos() {
+    fn invalid_body_is_reported_with_the_text_of_mesos() {
         assert_eq!(
             error(MediaType::Protobuf, "x"),
             "Failed to parse body into Call protobuf"

@@ -1,5 +1,5 @@
-//! How gRPC services encode their messages: as usual, but with buffers that begin small. Each
-//! master keeps two for each agent, whose messages are mostly a few bytes.
+//! The standard gRPC codec with small initial buffers. Each master keeps two buffers per agent,
+//! whose messages are mostly a few bytes.
 
 use std::marker::PhantomData;
 
@@ -7,9 +7,9 @@ use prost::Message;
 use tonic::codec::{BufferSettings, Codec};
 use tonic_prost::{ProstCodec, ProstDecoder, ProstEncoder};
 
-/// An eighth of the usual; they grow as needed.
+/// The initial buffer size, an eighth of the default. Buffers grow as needed.
 const BUFFER_BYTES: usize = 1024;
-/// Messages that wait are sent together up to this size, as usual.
+/// Queued messages are sent together up to this size, which is the default.
 const CHUNK_BYTES: usize = 32 * 1024;
 
 #[derive(Debug, Default)]

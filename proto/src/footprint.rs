@@ -1,5 +1,5 @@
-//! How much memory a body would take once it is decoded. Its length says little: two bytes of an
-//! empty message in a list become a struct of kilobytes.
+//! Estimates the memory that a body would take once decoded. Its length is a poor guide, because a
+//! two-byte empty message in a list becomes a struct of several kilobytes.
 
 use prost::encoding::{DecodeContext, WireType, decode_key, skip_field};
 use serde_json::Value;
@@ -14,7 +14,7 @@ use crate::text::DEPTH_MAX;
 const OBJECT_BYTES: usize = 640;
 const ARRAY_BYTES: usize = 128;
 
-/// What a JSON text comes to as a tree of values.
+/// The estimated size of a JSON text as a tree of values.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct JsonTree {
     pub depth: usize,
@@ -52,16 +52,17 @@ pub fn of_json(text: &[u8]) -> JsonTree {
     tree
 }
 
-/// Bytes of the lists in a protobuf message, as far as a decoder would get with it.
+/// Returns the decoded size of the lists in a protobuf message, up to the point where decoding
+/// would fail.
 #[must_use]
 pub fn of_protobuf(table: &Message, bytes: &[u8]) -> usize {
     let mut total = 0;
-    // The decoder says what is malformed.
+    // The decoder will report malformed input.
     let _malformed = add_lists(table, bytes, DEPTH_MAX + 1, &mut total);
     total
 }
 
-/// The same for a `VouchedAccept`, which is no message of Mesos and so has no table.
+/// Estimates the size of a `VouchedAccept`, which is not a Mesos message and so has no table.
 #[must_use]
 pub fn of_vouched_accept(bytes: &[u8]) -> usize {
     static FIELDS: [Field; 2] = [
@@ -101,7 +102,7 @@ fn add_lists(
             (wire_type, field.map(|field| field.kind))
         {
             *total += items * inner.size;
-            // A decoder reads on in a message whose fields reach beyond its end.
+            // The decoder keeps reading when a message's fields extend beyond its end.
             let rest = bytes.len();
             let read = add_lists(inner, take_delimited(&mut bytes)?, depth, total);
             read.inspect_err(|_| *total = total.saturating_add(rest.saturating_mul(inner.size)))?;

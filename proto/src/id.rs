@@ -59,7 +59,7 @@ impl From<&str> for ContainerId {
     }
 }
 
-/// A nested container comes after its parent and a dot.
+/// Formats a nested container as its parent, a dot and its own ID.
 impl fmt::Display for ContainerId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(parent) = &self.parent {
@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ids_are_made_from_and_shown_as_text() {
+    fn ids_convert_from_and_to_text() {
         assert_eq!(TaskId::from("t-1").to_string(), "t-1");
         assert_eq!(AgentId::from("S0".to_owned()).as_ref(), "S0");
         let parent = Some(Box::new(ContainerId::from("pod")));

@@ -13,11 +13,11 @@ pub use read::to_wire;
 /// How much of a body an error quotes.
 const MAX_QUOTED_CHARS: usize = 80;
 
-/// Why JSON is not the expected message. The texts are details of an answer's text, which the
-/// HTTP shell composes.
+/// The reason why JSON is not the expected message. The HTTP layer includes these details in its
+/// response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum JsonError {
-    /// The text is no JSON value, or not one only.
+    /// The text is not exactly one JSON value.
     #[error("{0}")]
     Syntax(String),
     /// The value does not fit the message.
@@ -25,14 +25,14 @@ pub enum JsonError {
     Conversion(String),
 }
 
-/// Parses one JSON value. Anything but white space after it is an error, and so is nesting that
-/// is deeper than 128.
+/// Parses one JSON value. Trailing text other than whitespace is an error, as is nesting deeper
+/// than 128 levels.
 pub fn parse(bytes: &[u8]) -> Result<Value, JsonError> {
     let syntax = |error: serde_json::Error| JsonError::Syntax(error.to_string());
     let mut values = Deserializer::from_slice(bytes).into_iter::<Value>();
     let value = match values.next() {
         Some(value) => value.map_err(syntax)?,
-        // No value at all: let serde_json word the error.
+        // There is no value at all, so let serde_json produce the error.
         None => serde_json::from_slice(bytes).map_err(syntax)?,
     };
     let rest = bytes

@@ -1,7 +1,7 @@
-//! What Caprock says on the wire: the Mesos v1 API and Caprock's own protocols.
+//! Caprock's wire types: the Mesos v1 API and Caprock's own protocols.
 //!
-//! This crate holds messages and their encodings only. It opens no connection, knows no HTTP
-//! status, and gives no message a meaning.
+//! This crate contains only messages and their encodings. It has no connections, HTTP status codes
+//! or message semantics.
 //!
 //! ```text
 //!   .proto files --(build.rs)--> structs and gRPC services   mesos::v1, caprock
@@ -19,8 +19,9 @@
 //!                                                  recordio, for streams
 //! ```
 //!
-//! To read it: [`message`] (what all messages can do), [`body`] and [`media`] (what an HTTP shell
-//! needs), [`json`], [`table`] and [`required`] (how), [`footprint`], [`recordio`], [`id`].
+//! Reading order: [`message`] (the trait for all messages), [`body`] and [`media`] (for HTTP
+//! servers), [`json`], [`table`] and [`required`] (the implementation), [`footprint`],
+//! [`recordio`], [`id`].
 
 pub mod body;
 mod codec;

@@ -1,5 +1,4 @@
-//! What every message of the Mesos API can do: be decoded strictly, be read from JSON and be
-//! printed as JSON.
+//! The operations on every Mesos API message: strict decoding, and conversion from and to JSON.
 
 use std::fmt::Debug;
 
@@ -16,8 +15,8 @@ use crate::text::with_utf8;
 pub trait MesosMessage:
     prost::Message + Default + Clone + PartialEq + Debug + Serialize + Described + 'static
 {
-    /// Decodes a protobuf body and, unlike prost's `decode`, checks that all required fields of
-    /// the message and of its submessages are there. Strings that are no UTF-8 are repaired.
+    /// Decodes a protobuf body. Unlike prost's `decode`, it checks that all required fields of the
+    /// message and its submessages are present, and it repairs strings that are not valid UTF-8.
     fn decode_checked(bytes: impl Into<Bytes>) -> Result<Self, DecodeError> {
         let mut bytes = bytes.into();
         // Decoding comes first because it bounds the depth of what the check walks.
@@ -73,10 +72,10 @@ impl<T> MesosMessage for T where
 {
 }
 
-/// Why bytes are not the protobuf form of a message.
+/// The reason why bytes cannot be decoded as a message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    /// They are no protobuf, or the types do not fit.
+    /// The bytes are not valid protobuf, or the types do not match.
     #[error(transparent)]
     Malformed(#[from] Malformed),
     /// Required fields are absent.

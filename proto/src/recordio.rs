@@ -1,11 +1,11 @@
-//! RecordIO: how a stream is cut into messages. Each record is its length in decimal digits, a
-//! line feed, and its bytes (Mesos: 3rdparty/stout/include/stout/recordio.hpp).
+//! RecordIO stream framing. Each record is its length in decimal digits, a line feed, and its bytes
+//! (Mesos: 3rdparty/stout/include/stout/recordio.hpp).
 
 use std::io::Write;
 
 use bytes::{Buf, Bytes, BytesMut};
 
-/// No length needs more: 2^64 has 20 digits.
+/// The maximum number of digits in a length, because 2^64 has 20.
 const MAX_DIGITS: usize = 20;
 
 /// Appends one record.
@@ -14,10 +14,10 @@ pub fn encode(record: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(record);
 }
 
-/// Cuts a stream into records, however the stream is cut into pieces.
+/// Splits a stream into records, regardless of how it is chunked.
 ///
-/// Take all records with [`next`](Self::next) after each [`feed`](Self::feed): then what is kept
-/// is at most one incomplete record, which the limit bounds.
+/// Drain all records with [`next`](Self::next) after each [`feed`](Self::feed). The decoder then
+/// buffers at most one incomplete record, which is bounded by the limit.
 #[derive(Debug)]
 pub struct Decoder {
     max_record_bytes: usize,
@@ -32,17 +32,17 @@ enum State {
     Failed(RecordIoError),
 }
 
-/// Why a stream is not RecordIO, or not one that is accepted. The place where the next record
-/// begins is unknown then, so that the decoder never recovers.
+/// The reason why a stream is invalid or unacceptable. The start of the next record is then
+/// unknown, so the decoder never recovers.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecordIoError {
-    /// What should be a length has other characters than digits, or none, or too many.
+    /// The length is empty, too long, or contains characters other than digits.
     #[error("Failed to decode length '{0}'")]
     BadLength(String),
     /// A record is longer than accepted.
     #[error("Record of {length} bytes is longer than {max_record_bytes} bytes")]
     TooLong {
-        /// What the stream announces.
+        /// The length that the stream declares.
         length: u64,
         /// The limit.
         max_record_bytes: usize,
@@ -67,7 +67,7 @@ impl Decoder {
         }
     }
 
-    /// The next record, if all of it is there.
+    /// Returns the next record once it is complete.
     #[expect(
         clippy::should_implement_trait,
         reason = "None means not yet, and it can fail"
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn records_are_found_however_the_stream_is_cut() {
+    fn records_are_found_regardless_of_chunking() {
         let mut stream = Vec::new();
         for record in ["hello", "", "world!\n12\n"] {
             encode(record.as_bytes(), &mut stream);
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bad_length_is_an_error_at_once() {
+    fn invalid_length_fails_immediately() {
         for (stream, quoted) in [
             ("x", "x"),
             ("\n", "\\n"),
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_decoder_that_failed_stays_so_and_keeps_nothing() {
+    fn failed_decoder_stays_failed_and_buffers_nothing() {
         let mut decoder = Decoder::new(10);
         decoder.feed(b"x");
         let error = decoder.next().expect_err("x is no length");

@@ -1,5 +1,5 @@
-//! The check for proto2's required fields. prost does not make it, and after decoding a required
-//! number that was absent looks like a zero; so the check walks the encoded bytes.
+//! Checks proto2 required fields. prost does not, and after decoding an absent required number
+//! looks like zero, so the check walks the encoded bytes.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -11,7 +11,7 @@ use crate::table::{Field, Kind, Label, Message};
 /// Bytes that are not an encoding of any message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
-    /// A key, a length or a value that cannot be.
+    /// An invalid key, length or value.
     #[error(transparent)]
     Field(#[from] prost::DecodeError),
     /// A submessage that is longer than what contains it.
@@ -25,7 +25,7 @@ pub enum Malformed {
 ///
 /// The depth of the message must have been bounded before, by decoding it.
 pub fn missing_fields(table: &Message, bytes: &[u8]) -> Result<Vec<String>, Malformed> {
-    // Nearly all messages are complete: make sure of that without allocating anything.
+    // Nearly all messages are complete, so check that first without allocating.
     if is_complete(table, bytes)? {
         return Ok(Vec::new());
     }
@@ -34,8 +34,8 @@ pub fn missing_fields(table: &Message, bytes: &[u8]) -> Result<Vec<String>, Malf
     Ok(missing)
 }
 
-/// Whether all required fields are there. It may err on the side of `false` when a submessage
-/// comes in several parts, which is legal and which no encoder does.
+/// Returns whether all required fields are present. It may wrongly return `false` if a submessage
+/// is split into several parts, which is legal but which no encoder does.
 fn is_complete(table: &Message, mut bytes: &[u8]) -> Result<bool, Malformed> {
     let mut seen = Seen::default();
     while let Some(item) = next_item(table, &mut bytes)? {
@@ -66,7 +66,7 @@ fn collect_missing(
             .entry(item.field.number)
             .or_insert_with(|| (item.field, submessage, Vec::new()));
         match bodies.last_mut() {
-            // The parts of a singular submessage are merged, which is what joining them means.
+            // The parts of a singular submessage are merged by concatenating them.
             Some(first) if !field.is_repeated() => first.extend_from_slice(body),
             _ => bodies.push(body.to_vec()),
         }
@@ -96,11 +96,11 @@ struct Item<'a> {
     index: usize,
     field: &'static Field,
     submessage: Option<(&'static Message, &'a [u8])>,
-    /// False for a number that the enum does not have: proto2 takes such a field for unset.
+    /// False for an unknown enum number, which proto2 treats as unset.
     is_known: bool,
 }
 
-/// Which fields of a table were found, as bits by their place in it.
+/// A bit set of the fields that were found, by their position in the table.
 #[derive(Default)]
 struct Seen(u64);
 
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_value_after_a_known_one_counts_as_prost_reads_it() {
+    fn unknown_enum_value_after_a_known_one_is_handled_as_prost_does() {
         // Found by fuzzing.
         let known = crate::mesos::v1::Resource {
             name: "cpus".to_owned(),
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn the_parts_of_a_singular_submessage_are_taken_together() {
+    fn parts_of_a_singular_submessage_are_merged() {
         // parent { } parent { value: "p" } value: "c"
         let container = [0x12, 0, 0x12, 3, 0x0a, 1, b'p', 0x0a, 1, b'c'];
         assert!(ContainerId::decode(&container[..]).is_ok());
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_that_a_required_enum_does_not_have_counts_as_missing() {
+    fn unknown_number_in_a_required_enum_counts_as_missing() {
         // mesos.v1.TaskStatus { task_id { value: "t" } state: 99 }
         let status = [0x0a, 3, 0x0a, 1, b't', 0x10, 99];
         assert_eq!(missing::<crate::mesos::v1::TaskStatus>(&status), ["state"]);

@@ -21,7 +21,7 @@ pub struct Message {
     pub name: &'static str,
     /// In the order of declaration.
     pub fields: &'static [Field],
-    /// Bytes of its struct.
+    /// The size of the message's struct in bytes.
     pub(crate) size: usize,
 }
 

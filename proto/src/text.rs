@@ -1,18 +1,18 @@
-//! Strings that are no UTF-8. proto2 lets a string hold any bytes, and programs in C++ do not
-//! look: an executor that cuts an error message in the middle of a character sends half of it.
+//! Repairs strings that are not valid UTF-8. proto2 strings may hold any bytes and C++ programs do
+//! not check, so an executor that truncates an error message can send half a character.
 
 use prost::encoding::{DecodeContext, WireType, decode_key, encode_key, encode_varint, skip_field};
 
 use crate::required::{Malformed, take_delimited};
 use crate::table::{Kind, Message};
 
-/// As deep as prost decodes.
+/// The maximum nesting depth, which is prost's limit.
 pub(crate) const DEPTH_MAX: usize = 100;
 
-/// The same message with U+FFFD where its strings are no UTF-8.
+/// Returns the message with invalid UTF-8 in its strings replaced by U+FFFD.
 ///
 /// # Errors
-/// The bytes are no message, or one that is nested too deeply.
+/// Fails if the bytes are malformed or nested too deeply.
 pub fn with_utf8(table: &Message, bytes: &[u8]) -> Result<Vec<u8>, Malformed> {
     rewrite(table, bytes, DEPTH_MAX)
 }
@@ -52,7 +52,7 @@ mod tests {
     use prost::Message as _;
 
     #[test]
-    fn half_a_character_does_not_spoil_a_message() {
+    fn truncated_character_does_not_invalidate_a_message() {
         let status = |message: &str, id: &str| TaskStatus {
             task_id: TaskId {
                 value: id.to_owned(),
@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_broken_otherwise_stays_broken() {
+    fn other_malformed_input_is_still_rejected() {
         let mut bytes = TaskId {
             value: "t".to_owned(),
         }

@@ -1,5 +1,5 @@
-//! The parts of a cluster on one machine: processes that are started, harmed and started again,
-//! ports for them, the network between them, and disks that are full.
+//! Building blocks for a cluster on one machine: processes that can be killed and restarted, port
+//! allocation, a proxied network, and disks that can be filled.
 //!
 //! `caprock dev`, `caprock bench`, the end-to-end tests and the chaos runs are built on it.
 

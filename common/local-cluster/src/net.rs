@@ -1,9 +1,9 @@
-//! The network between the processes of a cluster: a proxy before each master, which knows
-//! from whom a connection comes, and rules for each pair.
+//! The network between a cluster's processes. A proxy in front of each master identifies the source
+//! of each connection and applies the rules for that pair of processes.
 //!
-//! All processes are told the proxies' addresses. Who connects is found by the owner of the
-//! other end of the socket in /proc, so that each pair of processes has a link of its own
-//! without any privilege and without telling each process another list of members.
+//! All processes are configured with the proxies' addresses. The source is identified by finding
+//! the peer socket's owner in /proc, so each pair has its own link without needing privileges or a
+//! different member list for each process.
 
 mod link;
 mod socket_owner;
@@ -19,10 +19,10 @@ use tokio::sync::watch;
 
 pub use link::Rules;
 
-/// A process that is none of the cluster's: schedulers and operators.
+/// The name for processes outside the cluster, such as schedulers and operators.
 const OUTSIDE: &str = "outside";
 
-/// All links. Cheap to clone; the proxies end with the runtime.
+/// All links. It is cheap to clone, and the proxies stop with the runtime.
 #[derive(Debug, Clone, Default)]
 pub struct Net(Arc<Inner>);
 
@@ -34,7 +34,7 @@ struct Inner {
 }
 
 impl Net {
-    /// Serves the address of a master; connections go on to where it really listens.
+    /// Listens on a master's advertised address and forwards connections to its real address.
     pub async fn serve(&self, name: &str, front: SocketAddr, real: SocketAddr) -> Result<()> {
         let listener = TcpListener::bind(front)
             .await
@@ -47,7 +47,7 @@ impl Net {
                         let (net, name) = (net.clone(), name.clone());
                         tokio::spawn(async move { net.connect(client, peer, name, real).await });
                     }
-                    // Out of file descriptors, say; the next one may work.
+                    // An error such as running out of file descriptors may be temporary.
                     Err(_) => tokio::time::sleep(Duration::from_millis(10)).await,
                 }
             }
@@ -69,12 +69,12 @@ impl Net {
         link::run(client, real, rules).await;
     }
 
-    /// Tells under which name a process is known.
+    /// Associates a process ID with a name.
     pub fn know(&self, pid: u32, name: &str) {
         self.names().insert(pid, name.to_owned());
     }
 
-    /// Forgets a process that has ended.
+    /// Forgets a process that has exited.
     pub fn forget(&self, pid: u32) {
         self.names().remove(&pid);
     }
@@ -94,7 +94,7 @@ impl Net {
         self.links().keys().cloned().collect()
     }
 
-    /// All links are whole again. Connections that were held go on where they stood.
+    /// Heals all links. Stalled connections resume where they stopped.
     pub fn heal(&self) {
         for link in self.links().values() {
             link.send_modify(Rules::heal);

@@ -1,4 +1,4 @@
-//! Where processes can listen that are started for a measurement or a test.
+//! Allocates ports for the processes of a test or benchmark.
 
 use std::net::{TcpListener, UdpSocket};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -6,20 +6,20 @@ use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Result, ensure};
 
-/// Ports for servers, below those that the system gives to outgoing connections: a process that is
-/// started again finds its own still free.
+/// The range for servers. It is below the ephemeral range, so a restarted process finds its port
+/// still free.
 const PORTS: std::ops::Range<usize> = 10_000..32_000;
-/// How far apart processes begin to look whose numbers follow each other.
+/// The distance between the starting points of processes with consecutive IDs.
 const STRIDE: usize = 7_919;
 
-/// Ports that nobody listens on, and that are given to nobody else while this process lives.
+/// Returns unused ports, and reserves them for as long as this process lives.
 ///
-/// A member that a test has stopped leaves its port free for a while. Whoever took it then would
-/// hear from a cluster that is not its own. So this process holds the UDP port of the same number,
-/// which nothing else needs.
+/// A member that a test has stopped leaves its port free for a while, and another process that took
+/// it would receive the wrong cluster's traffic. The reservation is made by binding the UDP port
+/// with the same number, which nothing else uses.
 ///
 /// # Errors
-/// There are not so many.
+/// Fails if there are not enough free ports.
 pub fn free_ports(count: usize) -> Result<Vec<u16>> {
     static GIVEN: AtomicUsize = AtomicUsize::new(0);
     static HELD: Mutex<Vec<UdpSocket>> = Mutex::new(Vec::new());

@@ -7,16 +7,16 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use anyhow::{Context, Result, bail};
 use rustix::process::{Pid, Signal, kill_process};
 
-/// Places in /proc/PID/stat after the name of the program.
+/// Field positions in /proc/PID/stat, counted after the command name.
 const UTIME: usize = 11;
 const STIME: usize = 12;
 
-/// Memory and time of a process.
+/// The memory and CPU usage of a process.
 #[derive(Debug, Clone, Copy)]
 pub struct Usage {
-    /// In MB of 1,000,000 bytes.
+    /// The resident memory, in MB of 1,000,000 bytes.
     pub resident_mb: f64,
-    /// Since it was started.
+    /// The CPU time since the process started.
     pub cpu_seconds: f64,
 }
 
@@ -26,13 +26,13 @@ pub struct Spec {
     pub program: PathBuf,
     pub arguments: Vec<String>,
     pub environment: Vec<(String, String)>,
-    /// Where its output goes, after what is there.
+    /// The file to which its output is appended.
     pub log: PathBuf,
-    /// Ctrl-C in the terminal does not reach it.
+    /// Whether it runs in its own process group, so that Ctrl-C does not reach it.
     pub own_group: bool,
 }
 
-/// A process that is known by a name, whether it runs or not; killed when dropped.
+/// A named process, which may or may not be running. It is killed when dropped.
 #[derive(Debug)]
 pub struct Process {
     pub name: String,
@@ -52,7 +52,7 @@ impl Process {
         Ok(process)
     }
 
-    /// Starts it once more after it has ended.
+    /// Restarts the process after it has exited.
     pub fn start_again(&mut self) -> Result<()> {
         let spec = &self.spec;
         let log = OpenOptions::new()
@@ -75,19 +75,19 @@ impl Process {
         Ok(())
     }
 
-    /// The process id, until its end is noticed.
+    /// Returns the process ID, until the exit has been observed.
     pub fn pid(&self) -> Option<u32> {
         self.child.as_ref().map(Child::id)
     }
 
-    /// What it takes from the machine.
+    /// Returns the process's resource usage.
     pub fn usage(&self) -> Result<Usage> {
         let pid = self.pid().context("the process has exited")?;
         let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
         let resident = status.lines().find_map(|l| l.strip_prefix("VmRSS:"));
         let kilobytes = resident.and_then(|l| l.split_whitespace().next());
         let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"))?;
-        // The name of the program, in brackets, may hold anything.
+        // The command name, in parentheses, may contain any character.
         let fields = stat.rsplit_once(')').map_or("", |(_, rest)| rest);
         let fields: Vec<&str> = fields.split_whitespace().collect();
         let ticks = [UTIME, STIME].map(|at| fields.get(at).and_then(|t| t.parse::<f64>().ok()));
@@ -100,7 +100,7 @@ impl Process {
         })
     }
 
-    /// Notices that it has ended, and how.
+    /// Returns the exit status if the process has exited.
     pub fn take_end(&mut self) -> Result<Option<ExitStatus>> {
         let Some(child) = &mut self.child else {
             return Ok(None);
@@ -112,7 +112,7 @@ impl Process {
         Ok(status)
     }
 
-    /// An error with its last words if it has ended by itself.
+    /// Returns an error with the last log line if the process has exited unexpectedly.
     pub fn check_runs(&mut self) -> Result<()> {
         match self.take_end()? {
             None => Ok(()),
@@ -134,7 +134,7 @@ impl Process {
     /// Sends it a signal.
     ///
     /// # Errors
-    /// It does not run.
+    /// Fails if the process is not running.
     pub fn signal(&self, signal: Signal) -> Result<()> {
         let pid = self.pid();
         let pid = pid.with_context(|| format!("{} is not running", self.name))?;
@@ -142,7 +142,7 @@ impl Process {
             .with_context(|| format!("cannot send a signal to {}", self.name))
     }
 
-    /// SIGKILL, as if the machine had lost power, and waits for its end.
+    /// Kills the process with SIGKILL and waits for it to exit.
     pub fn kill(&mut self) -> Result<()> {
         if let Some(mut child) = self.child.take() {
             child.kill()?;
@@ -154,7 +154,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // One that has ended by itself cannot be killed any more.
+        // Killing fails if the process has already exited.
         drop(self.kill());
     }
 }
@@ -162,7 +162,7 @@ impl Drop for Process {
 /// Sends a signal to a process.
 ///
 /// # Errors
-/// There is none with this id.
+/// Fails if there is no process with this ID.
 pub fn signal_process(pid: u32, signal: Signal) -> Result<()> {
     let pid = i32::try_from(pid).ok().and_then(Pid::from_raw);
     Ok(kill_process(pid.context("no process id")?, signal)?)
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn an_end_of_its_own_is_told_with_the_last_words() {
+    fn unexpected_exit_is_reported_with_the_last_log_line() {
         let dir = tempfile::tempdir().unwrap();
         let mut process = shell(dir.path(), "echo first; echo $WORD; exit 3");
         let deadline = Instant::now() + Duration::from_secs(20);

@@ -1,4 +1,4 @@
-//! A small disk that can be filled. It takes the right to mount: root, or user namespaces.
+//! A small disk that can be filled. Mounting it requires root or user namespaces.
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
@@ -7,8 +7,8 @@ use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context, Result, bail, ensure};
 
-/// A disk in memory. It is mounted for a process of its own and goes with it; others reach it
-/// through that process.
+/// A tmpfs that is mounted in a holder process's namespace and disappears with it. Other processes
+/// access it through the holder.
 #[derive(Debug)]
 pub struct SmallDisk {
     holder: Child,
@@ -19,7 +19,7 @@ impl SmallDisk {
     /// An empty disk.
     ///
     /// # Errors
-    /// This user may not mount anything.
+    /// Fails if this user cannot mount filesystems.
     pub fn new(megabytes: u32) -> Result<Self> {
         let script = format!(
             "mount -t tmpfs -o size={megabytes}m none /tmp && echo mounted && exec sleep 1000000"
@@ -39,7 +39,7 @@ impl SmallDisk {
         Ok(disk)
     }
 
-    /// Where it is.
+    /// Returns the path of the disk.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -47,7 +47,7 @@ impl SmallDisk {
     /// Fills it with a file until not another byte fits.
     ///
     /// # Errors
-    /// It cannot be written to for another reason.
+    /// Fails if writing fails for another reason.
     pub fn fill(&self) -> Result<()> {
         let mut file = File::create(self.filler())?;
         for bytes in [1 << 20, 1 << 12, 1] {
@@ -67,7 +67,7 @@ impl SmallDisk {
     /// Deletes what `fill` has written.
     ///
     /// # Errors
-    /// It was not filled.
+    /// Fails if the disk was not filled.
     pub fn make_room(&self) -> Result<()> {
         Ok(fs::remove_file(self.filler())?)
     }

@@ -1,5 +1,5 @@
-//! CRAM-MD5 (RFC 2195). The challenge and the driver's response together are a proof that the
-//! leader checks, so that gateways need no secrets.
+//! CRAM-MD5 (RFC 2195). The challenge and the driver's response together form a proof that the
+//! leader verifies, so gateways need no secrets.
 
 use caprock_http::credentials::{Credentials, same};
 use caprock_proto::mesos::internal::AuthenticationStepMessage;
@@ -17,7 +17,7 @@ pub fn mechanisms() -> Message {
     )
 }
 
-/// Asks for the response to a challenge, which has no spaces.
+/// Builds the message that sends a challenge, which must not contain spaces.
 pub fn step(challenge: &str) -> Message {
     let data = challenge.to_owned();
     Message::new(
@@ -26,7 +26,7 @@ pub fn step(challenge: &str) -> Message {
     )
 }
 
-/// The last message.
+/// Builds the final message, which reports success or failure.
 pub fn verdict(is_right: bool) -> Message {
     match is_right {
         true => Message::new("AuthenticationCompletedMessage", &()),
@@ -34,12 +34,12 @@ pub fn verdict(is_right: bool) -> Message {
     }
 }
 
-/// The proof that a response is.
+/// Combines a challenge and its response into a proof.
 pub fn proof(challenge: &str, response: &str) -> String {
     format!("{challenge} {response}")
 }
 
-/// Who has given a proof, if it is right.
+/// Verifies a proof and returns its principal.
 pub fn principal<'a>(credentials: &Credentials, proof: &'a str) -> Option<&'a str> {
     let (challenge, response) = proof.split_once(' ')?;
     let (principal, digest) = response.rsplit_once(' ')?;
@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_example_of_the_standard() {
+    fn rfc_example_is_verified() {
         let credentials = Credentials::parse("tim tanstaaftanstaaf").unwrap();
         let response = "tim b913a602c7eda7a495b4e6e7334d3890";
         let right = proof("<1896.697170952@postoffice.reston.mci.net>", response);

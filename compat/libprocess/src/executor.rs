@@ -1,4 +1,4 @@
-//! Between `MesosExecutorDriver` and the executor API.
+//! Translates between `MesosExecutorDriver` messages and the executor API.
 
 use caprock_http::Reply;
 use caprock_http::limits::Limits;
@@ -14,7 +14,7 @@ const REREGISTER: &str = "ReregisterExecutorMessage";
 /// Reads a message.
 ///
 /// # Errors
-/// The answer that says what is wrong with it.
+/// Returns an error response if the message is invalid.
 pub fn read(message: &Message, limits: &Limits) -> Result<Call, Box<Reply>> {
     Ok(match message.name.trim_start_matches("mesos.internal.") {
         "RegisterExecutorMessage" => {
@@ -88,12 +88,12 @@ pub fn reconnect(agent_id: AgentId) -> Message {
     )
 }
 
-/// Asks a driver to end.
+/// Asks a driver to shut down.
 pub fn shutdown() -> Message {
     Message::new("ShutdownExecutorMessage", &())
 }
 
-/// An event of the stream that began with `subscribed`, if drivers know its kind.
+/// Translates an event of the stream that began with `subscribed`, if drivers support its type.
 pub fn write(event: Event, subscribed: &event::Subscribed, returns: bool) -> Option<Message> {
     let framework_id = subscribed.framework_info.id.clone().unwrap_or_default();
     let agent_id = subscribed.agent_info.id.clone().unwrap_or_default();
@@ -162,7 +162,8 @@ pub fn write(event: Event, subscribed: &event::Subscribed, returns: bool) -> Opt
             };
             Message::new("FrameworkToExecutorMessage", &message)
         }
-        // A driver cannot run a group: its tasks end with it, and do not wait for ever.
+        // A driver cannot run a task group. Shutting it down terminates the tasks instead of
+        // leaving them waiting forever.
         event::Type::Shutdown | event::Type::LaunchGroup | event::Type::Error => shutdown(),
         event::Type::Heartbeat | event::Type::Unknown => return None,
     })

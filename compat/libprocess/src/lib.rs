@@ -1,5 +1,5 @@
-//! The protocol of libmesos' drivers, which is older than the v1 API, and its translation into the
-//! calls and events of that API. Sessions are not here: masters, gateways and agents have them.
+//! The libmesos driver protocol, which predates the v1 API, and its translation into v1 calls and
+//! events. Sessions are implemented in the master, gateway and agent.
 //!
 //! ```text
 //!   driver ── POST /master/NAME ──► Letter ──► scheduler::read, executor::read ──► v1 call

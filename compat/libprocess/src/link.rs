@@ -1,5 +1,5 @@
-//! The connection to the port of a driver. It carries all messages to it, in order, and its end is
-//! the only sign that the driver has gone.
+//! The connection to a driver's port. It carries all messages to the driver in order, and its
+//! closing is the only sign that the driver has exited.
 
 use std::io::{self, ErrorKind};
 use std::time::Duration;
@@ -29,7 +29,7 @@ pub struct Link {
     _connection: AbortOnDropHandle<()>,
 }
 
-/// Whether an error of a link proves that the driver is no more.
+/// Returns whether a link error proves that the driver has exited.
 pub fn is_gone(error: &io::Error) -> bool {
     matches!(
         error.kind(),
@@ -38,7 +38,8 @@ pub fn is_gone(error: &io::Error) -> bool {
 }
 
 impl Link {
-    /// Connects to a driver, which heeds only the pid that it has dialled: `from`.
+    /// Connects to a driver. `from` must be the PID that the driver connected to, because it
+    /// ignores all others.
     pub async fn open(from: &str, to: &Pid) -> io::Result<Self> {
         let stream =
             tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(to.address)).await??;
@@ -89,7 +90,7 @@ impl Link {
         }
     }
 
-    /// Returns when the connection has ended.
+    /// Waits until the connection is closed.
     pub async fn closed(&self) -> io::Error {
         self.closed.cancelled().await;
         ErrorKind::ConnectionAborted.into()

@@ -1,4 +1,5 @@
-//! One message, and how it arrives: as a POST that names its sender, and whose answer nobody reads.
+//! libprocess messages. Each arrives as a POST that names its sender, and its response is never
+//! read.
 
 use bytes::Bytes;
 use caprock_http::cors::{ReadOnlyOrigin, foreign_origin};
@@ -23,7 +24,7 @@ pub struct Message {
 }
 
 impl Message {
-    /// One of the package `mesos.internal`.
+    /// Creates a message in the `mesos.internal` package.
     pub fn new(name: &str, body: &impl prost::Message) -> Self {
         Self {
             name: format!("mesos.internal.{name}"),
@@ -92,8 +93,8 @@ pub fn is_message<B>(request: &Request<B>) -> bool {
         && sender(request.headers()).is_some()
 }
 
-/// Reads a message and has it taken. That goes on when the connection ends: a driver sends its last
-/// message and exits.
+/// Reads a message and passes it to `take`. Handling continues if the connection closes, because a
+/// driver exits right after sending its last message.
 pub async fn receive<F>(
     request: Request<Incoming>,
     limits: Limits,

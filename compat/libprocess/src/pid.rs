@@ -8,7 +8,7 @@ use sha2::{Digest, Sha256};
 
 const ID_BYTES_MAX: usize = 256;
 
-/// Where messages to somebody go.
+/// The address of a libprocess actor.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Pid {
     pub(crate) id: String,
@@ -16,7 +16,8 @@ pub struct Pid {
 }
 
 impl Pid {
-    /// Stands for it in names of files and in keys. The pid itself lets others speak for its owner.
+    /// Returns a hash for use in file names and keys. The PID itself would let others impersonate
+    /// its owner.
     pub fn fingerprint(&self) -> String {
         format!("{:.32x}", Sha256::digest(self.to_string()))
     }
@@ -28,7 +29,7 @@ impl FromStr for Pid {
     fn from_str(text: &str) -> Result<Self, String> {
         let bad = || "Invalid PID: expected ID@IP:PORT".to_owned();
         let (id, address) = text.split_once('@').ok_or_else(bad)?;
-        // It becomes a part of the path of requests.
+        // The ID becomes part of request paths.
         let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_()".contains(c);
         if id.is_empty() || id.len() > ID_BYTES_MAX || !id.chars().all(is_plain) {
             return Err(bad());
@@ -51,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_id_is_one_part_of_a_path() {
+    fn id_must_be_a_single_path_segment() {
         let text = "executor(1)@127.0.0.1:34907";
         assert_eq!(text.parse::<Pid>().unwrap().to_string(), text);
         for id in ["", "a/b", "..", "a?b", "a b"] {

@@ -1,5 +1,5 @@
-//! A folder with one file for each driver. A driver does not notice that its master or agent was
-//! started again, so these have to remember it.
+//! A directory with one file per driver. A driver does not notice when its master or agent
+//! restarts, so they have to remember it.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
@@ -12,7 +12,7 @@ use crate::Pid;
 
 const RECORD: &str = "driver";
 
-/// The folder; it is made for the first record.
+/// The directory, which is created with the first record.
 #[derive(Debug, Clone)]
 pub struct Records(pub PathBuf);
 
@@ -22,10 +22,10 @@ impl Records {
         self.0.join(pid.fingerprint()).with_extension(extension)
     }
 
-    /// All records; the log names those that cannot be read.
+    /// Loads all records, logging and skipping those that cannot be decoded.
     pub fn load<M: Message + Default>(&self) -> io::Result<Vec<M>> {
         let entries = match fs::read_dir(&self.0) {
-            // Also below a working directory that this user cannot enter.
+            // This also covers a working directory that this user cannot enter.
             Err(_) if !self.0.exists() => return Ok(Vec::new()),
             entries => entries?,
         };
@@ -45,8 +45,8 @@ impl Records {
         Ok(records)
     }
 
-    /// Replaces a record durably; only this user can read it. Without it the driver is served all
-    /// the same, until this process ends.
+    /// Durably replaces a record, readable only by this user. If this fails, the driver is still
+    /// served until this process exits.
     pub async fn store(&self, pid: &Pid, record: &impl Message) {
         let (folder, path, bytes) = (
             self.0.clone(),
@@ -66,7 +66,7 @@ impl Records {
         }
     }
 
-    /// Forgets a driver, with its files of these other extensions.
+    /// Removes a driver's record and its files with these other extensions.
     pub fn remove(&self, pid: &Pid, extensions: &[&str]) {
         for extension in extensions.iter().chain(&[RECORD]) {
             let path = self.path(pid, extension);

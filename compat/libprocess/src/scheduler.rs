@@ -1,4 +1,4 @@
-//! Between `MesosSchedulerDriver` and the scheduler API.
+//! Translates between `MesosSchedulerDriver` messages and the scheduler API.
 
 use caprock_http::limits::Limits;
 use caprock_http::{Reply, reply};
@@ -8,18 +8,19 @@ use caprock_proto::mesos::v1::{FrameworkId, TaskStatus};
 
 use crate::{Message, Pid};
 
-/// What a driver says to its master.
+/// A message from a driver to its master.
 #[derive(Debug, Clone, PartialEq)]
 pub enum FromScheduler {
     Subscribe {
         call: Box<Call>,
-        /// It was registered before, and has found a new master: it takes over from nobody else.
+        /// Whether the driver was already registered and has found a new master, as opposed to
+        /// replacing another scheduler.
         returns: bool,
     },
     Call(Box<Call>),
-    /// `abort()`
+    /// The scheduler called `abort()`.
     Deactivate,
-    /// A helper of this scheduler begins to authenticate it.
+    /// The scheduler's authenticatee starts authentication.
     Authenticate(Pid),
     AuthenticationStart,
     /// The response to the challenge.
@@ -29,7 +30,7 @@ pub enum FromScheduler {
 /// Reads a message.
 ///
 /// # Errors
-/// The answer that says what is wrong with it.
+/// Returns an error response if the message is invalid.
 pub fn read(message: &Message, limits: &Limits) -> Result<FromScheduler, Box<Reply>> {
     let text = || {
         message
@@ -93,18 +94,19 @@ pub fn error(message: String) -> Message {
     )
 }
 
-/// Takes an offer back.
+/// Builds the message that rescinds an offer.
 pub fn rescind(rescind: &event::Rescind) -> Message {
     Message::new("RescindResourceOfferMessage", rescind)
 }
 
-/// An event between SUBSCRIBED and ERROR, if drivers know its kind. `master` is the sender's pid.
+/// Translates an event other than SUBSCRIBED or ERROR, if drivers support its type. `master` is the
+/// sender's PID.
 pub fn write(event: Event, framework_id: FrameworkId, master: &str) -> Option<Message> {
     Some(match event.r#type() {
         event::Type::Offers => {
             let offers = event.offers?.offers;
-            // Without one pid for each offer the process aborts. With empty ones the driver sends
-            // messages for executors to the master.
+            // The driver aborts unless there is one PID per offer. Empty PIDs make it send executor
+            // messages through the master.
             let pids = vec![String::new(); offers.len()];
             Message::new(
                 "ResourceOffersMessage",
@@ -134,8 +136,8 @@ pub fn write(event: Event, framework_id: FrameworkId, master: &str) -> Option<Me
 
 fn update(status: TaskStatus, framework_id: FrameworkId, master: &str) -> Message {
     let uuid = status.uuid.clone().filter(|uuid| !uuid.is_empty());
-    // With a uuid alone it could not be acknowledged explicitly; with a pid alone it would be
-    // acknowledged for nothing.
+    // Set both or neither. With only a UUID the update cannot be acknowledged explicitly, and with
+    // only a PID it would be acknowledged needlessly.
     let pid = uuid.is_some().then(|| master.to_owned());
     let update = v0::StatusUpdate {
         framework_id,

@@ -1,5 +1,5 @@
-//! Announces a master in a ZooKeeper that is there for other reasons, as Mesos' masters do: each
-//! has an entry that ends with its session, and frameworks go to the oldest one.
+//! Registers a master in an external ZooKeeper, as Mesos masters do. Each master has an ephemeral
+//! znode, and frameworks use the oldest one.
 
 use std::time::Duration;
 
@@ -13,18 +13,18 @@ use crate::entry::LABEL;
 use crate::wire::Writer;
 use crate::{Entry, ZkUrl};
 
-/// Between two signs of life: a third of the session's time, as clients of ZooKeeper do.
+/// The ping interval, which is a third of the session timeout as in ZooKeeper's own clients.
 const PACE: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Flags of what ends with its session, and gets a number.
+/// The flags for an ephemeral, sequential znode.
 const EPHEMERAL_SEQUENTIAL: i32 = 3;
 
-/// Keeps the entry in ZooKeeper while `usable` is true; ends when nobody can say so any more. What
-/// goes wrong is tried again, and told once for each kind of error.
+/// Keeps the entry in ZooKeeper while `usable` is true, and returns when its sender is dropped.
+/// Failures are retried, and repeats of the same error are logged once.
 pub async fn announce(url: ZkUrl, entry: Entry, mut usable: watch::Receiver<bool>) {
     let mut told = String::new();
-    // The last value stays when nobody can change it any more.
+    // The last value remains readable after the sender is dropped.
     while usable.has_changed().is_ok() && usable.wait_for(|usable| *usable).await.is_ok() {
         if let Err(error) = keep(&url, &entry, &mut usable).await {
             let error = error.to_string();
@@ -39,7 +39,7 @@ pub async fn announce(url: ZkUrl, entry: Entry, mut usable: watch::Receiver<bool
     }
 }
 
-/// One session, until it is lost or this master cannot be used.
+/// Runs one session until it is lost or this master becomes unusable.
 async fn keep(
     url: &ZkUrl,
     entry: &Entry,
@@ -62,13 +62,13 @@ async fn keep(
     }
 }
 
-/// Makes the entry, and the folders above it that are missing.
+/// Creates the entry and any missing parent znodes.
 async fn create(connection: &mut Connection, url: &ZkUrl, entry: &Entry) -> Result<(), Failure> {
     let ends = url.path.match_indices('/').skip(1).map(|(at, _)| at);
     for end in ends.chain([url.path.len()]) {
         let folder = &url.path[..end];
         let asked = Writer::default().buffer(folder.as_bytes()).bool(false);
-        // Who may not create anything in it may still see that it is there.
+        // Check for existence first, which is allowed even without permission to create.
         if connection.ask(EXISTS, asked).await? == NO_NODE {
             let code = connection
                 .ask(CREATE, new_node(url, folder, b"", 0))
@@ -86,7 +86,7 @@ fn new_node(url: &ZkUrl, path: &str, data: &[u8], flags: i32) -> Writer {
     const READ: i32 = 1;
     const ALL: i32 = 31;
     let node = Writer::default().buffer(path.as_bytes()).buffer(data);
-    // Everybody sees who leads; with a password only its owner can change it.
+    // Anyone can read the entry. With a password, only its owner can change it.
     let node = match url.credential {
         Some(_) => {
             let anyone = node.int(2).int(READ).buffer(b"world").buffer(b"anyone");

@@ -1,27 +1,27 @@
-//! What each request gets. Every path is a folder with the one entry in it, so that frameworks may
-//! keep theirs; nothing can be written.
+//! Builds the response to each request. Every path is a directory with the single entry, so
+//! frameworks can keep their configured path. Nothing can be written.
 
 use crate::entry;
 use crate::request::{Connect, Operation, Request};
 use crate::wire::Writer;
 
-/// ZooKeeper's numbers of errors.
+/// ZooKeeper's error codes.
 const NO_NODE: i32 = -101;
 const NOT_PERMITTED: i32 = -102;
 const EXISTS: i32 = -110;
 const UNIMPLEMENTED: i32 = -6;
 
-/// Sessions last for as long as clients wish, within the bounds of a usual server.
+/// The range of session timeouts that a typical server allows.
 const TIMEOUT_MS: std::ops::RangeInclusive<i32> = 4_000..=40_000;
 
-/// Everybody may read.
+/// The ACL permission for reading.
 const READ: i32 = 1;
 
-/// The folder as a client sees it through one connection.
+/// The directory as a client sees it on one connection.
 #[derive(Debug, Clone)]
 pub struct Folder {
-    /// Of the entry, and also the number of the last change: who comes from another server
-    /// sees that something has changed.
+    /// The entry's sequence number. It doubles as the last transaction ID, so a client coming from
+    /// another server sees a change.
     pub number: u32,
     pub data: String,
 }
@@ -29,7 +29,7 @@ pub struct Folder {
 impl Folder {
     /// The answer to the first message.
     pub fn connected(&self, connect: &Connect, new_session: i64) -> Vec<u8> {
-        // Sessions hold nothing here: any that a client had elsewhere goes on.
+        // Sessions hold no state here, so any session from another server can be resumed.
         let session = match connect.session {
             0 => new_session,
             known => known,
@@ -114,7 +114,7 @@ impl Folder {
         entry::name(self.number)
     }
 
-    /// What a path names. An entry of another server is gone.
+    /// Resolves a path. Another server's entry does not exist here.
     fn find(&self, path: &str) -> Option<Node> {
         let last = path.rsplit('/').next().unwrap_or_default();
         if last == self.name() {
@@ -137,16 +137,16 @@ impl Folder {
         let change = i64::from(self.number);
         let length = self.data_of(node).len();
         answer
-            // Created and changed: by which change, and when.
+            // The transaction IDs and times of creation and modification.
             .long(change)
             .long(change)
             .long(0)
             .long(0)
-            // Versions of data, children and rights.
+            // The versions of the data, the children and the ACL.
             .int(0)
             .int(0)
             .int(0)
-            // The session that it ends with.
+            // The ephemeral owner's session ID.
             .long(0)
             .int(i32::try_from(length).expect("an entry is short"))
             .int((node == Node::Folder).into())
@@ -160,7 +160,7 @@ enum Node {
     Entry,
 }
 
-/// The event of a watch: the children of this folder are others.
+/// Builds the watch event saying that this directory's children changed.
 fn children_changed(path: &str) -> Vec<u8> {
     const OF_A_WATCH: i32 = -1;
     const CHILDREN_CHANGED: i32 = 4;

@@ -1,4 +1,4 @@
-//! Requests to a real ZooKeeper, or to what answers in its place: one after the other, over one
+//! A minimal client for ZooKeeper or its emulation. It sends requests sequentially over one
 //! connection at a time.
 
 use std::io;
@@ -11,13 +11,14 @@ use tokio::time::timeout;
 use crate::wire::{Malformed, Reader, Writer};
 use crate::{ZkUrl, frame};
 
-/// As Mesos' masters have it: so long frameworks may be sent to one that is dead.
+/// The session timeout that Mesos masters use. Frameworks may be directed to a dead master for this
+/// long.
 const SESSION_MS: i32 = 10_000;
-/// Longest time that a server may take to answer.
+/// The timeout for a server's response.
 const ANSWER_MAX: Duration = Duration::from_secs(3);
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Operations by their numbers.
+/// ZooKeeper's operation codes.
 pub const CREATE: i32 = 1;
 pub const EXISTS: i32 = 3;
 pub const GET_DATA: i32 = 4;
@@ -29,14 +30,14 @@ const AUTHENTICATE: i32 = 100;
 pub const NO_NODE: i32 = -101;
 pub const NODE_EXISTS: i32 = -110;
 
-/// Why something is not done.
+/// The reason why a request failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
     #[error("{0}")]
     Connection(#[from] io::Error),
     #[error("malformed response: {0}")]
     Answer(#[from] Malformed),
-    /// What ends with it is gone.
+    /// The session has expired, and its ephemeral znodes were deleted.
     #[error("the session has expired")]
     Expired,
     #[error("{what} was refused: {}", reason(*.code))]
@@ -53,7 +54,7 @@ fn reason(code: i32) -> String {
     }
 }
 
-/// It outlives connections, for a while.
+/// A session, which survives lost connections until it times out.
 #[derive(Debug, Default)]
 pub struct Session {
     id: i64,
@@ -61,7 +62,7 @@ pub struct Session {
 }
 
 impl Session {
-    /// Asks the servers one after the other.
+    /// Connects to the first server that responds.
     pub async fn connect(&mut self, url: &ZkUrl) -> Result<Connection, Failure> {
         let mut last = Failure::Expired;
         for server in &url.servers {
@@ -75,7 +76,7 @@ impl Session {
         Err(last)
     }
 
-    /// Goes on with the session, unless it has expired by the time a server answers.
+    /// Resumes the session, unless it has expired by the time a server responds.
     pub async fn connect_again(&mut self, url: &ZkUrl) -> Result<Connection, Failure> {
         loop {
             match self.connect(url).await {
@@ -113,7 +114,7 @@ impl Session {
     }
 }
 
-/// One that is logged in.
+/// An authenticated connection.
 #[derive(Debug)]
 pub struct Connection {
     stream: TcpStream,
@@ -122,15 +123,15 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// The error of the answer, or 0.
+    /// Sends a request and returns the response's error code, or 0 for success.
     pub async fn ask(&mut self, operation: i32, fields: Writer) -> Result<i32, Failure> {
         self.get(operation, fields).await.map(|(error, _)| error)
     }
 
-    /// The same with what follows in the answer.
+    /// Sends a request and returns the response's error code and body.
     pub async fn get(&mut self, operation: i32, fields: Writer) -> Result<(i32, Vec<u8>), Failure> {
         self.last += 1;
-        // These have numbers of their own.
+        // These operations use fixed request numbers.
         let number = match operation {
             PING => -2,
             AUTHENTICATE => -4,
@@ -146,7 +147,8 @@ impl Connection {
         Ok((reader.int()?, reader.0.to_vec()))
     }
 
-    /// Servers send nothing but answers to those who watch nothing.
+    /// Sends a message and reads the response. Servers send nothing else to a client without
+    /// watches.
     async fn exchange(&mut self, message: Writer) -> Result<Vec<u8>, Failure> {
         let exchange = async {
             self.stream.write_all(&message.framed()).await?;
@@ -156,7 +158,7 @@ impl Connection {
     }
 }
 
-/// Success, or one of these errors.
+/// Checks that the code is success or one of the errors in `also`.
 pub fn accepted(what: &'static str, code: i32, also: &[i32]) -> Result<(), Failure> {
     if code == 0 || also.contains(&code) {
         return Ok(());

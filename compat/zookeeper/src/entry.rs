@@ -4,28 +4,29 @@ use std::net::Ipv4Addr;
 
 use serde_json::json;
 
-/// What stands before the number. Detectors skip other names.
+/// The prefix before the sequence number. Detectors skip other names.
 pub const LABEL: &str = "json.info_";
 
-/// Who a framework is sent to. Any member and any gateway takes all calls, so that each of them may
-/// name itself.
+/// The master to which frameworks are directed. Every member and gateway accepts all calls, so each
+/// may name itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Entry {
     pub id: String,
     pub ip: Ipv4Addr,
     pub port: u16,
     pub hostname: String,
-    /// The level of Mesos' API.
+    /// The Mesos API version.
     pub version: String,
 }
 
 impl Entry {
-    /// As Mesos' masters write it. Drivers connect to `pid`; other tools read the rest.
+    /// Formats the entry as Mesos masters do. Drivers connect to `pid`, and other tools read the
+    /// rest.
     pub fn json(&self) -> String {
         let Entry { ip, port, .. } = self;
         json!({
             "id": self.id,
-            // Its bytes in the order of the network, read as a number of a little-endian machine.
+            // The address is in network byte order, read as a little-endian integer.
             "ip": u32::from_le_bytes(ip.octets()),
             "port": port,
             "pid": format!("master@{ip}:{port}"),
@@ -47,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn is_written_as_mesos_does() {
+    fn entry_is_formatted_as_in_mesos() {
         let entry = Entry {
             id: "x".to_owned(),
             ip: Ipv4Addr::LOCALHOST,

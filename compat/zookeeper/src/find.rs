@@ -1,4 +1,4 @@
-//! Finds the masters that are announced under an address.
+//! Finds the masters that are registered under a ZooKeeper URL.
 
 use std::collections::BTreeMap;
 
@@ -9,11 +9,11 @@ use crate::client::{CLOSE, Failure, GET_CHILDREN, GET_DATA, NO_NODE, Session, ac
 use crate::entry::LABEL;
 use crate::wire::{Reader, Writer};
 
-/// `host:port` of each, the oldest first. Every server is asked: masters that answer in place of
-/// ZooKeeper know only themselves.
+/// Returns the `host:port` of each master, oldest first. Every server is queried, because a master
+/// that emulates ZooKeeper knows only itself.
 ///
 /// # Errors
-/// No server has told of any: what the last one said.
+/// Returns the last error if no server reported a master.
 pub async fn masters(url: &ZkUrl) -> Result<Vec<String>, String> {
     let mut found = BTreeMap::new();
     let mut last = format!("no master is registered in {url}");
@@ -54,7 +54,7 @@ async fn ask(
         let path = format!("{}/{name}", url.path);
         let entry = Writer::default().buffer(path.as_bytes()).bool(false);
         let (code, data) = connection.get(GET_DATA, entry).await?;
-        // It may have ended meanwhile.
+        // The entry may have been deleted in the meantime.
         accepted("reading a master's znode", code, &[NO_NODE])?;
         if code == 0
             && let Some(address) = address(Reader(&data).buffer()?)
@@ -65,7 +65,7 @@ async fn ask(
     connection.ask(CLOSE, Writer::default()).await.map(|_| ())
 }
 
-/// Where a `MasterInfo` says that its master is.
+/// Extracts the address from a `MasterInfo`.
 fn address(entry: &[u8]) -> Option<String> {
     let entry: Value = serde_json::from_slice(entry).ok()?;
     let (_, address) = entry["pid"].as_str()?.split_once('@')?;

@@ -1,10 +1,10 @@
-//! Messages as they come over a connection, each with its length before it.
+//! Reads length-prefixed messages from a connection.
 
 use std::io;
 
 use tokio::io::{AsyncRead, AsyncReadExt};
 
-/// What is asked for or answered here has some hundred bytes.
+/// The maximum message size. The messages used here are a few hundred bytes.
 const BYTES_MAX: usize = 64 * 1024;
 
 /// The next message.

@@ -1,9 +1,9 @@
-//! What Mesos frameworks look for in ZooKeeper: who leads.
+//! Leader discovery for Mesos frameworks that use ZooKeeper.
 //!
-//! Frameworks are configured with `zk://a:2181,b:2181,c:2181/mesos`. A master or a gateway answers
-//! them itself ([`server`]), or is announced in a ZooKeeper that is there for other reasons
-//! ([`announce`]). Either way they find one folder with one entry, whose name and content
-//! [`entry`] knows. This is no ZooKeeper: nothing can be stored in it.
+//! Frameworks are configured with `zk://a:2181,b:2181,c:2181/mesos`. A master or gateway either
+//! answers them itself ([`server`]) or registers in an external ZooKeeper ([`announce`]). In both
+//! cases they find one directory with one entry, whose name and content are defined in [`entry`].
+//! This is not a general ZooKeeper server, and nothing can be stored in it.
 //!
 //! Reading order: [`entry`], [`wire`] (bytes), `frame`, [`request`], [`answer`] (what each
 //! request gets), [`server`]; [`url`], `client`, [`announce`], [`find`].

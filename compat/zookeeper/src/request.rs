@@ -1,4 +1,4 @@
-//! What clients send: first who they are, then requests, each with a number of its own.
+//! Client messages: a connect message, followed by numbered requests.
 
 use crate::wire::{Malformed, Reader};
 
@@ -9,13 +9,14 @@ pub struct Connect {
     /// 0 for a new session.
     pub session: i64,
     pub password: Vec<u8>,
-    /// Clients since 3.4 say whether a server that only reads will do, and expect it back.
+    /// Whether the message has the read-only flag, which clients since 3.4 send and expect in the
+    /// response.
     pub says_read_only: bool,
 }
 
 impl Connect {
     /// # Errors
-    /// The bytes are something else.
+    /// Fails if the bytes are not a connect message.
     pub fn read(message: &[u8]) -> Result<Self, Malformed> {
         let mut reader = Reader(message);
         let _version = reader.int()?;
@@ -39,12 +40,12 @@ pub struct Request {
     pub operation: Operation,
 }
 
-/// What detectors of leaders use, and the names of what they do not.
+/// The operations that leader detectors use. All others are identified only by their code.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Operation {
     Ping,
     Close,
-    /// A user with a password: everybody may read.
+    /// A login with user and password. It is accepted, because anyone may read.
     Authenticate,
     Exists {
         path: String,
@@ -65,18 +66,18 @@ pub enum Operation {
     Create {
         path: String,
     },
-    /// After a lost connection: the paths that are watched, and the last change that was seen.
+    /// Restores watches after a reconnection, with the last transaction ID that the client saw.
     SetWatches {
         seen: i64,
         folders: Vec<String>,
     },
-    /// By its number.
+    /// Any other operation, by its code.
     Other(i32),
 }
 
 impl Request {
     /// # Errors
-    /// The bytes are something else.
+    /// Fails if the bytes are not a request.
     pub fn read(message: &[u8]) -> Result<Self, Malformed> {
         let mut reader = Reader(message);
         let number = reader.int()?;
@@ -116,7 +117,7 @@ fn path(reader: &mut Reader<'_>) -> Result<String, Malformed> {
 
 fn set_watches(reader: &mut Reader<'_>) -> Result<Operation, Malformed> {
     let seen = reader.long()?;
-    // Of data and of what did not exist: neither changes here.
+    // Skip the data and existence watches, because neither can fire here.
     reader.texts()?;
     reader.texts()?;
     let folders = reader.texts()?;

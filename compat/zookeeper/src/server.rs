@@ -1,4 +1,4 @@
-//! Answers clients of ZooKeeper, each over its own connection. Nothing is kept between connections.
+//! Serves ZooKeeper clients, one per connection. No state is kept between connections.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -15,22 +15,22 @@ use crate::request::{Connect, Operation, Request};
 use crate::{Entry, frame};
 
 const CONNECTIONS_MAX: usize = 10_000;
-/// Clients ping in a third of their session's time, which is 40 s at most.
+/// The idle timeout. Clients ping every third of their session timeout, which is at most 40 s.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
-/// Sent in the place of a length by monitors that ask "are you ok?".
+/// The health check command, which monitors send in place of a length.
 const RUOK: [u8; 4] = *b"ruok";
 
-/// Answers on `listener` while `usable` is true. While it is false clients are sent away, so that
-/// they ask another server of their list. Ends when nobody can say so any more.
+/// Serves `listener` while `usable` is true. While it is false, clients are disconnected so that
+/// they try another server. Returns when the sender of `usable` is dropped.
 ///
-/// `entry` names the leader for clients that have dialled this address of ours.
+/// `entry` returns the leader entry for clients that connected to the given local address.
 pub async fn serve(
     listener: TcpListener,
     usable: watch::Receiver<bool>,
     entry: impl Fn(IpAddr) -> Entry + Send + Sync + 'static,
 ) {
-    // Another one at each start: a client that comes back looks anew. Mesos reads it as a positive
-    // 32-bit number.
+    // A new number at each start makes a returning client reread the entry. Mesos parses it as a
+    // positive 32-bit integer.
     let number = rand::random_range(1..=i32::MAX.cast_unsigned());
     let entry = Arc::new(entry);
     let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
@@ -104,7 +104,7 @@ async fn converse(
     Ok(())
 }
 
-/// The next message; none if it is a monitor's question.
+/// Reads the next message, or returns `None` for a health check.
 async fn message(stream: &mut TcpStream) -> io::Result<Option<Vec<u8>>> {
     let reading = async {
         let mut length = [0; 4];

@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 const PORT: u16 = 2181;
 
-/// A folder in a ZooKeeper.
+/// The location of a directory in ZooKeeper.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ZkUrl {
     /// `user:password`.
@@ -19,7 +19,7 @@ impl FromStr for ZkUrl {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        // A wrong text may have a password in it, so that no message repeats it.
+        // Invalid text may contain a password, so errors never quote it.
         let wrong =
             |what: &str| format!("{what}; expected zk://[USER:PASSWORD@]HOST:PORT,HOST:PORT/PATH");
         let rest = text.trim().strip_prefix("zk://");
@@ -59,7 +59,7 @@ fn with_port(server: &str) -> Option<String> {
     }
 }
 
-/// Without the password.
+/// Formats the URL without the password.
 impl fmt::Display for ZkUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "zk://{}{}", self.servers.join(","), self.path)
@@ -77,7 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reads_what_frameworks_are_configured_with() {
+    fn framework_style_urls_are_parsed() {
         let url: ZkUrl = "zk://me:p@ss@a:2181, b/mesos/eu/".parse().unwrap();
         assert_eq!(url.credential.as_deref(), Some("me:p@ss"));
         assert_eq!(url.servers, ["a:2181", "b:2181"]);
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_one_is_explained_without_its_password() {
+    fn invalid_url_is_explained_without_its_password() {
         for bad in [
             "a:2181/mesos",
             "zk://a:2181",

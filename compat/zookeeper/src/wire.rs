@@ -1,15 +1,15 @@
-//! Jute, ZooKeeper's encoding: big-endian numbers, and texts with their length before them.
+//! Jute, ZooKeeper's encoding: big-endian numbers and length-prefixed strings.
 
-/// Bytes that are no message of a ZooKeeper client.
+/// The error for bytes that are not a ZooKeeper client message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
-    /// It ends before all of its fields.
+    /// The message ends before its last field.
     #[error("the message is truncated")]
     Short,
-    /// A length below zero, but for -1, which stands for nothing.
+    /// A length is negative and not -1, which means null.
     #[error("a length is negative")]
     Length,
-    /// A path or a name that is no UTF-8.
+    /// A path or name is not valid UTF-8.
     #[error("a string is not valid UTF-8")]
     Text,
 }
@@ -44,7 +44,7 @@ impl<'a> Reader<'a> {
         self.array::<1>().map(|[byte]| byte != 0)
     }
 
-    /// Bytes with their length; nothing is empty.
+    /// Reads length-prefixed bytes, treating null as empty.
     pub fn buffer(&mut self) -> Result<&'a [u8], Malformed> {
         match self.int()? {
             -1 => Ok(&[]),
@@ -56,7 +56,7 @@ impl<'a> Reader<'a> {
         std::str::from_utf8(self.buffer()?).map_err(|_| Malformed::Text)
     }
 
-    /// A list of texts. Its length may be a lie: nothing is reserved for it.
+    /// Reads a list of strings. The declared length is untrusted, so no memory is reserved for it.
     pub fn texts(&mut self) -> Result<Vec<&'a str>, Malformed> {
         let count = self.int()?;
         (0..count).map(|_| self.text()).collect()
@@ -94,7 +94,7 @@ impl Writer {
         this
     }
 
-    /// These fields after those so far.
+    /// Appends these fields.
     #[must_use]
     pub fn then(mut self, fields: &Writer) -> Self {
         self.0.extend(&fields.0);

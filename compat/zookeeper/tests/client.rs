@@ -1,4 +1,5 @@
-//! Clients of ZooKeeper find the leader here, and the next one when their server sends them away.
+//! Tests that ZooKeeper clients find the leader, and find the next one when their server
+//! disconnects them.
 
 #![allow(clippy::unwrap_used, reason = "a failure is a failed test")]
 
@@ -60,7 +61,7 @@ impl Client {
         self.next().await
     }
 
-    /// The last change, the error and the rest of an answer.
+    /// Returns a response's transaction ID, error code and body.
     async fn ask(&mut self, operation: i32, path: &str) -> (i64, i32, Vec<u8>) {
         let request = Writer::default()
             .int(9)
@@ -87,7 +88,7 @@ impl Client {
 }
 
 #[tokio::test]
-async fn a_session_goes_on_at_the_next_server() {
+async fn session_resumes_on_the_next_server() {
     let (first, usable) = server(1).await;
     let (second, _usable) = server(2).await;
     let mut client = Client::connect(&first).await;
@@ -99,7 +100,7 @@ async fn a_session_goes_on_at_the_next_server() {
     let ended = tokio::time::timeout(PATIENCE, client.0.read(&mut [0; 1])).await;
     assert_eq!(ended.unwrap().unwrap(), 0, "it is sent away");
 
-    // What the client watches has changed, since the leader has.
+    // The leader has changed, so the client's watch fires.
     let mut client = Client::connect(&second).await;
     let watches = Writer::default().int(-8).int(101).long(seen).int(0).int(0);
     let answer = client.exchange(watches.int(1).buffer(b"/mesos")).await;
@@ -115,7 +116,7 @@ async fn a_session_goes_on_at_the_next_server() {
         "it is gone"
     );
 
-    // After another connection to the same server nothing has.
+    // After reconnecting to the same server, nothing has changed.
     let mut client = Client::connect(&second).await;
     let watches = Writer::default().int(-8).int(101).long(seen).int(0).int(0);
     client.exchange(watches.int(1).buffer(b"/mesos")).await;
@@ -126,7 +127,7 @@ async fn a_session_goes_on_at_the_next_server() {
 async fn nothing_can_be_stored() {
     let (address, _usable) = server(1).await;
     let mut client = Client::connect(&address).await;
-    // Detectors make their folder if it is missing.
+    // Detectors create their directory if it is missing.
     assert_eq!(client.ask(1, "/mesos").await.1, -110, "it is there");
     assert_eq!(client.ask(1, "/mesos/json.info_").await.1, -102);
     for write in [2, 5, 7, 14] {
@@ -136,7 +137,7 @@ async fn nothing_can_be_stored() {
 }
 
 #[tokio::test]
-async fn others_are_sent_away_and_monitors_are_answered() {
+async fn other_protocols_are_disconnected_and_health_checks_are_answered() {
     let (address, _usable) = server(1).await;
     for (sent, wanted) in [
         (&b"ruok"[..], &b"imok"[..]),
@@ -148,7 +149,7 @@ async fn others_are_sent_away_and_monitors_are_answered() {
         let mut stream = TcpStream::connect(&address).await.unwrap();
         stream.write_all(sent).await.unwrap();
         let mut answer = Vec::new();
-        // What was not read when the server closed may end the connection with an error.
+        // Unread data can turn the server's close into a connection error.
         let read = tokio::time::timeout(PATIENCE, stream.read_to_end(&mut answer));
         drop(read.await.unwrap());
         assert_eq!(answer, wanted);

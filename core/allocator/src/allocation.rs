@@ -108,23 +108,31 @@ impl Reason {
 impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Reason::NothingLeft => "nothing was left by those with smaller shares",
-            Reason::ReservedToOthers => "everything free is reserved to other roles",
-            Reason::GpuAgent => "the agent has GPUs, which the framework does not ask for",
-            Reason::RemoteAgent => "the agent is in another region",
-            Reason::AgentLacksMultiRole => "the agent lacks the capability MULTI_ROLE",
-            Reason::AgentLacksHierarchicalRole => {
-                "the agent lacks the capability HIERARCHICAL_ROLE"
+            Reason::NothingLeft => "frameworks with smaller shares took everything",
+            Reason::ReservedToOthers => "all free resources are reserved for other roles",
+            Reason::GpuAgent => {
+                "the agent has GPUs and the framework lacks the GPU_RESOURCES capability"
             }
-            Reason::NotUnderstood => "the framework lacks a capability for what is free",
-            Reason::BelowMinimum => "less is free than the minimum of an offer",
+            Reason::RemoteAgent => "the agent is in another region",
+            Reason::AgentLacksMultiRole => "the agent lacks the MULTI_ROLE capability",
+            Reason::AgentLacksHierarchicalRole => {
+                "the agent lacks the HIERARCHICAL_ROLE capability"
+            }
+            Reason::NotUnderstood => {
+                "the framework lacks a capability that the free resources require"
+            }
+            Reason::BelowMinimum => "the free resources are below the minimum offer size",
             Reason::QuotaLimit => "the role has reached the limits of its quota",
-            Reason::QuotaHeadroom => "what is free is kept for the guarantees of other roles",
-            Reason::Filtered => "the framework has refused it for a while",
+            Reason::QuotaHeadroom => {
+                "the free resources are held for the guarantees of other roles"
+            }
+            Reason::Filtered => {
+                "the framework declined these resources and its filter is still active"
+            }
             Reason::Constraints => "the framework's offer constraints exclude the agent",
             Reason::TaskFailed => "a task of the framework has just failed on the agent",
             Reason::AlreadyOffered => {
-                "only shared volumes are free, which the framework is offered already"
+                "only shared volumes are free, and the framework already has an offer for them"
             }
         })
     }

@@ -43,7 +43,9 @@ impl FromStr for Sorter {
         match text {
             "drf" => Ok(Self::Drf),
             "random" => Ok(Self::Random),
-            _ => Err(format!("Unknown sorter '{text}': it is 'drf' or 'random'")),
+            _ => Err(format!(
+                "Unknown sorter '{text}': expected 'drf' or 'random'"
+            )),
         }
     }
 }
@@ -56,7 +58,7 @@ impl FromStr for Placement {
     fn from_str(text: &str) -> Result<Self, String> {
         let unknown = || {
             format!(
-                "Unknown placement '{text}': it is 'random', 'spread', 'bin-pack' or \
+                "Unknown placement '{text}': expected 'random', 'spread', 'bin-pack' or \
                  'weighted(ALPHA,RESOURCES)'"
             )
         };
@@ -73,11 +75,13 @@ impl FromStr for Placement {
             .ok_or_else(unknown)?;
         let alpha: f64 = alpha.trim().parse().map_err(|_| unknown())?;
         if !(0.0..=1.0).contains(&alpha) {
-            return Err(format!("The factor {alpha} of '{text}' is not from 0 to 1"));
+            return Err(format!(
+                "Invalid weight {alpha} in '{text}': expected a number from 0 to 1"
+            ));
         }
         let task = Quantities::parse(task).map_err(|error| error.to_string())?;
         if task.is_empty() {
-            return Err(format!("The task of '{text}' needs nothing"));
+            return Err(format!("The task in '{text}' has no resources"));
         }
         Ok(Self::Weighted { alpha, task })
     }

@@ -13,16 +13,15 @@ const EXAMPLES: usize = 3;
 fn advice(reason: Reason) -> &'static str {
     match reason {
         Reason::NothingLeft => {
-            "it takes its turn by share: a larger weight of its role, a quota guarantee, or more \
-             agents help"
+            "increase the role's weight, give it a quota guarantee, or add agents"
         }
-        Reason::ReservedToOthers => "unreserve it, or reserve something for this role",
-        Reason::GpuAgent => "subscribe with the capability GPU_RESOURCES",
-        Reason::RemoteAgent => "subscribe with the capability REGION_AWARE",
+        Reason::ReservedToOthers => "unreserve the resources, or reserve some for this role",
+        Reason::GpuAgent => "subscribe with the GPU_RESOURCES capability",
+        Reason::RemoteAgent => "subscribe with the REGION_AWARE capability",
         Reason::AgentLacksMultiRole | Reason::AgentLacksHierarchicalRole => "upgrade the agent",
         Reason::NotUnderstood => {
-            "subscribe with SHARED_RESOURCES, REVOCABLE_RESOURCES or RESERVATION_REFINEMENT, as \
-             what is free needs"
+            "subscribe with SHARED_RESOURCES, REVOCABLE_RESOURCES or RESERVATION_REFINEMENT, \
+             depending on the free resources"
         }
         Reason::BelowMinimum => {
             "lower --min-allocatable-resources, or the framework's own minimum in its offer filters"
@@ -30,15 +29,15 @@ fn advice(reason: Reason) -> &'static str {
         Reason::QuotaLimit => "raise the limits of the role's quota",
         Reason::QuotaHeadroom => "add agents, or lower the guarantees of the other roles",
         Reason::Filtered => {
-            "wait for the refusals to end, or let the framework REVIVE or decline for a shorter \
-             time"
+            "wait for the filters to expire, or have the framework send REVIVE or use a shorter \
+             refuse_seconds"
         }
-        Reason::Constraints => "change the framework's offer constraints, or the attributes",
+        Reason::Constraints => "change the framework's offer constraints or the agent's attributes",
         Reason::TaskFailed => {
-            "look why its tasks fail there; it gets offers of the agent again within \
+            "find out why its tasks fail there; the agent is offered again within \
              --allocation-interval"
         }
-        Reason::AlreadyOffered => "let the framework answer its offers",
+        Reason::AlreadyOffered => "have the framework accept or decline its outstanding offers",
     }
 }
 

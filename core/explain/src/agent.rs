@@ -85,7 +85,7 @@ fn refusal(
         }
         Some(Verdict::Granted(_)) => {
             "OTHERS_FIRST".clone_into(&mut candidate.reason);
-            "in a run over all agents, others have their turn first"
+            "other frameworks come first in a cycle over all agents"
                 .clone_into(&mut candidate.text);
         }
         None => {
@@ -97,12 +97,18 @@ fn refusal(
 
 fn summary(agent: &AgentView, candidates: &[Candidate], offers: usize) -> String {
     if !agent.condition.may_be_offered() {
-        return format!("It is not offered to anybody: it is {}.", agent.condition);
+        return format!(
+            "The agent is not offered because it is {}.",
+            agent.condition
+        );
     }
     if agent.supply.available.is_empty() {
         return match offers {
-            0 => "Nothing of it is free: tasks and executors have everything.".to_owned(),
-            _ => format!("Nothing of it is free: what tasks leave is in {offers} offer(s)."),
+            0 => "The agent has no free resources: tasks and executors use all of them.".to_owned(),
+            _ => format!(
+                "The agent has no free resources: those not in use are in {offers} outstanding \
+                 offer(s)."
+            ),
         };
     }
     let getting = candidates
@@ -110,10 +116,14 @@ fn summary(agent: &AgentView, candidates: &[Candidate], offers: usize) -> String
         .filter(|c| !c.resources.is_empty())
         .count();
     match (candidates.len(), getting) {
-        (0, _) => "Nobody wants offers.".to_owned(),
-        (all, 0) => format!("Something is free, and none of {all} candidates would get it."),
+        (0, _) => "No framework wants offers.".to_owned(),
+        (all, 0) => format!(
+            "The agent has free resources, but none of the {all} candidates would be offered them."
+        ),
         (all, getting) => {
-            format!("Of {all} candidates, the next run would offer it to {getting}.")
+            format!(
+                "The next allocation cycle would offer the agent to {getting} of {all} candidates."
+            )
         }
     }
 }

@@ -61,7 +61,11 @@ impl Edit {
             "role-sorter" => Edit::RoleSorter(value.parse()?),
             "framework-sorter" => Edit::FrameworkSorter(value.parse()?),
             "min-allocatable" => Edit::MinAllocatable(minimum(value)?),
-            _ => return Err(format!("'{kind}' cannot be set; what can be is:\n{HELP}")),
+            _ => {
+                return Err(format!(
+                    "'{kind}' cannot be set; the available settings are:\n{HELP}"
+                ));
+            }
         };
         Ok(vec![edit])
     }
@@ -117,7 +121,7 @@ fn quota(kind: &str, rest: &str, value: &str) -> Result<Vec<Edit>, String> {
     let of = role(of)?;
     if of.top_level() != of.as_str() || of.is_any() {
         return Err(format!(
-            "quota is set on roles without a parent, which '{of}' is not"
+            "quota can only be set on a top-level role, which '{of}' is not"
         ));
     }
     let name = Name::from(name);
@@ -154,7 +158,7 @@ fn truth(text: &str) -> Result<bool, String> {
 fn number(text: &str) -> Result<f64, String> {
     let number: Option<f64> = text.parse().ok();
     let number = number.filter(|number| number.is_finite() && *number >= 0.0);
-    number.ok_or_else(|| format!("'{text}' is not a number from 0 up"))
+    number.ok_or_else(|| format!("'{text}' is not a number greater than or equal to 0"))
 }
 
 fn scalar(text: &str) -> Result<Scalar, String> {
@@ -164,7 +168,7 @@ fn scalar(text: &str) -> Result<Scalar, String> {
 fn weight(text: &str) -> Result<f64, String> {
     let weight = number(text)?;
     if weight == 0.0 {
-        return Err("a weight is more than 0".to_owned());
+        return Err("a weight must be greater than 0".to_owned());
     }
     Ok(weight)
 }
@@ -174,7 +178,9 @@ fn agents(text: &str) -> Result<Edit, String> {
     let (count, resources) = text.split_once('*').ok_or_else(shape)?;
     let count: u32 = count.trim().parse().map_err(|_| shape())?;
     if count > AGENTS_MAX {
-        return Err(format!("{count} agents are too many: {AGENTS_MAX} at most"));
+        return Err(format!(
+            "too many agents: {count} exceeds the maximum of {AGENTS_MAX}"
+        ));
     }
     let resources = Resources::parse(resources, "*").map_err(|error| error.to_string())?;
     if resources.is_empty() {

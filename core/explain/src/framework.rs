@@ -186,35 +186,38 @@ fn summary(
     offers: usize,
 ) -> String {
     if !framework.connected {
-        return "It is not connected: only a subscribed scheduler with an open stream gets \
-                offers."
+        return "The framework is not connected. Only a subscribed scheduler with an open stream \
+                receives offers."
             .to_owned();
     }
     if roles.iter().all(|role| role.suppressed) {
-        return "It has suppressed offers in all its roles: it gets none until it sends REVIVE."
+        return "The framework has suppressed offers for all its roles, and receives none until it \
+                sends REVIVE."
             .to_owned();
     }
     let would_get: usize = roles.iter().map(|role| role.would_get.len()).sum();
     let held = match offers {
         0 => String::new(),
-        1 => " It has 1 offer that it has not answered.".to_owned(),
-        _ => format!(" It has {offers} offers that it has not answered."),
+        1 => " It has 1 outstanding offer.".to_owned(),
+        _ => format!(" It has {offers} outstanding offers."),
     };
     if would_get > 0 {
         let agents = if would_get == 1 { "agent" } else { "agents" };
-        return format!("The next run would offer it something of {would_get} {agents}.{held}");
+        return format!(
+            "The next allocation cycle would offer resources from {would_get} {agents}.{held}"
+        );
     }
     let reasons = roles.iter().flat_map(|role| &role.refused);
     let why = match reasons.max_by_key(|line| line.agents) {
         Some(main) => format!(
-            "It would be offered nothing, mainly because {} ({} of the agents with something \
-             free). What helps: {}.",
+            "The framework would get no offers, mainly because {} ({} of the agents with free \
+             resources). Suggestion: {}.",
             main.text, main.agents, main.advice
         ),
         None if cluster.supplies().is_empty() => {
-            "It would be offered nothing, because no agent may be offered.".to_owned()
+            "The framework would get no offers, because no agent is active.".to_owned()
         }
-        None => "It would be offered nothing, because nothing is free.".to_owned(),
+        None => "The framework would get no offers, because no resources are free.".to_owned(),
     };
     why + &held
 }

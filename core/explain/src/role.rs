@@ -91,14 +91,19 @@ fn summary(frameworks: &[FrameworkInRole]) -> String {
     let getting = frameworks.iter().filter(|f| f.would_get_agents > 0).count();
     match (frameworks.len(), wanting, getting) {
         (0, ..) => "No framework has this role.".to_owned(),
-        (_, 0, _) => "No framework wants offers in this role: they are not connected, or have \
-                      suppressed it."
-            .to_owned(),
+        (_, 0, _) => {
+            "No framework wants offers for this role: all are disconnected or have suppressed it."
+                .to_owned()
+        }
         (_, wanting, 0) => {
-            format!("{wanting} of its frameworks want offers, and the next run has none for them.")
+            format!(
+                "{wanting} of its frameworks want offers, but the next allocation cycle would \
+                 make none."
+            )
         }
         (_, wanting, getting) => format!(
-            "{wanting} of its frameworks want offers; the next run has some for {getting} of them."
+            "{wanting} of its frameworks want offers; the next allocation cycle would make offers \
+             to {getting} of them."
         ),
     }
 }

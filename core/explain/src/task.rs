@@ -49,11 +49,11 @@ fn summary(facts: &TaskFacts, condition: Option<AgentCondition>) -> String {
     if facts.is_terminal {
         return if facts.is_unacknowledged {
             format!(
-                "It is over ({state}); the framework has not acknowledged that, so it is kept. \
-                 Its resources are free again."
+                "The task is terminal ({state}) and its resources are free. It is kept until the \
+                 framework acknowledges the update."
             )
         } else {
-            format!("It is over ({state}) and acknowledged.")
+            format!("The task is terminal ({state}) and has been acknowledged.")
         };
     }
     let place = match condition {
@@ -63,21 +63,23 @@ fn summary(facts: &TaskFacts, condition: Option<AgentCondition>) -> String {
     };
     let waits = match (state.as_str(), condition, facts.kill_requested) {
         (_, Some(AgentCondition::NotAttached | AgentCondition::Unreachable), true) => {
-            " The kill is given to the agent as soon as it is back."
+            " The kill request will be sent as soon as the agent returns."
         }
-        (_, _, true) => " It was asked to end; the agent has not reported that it did.",
+        (_, _, true) => " A kill was requested, but the agent has not confirmed it yet.",
         (_, Some(AgentCondition::Draining), _) => {
-            " The agent kills it because it is being drained."
+            " The task is being killed because the agent is draining."
         }
         ("TASK_STAGING", Some(AgentCondition::NotAttached), _) => {
-            " The launch is in the log and is ordered as soon as the agent attaches."
+            " The launch is committed and will be sent as soon as the agent attaches."
         }
         ("TASK_STAGING", ..) => {
-            " It was ordered; the agent fetches what it needs, or its executor has not answered."
+            " The launch was sent; the agent is fetching files or waiting for the executor."
         }
-        ("TASK_STARTING", ..) => " It waits for its executor to say that it runs.",
-        ("TASK_UNREACHABLE", ..) => " Whether it still runs is known when the agent is back.",
+        ("TASK_STARTING", ..) => " The executor has not reported TASK_RUNNING yet.",
+        ("TASK_UNREACHABLE", ..) => {
+            " Whether it is still running is unknown until the agent returns."
+        }
         _ => "",
     };
-    format!("It is {state}, and {place}.{waits}")
+    format!("The task is {state}, and {place}.{waits}")
 }

@@ -86,7 +86,7 @@ fn framework_answer_lists_the_next_offers() {
     );
     assert_eq!(answer.roles[0].refused[0].reason, "NOTHING_LEFT");
     assert!(
-        answer.summary.contains("something of 1 agent."),
+        answer.summary.contains("resources from 1 agent."),
         "{}",
         answer.summary
     );
@@ -261,9 +261,9 @@ fn invalid_edits_are_explained() {
     for (set, part) in [
         ("quota", "not KEY=VALUE"),
         ("quota.web=1", "quota.ROLE.NAME"),
-        ("quota.web/eu.cpus=1", "without a parent"),
+        ("quota.web/eu.cpus=1", "top-level role"),
         ("quota.web.cpus=-1", "not a number"),
-        ("weight.web=0", "more than 0"),
+        ("weight.web=0", "greater than 0"),
         ("weight.web=x", "not a number"),
         ("suppressed.nobody=true", "no framework 'nobody'"),
         ("deactivated.nowhere=true", "no agent 'nowhere'"),

@@ -1,5 +1,5 @@
-//! What operators do to agents: drain, deactivate, give up, plan maintenance; and how fast
-//! missing agents are given up.
+//! Tests for draining, deactivating and removing agents, for maintenance, and for the removal rate
+//! limit.
 
 #![allow(clippy::unwrap_used, reason = "a failure is a failed test")]
 
@@ -133,7 +133,7 @@ fn end(harness: &mut Harness, agent: AgentSessionId, scheduler: &Scheduler) {
     harness.call(scheduler, call::Type::Acknowledge, call);
 }
 
-/// Whether the agent was told to kill all and exit.
+/// Returns whether the agent was told to shut down.
 fn is_sent_away(harness: &Harness, agent: AgentSessionId) -> bool {
     harness.messages(agent).iter().any(|message| match message {
         from_master::Message::Refused(refused) => refused.shutdown,
@@ -147,7 +147,7 @@ fn is_drained(harness: &Harness, id: &AgentId) -> bool {
 }
 
 #[test]
-fn a_drain_rescinds_orders_and_ends_when_the_last_end_is_acknowledged() {
+fn drain_rescinds_offers_and_finishes_after_the_last_acknowledgement() {
     let (mut harness, agent, scheduler) = running(&[]);
     let id = harness.only_agent();
     assert!(matches!(
@@ -173,7 +173,7 @@ fn a_drain_rescinds_orders_and_ends_when_the_last_end_is_acknowledged() {
         Reply::BadRequest(_)
     ));
     assert!(!is_drained(&harness, &id));
-    // The next leader goes on with it, and tells the agent.
+    // The next leader resumes the drain and notifies the agent.
     harness.elect();
     harness.take();
     let agent = {
@@ -214,7 +214,7 @@ fn a_drain_rescinds_orders_and_ends_when_the_last_end_is_acknowledged() {
 }
 
 #[test]
-fn a_drained_agent_is_gone_if_that_was_wanted() {
+fn drained_agent_is_marked_gone_if_requested() {
     let (mut harness, agent, scheduler) = running(&[]);
     let id = harness.only_agent();
     assert_eq!(drain(&mut harness, &id, true, 1), Reply::Ok);
@@ -225,7 +225,7 @@ fn a_drained_agent_is_gone_if_that_was_wanted() {
 }
 
 #[test]
-fn tasks_of_a_gone_agent_are_told_so() {
+fn tasks_of_a_gone_agent_are_reported_as_gone() {
     for (capabilities, state, reason) in [
         (
             &[Capability::PartitionAware][..],
@@ -256,7 +256,7 @@ fn tasks_of_a_gone_agent_are_told_so() {
 }
 
 #[test]
-fn a_gone_agent_is_offered_to_nobody_although_the_answer_was_lost() {
+fn gone_agent_is_not_offered_even_if_the_proposal_result_was_lost() {
     let (mut harness, _, scheduler) = running(&[Capability::PartitionAware]);
     let id = harness.only_agent();
     assert!(harness.leader.view().offers.size() > 0);
@@ -272,7 +272,7 @@ fn a_gone_agent_is_offered_to_nobody_although_the_answer_was_lost() {
 }
 
 #[test]
-fn an_unreachable_agent_that_is_gone_has_failed_before() {
+fn failure_of_an_unreachable_agent_is_not_repeated_when_it_is_marked_gone() {
     let (mut harness, agent, scheduler) = running(&[Capability::PartitionAware]);
     let id = harness.only_agent();
     harness.step(Input::AgentDisconnected(agent));
@@ -333,7 +333,7 @@ fn frameworks_are_asked_to_leave_a_scheduled_machine() {
 }
 
 #[test]
-fn the_agents_of_a_machine_that_goes_down_are_sent_away() {
+fn agents_are_shut_down_when_their_machine_goes_down() {
     let (mut harness, agent, scheduler) = running(&[]);
     let id = harness.only_agent();
     assert_eq!(schedule(&mut harness, &["host-a"]), Reply::Ok);
@@ -376,7 +376,7 @@ fn the_agents_of_a_machine_that_goes_down_are_sent_away() {
     assert_eq!(harness.registry.agents().count(), 1);
 }
 
-/// So many agents, and their streams.
+/// Creates this many agents and returns their streams.
 fn crowd(config: Config, count: usize) -> (Harness, Vec<AgentSessionId>) {
     let mut harness = Harness::with(config);
     let sessions = (0..count).map(|_| harness.agent(AGENT)).collect();
@@ -384,10 +384,10 @@ fn crowd(config: Config, count: usize) -> (Harness, Vec<AgentSessionId>) {
 }
 
 #[test]
-fn agents_are_given_up_at_the_rate_that_is_allowed() {
+fn agents_are_marked_unreachable_at_the_configured_rate() {
     let config = Config {
         agent_removal_rate_limit: Some("1/10mins".parse().unwrap()),
-        // Agents on the desk answer no pings.
+        // The test's agents do not answer pings.
         agent_ping_timeout: DurationMs(10_000_000),
         agent_reregister_timeout: DurationMs(600_000),
         ..Config::default()
@@ -405,7 +405,7 @@ fn agents_are_given_up_at_the_rate_that_is_allowed() {
 }
 
 #[test]
-fn none_is_given_up_while_a_mass_is_missing() {
+fn no_agent_is_marked_unreachable_during_a_mass_loss() {
     let config = Config {
         agent_ping_timeout: DurationMs(600_000),
         agent_reregister_timeout: DurationMs(600_000),
@@ -423,7 +423,7 @@ fn none_is_given_up_while_a_mass_is_missing() {
         |effect| matches!(effect, Effect::Log { text, .. } if text.starts_with("ALARM: 3 of 10")),
     );
     assert_eq!(alarms.count(), 1);
-    // An operator knows that one of them is gone: the others are few enough.
+    // An operator marks one agent gone, which brings the rest below the threshold.
     let gone = harness.only_agent();
     assert_eq!(mark_gone(&mut harness, &gone), Reply::Ok);
     harness.pass(1_200_000);
@@ -432,8 +432,8 @@ fn none_is_given_up_while_a_mass_is_missing() {
 }
 
 #[test]
-fn a_silent_mass_is_still_missing_when_its_streams_break() {
-    // Agents on the desk answer no pings, and are due with the sixth.
+fn mass_loss_persists_when_the_streams_of_silent_agents_break() {
+    // The test's agents do not answer pings, so they are due at the sixth.
     let (mut harness, sessions) = crowd(Config::default(), 10);
     harness.pass(80_000);
     assert_eq!(harness.leader.view().mass_loss, Some(10));
@@ -446,7 +446,7 @@ fn a_silent_mass_is_still_missing_when_its_streams_break() {
 }
 
 #[test]
-fn who_never_came_back_after_an_election_is_counted_as_such() {
+fn agents_missing_since_an_election_count_as_recovery_removals() {
     let (mut harness, _) = crowd(Config::default(), 2);
     harness.answers_pings = true;
     harness.elect();
@@ -464,7 +464,7 @@ fn who_never_came_back_after_an_election_is_counted_as_such() {
 }
 
 #[test]
-fn an_agent_whose_answers_come_after_the_next_ping_is_healthy() {
+fn agent_with_slow_ping_replies_stays_healthy() {
     let (mut harness, agent, _) = running(&[]);
     let interval = Config::default().agent_ping_timeout.0;
     harness.pass(interval);

@@ -1,4 +1,4 @@
-//! How long agents may stay away after an election.
+//! Tests for how long agents may take to reregister after an election.
 
 #![allow(clippy::unwrap_used, reason = "a failure is a failed test")]
 
@@ -17,14 +17,14 @@ fn name(number: usize) -> String {
     format!("r{number}")
 }
 
-/// So many agents, the first of which do not come back after an election.
+/// Creates `count` agents, of which the first `away` do not return after an election.
 fn after_election(config: Config, count: usize, away: usize) -> Harness {
     let mut harness = Harness::with(config);
     harness.answers_pings = true;
     let agents: Vec<AgentSessionId> = (0..count)
         .map(|number| harness.agent_as(&name(number), "", AGENT))
         .collect();
-    // They were away under the old leader, too: that does not count.
+    // Their absence under the previous leader does not count.
     for agent in &agents[..away] {
         harness.step(Input::AgentDisconnected(*agent));
     }
@@ -47,7 +47,7 @@ fn come_back(harness: &mut Harness, numbers: std::ops::Range<usize>) {
 }
 
 #[test]
-fn agents_have_their_whole_time_from_the_election_on() {
+fn reregistration_timeout_starts_at_the_election() {
     let mut harness = after_election(Config::default(), 20, 2);
     assert_eq!(harness.leader.view().unconfirmed_agents, 2);
     harness.pass(10 * MINUTE - 1);
@@ -58,7 +58,7 @@ fn agents_have_their_whole_time_from_the_election_on() {
 }
 
 #[test]
-fn tasks_of_an_agent_that_stays_away_are_told_when_its_time_is_up() {
+fn tasks_of_a_missing_agent_are_reported_when_its_timeout_expires() {
     let mut harness = Harness::new();
     harness.agent(AGENT);
     let info = FrameworkInfo {
@@ -104,7 +104,7 @@ fn after_an_election_the_rate_limit_holds() {
 }
 
 #[test]
-fn more_than_a_fifth_and_three_at_least_are_a_mass() {
+fn mass_loss_needs_over_a_fifth_and_at_least_three_agents() {
     for (count, away, is_mass) in [(15, 3, false), (14, 3, true), (4, 2, false), (20, 5, true)] {
         let mut harness = after_election(Config::default(), count, away);
         harness.pass(30 * MINUTE);
@@ -120,7 +120,7 @@ fn more_than_a_fifth_and_three_at_least_are_a_mass() {
 }
 
 #[test]
-fn marking_goes_on_when_enough_are_back() {
+fn marking_resumes_when_enough_agents_return() {
     let mut harness = after_election(Config::default(), 10, 4);
     harness.pass(30 * MINUTE);
     assert_eq!(

@@ -1,5 +1,4 @@
-//! Who is offered what, from the calls of schedulers to their offers: each rule of the
-//! allocator as it reaches a framework.
+//! Tests for each allocation rule, from a scheduler's calls to the offers that it receives.
 
 #![allow(clippy::unwrap_used, reason = "a failure is a failed test")]
 
@@ -41,7 +40,7 @@ fn domain(region: &str, zone: &str) -> DomainInfo {
     DomainInfo::from_json(text.as_bytes()).unwrap()
 }
 
-/// An agent with its name as registration, and what else it says of itself.
+/// Registers an agent with the given name, resources and attributes.
 fn agent(
     harness: &mut Harness,
     name: &str,
@@ -70,7 +69,7 @@ fn agent(
     harness.hear(session, from_agent::Message::Attach(attach));
 }
 
-/// The hosts that a framework is offered, with the role, since the last look.
+/// Returns the hosts and roles offered to a framework since the effects were last taken.
 fn hosts(harness: &Harness, scheduler: &Scheduler) -> Vec<(String, String)> {
     let offers = harness.offers(scheduler.session);
     let mut hosts: Vec<_> = offers
@@ -130,7 +129,7 @@ fn runs(harness: &Harness) -> f64 {
 }
 
 #[test]
-fn offer_constraints_leave_agents_out() {
+fn offer_constraints_exclude_agents() {
     let mut harness = Harness::new();
     agent(&mut harness, "a", "cpus:1;mem:64", &[("disk", "ssd")], None);
     agent(&mut harness, "b", "cpus:1;mem:64", &[("disk", "hdd")], None);
@@ -148,7 +147,7 @@ fn offer_constraints_leave_agents_out() {
 }
 
 #[test]
-fn agents_of_other_regions_are_for_those_who_know_regions() {
+fn remote_agents_are_offered_only_to_region_aware_frameworks() {
     let mut harness = Harness::with(config());
     let master = MasterInfo {
         id: "m2".to_owned(),
@@ -171,7 +170,7 @@ fn agents_of_other_regions_are_for_those_who_know_regions() {
 }
 
 #[test]
-fn gpus_and_revocable_resources_are_for_those_who_ask() {
+fn gpus_and_revocable_resources_require_capabilities() {
     const REVOCABLE: &str = r#"[{"name":"cpus","type":"SCALAR","scalar":{"value":1}},
         {"name":"mem","type":"SCALAR","scalar":{"value":64}},
         {"name":"cpus","type":"SCALAR","scalar":{"value":2},"revocable":{}}]"#;
@@ -224,9 +223,9 @@ fn offers_are_not_smaller_than_the_minimum() {
     assert_eq!(names(&hosts(&harness, &modest)), ["a"]);
 }
 
-/// With one agent free at a time, who gets it tells the order of turns.
+/// With one agent free at a time, the recipients reveal the allocation order.
 #[test]
-fn the_random_sorter_does_not_look_at_shares() {
+fn random_sorter_ignores_shares() {
     let turns = |sorter| {
         let mut harness = Harness::with(Config {
             role_sorter: sorter,
@@ -338,7 +337,7 @@ fn roles_are_suppressed_and_revived_one_by_one() {
 }
 
 #[test]
-fn a_filter_ends_when_its_time_is_over() {
+fn filter_expires_after_its_duration() {
     let mut harness = Harness::new();
     agent(&mut harness, "a", "cpus:1;mem:64", &[], None);
     let scheduler = harness.subscribe(in_roles(&["eng"], &[]));
@@ -353,7 +352,7 @@ fn a_filter_ends_when_its_time_is_over() {
 }
 
 #[test]
-fn refusals_are_of_the_agent_as_it_was() {
+fn filters_are_cleared_when_the_agent_changes() {
     let mut harness = Harness::new();
     let come = |harness: &mut Harness, attributes: &[(&str, &str)]| {
         agent(harness, "a", "cpus:1;mem:64", attributes, None);
@@ -372,7 +371,7 @@ fn refusals_are_of_the_agent_as_it_was() {
 }
 
 #[test]
-fn one_event_is_answered_at_once_and_a_storm_is_not() {
+fn isolated_event_allocates_immediately_but_a_burst_is_batched() {
     let mut harness = Harness::with(Config {
         batch_delay: DurationMs(2),
         ..config()
@@ -402,7 +401,7 @@ fn one_event_is_answered_at_once_and_a_storm_is_not() {
 }
 
 #[test]
-fn revives_in_a_row_share_runs_that_keep_apart() {
+fn consecutive_revives_share_spaced_out_runs() {
     let mut harness = Harness::with(Config {
         batch_delay: DurationMs(1),
         ..config()
@@ -423,7 +422,7 @@ fn revives_in_a_row_share_runs_that_keep_apart() {
         revive(&mut harness, &scheduler, &[]);
         harness.pass(1);
     }
-    // 400 agents cost 400 steps of a microsecond, and ten times as long a pause.
+    // A run over 400 agents costs 400 microseconds, and its pause is ten times that.
     let ran = runs(&harness) - before;
     assert!((10.0..=30.0).contains(&ran), "{ran} runs for 80 calls");
 }
@@ -450,7 +449,7 @@ fn the_wait_for_a_run_counts_from_the_first_request() {
 }
 
 #[test]
-fn a_timer_that_was_not_asked_for_runs_nothing() {
+fn unrequested_timer_does_not_run_the_allocator() {
     let mut harness = Harness::new();
     agent(&mut harness, "a", "cpus:1;mem:64", &[], None);
     let _ = harness.subscribe(in_roles(&["eng"], &[]));

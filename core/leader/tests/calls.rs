@@ -1,4 +1,4 @@
-//! What schedulers see of the leader, call by call.
+//! Tests for each scheduler call, from the scheduler's point of view.
 
 #![allow(clippy::unwrap_used, reason = "a failure is a failed test")]
 
@@ -41,7 +41,7 @@ fn a_stream_begins_with_subscribed_and_a_heartbeat() {
 }
 
 #[test]
-fn bad_content_is_a_stream_with_one_error() {
+fn invalid_subscription_gets_a_stream_with_one_error() {
     let mut harness = Harness::new();
     let mut info = framework_info(&[Capability::MultiRole]);
     info.roles = vec!["a".to_owned(), "a/".to_owned()];
@@ -98,7 +98,7 @@ fn a_subscription_is_checked_by_the_leader() {
 }
 
 #[test]
-fn calls_are_refused_in_the_order_of_mesos_table() {
+fn calls_are_validated_in_the_same_order_as_in_mesos() {
     let mut harness = Harness::new();
     let mut info = framework_info(&[]);
     info.principal = Some("alice".to_owned());
@@ -159,7 +159,7 @@ fn calls_are_refused_in_the_order_of_mesos_table() {
 }
 
 #[test]
-fn offers_in_the_format_of_each_framework() {
+fn offers_use_the_format_of_each_framework() {
     let (mut harness, _, old) = pair(&[]);
     let offer = &harness.offers(old.session)[0];
     assert_eq!(offer.id.value, "m1-O0");
@@ -196,7 +196,7 @@ fn offers_in_the_format_of_each_framework() {
 }
 
 #[test]
-fn a_task_from_its_launch_to_its_end() {
+fn task_runs_from_launch_to_acknowledgement() {
     let (mut harness, agent, scheduler) = pair(&[]);
     let offer = harness.offers(scheduler.session)[0].clone();
     harness.take();
@@ -308,7 +308,7 @@ fn invalid_offers_drop_tasks_and_fail_operations() {
 }
 
 #[test]
-fn one_bad_task_does_not_spoil_the_other() {
+fn invalid_task_does_not_affect_the_others() {
     let (mut harness, agent, scheduler) = pair(&[]);
     let offer = harness.offers(scheduler.session)[0].clone();
     harness.take();
@@ -406,10 +406,10 @@ fn a_group_is_launched_as_a_whole_or_not_at_all() {
     }
 }
 
-/// Found by simulation (seed 8385): what the executor had been given was offered, and the launch
-/// gave it the same again.
+/// Found by simulation (seed 8385): the executor's resources were offered, and the launch allocated
+/// them again.
 #[test]
-fn an_executor_that_ends_while_a_task_comes_is_counted_again() {
+fn executor_that_exits_during_a_launch_is_charged_again() {
     let (mut harness, agent, scheduler) = pair(&[]);
     let offer = harness.offers(scheduler.session)[0].clone();
     let first = group(&scheduler, vec![task("a", &offer, "cpus:1;mem:32")]);
@@ -451,14 +451,14 @@ fn an_executor_that_ends_while_a_task_comes_is_counted_again() {
     harness.pass(5);
     harness.take();
     harness.let_go();
-    // That nothing is used and offered at once is checked after every step. The offer has become
-    // smaller, and is rescinded unless it is used soon.
+    // Every step checks that nothing is both used and offered. The offer has shrunk, and is
+    // rescinded unless it is used soon.
     harness.pass(1_000);
     assert!(harness.kinds(scheduler.session).contains(&Type::Rescind));
 }
 
 #[test]
-fn declined_resources_stay_away_for_their_time() {
+fn declined_resources_are_filtered_for_the_requested_time() {
     let (mut harness, _, scheduler) = pair(&[]);
     let offer = harness.offers(scheduler.session)[0].clone();
     harness.take();
@@ -488,7 +488,7 @@ fn declined_resources_stay_away_for_their_time() {
 }
 
 #[test]
-fn suppress_and_revive() {
+fn suppress_stops_offers_and_revive_resumes_them() {
     let (mut harness, _, scheduler) = pair(&[]);
     let offer = harness.offers(scheduler.session)[0].clone();
     harness.call(&scheduler, call::Type::Suppress, Call::default());
@@ -526,7 +526,7 @@ fn suppress_and_revive() {
 }
 
 #[test]
-fn update_framework_has_a_verdict() {
+fn update_framework_reports_its_result() {
     let (mut harness, _, scheduler) = pair(&[]);
     let update = |harness: &mut Harness, user: &str, suppressed: Vec<String>| {
         let mut info = framework_info(&[]);

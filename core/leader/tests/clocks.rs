@@ -1,5 +1,5 @@
-//! Masters whose clocks are hours apart: what a former leader wrote into the log is no time on the
-//! clock of the next.
+//! Tests with masters whose clocks differ by hours, so that logged timestamps are meaningless to
+//! the next leader.
 
 #![allow(clippy::unwrap_used, reason = "a failure is a failed test")]
 
@@ -14,7 +14,7 @@ use harness::*;
 
 const HOURS: [i64; 3] = [0, 5, -5];
 
-/// Another member leads, whose clock is so far ahead.
+/// Elects a leader whose clock is this many hours ahead.
 fn elect_with_clock(harness: &mut Harness, hours: i64) {
     harness.wakes.clear();
     harness.now += DurationMs::from_secs(hours * 3_600);
@@ -28,7 +28,7 @@ fn is_there(harness: &Harness, scheduler: &Scheduler) -> bool {
 }
 
 #[test]
-fn a_framework_that_is_away_has_all_of_its_time_after_an_election() {
+fn disconnected_framework_gets_its_full_timeout_after_an_election() {
     for hours in HOURS {
         let (mut harness, _, scheduler) = pair(&[]);
         harness.step(Input::SessionClosed(scheduler.session));
@@ -42,7 +42,7 @@ fn a_framework_that_is_away_has_all_of_its_time_after_an_election() {
 }
 
 #[test]
-fn a_subscribed_framework_has_as_long_to_come_back() {
+fn subscribed_framework_gets_its_full_timeout_after_an_election() {
     for hours in HOURS {
         let (mut harness, _, scheduler) = pair(&[]);
         elect_with_clock(&mut harness, hours);
@@ -60,7 +60,7 @@ fn launches(harness: &Harness, agent: AgentSessionId) -> usize {
 }
 
 #[test]
-fn a_launch_that_its_agent_has_not_heard_of_is_ordered_by_the_next_leader() {
+fn undelivered_launch_is_resent_by_the_next_leader() {
     for hours in HOURS {
         let mut harness = Harness::new();
         harness.agent_as("a", "", AGENT);
@@ -73,7 +73,7 @@ fn a_launch_that_its_agent_has_not_heard_of_is_ordered_by_the_next_leader() {
         let agent = harness.agent_as("a", &offer.agent_id.value, AGENT);
         assert_eq!(launches(&harness, agent), 1, "{hours} hours");
 
-        // Nobody waits for it any more after ten minutes.
+        // After ten minutes the launch is no longer resent.
         harness.take();
         harness.answers_pings = true;
         harness.pass(601_000);
@@ -105,7 +105,7 @@ fn accept(harness: &mut Harness, scheduler: &Scheduler, key: &str, offer: &Offer
 }
 
 #[test]
-fn a_call_is_carried_out_once_whatever_the_clocks_of_the_leaders_are() {
+fn call_is_applied_once_despite_clock_skew() {
     let (mut harness, _, mut scheduler) = pair(&[]);
     let offer = harness.offers(scheduler.session).remove(0);
     accept(&mut harness, &scheduler, "first", &offer, "t1");
@@ -118,7 +118,7 @@ fn a_call_is_carried_out_once_whatever_the_clocks_of_the_leaders_are() {
         scheduler = harness.subscribe(info);
         harness.agent_as("registration1", &offer.agent_id.value, AGENT);
         harness.pass(2);
-        // Another call with a key is the occasion on which old ones are forgotten.
+        // Old keys are evicted when another call with a key arrives.
         let next = harness.offers(scheduler.session).remove(0);
         let id = format!("other{number}");
         accept(&mut harness, &scheduler, &id, &next, &id);
@@ -133,7 +133,7 @@ fn a_call_is_carried_out_once_whatever_the_clocks_of_the_leaders_are() {
 }
 
 #[test]
-fn keys_are_forgotten_in_time() {
+fn idempotency_keys_expire() {
     let (mut harness, _, scheduler) = pair(&[]);
     harness.answers_pings = true;
     let offer = harness.offers(scheduler.session).remove(0);

@@ -1,4 +1,4 @@
-//! Agents that say no more than a digest, and the log.
+//! Tests for reregistration by digest.
 
 #![allow(clippy::unwrap_used, reason = "a failure is a failed test")]
 
@@ -42,7 +42,7 @@ fn run(harness: &mut Harness, agent: AgentSessionId, scheduler: &Scheduler, id: 
     harness.take();
 }
 
-/// What the agent says that runs all that the log has on it.
+/// Builds the report of an agent that matches the log.
 fn report(harness: &Harness) -> Attach {
     let id = harness.only_agent();
     let known = harness.registry.agent(&id).unwrap();
@@ -96,7 +96,7 @@ fn is_asked_for_all(harness: &Harness, session: AgentSessionId) -> bool {
 }
 
 #[test]
-fn equal_digests_attach_without_an_entry_of_the_log() {
+fn matching_digest_attaches_without_a_log_entry() {
     let (mut harness, _, _) = running();
     harness.elect();
     assert_eq!(harness.leader.view().unconfirmed_agents, 1);
@@ -118,9 +118,9 @@ fn equal_digests_attach_without_an_entry_of_the_log() {
     assert_eq!(before.reregistered_at, after.reregistered_at);
 }
 
-/// Found by review: an agent that waited a second for its answer counted as one that came back.
+/// Regression test: an agent that waited a second for its response was counted as reregistering.
 #[test]
-fn an_attach_that_is_repeated_is_no_return() {
+fn repeated_attach_is_not_counted_as_a_reregistration() {
     let mut harness = Harness::new();
     let session = harness.agent_as("a", "", AGENT);
     let id = harness.only_agent();
@@ -136,7 +136,7 @@ fn an_attach_that_is_repeated_is_no_return() {
 }
 
 #[test]
-fn another_digest_is_answered_with_a_question() {
+fn mismatched_digest_triggers_a_full_report() {
     let (mut harness, _, _) = running();
     harness.elect();
     let mut attach = report(&harness);
@@ -157,7 +157,7 @@ fn another_digest_is_answered_with_a_question() {
 }
 
 #[test]
-fn an_unknown_or_unreachable_agent_has_to_tell_all() {
+fn unknown_or_unreachable_agent_must_send_a_full_report() {
     let (mut harness, agent, _) = running();
     let mut attach = report(&harness);
     harness.step(Input::AgentDisconnected(agent));
@@ -170,7 +170,7 @@ fn an_unknown_or_unreachable_agent_has_to_tell_all() {
 }
 
 #[test]
-fn a_kill_that_got_lost_is_ordered_again() {
+fn lost_kill_is_resent() {
     let (mut harness, _, scheduler) = running();
     harness.elect();
     let scheduler = harness.resubscribe(&scheduler, framework_info(&[]));
@@ -199,7 +199,7 @@ fn agents_are_asked_one_after_the_other() {
     let sessions = [(); 4].map(|()| connect(&mut harness));
     let greeted = |harness: &Harness| sessions.map(|session| greetings(harness, session));
     assert_eq!(greeted(&harness), [1, 0, 0, 0]);
-    // A second Hello takes no second turn, and a stream that has ended is told nothing.
+    // A second Hello does not take a second turn, and a closed stream receives nothing.
     harness.hear(sessions[1], from_agent::Message::Hello(Hello::default()));
     harness.step(Input::AgentDisconnected(sessions[2]));
     harness.pass(100);
@@ -208,7 +208,7 @@ fn agents_are_asked_one_after_the_other() {
     assert_eq!(greeted(&harness), [1, 1, 0, 1]);
 }
 
-/// How often the stream was told of a leader that it may attach to at once.
+/// Counts how often the stream was invited to attach immediately.
 fn greetings(harness: &Harness, session: AgentSessionId) -> usize {
     let greets = |message: &from_master::Message| match message {
         from_master::Message::Standing(Standing {
@@ -223,7 +223,7 @@ fn greetings(harness: &Harness, session: AgentSessionId) -> usize {
 }
 
 #[test]
-fn an_agent_that_obeyed_a_later_leader_is_not_counted_on() {
+fn agent_that_has_seen_a_newer_leader_counts_as_disconnected() {
     let (mut harness, agent, scheduler) = running();
     let fenced = |order_term| {
         from_agent::Message::Fenced(Fenced {
@@ -232,7 +232,7 @@ fn an_agent_that_obeyed_a_later_leader_is_not_counted_on() {
             ..Fenced::default()
         })
     };
-    // Of an earlier leadership of this member: that is over.
+    // A rejection from this member's earlier term is ignored.
     harness.hear(agent, fenced(0));
     assert_eq!(harness.leader.view().connected_agents.size(), 1);
     harness.hear(agent, fenced(1));
@@ -241,7 +241,7 @@ fn an_agent_that_obeyed_a_later_leader_is_not_counted_on() {
     harness.take();
     harness.pass(3_000);
     assert!(harness.offers(scheduler.session).is_empty());
-    // It is asked to attach, which tells whether it is still so.
+    // The agent is asked to attach, which shows whether the fence still applies.
     harness.pass(DurationMs(15_000).0);
     assert!(
         harness

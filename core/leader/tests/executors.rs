@@ -1,5 +1,5 @@
-//! Executors that launches start: the log charges their resources as long as they are there, or
-//! will be.
+//! Tests that the log charges an executor's resources exactly while it is running or about to
+//! start.
 
 #![allow(clippy::unwrap_used, reason = "a failure is a failed test")]
 
@@ -88,7 +88,8 @@ fn the_first_launch_in_the_log_starts_the_executor() {
         panic!("{orders:?}")
     };
     assert!(launch.new_executor, "nobody else starts it");
-    // Only now the leader hears that the other launch, which was to start it, did not get there.
+    // Only now does the leader learn that the other launch, which would have started the executor,
+    // was not committed.
     let result = Err(ProposalFailure::NotCommitted);
     harness.step(Input::Applied {
         proposal: lost,
@@ -113,7 +114,7 @@ fn an_executor_whose_launch_became_too_old_is_forgotten() {
     harness.step(Input::AgentDisconnected(agent));
     harness.let_go();
     assert_eq!(executors(&harness), 1);
-    // The order never got to the agent, which comes back just before it is too late for that.
+    // The order never reached the agent, which returns just before the launch expires.
     harness.now += DurationMs(600_000);
     let session = AgentSessionId(harness.fresh());
     let hello = Hello::default();
@@ -130,7 +131,7 @@ fn an_executor_whose_launch_became_too_old_is_forgotten() {
 }
 
 #[test]
-fn an_executor_that_ended_between_two_reports_is_forgotten() {
+fn executor_that_exited_between_two_reports_is_removed() {
     let (mut harness, agent, scheduler) = pair(&[]);
     let offer = harness.offers(scheduler.session)[0].clone();
     harness.held = Some(VecDeque::new());
@@ -149,7 +150,7 @@ fn an_executor_that_ended_between_two_reports_is_forgotten() {
 }
 
 #[test]
-fn a_launch_of_unknown_fate_starts_the_executor_of_one_that_failed() {
+fn launch_with_unknown_outcome_inherits_the_executor_of_a_failed_launch() {
     for failure in [ProposalFailure::NotCommitted, ProposalFailure::Unknown] {
         let (mut harness, agent, scheduler) = pair(&[]);
         let offer = harness.offers(scheduler.session)[0].clone();

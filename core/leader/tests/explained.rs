@@ -1,5 +1,5 @@
-//! What operators are told is what the allocator does, whatever has happened before. The harness
-//! compares the runs of both after each step; here each answer is compared with such a run.
+//! Checks that explanations match the allocator after any sequence of events. The harness compares
+//! both runs after each step, and this test compares each answer with such a run.
 
 #![allow(clippy::unwrap_used, reason = "a failure is a failed test")]
 
@@ -27,7 +27,7 @@ const VOLUME: &str = r#"{"name":"disk","type":"SCALAR","scalar":{"value":10},
 
 const ROLES: [&[&str]; 4] = [&["eng"], &["eng/web"], &["ops"], &["eng", "ops"]];
 
-/// What can happen; the numbers choose who it happens to.
+/// A random event. The numbers select its target.
 #[derive(Debug, Clone)]
 enum Event {
     Join { resources: usize },
@@ -251,7 +251,7 @@ impl Cluster {
     }
 }
 
-/// Who is granted what, by role, framework and agent.
+/// The granted resources by role, framework and agent.
 type Grants = BTreeMap<(String, String, String), String>;
 
 fn granted(view: &ClusterView) -> Grants {
@@ -300,7 +300,7 @@ fn told_of_agents(view: &ClusterView) -> Grants {
     told
 }
 
-/// The same lives each time.
+/// The cases are the same on every run.
 #[test]
 fn explanations_agree_with_the_allocator() {
     let config = ProptestConfig {

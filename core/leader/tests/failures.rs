@@ -1,5 +1,5 @@
-//! Schedulers that launch again as soon as a task has ended: failures come at the pace of the
-//! allocation interval, success as fast as it can.
+//! Tests for schedulers that relaunch immediately. Failures are throttled to the allocation
+//! interval, and successes are not.
 
 mod harness;
 
@@ -8,8 +8,8 @@ use caprock_model::DurationMs;
 use caprock_proto::mesos::v1::TaskState;
 use harness::*;
 
-/// How often a scheduler that takes every offer launches in so many seconds, if each task ends at
-/// once in this state.
+/// Counts the launches within `seconds` by a scheduler that accepts every offer, when each task
+/// immediately terminates in this state.
 fn launches_in(seconds: i64, state: TaskState) -> usize {
     let (mut harness, agent, scheduler) = pair(&[]);
     let mut launched = 0;
@@ -40,7 +40,7 @@ fn end(
 }
 
 #[test]
-fn who_fails_at_once_gets_the_agent_back_at_the_next_interval() {
+fn crash_looping_framework_waits_for_the_next_interval() {
     for state in [
         TaskState::TaskFailed,
         TaskState::TaskError,
@@ -61,7 +61,7 @@ fn success_is_not_slowed() {
 }
 
 #[test]
-fn others_get_at_once_what_a_failed_task_has_left() {
+fn other_frameworks_get_the_resources_of_a_failed_task_immediately() {
     let (mut harness, agent, scheduler) = pair(&[]);
     let offer = harness.offers(scheduler.session).remove(0);
     let operations = vec![launch(vec![task("t", &offer, "cpus:4;mem:1024")])];
@@ -75,7 +75,7 @@ fn others_get_at_once_what_a_failed_task_has_left() {
 }
 
 #[test]
-fn a_task_that_has_run_for_a_while_may_be_launched_again_at_once() {
+fn task_that_ran_for_a_while_can_be_relaunched_immediately() {
     let mut harness = Harness::with(Config {
         batch_delay: DurationMs(1),
         return_delay: DurationMs(1),

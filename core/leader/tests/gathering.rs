@@ -1,4 +1,5 @@
-//! What tasks free is offered at once to who waits for it, and gathered for who does not.
+//! Tests that freed resources are offered immediately to a waiting framework, and combined for one
+//! that already holds an offer.
 
 mod harness;
 
@@ -22,7 +23,7 @@ fn running(total: &str) -> (Harness, AgentSessionId, Scheduler, Vec<Offer>) {
     (harness, agent, scheduler, held)
 }
 
-/// Both tasks end, 3 ms apart: the CPUs of each offer that has come 3 ms after each end.
+/// Finishes both tasks 3 ms apart, and returns the CPUs of the offers received 3 ms after each.
 fn offers(harness: &mut Harness, agent: AgentSessionId, scheduler: &Scheduler) -> [Vec<f64>; 2] {
     ["a", "b"].map(|id| {
         harness.take();
@@ -36,14 +37,14 @@ fn offers(harness: &mut Harness, agent: AgentSessionId, scheduler: &Scheduler) -
 }
 
 #[test]
-fn who_has_no_offer_gets_one_at_once() {
+fn framework_without_an_offer_gets_one_immediately() {
     let (mut harness, agent, scheduler, held) = running("cpus:2");
     assert_eq!(held, []);
     assert_eq!(offers(&mut harness, agent, &scheduler)[0], [1.0]);
 }
 
 #[test]
-fn who_holds_an_offer_of_the_agent_gets_one_more_for_all() {
+fn framework_holding_an_offer_gets_one_combined_offer() {
     let (mut harness, agent, scheduler, held) = running("cpus:3");
     assert_eq!(held.len(), 1);
     assert_eq!(offers(&mut harness, agent, &scheduler), [vec![], vec![2.0]]);

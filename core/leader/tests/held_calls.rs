@@ -1,4 +1,4 @@
-//! Calls that gateways hold over a change of the leader, or send again.
+//! Tests for calls that gateways queue across a failover or retry.
 
 mod harness;
 
@@ -124,7 +124,7 @@ fn launched(orders: &[Order]) -> Vec<String> {
 }
 
 #[test]
-fn a_call_that_is_sent_again_is_carried_out_once() {
+fn retried_call_is_applied_once() {
     let mut failover = Failover::offered();
     let operation = failover.launch(&[("t1", SMALL), ("huge", "cpus:99")]);
     let reply = failover.accept("k", false, vec![operation.clone()]);
@@ -132,7 +132,7 @@ fn a_call_that_is_sent_again_is_carried_out_once() {
     let error = ("huge".to_owned(), TaskState::TaskError, Reason::TaskInvalid);
     assert_eq!(failover.ends(), std::slice::from_ref(&error));
     failover.harness.take();
-    // The leader is the same; then it is another, which has it from the log.
+    // Retry first with the same leader, then with a new one that knows the call from the log.
     for vouched in [false, true] {
         let reply = failover.accept("k", vouched, vec![operation.clone()]);
         assert_eq!(reply, Reply::Accepted);
@@ -146,7 +146,7 @@ fn a_call_that_is_sent_again_is_carried_out_once() {
 }
 
 #[test]
-fn a_call_that_was_carried_out_is_not_denied_after_its_stream_has_ended() {
+fn applied_call_is_not_rejected_after_its_stream_closes() {
     let mut failover = Failover::offered();
     let operation = failover.launch(&[("t1", SMALL)]);
     let (caller, again) = failover.call("k", false, vec![operation.clone()]);
@@ -154,7 +154,7 @@ fn a_call_that_was_carried_out_is_not_denied_after_its_stream_has_ended() {
         failover.accept("k", false, vec![operation]),
         Reply::Accepted
     );
-    // The answer is lost, and the scheduler subscribes anew.
+    // The response is lost, and the scheduler resubscribes.
     failover.subscribe_again();
     let scheduler = failover.scheduler.clone();
     let mut repeat = |caller| {
@@ -171,7 +171,7 @@ fn a_call_that_was_carried_out_is_not_denied_after_its_stream_has_ended() {
 }
 
 #[test]
-fn the_same_key_of_another_framework_is_another_call() {
+fn idempotency_keys_are_scoped_to_the_framework() {
     let mut failover = Failover::offered();
     let operation = failover.launch(&[("t1", SMALL)]);
     failover.accept("k", false, vec![operation]);
@@ -191,7 +191,7 @@ fn the_same_key_of_another_framework_is_another_call() {
 }
 
 #[test]
-fn what_is_missing_of_a_call_is_made_up_for() {
+fn retry_applies_the_missing_part_of_a_call() {
     let mut failover = Failover::offered();
     let first = failover.launch(&[("t1", SMALL)]);
     let second = failover.launch(&[("t2", SMALL)]);
@@ -208,7 +208,7 @@ fn what_is_missing_of_a_call_is_made_up_for() {
 }
 
 #[test]
-fn a_held_accept_uses_offers_of_the_former_leader() {
+fn queued_accept_uses_offers_of_the_previous_leader() {
     let mut failover = Failover::offered();
     failover.elect();
     // The agent is not back yet; it gets its order when it is.
@@ -221,7 +221,7 @@ fn a_held_accept_uses_offers_of_the_former_leader() {
 }
 
 #[test]
-fn without_a_gateway_offers_of_the_former_leader_are_void() {
+fn previous_offers_are_invalid_without_a_gateway() {
     let mut failover = Failover::offered();
     failover.elect();
     failover.attach();
@@ -240,7 +240,7 @@ fn without_a_gateway_offers_of_the_former_leader_are_void() {
 }
 
 #[test]
-fn nobody_vouches_for_offers_of_this_leader_or_of_others() {
+fn gateway_cannot_vouch_for_current_or_foreign_offers() {
     let mut failover = Failover::offered();
     let dropped = (
         "t1".to_owned(),
@@ -280,7 +280,7 @@ fn nobody_vouches_for_offers_of_this_leader_or_of_others() {
 }
 
 #[test]
-fn new_offers_give_way_to_a_held_call() {
+fn queued_call_takes_precedence_over_new_offers() {
     let mut failover = Failover::offered();
     failover.elect();
     failover.attach();
@@ -309,9 +309,10 @@ fn new_offers_give_way_to_a_held_call() {
     assert_eq!(failover.ends(), [dropped], "its framework was told of more");
 }
 
-/// Found on a busy machine: who accepted it nevertheless was told that its task can never run.
+/// Regression test: a framework that accepted such an offer anyway was told that its task could
+/// never run.
 #[test]
-fn an_offer_that_has_given_way_is_rescinded_soon() {
+fn shrunk_offer_is_rescinded_soon() {
     let mut failover = Failover::offered();
     failover.elect();
     failover.attach();
@@ -343,7 +344,7 @@ fn an_offer_that_has_given_way_is_rescinded_soon() {
 }
 
 #[test]
-fn what_was_used_meanwhile_is_not_there_for_a_held_call() {
+fn queued_call_cannot_use_resources_that_were_taken_meanwhile() {
     let mut failover = Failover::offered();
     let old = failover.offer.clone();
     failover.elect();
@@ -391,7 +392,7 @@ fn calls_for_another_term_are_refused() {
 }
 
 #[test]
-fn a_subscription_that_is_sent_again_is_one_framework() {
+fn retried_subscription_creates_one_framework() {
     let mut harness = Harness::new();
     let mut ids = Vec::new();
     for number in 0..2u64 {
@@ -468,7 +469,7 @@ fn a_resumed_stream_does_not_displace_a_newer_one() {
 }
 
 #[test]
-fn an_offer_that_is_taken_back_for_the_news_of_an_agent_may_have_been_accepted() {
+fn offer_rescinded_by_an_agent_report_can_still_be_accepted() {
     let mut failover = Failover::offered();
     failover.elect();
     failover.harness.agent_as("r1", &failover.agent_id, AGENT);
@@ -498,7 +499,7 @@ fn an_offer_that_is_taken_back_for_the_news_of_an_agent_may_have_been_accepted()
 
 /// `failover_timeout` is 0: Mesos removes such a framework as soon as its stream ends.
 #[test]
-fn the_connection_of_a_gateway_may_break_for_a_moment() {
+fn framework_survives_a_brief_gateway_disconnection() {
     for (through_gateway, comes_back, stays) in [
         (true, true, true),
         (true, false, false),
@@ -533,7 +534,7 @@ fn the_connection_of_a_gateway_may_break_for_a_moment() {
 }
 
 #[test]
-fn the_same_call_twice_at_a_time_is_one_proposal() {
+fn concurrent_duplicates_share_one_proposal() {
     let mut failover = Failover::offered();
     let (_, accept) = failover.call("k", false, vec![failover.launch(&[("t1", SMALL)])]);
     let accept = Call {
@@ -591,7 +592,7 @@ fn the_same_call_twice_at_a_time_is_one_proposal() {
 }
 
 #[test]
-fn a_call_that_the_log_refused_may_be_sent_again_in_the_same_term() {
+fn uncommitted_call_can_be_retried_in_the_same_term() {
     let mut failover = Failover::offered();
     let operations = || {
         let tasks = vec![task("t", &failover.offer, SMALL)];

@@ -1,4 +1,4 @@
-//! Frameworks and agents that go and come back, and leaders that change.
+//! Tests for frameworks and agents that disconnect and return, and for leader changes.
 
 #![allow(clippy::unwrap_used, reason = "a failure is a failed test")]
 
@@ -39,7 +39,7 @@ fn running(info: FrameworkInfo) -> (Harness, AgentSessionId, Scheduler) {
     (harness, agent, scheduler)
 }
 
-/// What the agent of `running` says when it comes back.
+/// Builds the report that the agent from `running` sends when it returns.
 fn report(harness: &Harness, scheduler: &Scheduler, state: TaskState) -> Attach {
     let id = harness.only_agent().to_string();
     let framework = harness.registry.framework(&scheduler.id.as_str().into());
@@ -83,7 +83,7 @@ fn a_second_subscription_replaces_the_first() {
 }
 
 #[test]
-fn a_framework_that_stays_away_is_removed() {
+fn framework_that_does_not_resubscribe_is_removed() {
     let (mut harness, agent, scheduler) = running(framework_info(&[]));
     harness.step(Input::SessionClosed(scheduler.session));
     harness.pass(59_000);
@@ -117,7 +117,7 @@ fn a_framework_that_stays_away_is_removed() {
 }
 
 #[test]
-fn without_failover_timeout_it_is_removed_at_once() {
+fn framework_without_failover_timeout_is_removed_immediately() {
     let info = FrameworkInfo {
         failover_timeout: None,
         ..framework_info(&[])
@@ -133,7 +133,7 @@ fn without_failover_timeout_it_is_removed_at_once() {
 }
 
 #[test]
-fn an_election_is_no_disconnection() {
+fn election_does_not_count_as_a_disconnection() {
     let info = FrameworkInfo {
         failover_timeout: None,
         ..framework_info(&[])
@@ -160,7 +160,7 @@ fn an_election_is_no_disconnection() {
 }
 
 #[test]
-fn teardown_ends_stream_and_tasks() {
+fn teardown_closes_the_stream_and_kills_the_tasks() {
     let (mut harness, agent, scheduler) = running(framework_info(&[]));
     let reply = harness.call(&scheduler, call::Type::Teardown, Call::default());
     assert_eq!(reply, Reply::Accepted);
@@ -173,7 +173,7 @@ fn teardown_ends_stream_and_tasks() {
 }
 
 #[test]
-fn tasks_without_checkpoints_end_with_their_agents_stream() {
+fn non_checkpointed_tasks_are_lost_when_the_agent_disconnects() {
     let (mut harness, agent, scheduler) = running(framework_info(&[]));
     harness.step(Input::AgentDisconnected(agent));
     assert!(harness.kinds(scheduler.session).contains(&Type::Rescind));
@@ -215,7 +215,7 @@ fn a_silent_agent_is_unreachable_and_returns_with_its_tasks() {
 }
 
 #[test]
-fn an_unregistered_agent_is_gone_for_everybody() {
+fn unregistered_agent_is_reported_to_all_frameworks() {
     let (mut harness, agent, scheduler) = running(framework_info(&[]));
     harness.hear(
         agent,
@@ -234,7 +234,7 @@ fn an_unregistered_agent_is_gone_for_everybody() {
 }
 
 #[test]
-fn the_same_registration_is_the_same_agent() {
+fn repeated_registration_yields_the_same_agent() {
     let mut harness = Harness::new();
     let first = harness.agent_as("a", "", AGENT);
     harness.step(Input::AgentDisconnected(first));
@@ -252,7 +252,7 @@ fn an_agent_gets_the_id_that_its_certificate_names() {
 }
 
 #[test]
-fn a_launch_that_never_arrived_is_ordered_again_and_others_are_asked_about() {
+fn undelivered_launch_is_resent_and_other_tasks_are_reconciled() {
     let (mut harness, agent, scheduler) = running(framework_info(&[]));
     harness.step(Input::AgentDisconnected(agent));
     harness.elect();
@@ -319,7 +319,7 @@ fn agents_learn_of_a_removal_whose_answer_was_lost() {
 }
 
 #[test]
-fn an_update_of_a_removed_framework_is_answered_with_its_end() {
+fn update_for_a_removed_framework_triggers_its_shutdown() {
     let (mut harness, agent, scheduler) = running(framework_info(&[]));
     harness.call(&scheduler, call::Type::Teardown, Call::default());
     harness.take();
@@ -332,7 +332,7 @@ fn an_update_of_a_removed_framework_is_answered_with_its_end() {
 }
 
 #[test]
-fn a_deposed_leader_answers_nobody_and_ends_its_streams() {
+fn deposed_leader_rejects_calls_and_closes_its_streams() {
     let (mut harness, _, scheduler) = running(framework_info(&[]));
     harness.step(Input::Deposed);
     assert!(harness.is_closed(scheduler.session));

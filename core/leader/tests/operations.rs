@@ -21,7 +21,7 @@ use harness::*;
 
 const AGENT: &str = "cpus:4;mem:1024;disk:100";
 
-/// An agent and a framework of role `eng`, and nothing said yet.
+/// Creates an agent and a framework with role `eng`, with no pending effects.
 fn pair() -> (Harness, AgentSessionId, Scheduler) {
     let mut harness = Harness::new();
     let agent = harness.agent(AGENT);
@@ -119,7 +119,7 @@ fn report(harness: &mut Harness, agent: AgentSessionId, order: &ApplyOperation) 
     harness.hear(agent, from_agent::Message::OperationUpdate(update));
 }
 
-/// How many operations of a type have ended so.
+/// Counts the operations of a type that terminated in this state.
 fn ended(harness: &Harness, kind: operation::Type, state: OperationState) -> u64 {
     let ends = harness.leader.view().operation_ends;
     ends.get(&(kind, state)).copied().unwrap_or(0)
@@ -147,7 +147,7 @@ fn operator_reserve(harness: &mut Harness, text: &str) -> Reply {
     operator_reserve_once(harness, text, None)
 }
 
-/// The same under a key.
+/// Sends RESERVE_RESOURCES with an idempotency key.
 fn operator_reserve_once(harness: &mut Harness, text: &str, key: Option<&str>) -> Reply {
     let agent_id = harness.only_agent().to_proto();
     let call = master::Call {
@@ -201,7 +201,7 @@ fn all_steps_of_an_accept_are_one_entry_and_reach_the_agent_in_order() {
 }
 
 #[test]
-fn the_end_of_an_operation_is_told_until_it_is_acknowledged() {
+fn operation_result_is_resent_until_acknowledged() {
     let (mut harness, agent, scheduler) = pair();
     let offer = harness.offers(scheduler.session).remove(0);
     harness.accept(&scheduler, &[&offer], vec![reserve("cpus:1", "op")]);
@@ -241,7 +241,7 @@ fn the_end_of_an_operation_is_told_until_it_is_acknowledged() {
         orders.last(),
         Some(Order::AcknowledgeOperation(_))
     ));
-    // The agent had not heard of it: it is told again, the framework is not.
+    // The agent missed the acknowledgement, so it is resent. The framework is not notified again.
     harness.take();
     report(&mut harness, agent, &order);
     assert!(pending_status(&harness, &scheduler).is_empty());
@@ -249,7 +249,7 @@ fn the_end_of_an_operation_is_told_until_it_is_acknowledged() {
 }
 
 #[test]
-fn nobody_waits_for_an_operation_without_an_id() {
+fn operation_without_an_id_needs_no_acknowledgement() {
     let (mut harness, agent, scheduler) = pair();
     let offer = harness.offers(scheduler.session).remove(0);
     harness.accept(&scheduler, &[&offer], vec![reserve("cpus:1", "")]);
@@ -267,7 +267,7 @@ fn nobody_waits_for_an_operation_without_an_id() {
 }
 
 #[test]
-fn a_failing_operation_is_left_out_and_says_so_if_it_has_an_id() {
+fn failed_operation_is_skipped_and_reported_if_it_has_an_id() {
     let (mut harness, agent, scheduler) = pair();
     let offer = harness.offers(scheduler.session).remove(0);
     let mut foreign = reserve("cpus:1", "foreign");
@@ -304,7 +304,7 @@ fn a_failing_operation_is_left_out_and_says_so_if_it_has_an_id() {
 }
 
 #[test]
-fn offers_give_way_to_operators() {
+fn operator_calls_rescind_conflicting_offers() {
     let (mut harness, agent, scheduler) = pair();
     let offer = harness.offers(scheduler.session).remove(0);
     harness.take();
@@ -316,7 +316,7 @@ fn offers_give_way_to_operators() {
     assert_eq!(applied(&harness, agent).len(), 1);
     let reply = operator_reserve(&mut harness, "");
     assert!(matches!(reply, Reply::BadRequest(_)), "{reply:?}");
-    // What the offer named is gone.
+    // The offered resources no longer exist.
     harness.take();
     let task = task("t1", &offer, "cpus:4;mem:32");
     harness.accept(&scheduler, &[&offer], vec![launch(vec![task])]);
@@ -324,7 +324,7 @@ fn offers_give_way_to_operators() {
 }
 
 #[test]
-fn the_next_leader_repeats_what_the_agent_has_not_done() {
+fn next_leader_resends_pending_operations() {
     let (mut harness, agent, scheduler) = pair();
     let offer = harness.offers(scheduler.session).remove(0);
     let operations = vec![reserve("cpus:1", "one"), reserve("mem:64", "two")];
@@ -367,9 +367,9 @@ fn the_next_leader_repeats_what_the_agent_has_not_done() {
     assert_eq!(states, expected);
 }
 
-/// RESERVE_RESOURCES takes from what is free, so that a second one would reserve as much again.
+/// RESERVE_RESOURCES takes free resources, so applying it twice would reserve twice as much.
 #[test]
-fn an_operators_call_that_is_sent_again_is_carried_out_once() {
+fn retried_operator_call_is_applied_once() {
     let (mut harness, _, _) = pair();
     let reserved_cpus = |harness: &Harness| total(harness).reserved_to("eng").cpus().to_f64();
     let once = |harness: &mut Harness| operator_reserve_once(harness, "cpus:1", Some("k1"));
@@ -387,7 +387,7 @@ fn an_operators_call_that_is_sent_again_is_carried_out_once() {
 }
 
 #[test]
-fn an_operators_call_whose_answer_was_lost_is_in_the_log_once() {
+fn operator_call_with_a_lost_result_is_logged_once() {
     let (mut harness, _, _) = pair();
     let reserved_cpus = |harness: &Harness| total(harness).reserved_to("eng").cpus().to_f64();
     harness.answers_are_lost = true;
@@ -397,7 +397,7 @@ fn an_operators_call_whose_answer_was_lost_is_in_the_log_once() {
     let again = operator_reserve_once(&mut harness, "cpus:1", Some("k1"));
     assert_eq!(again, Reply::Accepted);
     assert_eq!(reserved_cpus(&harness), 1.0);
-    // A refusal is told again, too.
+    // A rejection is also replayed.
     let too_much = operator_reserve_once(&mut harness, "cpus:1000", Some("k3"));
     assert!(matches!(too_much, Reply::Conflict(_)), "{too_much:?}");
 }

@@ -1,4 +1,4 @@
-//! Tasks that the log has and their agent does not, and the other way round.
+//! Tests for tasks that are in the log but not on their agent, and vice versa.
 
 #![allow(clippy::unwrap_used, reason = "a failure is a failed test")]
 
@@ -16,7 +16,7 @@ use harness::{Harness, Scheduler, framework_info, launch, task};
 const AGENT: &str = "cpus:4;mem:1024";
 const MINUTE: i64 = 60_000;
 
-/// An agent that runs task `t` of this framework, which it alone knows of.
+/// Builds the report of an agent that runs task `t` of a framework that is not in the log.
 fn report(harness: &Harness, agent: &str, info: &FrameworkInfo) -> Attach {
     let offer = Offer {
         agent_id: caprock_model::AgentId::from(agent).to_proto(),
@@ -102,7 +102,7 @@ fn tasks_of_an_unknown_framework_are_killed_after_a_grace() {
 }
 
 #[test]
-fn their_time_begins_anew_with_the_next_leader() {
+fn orphan_grace_restarts_with_the_next_leader() {
     let (mut harness, _) = orphaned(0.0);
     harness.pass(5 * MINUTE);
     harness.elect();
@@ -135,7 +135,7 @@ fn a_longer_failover_timeout_is_respected() {
 }
 
 #[test]
-fn a_task_of_a_known_framework_is_taken_up_and_told() {
+fn task_of_a_known_framework_is_adopted_and_reported() {
     let mut harness = Harness::new();
     harness.answers_pings = true;
     let scheduler = harness.subscribe(framework_info(&[Capability::PartitionAware]));
@@ -161,7 +161,7 @@ fn a_task_of_a_known_framework_is_taken_up_and_told() {
     );
 }
 
-/// A task that is in the log, and whose agent went away before its order came.
+/// Creates a task that is in the log but whose agent disconnected before receiving it.
 fn never_ordered(capabilities: &[Capability]) -> (Harness, Scheduler, Attach) {
     let mut harness = Harness::new();
     let agent = harness.agent_as("a", "", AGENT);
@@ -183,7 +183,7 @@ fn never_ordered(capabilities: &[Capability]) -> (Harness, Scheduler, Attach) {
 }
 
 #[test]
-fn a_young_launch_that_never_arrived_is_ordered_again() {
+fn recent_undelivered_launch_is_resent() {
     let (mut harness, scheduler, empty) = never_ordered(&[]);
     harness.pass(9 * MINUTE);
     let agent = harness.connect(empty);
@@ -197,10 +197,10 @@ fn a_young_launch_that_never_arrived_is_ordered_again() {
     assert_eq!(launch.launch_index, task.unwrap().launch_index);
 }
 
-/// The agent then says TASK_DROPPED or TASK_LOST: `reconciliation_answers_for_what_is_not_here`
+/// The agent then says TASK_DROPPED or TASK_LOST: `reconciliation_reports_unknown_tasks`
 /// in core/agent.
 #[test]
-fn the_agent_is_asked_about_an_old_launch_that_never_arrived() {
+fn old_undelivered_launch_is_reconciled_with_the_agent() {
     for (capabilities, aware) in [(&[Capability::PartitionAware][..], true), (&[][..], false)] {
         let (mut harness, _, empty) = never_ordered(capabilities);
         harness.pass(9 * MINUTE + 59_000);
@@ -215,9 +215,10 @@ fn the_agent_is_asked_about_an_old_launch_that_never_arrived() {
     }
 }
 
-/// Found by simulation (seed 910000029955): a task was back for ever that had ended meanwhile.
+/// Found by simulation (seed 910000029955): a stale message permanently revived a task that had
+/// terminated.
 #[test]
-fn what_comes_late_out_of_a_former_stream_is_outdated() {
+fn late_messages_from_a_replaced_stream_are_ignored() {
     let mut harness = Harness::new();
     let former = AgentSessionId(harness.fresh());
     let hello = Hello::default();

@@ -1,4 +1,4 @@
-//! Quotas and weights as operators set them, and what schedulers are offered under them.
+//! Tests for setting quotas and weights, and for their effect on offers.
 
 #![allow(clippy::unwrap_used, reason = "a failure is a failed test")]
 
@@ -101,7 +101,7 @@ fn text(reply: Reply) -> String {
 }
 
 #[test]
-fn a_limit_is_kept_by_the_next_offers() {
+fn limit_applies_to_the_next_offers() {
     let mut harness = Harness::new();
     let agent = harness.agent(AGENT);
     let limit = update_quota(false, vec![config("a", "", "cpus:1")]);
@@ -133,7 +133,7 @@ fn a_limit_is_kept_by_the_next_offers() {
 }
 
 #[test]
-fn a_lower_limit_takes_offers_back_and_a_higher_one_makes_new_ones() {
+fn lower_limit_rescinds_offers_and_higher_limit_makes_new_ones() {
     let mut harness = Harness::new();
     harness.agent(AGENT);
     harness.agent(AGENT);
@@ -159,7 +159,7 @@ fn a_lower_limit_takes_offers_back_and_a_higher_one_makes_new_ones() {
 }
 
 #[test]
-fn a_guarantee_takes_from_others_what_is_missing() {
+fn guarantee_rescinds_offers_from_other_roles() {
     let mut harness = Harness::new();
     harness.agent(AGENT);
     harness.agent(AGENT);
@@ -175,7 +175,7 @@ fn a_guarantee_takes_from_others_what_is_missing() {
     let a = subscribe(&mut harness, &["a"]);
     harness.pass(5);
     assert_eq!(total(&harness.offers(a.session), "cpus"), 3.0);
-    // The next leader keeps to it as well, and does not wait for anything.
+    // The next leader enforces the quota immediately.
     harness.elect();
     harness.take();
     harness.agent(AGENT);
@@ -185,7 +185,7 @@ fn a_guarantee_takes_from_others_what_is_missing() {
 }
 
 #[test]
-fn guarantees_may_be_met_by_agents_beside_the_run() {
+fn agents_outside_the_run_count_as_headroom() {
     let mut harness = Harness::new();
     harness.agent(AGENT);
     let guarantee = update_quota(false, vec![config("a", "cpus:4", "")]);
@@ -224,7 +224,7 @@ fn update_quota_is_checked_as_a_whole() {
 }
 
 #[test]
-fn limits_below_what_is_in_use_need_force() {
+fn limits_below_current_usage_require_force() {
     let mut harness = Harness::new();
     harness.agent(AGENT);
     let a = subscribe(&mut harness, &["a/x"]);
@@ -246,7 +246,7 @@ fn limits_below_what_is_in_use_need_force() {
 }
 
 #[test]
-fn the_old_calls_set_once_and_remove_what_there_is() {
+fn legacy_calls_set_once_and_remove_only_existing_quotas() {
     let mut harness = Harness::new();
     harness.agent(AGENT);
     assert_eq!(
@@ -274,7 +274,7 @@ fn the_old_calls_set_once_and_remove_what_there_is() {
 }
 
 #[test]
-fn weights_share_everything_out_anew() {
+fn weight_change_redistributes_all_offers() {
     let mut harness = Harness::new();
     for _ in 0..3 {
         harness.agent(AGENT);
@@ -292,7 +292,7 @@ fn weights_share_everything_out_anew() {
     assert_eq!(rescinded.iter().sum::<usize>(), 3, "all offers");
     harness.take();
     harness.pass(5);
-    // a goes first by name; then b has the smaller share by weight twice.
+    // Role a goes first by name, and then b has the smaller weighted share twice.
     assert_eq!(harness.offers(a.session).len(), 1);
     assert_eq!(harness.offers(b.session).len(), 2);
     let refused = text(harness.operate(None, update_weights("b", 0.0)));

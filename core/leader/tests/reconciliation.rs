@@ -1,5 +1,4 @@
-//! What frameworks are told of tasks that they ask for: by RECONCILE, and by KILL of what is not
-//! known.
+//! Tests for the answers to RECONCILE, and to KILL for an unknown task.
 
 #![allow(clippy::unwrap_used, reason = "a failure is a failed test")]
 
@@ -37,7 +36,7 @@ fn reconcile(harness: &mut Harness, scheduler: &Scheduler, tasks: &[(&str, Optio
 }
 
 #[test]
-fn reconciliation_answers_by_what_became_of_the_agent() {
+fn reconciliation_reflects_the_state_of_the_agent() {
     let (mut harness, _, scheduler) = pair(&[Capability::PartitionAware]);
     harness.take();
     let agent = harness.only_agent().to_string();

@@ -118,7 +118,7 @@ fn tasks_of_two_frameworks_use_one_volume() {
 #[test]
 fn a_volume_in_use_is_not_destroyed() {
     let (mut harness, agent, first, second, offer) = trio();
-    // Its own launch, in the same call, counts already.
+    // A launch earlier in the same call already counts as a use.
     let operations = vec![create(), launch(vec![user("t1", &offer)]), destroy()];
     harness.accept(&first, &[&offer], operations);
     assert_eq!(total(&harness).shared().len(), 1);
@@ -133,7 +133,7 @@ fn a_volume_in_use_is_not_destroyed() {
     harness.take();
     harness.update(agent, (&first.id, "t1"), TaskState::TaskFinished, "u1");
     harness.pass(1_100);
-    // Both have nothing now: either may have the turn.
+    // Both frameworks now have no allocation, so either may get the offer.
     let offers = [&first, &second].map(|owner| (owner, harness.offers(owner.session).pop()));
     let mut offers = offers
         .into_iter()
@@ -169,7 +169,7 @@ fn offers_of_a_destroyed_volume_are_rescinded() {
 }
 
 #[test]
-fn more_than_the_volume_is_not_shared() {
+fn only_the_volume_itself_is_shared() {
     let (mut harness, agent, first, _, offer) = trio();
     let mut large = user("t2", &offer);
     large.resources[0] = resources("cpus:6").remove(0);

@@ -9,7 +9,7 @@ use caprock_proto::mesos::v1::scheduler::{Call, call};
 use harness::{Harness, framework_info};
 
 #[test]
-fn every_agent_is_offered_in_its_turn_however_often_all_are_asked_for() {
+fn repeated_full_runs_do_not_starve_any_agent() {
     for revives in [false, true] {
         let mut harness = Harness::with(Config {
             agents_per_run: 3,
@@ -33,7 +33,7 @@ fn every_agent_is_offered_in_its_turn_however_often_all_are_asked_for() {
     }
 }
 
-/// How many of 250 agents are pinged in each of the first milliseconds in which any is.
+/// Returns the sizes of the first ping batches for 250 agents.
 fn pings_at_once(agent_ping_timeout: DurationMs) -> Vec<usize> {
     let mut harness = Harness::with(Config {
         agent_ping_timeout,
@@ -58,7 +58,7 @@ fn pings_at_once(agent_ping_timeout: DurationMs) -> Vec<usize> {
 }
 
 #[test]
-fn pings_leave_in_slices_and_all_before_the_next_round() {
+fn pings_are_batched_and_finish_before_the_next_round() {
     assert_eq!(pings_at_once(DurationMs(100)), [100, 100, 50, 100]);
     assert_eq!(pings_at_once(DurationMs(13))[..3], [100, 100, 50 + 100]);
 }

@@ -1,4 +1,4 @@
-//! Status updates on their way through the log.
+//! Tests for committing status updates.
 
 #![allow(clippy::unwrap_used, reason = "a failure is a failed test")]
 
@@ -15,10 +15,10 @@ use harness::{launch, pair, task};
 use prost::Message;
 use prost::bytes::Bytes;
 
-/// Found from outside: what had gathered while the log was slow became one entry that was too
-/// large for it, and no framework got an update ever after.
+/// Regression test: updates that accumulated while the log was slow formed an oversized entry,
+/// which blocked all later updates.
 #[test]
-fn what_has_gathered_is_logged_in_portions_and_without_data() {
+fn backlog_of_updates_is_logged_in_batches_without_data() {
     const MESSAGE: usize = 600 << 10;
     const DATA: usize = 2 << 20;
     let ids = ["a", "b", "c", "d"];
@@ -64,9 +64,9 @@ fn what_has_gathered_is_logged_in_portions_and_without_data() {
     assert_eq!(told, ids.map(|id| (id, DATA)));
 }
 
-/// Else the agent forgets the task, and the log brings it back to life when the agent returns.
+/// Otherwise the agent would forget the task, and the log would revive it when the agent returns.
 #[test]
-fn no_task_ends_while_the_log_has_its_agent_as_unreachable() {
+fn no_task_terminates_while_its_agent_is_unreachable_in_the_log() {
     const UUID: &str = "0123456789abcdef";
     let (mut harness, agent, scheduler) = pair(&[]);
     let offer = harness.offers(scheduler.session)[0].clone();
@@ -99,7 +99,7 @@ fn no_task_ends_while_the_log_has_its_agent_as_unreachable() {
     assert_eq!(harness.orders(agent), []);
 }
 
-/// The entries that one turn proposes, in which the agent says this: how many updates each has.
+/// Returns the number of updates in each entry that one turn proposes for these agent messages.
 fn entries_of_turn(words: &[&str]) -> Vec<Option<usize>> {
     let (mut harness, agent, scheduler) = pair(&[]);
     let offer = harness.offers(scheduler.session)[0].clone();
@@ -139,7 +139,7 @@ fn entries_of_turn(words: &[&str]) -> Vec<Option<usize>> {
 }
 
 #[test]
-fn the_updates_of_a_turn_share_an_entry_and_nothing_overtakes_them() {
+fn updates_of_one_turn_share_an_entry_and_keep_their_order() {
     assert_eq!(entries_of_turn(&["a", "b", "c"]), [Some(3)]);
     assert_eq!(entries_of_turn(&["a", "b", "bye"]), [Some(2), None]);
 }

@@ -12,7 +12,7 @@ const LENIENT: GeneralPurpose = GeneralPurpose::new(
         .with_decode_padding_mode(DecodePaddingMode::RequireNone),
 );
 
-/// Decodes, or says what is wrong in the words of Mesos.
+/// Decodes base64, returning Mesos' error text on failure.
 pub fn decode(text: &str) -> Result<Vec<u8>, String> {
     let mut symbols = Vec::with_capacity(text.len());
     for c in text.chars().take_while(|c| *c != '=') {

@@ -1,5 +1,6 @@
-//! Reads JSON by rewriting it in protobuf's wire format, from which prost decodes it. So one
-//! table-driven walk serves all messages, and one check of required fields both encodings.
+//! Reads JSON by transcoding it to protobuf's wire format, which prost then decodes. One
+//! table-driven walk therefore serves all messages, and one required-field check serves both
+//! encodings.
 
 use std::fmt;
 
@@ -11,7 +12,7 @@ use serde_json::{Map, Number, Value};
 use super::{JsonError, base64};
 use crate::table::{Field, Kind, Label, Message};
 
-/// How many messages may be inside each other; what prost decodes at most.
+/// The maximum nesting depth, which is prost's limit.
 const MAX_DEPTH: usize = 100;
 
 /// Encodes the message that a JSON text describes. Required fields may still be missing.
@@ -25,13 +26,13 @@ pub fn to_wire(table: &Message, text: &[u8]) -> Result<Vec<u8>, JsonError> {
     };
     match reader.deserialize_map(fields).and_then(|()| reader.end()) {
         Ok(()) => Ok(out),
-        // Mesos reads a tree first: errors of syntax come before all others, and of a name that is
-        // given twice the last counts.
+        // Mesos parses the whole tree first, so syntax errors take precedence and the last of
+        // duplicate names wins.
         Err(_) => value_to_wire(table, &super::parse(text)?),
     }
 }
 
-/// The same for JSON that has been parsed.
+/// Encodes JSON that has already been parsed.
 pub fn value_to_wire(table: &Message, value: &Value) -> Result<Vec<u8>, JsonError> {
     if !value.is_object() {
         return Err(JsonError::Conversion("Expecting a JSON object".to_owned()));
@@ -155,7 +156,7 @@ impl<'de> Visitor<'de> for FieldValue<'_> {
         encode_key(field.number, WireType::LengthDelimited, out);
         let (begin, depth) = (out.len(), depth + 1);
         Fields { table, out, depth }.visit_map(object)?;
-        // The length is known last, and stands first.
+        // The length is known only now, but must precede the body.
         let length = out.len() - begin;
         encode_varint(length as u64, out);
         out[begin..].rotate_left(length);
@@ -208,7 +209,7 @@ fn put_string(field: &Field, text: &str, out: &mut Vec<u8>) -> Result<(), String
             None if field.label == Label::Required => {
                 return Err(format!("Failed to find enum for '{text}'"));
             }
-            // A name from a newer version: the field stays unset, as proto2 has it on the wire.
+            // An enum name from a newer version leaves the field unset, as proto2 does on the wire.
             None => {}
         },
         Kind::Double if text == "Infinity" => put_double(field, f64::INFINITY, out),
@@ -260,7 +261,7 @@ fn put_number(field: &Field, number: &Number, out: &mut Vec<u8>) -> Result<(), S
     Ok(())
 }
 
-/// A fraction is cut off.
+/// Converts a number to an integer, truncating any fraction.
 fn signed(number: &Number) -> i64 {
     let unsigned = || number.as_u64().map(u64::cast_signed);
     number

@@ -49,8 +49,8 @@ impl Serialize for Base64<'_> {
     }
 }
 
-/// A double. JSON has no infinity: see [`MesosFormatter`] for the positive one, which clients do
-/// use as a timeout; the negative one is printed as the string that Mesos reads.
+/// A double. JSON has no infinity: [`MesosFormatter`] handles positive infinity, which clients use
+/// as a timeout, and negative infinity is printed as the string that Mesos accepts.
 pub struct Double(pub f64);
 
 impl Serialize for Double {
@@ -63,17 +63,17 @@ impl Serialize for Double {
     }
 }
 
-/// Prints doubles as Mesos does, which has them from RapidJSON.
+/// Prints doubles as Mesos does through RapidJSON.
 struct MesosFormatter;
 
 /// RapidJSON prints an exponent outside of this range only.
 const PLAIN: Range<f64> = 1e-6..1e21;
-/// Where serde_json, which is faster than Rust's own formatting, prints the same.
+/// The range in which serde_json, which is faster than Rust's own formatting, prints the same text.
 const PLAIN_IN_SERDE: Range<f64> = 1e-4..1e15;
 
 impl Formatter for MesosFormatter {
-    /// serde_json has no other way to print an infinite double than `null`. A message has no other
-    /// `null` (an unset field is left out), so this must be one.
+    /// serde_json prints an infinite double as `null`. Unset fields are omitted, so any `null` in a
+    /// message must be an infinity.
     fn write_null<W: ?Sized + io::Write>(&mut self, writer: &mut W) -> io::Result<()> {
         writer.write_all(b"Infinity")
     }
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_of_a_newer_version_has_no_name() {
+    fn unknown_enum_value_has_no_name() {
         let table = &crate::table::generated::mesos__v1__TaskState;
         assert_eq!(names(table, &[1, 999]), Some(vec!["TASK_RUNNING"]));
         assert_eq!(names(table, &[999]), None);

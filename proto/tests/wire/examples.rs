@@ -26,46 +26,46 @@ fn check<T: MesosMessage>(file: &str) {
 }
 
 #[test]
-fn scheduler_calls() {
+fn scheduler_calls_round_trip() {
     check::<scheduler::Call>(include_str!("../data/scheduler_call.json"));
 }
 
 #[test]
-fn scheduler_events() {
+fn scheduler_events_round_trip() {
     check::<scheduler::Event>(include_str!("../data/scheduler_event.json"));
 }
 
 #[test]
-fn executor_calls() {
+fn executor_calls_round_trip() {
     check::<executor::Call>(include_str!("../data/executor_call.json"));
 }
 
 #[test]
-fn executor_events() {
+fn executor_events_round_trip() {
     check::<executor::Event>(include_str!("../data/executor_event.json"));
 }
 
 #[test]
-fn offer_operations() {
+fn offer_operations_round_trip() {
     check::<offer::Operation>(include_str!("../data/offer_operation.json"));
 }
 
 #[test]
-fn offers() {
+fn offers_round_trip() {
     check::<Offer>(include_str!("../data/offer.json"));
 }
 
 #[test]
-fn operator_calls_to_a_master() {
+fn master_operator_calls_round_trip() {
     check::<master::Call>(include_str!("../data/master_call.json"));
 }
 
 #[test]
-fn answers_of_a_master() {
+fn master_responses_round_trip() {
     check::<master::Response>(include_str!("../data/master_response.json"));
 }
 
 #[test]
-fn operator_calls_to_an_agent() {
+fn agent_operator_calls_round_trip() {
     check::<agent::Call>(include_str!("../data/agent_call.json"));
 }

@@ -1,4 +1,4 @@
-//! Input that nobody should send: it is refused, and neither panics nor overflows the stack.
+//! Tests that hostile input is rejected without a panic or stack overflow.
 
 use caprock_proto::mesos::v1::{ContainerId, Offer, scheduler::Call};
 use caprock_proto::recordio::Decoder;
@@ -56,7 +56,7 @@ fn absurd_nesting_does_not_overflow_the_stack() {
         ));
     }
     assert!(ContainerId::decode_checked(nested_bytes(5_000)).is_err());
-    // The same through a field that nobody knows: a group within a group.
+    // Repeat the test with nested groups in an unknown field.
     assert!(ContainerId::decode_checked(vec![0x7b; 100_000]).is_err());
 }
 
@@ -90,14 +90,14 @@ proptest! {
         }
         if let Ok(call) = Call::decode_checked(bytes) {
             let bytes = call.encode_to_vec();
-            // Compared as bytes: a damaged double may be no number, which equals nothing.
+            // Compare bytes, because a corrupted double may be NaN, which equals nothing.
             let again = Call::decode_checked(bytes.clone()).map(|call| call.encode_to_vec());
             prop_assert_eq!(again, Ok(bytes));
         }
     }
 
     #[test]
-    fn a_stream_of_garbage_is_cut_the_same_way_in_any_pieces(
+    fn garbage_stream_is_split_the_same_way_regardless_of_chunking(
         stream in prop::collection::vec(prop_oneof![Just(b'\n'), b'0'..=b'3', any::<u8>()], 0..200),
         size in 1_usize..20,
     ) {

@@ -1,5 +1,4 @@
-//! What goes over the wire, seen from outside: the rules of Mesos' JSON, examples, and random
-//! messages and garbage.
+//! Black-box tests of the wire formats: Mesos' JSON rules, examples, random messages and garbage.
 
 mod examples;
 mod garbage;

@@ -61,7 +61,7 @@ fn required_fields_are_always_printed() {
 }
 
 #[test]
-fn values_that_this_version_does_not_know_are_left_out() {
+fn unknown_enum_values_are_omitted() {
     let call = scheduler::Call {
         r#type: Some(999),
         ..Default::default()

@@ -13,7 +13,7 @@ use serde_json::{Map, Value, json};
 
 use crate::value::assert_contains;
 
-/// Optional fields stop here, so that messages stay small; required ones go on.
+/// The depth at which optional fields are omitted to keep messages small. Required fields continue.
 const MAX_DEPTH: u32 = 6;
 
 /// Messages whose optional fields exclude each other.
@@ -86,7 +86,7 @@ impl Dice {
         match self.below(4) {
             0 => 0.0,
             1 => self.below(1000) as f64 / 8.0,
-            // Any bits at all, unless they are no number.
+            // Use arbitrary bits, unless they are not a finite number.
             _ => Some(f64::from_bits(self.roll()))
                 .filter(|value| value.is_finite())
                 .unwrap_or(1.0),

@@ -33,7 +33,7 @@ fn scalar(value: &str) -> String {
 }
 
 #[test]
-fn unknown_names_and_nulls_are_as_if_absent() {
+fn unknown_names_and_nulls_are_treated_as_absent() {
     let plain: Call = read(r#"{"type":"TEARDOWN"}"#);
     for json in [
         r#"{"type":"TEARDOWN","framework_id":null,"kill":null}"#,
@@ -213,7 +213,7 @@ fn a_value_of_another_type_is_an_error() {
 }
 
 #[test]
-fn a_string_that_is_no_number_or_boolean_is_an_error() {
+fn unparsable_number_or_boolean_string_is_an_error() {
     let prefix = "Failed to parse 'x' as a JSON number for field 'port': ";
     assert!(conversion_error::<Address>(r#"{"port":"x"}"#).starts_with(prefix));
     assert_eq!(
@@ -262,7 +262,7 @@ fn missing_fields_are_listed_with_their_paths() {
 }
 
 #[test]
-fn what_is_no_json_is_a_syntax_error() {
+fn invalid_json_is_a_syntax_error() {
     for json in [
         "",
         " ",
@@ -283,13 +283,13 @@ fn what_is_no_json_is_a_syntax_error() {
 }
 
 #[test]
-fn the_quote_of_what_trails_is_short() {
+fn trailing_text_is_quoted_briefly() {
     let body = format!("{{}}{}", "y".repeat(100_000));
     assert!(syntax_error(body.as_bytes()).len() < 200);
 }
 
 #[test]
-fn lists_of_messages() {
+fn lists_of_messages_are_read() {
     let resources = Resource::list_from_json(br#"[{"name":"cpus","type":"SCALAR"}]"#);
     assert_eq!(resources.map(|resources| resources.len()), Ok(1));
     assert_eq!(
@@ -306,7 +306,7 @@ fn lists_of_messages() {
 }
 
 #[test]
-fn the_last_of_a_name_counts_however_it_is_spelled() {
+fn last_duplicate_name_wins_regardless_of_spelling() {
     for name in ["item", r"\u0069tem"] {
         let set: Set = read(&format!(r#"{{"item":["a"],"{name}":["b"]}}"#));
         assert_eq!(set.item, ["b"]);
@@ -315,6 +315,6 @@ fn the_last_of_a_name_counts_however_it_is_spelled() {
 }
 
 #[test]
-fn an_error_of_syntax_comes_before_one_of_type() {
+fn syntax_error_takes_precedence_over_a_type_error() {
     assert!(syntax_error(br#"{"type":true,"#).contains("EOF"));
 }

@@ -1,4 +1,4 @@
-//! One connection under the rules of its link.
+//! Proxies one connection according to the rules of its link.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -11,35 +11,36 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 const CHUNK_BYTES: usize = 16 * 1024;
-/// Chunks under way in one direction; more wait in the sender's own buffers.
+/// The maximum number of chunks in flight per direction. Further data waits in the sender's
+/// buffers.
 const CHUNKS: usize = 64;
 
-/// What happens to one direction.
+/// The faults applied to one direction.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Way {
-    /// Nothing passes. What is sent waits, as TCP would keep sending it again.
+    /// Whether traffic is stalled. Data is delayed instead of dropped, as TCP would retransmit it.
     pub held: bool,
     pub delay: Duration,
-    /// Added to the delay, at random between nothing and this.
+    /// The maximum random addition to the delay.
     pub jitter: Duration,
     pub bytes_per_second: Option<u32>,
 }
 
-/// What happens to the connections of a link.
+/// The faults applied to a link's connections.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Rules {
-    /// Connections are reset, those that are open and new ones.
+    /// Whether existing and new connections are reset.
     pub cut: bool,
-    /// Counts up: connections opened under a lower number are reset.
+    /// A generation counter. Connections opened in an earlier generation are reset.
     pub resets: u64,
-    /// From who connects to the master.
+    /// The direction from the client to the master.
     pub there: Way,
-    /// From the master to who has connected.
+    /// The direction from the master to the client.
     pub back: Way,
 }
 
 impl Rules {
-    /// Nothing happens any more; resets stay counted.
+    /// Clears all faults but keeps the reset generation.
     pub fn heal(&mut self) {
         *self = Rules {
             resets: self.resets,
@@ -77,7 +78,8 @@ pub async fn run(client: TcpStream, real: SocketAddr, rules: watch::Receiver<Rul
         abort(&client);
         return;
     };
-    // The proxy must not add delays of its own; if it cannot be set, it only is slower.
+    // Disable Nagle's algorithm so that the proxy adds no delay. A failure here only makes it
+    // slower.
     drop(client.set_nodelay(true));
     drop(server.set_nodelay(true));
     let (client_end, server_end) = (socket(&client), socket(&server));
@@ -95,7 +97,7 @@ pub async fn run(client: TcpStream, real: SocketAddr, rules: watch::Receiver<Rul
     }
 }
 
-/// Waits until connections of this birth are reset.
+/// Waits until connections of this generation are reset.
 async fn ends(rules: &mut watch::Receiver<Rules>, born: u64) {
     let ended = rules.wait_for(|rules| rules.cut || rules.resets != born);
     drop(ended.await.map(|_| ()));
@@ -108,7 +110,7 @@ fn socket(stream: &TcpStream) -> Option<socket2::Socket> {
 
 fn linger_not(socket: Option<&socket2::Socket>) {
     if let Some(socket) = socket {
-        // Without it the connection ends with FIN rather than RST, which is as good.
+        // If this fails, the connection closes with FIN instead of RST, which also works.
         drop(socket.set_linger(Some(Duration::ZERO)));
     }
 }
@@ -190,7 +192,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn one_way_is_held_and_goes_on_where_it_stood() {
+    async fn stalled_direction_resumes_where_it_stopped() {
         let (mut client, mut server, rules) = linked().await;
         rules.send_modify(|r| r.there.held = true);
         client.write_all(b"late").await.unwrap();
@@ -206,7 +208,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_reset_ends_both_sides() {
+    async fn reset_closes_both_sides() {
         let (mut client, mut server, rules) = linked().await;
         rules.send_modify(|r| r.resets += 1);
         let mut buffer = [0; 1];

@@ -1,8 +1,8 @@
-//! Which process has opened a connection on this machine.
+//! Finds the local process that opened a connection.
 //!
-//! The kernel is asked for the one socket at the other end (sock_diag over netlink, which
-//! takes microseconds however many sockets there are; reading /proc/net/tcp takes longer
-//! than a Raft timer). The owner of its inode is found among the few processes of a run.
+//! The peer socket is looked up with sock_diag over netlink, which takes microseconds regardless of
+//! the number of sockets; reading /proc/net/tcp takes longer than a Raft timeout. Its inode is then
+//! searched for among the cluster's few processes.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
@@ -19,10 +19,11 @@ const AF_INET: u8 = 2;
 const IPPROTO_TCP: u8 = 6;
 const HEADER_BYTES: usize = 16;
 const REQUEST_BYTES: usize = 72;
-/// Of the inode in an answer: the header, then `struct inet_diag_msg` up to `idiag_inode`.
+/// The offset of the inode in a response: the header, then `struct inet_diag_msg` up to
+/// `idiag_inode`.
 const INODE_AT: usize = HEADER_BYTES + 68;
 
-/// The name of the process that owns the other end; none if it is none of these.
+/// Returns the name of the process that owns the peer socket, or `None` if it is not in `names`.
 pub fn of(peer: SocketAddr, local: SocketAddr, names: &BTreeMap<u32, String>) -> Option<String> {
     let inode = inode(peer, local).ok()?;
     let link = format!("socket:[{inode}]");
@@ -42,7 +43,7 @@ pub fn of(peer: SocketAddr, local: SocketAddr, names: &BTreeMap<u32, String>) ->
     Some(name.clone())
 }
 
-/// The size of the table of open files of a process; none if it has ended.
+/// Returns the size of a process's file descriptor table, or `None` if it has exited.
 fn room_for_files(pid: u32) -> Option<usize> {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
     let size = status.lines().find_map(|line| line.strip_prefix("FDSize:"));
@@ -76,7 +77,7 @@ fn request(peer: SocketAddr, local: SocketAddr) -> io::Result<Vec<u8>> {
     request.extend((REQUEST_BYTES as u32).to_ne_bytes());
     request.extend(SOCK_DIAG_BY_FAMILY.to_ne_bytes());
     request.extend(NLM_F_REQUEST.to_ne_bytes());
-    // Sequence number and port: one question, one answer.
+    // The sequence number and port ID can be zero, because there is only one request.
     request.extend([0; 8]);
     request.extend([AF_INET, IPPROTO_TCP, 0, 0]);
     // All states.

@@ -1,4 +1,4 @@
-//! Sessions, attachment, silence of the leader.
+//! Tests for sessions, attachment and leader timeouts.
 
 use caprock_model::Inventory;
 use caprock_proto::caprock::session::{
@@ -10,7 +10,7 @@ use caprock_agent_core::{Effect, Effects, Input, LinkId, TimerKey};
 use caprock_core_testing::agent::*;
 
 #[test]
-fn hello_then_attach_to_the_leader_only() {
+fn agent_greets_all_masters_but_attaches_only_to_the_leader() {
     let mut rig = AgentRig::new();
     let effects = rig.step(Input::LinkUp(LINK));
     assert!(matches!(
@@ -40,7 +40,7 @@ fn the_registration_id_survives_a_crash_before_the_answer() {
 }
 
 #[test]
-fn a_new_leader_takes_over_and_gets_the_pending_updates() {
+fn new_leader_receives_the_pending_updates() {
     let mut rig = AgentRig::attached();
     let effects = rig.launch(task("t"));
     let container = launches(&effects)[0].container.clone();
@@ -70,7 +70,7 @@ fn a_new_leader_takes_over_and_gets_the_pending_updates() {
 }
 
 #[test]
-fn attach_is_repeated_until_it_is_answered() {
+fn attach_is_retried_until_answered() {
     let mut rig = AgentRig::new();
     rig.step(Input::LinkUp(LINK));
     rig.master(LINK, 1, standing(true));
@@ -82,7 +82,7 @@ fn attach_is_repeated_until_it_is_answered() {
 }
 
 #[test]
-fn silence_of_the_leader_makes_the_agent_attach_again() {
+fn silent_leader_makes_the_agent_reattach() {
     let mut rig = AgentRig::attached();
     rig.advance(70_000);
     rig.ping(true);
@@ -115,7 +115,7 @@ fn nothing_is_sent_without_a_leader() {
 }
 
 #[test]
-fn a_master_of_another_cluster_is_not_obeyed() {
+fn master_of_another_cluster_is_ignored() {
     let mut rig = AgentRig::attached();
     let other = LinkId(1);
     rig.step(Input::LinkUp(other));
@@ -129,7 +129,7 @@ fn a_master_of_another_cluster_is_not_obeyed() {
 }
 
 #[test]
-fn refusal_with_shutdown_ends_the_agent() {
+fn refusal_with_shutdown_stops_the_agent() {
     let mut rig = AgentRig::attached();
     let container = rig.run(task("t"));
     let refused = Refused {
@@ -161,7 +161,7 @@ fn followed(effects: &Effects) -> Vec<Vec<String>> {
 }
 
 #[test]
-fn members_that_the_leader_names_are_followed_and_remembered() {
+fn member_list_from_the_leader_is_followed_and_checkpointed() {
     let mut rig = AgentRig::attached();
     let effects = rig.master(LINK, 1, members(&["a:1", "b:1"]));
     assert_eq!(followed(&effects), [["a:1", "b:1"]]);
@@ -172,19 +172,18 @@ fn members_that_the_leader_names_are_followed_and_remembered() {
 }
 
 #[test]
-fn members_that_another_names_are_not() {
+fn member_list_from_a_non_leader_is_ignored() {
     let mut rig = AgentRig::attached();
     next_leader(&mut rig, 0);
-    // Deposed, and on a link that never said who leads.
+    // The list comes from a deposed leader, and then on a link that never identified a leader.
     assert!(followed(&rig.master(LINK, 1, members(&["old:1"]))).is_empty());
     rig.step(Input::LinkUp(LinkId(2)));
     assert!(followed(&rig.master(LinkId(2), 9, members(&["alien:1"]))).is_empty());
 }
 
-/// Found on a busy machine: a new member led, of which the agent had not heard, and nobody got an
-/// offer any more.
+/// Regression test: a new member that the agent did not know became the leader, and offers stopped.
 #[test]
-fn a_leader_that_a_follower_names_is_looked_for() {
+fn agent_connects_to_a_leader_named_by_a_follower() {
     let mut rig = AgentRig::attached();
     rig.master(LINK, 1, members(&["a:1", "b:1"]));
     let mut named = |cluster: &str, leader: &str| {
@@ -201,7 +200,8 @@ fn a_leader_that_a_follower_names_is_looked_for() {
     }
 }
 
-/// A leader that takes digests, after so long.
+/// Builds the standing of a leader that accepts digests and wants the agent to attach after this
+/// delay.
 fn leads(attach_after_ms: u32) -> from_master::Message {
     from_master::Message::Standing(Standing {
         is_leader: true,
@@ -235,7 +235,7 @@ fn next_leader(rig: &mut AgentRig, attach_after_ms: u32) -> (LinkId, Effects) {
 }
 
 #[test]
-fn an_agent_that_was_never_admitted_tells_all() {
+fn new_agent_sends_a_full_report() {
     let mut rig = AgentRig::new();
     rig.step(Input::LinkUp(LINK));
     let effects = rig.master(LINK, 1, leads(0));
@@ -246,13 +246,13 @@ fn an_agent_that_was_never_admitted_tells_all() {
 }
 
 #[test]
-fn a_digest_is_enough_unless_the_leader_wants_all() {
+fn digest_suffices_unless_the_leader_requests_a_full_report() {
     let mut rig = AgentRig::attached();
     rig.run(task("t"));
     let (link, effects) = next_leader(&mut rig, 0);
     assert!(attaches(&effects).is_empty());
     let digest = confirms(&effects).remove(0).digest;
-    // Not answered: said again.
+    // An unanswered digest is resent.
     assert_eq!(confirms(&rig.advance(1_000)).remove(0).digest, digest);
     let effects = attach_fully(&mut rig, link);
     let report = attaches(&effects).remove(0).1;
@@ -283,7 +283,7 @@ fn an_agent_waits_for_its_turn() {
 }
 
 #[test]
-fn a_leader_that_misses_an_agent_does_not_make_it_wait() {
+fn ping_from_a_waiting_leader_skips_the_attach_delay() {
     let mut rig = AgentRig::attached();
     next_leader(&mut rig, 60_000);
     let ping = caprock_proto::caprock::session::Ping {

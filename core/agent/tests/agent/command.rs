@@ -1,4 +1,4 @@
-//! Command tasks: the words and states of Mesos' command executor.
+//! Tests that command tasks report the same states and messages as Mesos' command executor.
 
 use caprock_model::DurationMs;
 use caprock_proto::mesos::v1::framework_info::capability::Type as Capability;
@@ -9,7 +9,7 @@ use caprock_agent_core::{Effect, Input, Signal};
 use caprock_core_testing::agent::*;
 
 #[test]
-fn starting_running_finished() {
+fn successful_command_reports_starting_running_and_finished() {
     let mut rig = AgentRig::attached();
     let effects = rig.launch(task("t"));
     assert!(statuses(&effects).is_empty());
@@ -91,7 +91,7 @@ fn a_command_that_does_not_start_in_time_fails() {
         let killed = [(container.clone(), Signal::Kill)];
         assert_eq!(signals(&rig.advance(1)), killed);
         let effects = if started_at_last {
-            // The signal and the news of the start have crossed.
+            // The signal raced with the start notification.
             let effects = rig.started(&container);
             assert_eq!(signals(&effects), killed);
             assert!(statuses(&effects).is_empty());
@@ -111,7 +111,7 @@ fn a_command_that_does_not_start_in_time_fails() {
 }
 
 #[test]
-fn the_time_to_start_is_over_when_a_command_runs() {
+fn start_timeout_is_cancelled_once_the_command_runs() {
     let mut rig = AgentRig::attached();
     rig.run(task("t"));
     assert!(signals(&rig.advance(60_000)).is_empty());
@@ -136,7 +136,7 @@ fn kill_waits_three_seconds_before_sigkill() {
 }
 
 #[test]
-fn the_grace_period_of_the_call_comes_before_that_of_the_task() {
+fn grace_period_of_the_kill_call_overrides_that_of_the_task() {
     let grace = DurationMs(1000).to_proto();
     let policy = KillPolicy {
         grace_period: Some(grace),
@@ -167,7 +167,7 @@ fn the_grace_period_of_the_call_comes_before_that_of_the_task() {
 }
 
 #[test]
-fn killing_is_told_to_those_who_understand_it() {
+fn task_killing_is_sent_only_to_capable_frameworks() {
     let mut rig = AgentRig::attached();
     let owner = with_capabilities(&[Capability::TaskKillingState]);
     let effects = rig.launch_of(owner, task("t"), true);
@@ -185,7 +185,7 @@ fn killing_is_told_to_those_who_understand_it() {
 }
 
 #[test]
-fn kill_before_the_process_runs() {
+fn task_can_be_killed_before_its_process_runs() {
     let mut rig = AgentRig::attached();
     let container = launches(&rig.launch(task("t")))[0].container.clone();
     let effects = rig.kill("t", None);
@@ -197,7 +197,7 @@ fn kill_before_the_process_runs() {
         seen[0].message.as_deref(),
         Some("Killed before delivery to the executor")
     );
-    // The process came to life in spite of it.
+    // The process started despite the kill.
     let effects = rig.started(&container);
     assert_eq!(signals(&effects), [(container.clone(), Signal::Kill)]);
     assert!(statuses(&effects).is_empty());
@@ -205,7 +205,7 @@ fn kill_before_the_process_runs() {
 }
 
 #[test]
-fn completion_time_fails_the_task() {
+fn exceeding_max_completion_time_fails_the_task() {
     let mut rig = AgentRig::attached();
     let info = TaskInfo {
         max_completion_time: Some(DurationMs(10_000).to_proto()),

@@ -1,4 +1,4 @@
-//! What the agent says of containers: their addresses, and the limits that they go beyond.
+//! Tests for the container addresses and exceeded limits that the agent reports.
 
 use caprock_model::{ContainerId, Resources};
 use caprock_proto::mesos::v1::executor::{Call, call};
@@ -66,7 +66,7 @@ fn updated(effects: &Effects) -> Vec<ContainerResources> {
 }
 
 #[test]
-fn statuses_name_the_address_of_the_container_from_the_first_on() {
+fn every_status_includes_the_container_address() {
     let mut rig = AgentRig::attached();
     let effects = rig.launch(task("t"));
     let container = launches(&effects)[0].container.clone();
@@ -109,7 +109,7 @@ fn a_task_of_a_pod_with_a_network_starts_with_its_address() {
 }
 
 #[test]
-fn who_runs_out_of_memory_is_told_so() {
+fn out_of_memory_kill_is_reported_with_its_reason() {
     let mut rig = AgentRig::attached();
     let container = rig.run(task("t"));
     let custom = rig.launch(custom_task("e", "c"));
@@ -128,7 +128,7 @@ fn who_runs_out_of_memory_is_told_so() {
 }
 
 #[test]
-fn a_task_that_is_being_killed_was_killed() {
+fn task_that_exits_during_a_kill_is_reported_as_killed() {
     let mut rig = AgentRig::attached();
     let container = rig.run(task("t"));
     rig.kill("t", None);
@@ -159,7 +159,7 @@ fn the_container_of_an_executor_grows_and_shrinks_with_its_tasks() {
 }
 
 #[test]
-fn the_inputs_of_one_turn_share_their_records_and_one_change_of_the_container() {
+fn batched_inputs_share_a_checkpoint_and_one_container_update() {
     let mut rig = AgentRig::attached();
     rig.run_custom("e", "a");
     rig.launch_of(framework(), custom_task("e", "b"), false);

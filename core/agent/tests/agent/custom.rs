@@ -1,4 +1,4 @@
-//! Executors of frameworks: subscription, delivery, updates, ends.
+//! Tests for custom executors: subscription, task delivery, updates and termination.
 
 use caprock_proto::caprock::session::{
     FrameworkMessage, ShutdownExecutor, ShutdownFramework, from_agent, order,
@@ -29,7 +29,7 @@ fn exits_told(effects: &Effects) -> Vec<i32> {
 }
 
 #[test]
-fn tasks_wait_for_the_executor_and_later_ones_go_to_it_at_once() {
+fn tasks_are_queued_until_the_executor_subscribes() {
     let mut rig = AgentRig::attached();
     let effects = rig.launch(custom_task("e", "t1"));
     let container = launches(&effects)[0].container.clone();
@@ -85,14 +85,14 @@ fn an_update_is_stored_acknowledged_and_forwarded() {
             .executor_pid
             .is_some()
     );
-    // The same again: acknowledged again, forwarded no more.
+    // A duplicate is acknowledged again but not forwarded.
     let effects = rig.update("e", status("t", TaskState::TaskRunning, 1));
     assert_eq!(event_types(&effects), [Type::Acknowledged]);
     assert!(statuses(&effects).is_empty());
 }
 
 #[test]
-fn order_of_checks_of_calls() {
+fn calls_are_validated_in_the_same_order_as_in_mesos() {
     let mut rig = AgentRig::attached();
     let update = || status("t", TaskState::TaskRunning, 1);
     let bad = |text: &str| Reply::BadRequest(text.to_string());
@@ -129,7 +129,7 @@ fn an_update_for_another_agent_is_dropped() {
 }
 
 #[test]
-fn updates_after_the_end() {
+fn updates_after_the_terminal_state_are_handled() {
     let mut rig = AgentRig::attached();
     rig.run_custom("e", "t");
     rig.update("e", status("t", TaskState::TaskFinished, 1));
@@ -141,7 +141,7 @@ fn updates_after_the_end() {
             .len(),
         1
     );
-    // Of a task that no executor has: forwarded, as the scheduler may know more.
+    // An update for a task that no executor owns is forwarded, because the scheduler may know it.
     let effects = rig.update("e", status("ghost", TaskState::TaskRunning, 3));
     assert_eq!(states(&statuses(&effects)), [TaskState::TaskRunning]);
     assert_eq!(event_types(&effects), [Type::Acknowledged]);
@@ -180,7 +180,7 @@ fn an_executor_that_does_not_subscribe_is_destroyed() {
 }
 
 #[test]
-fn a_pull_does_not_take_from_the_time_of_an_executor() {
+fn image_pull_does_not_count_towards_the_registration_timeout() {
     let mut rig = AgentRig::attached();
     let container = launches(&rig.launch(custom_task("e", "t")))[0]
         .container
@@ -197,7 +197,7 @@ fn a_pull_does_not_take_from_the_time_of_an_executor() {
 }
 
 #[test]
-fn kills_of_queued_and_of_delivered_tasks() {
+fn queued_and_delivered_tasks_can_be_killed() {
     let mut rig = AgentRig::attached();
     rig.launch(custom_task("e", "t1"));
     let seen = statuses(&rig.kill("t1", None));
@@ -215,7 +215,7 @@ fn kills_of_queued_and_of_delivered_tasks() {
 }
 
 #[test]
-fn a_kill_without_stream_is_held_until_the_executor_is_back() {
+fn kill_is_held_until_the_executor_resubscribes() {
     let mut rig = AgentRig::attached();
     rig.run_custom("e", "t");
     rig.update("e", status("t", TaskState::TaskRunning, 1));
@@ -227,7 +227,7 @@ fn a_kill_without_stream_is_held_until_the_executor_is_back() {
 }
 
 #[test]
-fn a_second_stream_takes_the_place_of_the_first() {
+fn second_stream_replaces_the_first() {
     let mut rig = AgentRig::attached();
     rig.run_custom("e", "t");
     rig.update("e", status("t", TaskState::TaskRunning, 1));
@@ -276,7 +276,7 @@ fn shutdown_asks_first_and_destroys_after_the_grace_period() {
     assert_eq!(event_types(&effects), [Type::Shutdown]);
     assert!(signals(&effects).is_empty());
     let grace = effects.iter().any(|effect| {
-        // What the executor leaves behind has the rest of the period.
+        // The executor's remaining processes get the rest of the grace period.
         matches!(effect, Effect::GiveGrace(of) if *of == container)
     });
     assert!(grace, "{effects:?}");
@@ -313,7 +313,7 @@ fn shutdown_of_a_command_executor_kills_its_task() {
 }
 
 #[test]
-fn a_framework_that_is_gone_ends_without_updates() {
+fn removed_framework_is_shut_down_without_updates() {
     let mut rig = AgentRig::attached();
     let container = rig.run_custom("e", "t1");
     let command = launches(&rig.launch(task("t2")))[0].container.clone();
@@ -327,7 +327,7 @@ fn a_framework_that_is_gone_ends_without_updates() {
     let effects = rig.update("e", status("t1", TaskState::TaskKilled, 1));
     assert_eq!(event_types(&effects), [Type::Acknowledged]);
     assert!(statuses(&effects).is_empty());
-    // The shutdown goes on after a restart.
+    // The shutdown resumes after a restart.
     rig.restart(alive);
     assert!(attached_tasks(&mut rig).is_empty());
     assert!(statuses(&rig.exited(&command, 15)).is_empty());
@@ -337,7 +337,7 @@ fn a_framework_that_is_gone_ends_without_updates() {
 }
 
 #[test]
-fn limits_of_tasks_are_not_passed_over() {
+fn unenforceable_task_limits_are_rejected() {
     let limited = |value| {
         let mut task = custom_task("e", "t");
         let limit = caprock_proto::mesos::v1::value::Scalar { value };
@@ -356,7 +356,7 @@ fn limits_of_tasks_are_not_passed_over() {
         "the executor's resources are free"
     );
 
-    // No limit is what there is.
+    // An infinite limit needs no enforcement.
     let mut rig = AgentRig::attached();
     assert_eq!(launches(&rig.launch(limited(f64::INFINITY))).len(), 1);
 }
@@ -369,7 +369,7 @@ fn attached_tasks(rig: &mut AgentRig) -> Vec<caprock_proto::caprock::session::Re
 }
 
 #[test]
-fn messages_go_both_ways_while_somebody_listens() {
+fn messages_are_forwarded_both_ways_while_connected() {
     let mut rig = AgentRig::attached();
     rig.run_custom("e", "t");
     let effects = rig.call("e", call::Type::Message, None);
@@ -412,7 +412,7 @@ fn a_group_for_a_custom_executor_is_delivered_and_killed_as_a_whole() {
 }
 
 #[test]
-fn an_exit_while_the_agent_attaches_is_told_afterwards() {
+fn exit_during_attachment_is_reported_afterwards() {
     let mut rig = AgentRig::attached();
     let effects = rig.launch(custom_task("e", "t"));
     let container = launches(&effects)[0].container.clone();

@@ -1,4 +1,4 @@
-//! Drains: kills with a bounded grace period, marked updates, no launches.
+//! Tests for drains: bounded grace periods, status reasons and rejected launches.
 
 use caprock_proto::caprock::session::{Attached, Drain, Reactivate, from_master, order::Order};
 use caprock_proto::mesos::v1::framework_info::capability::Type as Capability;
@@ -35,7 +35,7 @@ fn tasks_are_killed_with_a_bounded_grace_period() {
 }
 
 #[test]
-fn the_end_before_the_agent_is_gone_is_told_to_those_who_understand() {
+fn drain_that_marks_the_agent_gone_is_reported_to_capable_frameworks() {
     for (capabilities, expected) in [
         (
             &[Capability::PartitionAware][..],
@@ -56,7 +56,7 @@ fn the_end_before_the_agent_is_gone_is_told_to_those_who_understand() {
 }
 
 #[test]
-fn nothing_is_launched_until_it_is_over() {
+fn launches_are_rejected_until_reactivation() {
     let mut rig = AgentRig::attached();
     rig.order(Order::Drain(drain(None, false)));
     rig.restart(dead);

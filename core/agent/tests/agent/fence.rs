@@ -1,4 +1,4 @@
-//! Lower terms are refused, higher ones are stored before they are obeyed.
+//! Tests that lower terms are rejected and higher ones are stored before their orders run.
 
 use caprock_proto::caprock::session::{Launch, Order, from_agent, from_master, order};
 
@@ -20,7 +20,7 @@ fn order_in(rig: &mut AgentRig, link: LinkId, term: u64, id: &str) -> caprock_ag
 }
 
 #[test]
-fn a_higher_term_is_on_disk_before_its_order_is_done() {
+fn higher_term_is_stored_before_its_order_runs() {
     let mut rig = AgentRig::attached();
     let effects = order_in(&mut rig, LINK, 5, "t");
     let Effect::Checkpoint(writes) = &effects[0] else {
@@ -34,7 +34,7 @@ fn a_higher_term_is_on_disk_before_its_order_is_done() {
 }
 
 #[test]
-fn an_order_of_a_lower_term_is_refused_and_told_so() {
+fn order_from_a_lower_term_is_rejected_and_reported() {
     let mut rig = AgentRig::attached();
     let other = LinkId(1);
     rig.step(Input::LinkUp(other));
@@ -89,11 +89,12 @@ fn a_followers_term_does_not_raise_the_fence() {
 }
 
 #[test]
-fn a_higher_epoch_counts_before_any_term() {
+fn higher_epoch_outranks_any_term() {
     let mut rig = AgentRig::attached();
     let recovered = LinkId(1);
     rig.step(Input::LinkUp(recovered));
-    // The cluster was recovered, and its terms began anew; what is left of the old quorum goes on.
+    // The cluster was recovered and its terms restarted, but part of the old quorum is still
+    // running.
     let effects = rig.master_in(recovered, (7, 1), standing(true));
     assert_eq!(attaches(&effects).len(), 1);
     let effects = order_in(&mut rig, LINK, 99, "old");
@@ -126,7 +127,7 @@ fn the_epoch_of_the_fence_survives_a_restart() {
 }
 
 #[test]
-fn a_master_without_epochs_is_obeyed_until_an_epoch_was_seen() {
+fn master_without_epochs_is_accepted_until_an_epoch_is_seen() {
     let mut rig = AgentRig::new();
     rig.step(Input::LinkUp(LINK));
     assert_eq!(

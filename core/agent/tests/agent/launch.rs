@@ -1,4 +1,4 @@
-//! Launches are done once, and only if the leader and the agent agree on the executor.
+//! Tests that launches run once, and only if the leader and the agent agree about the executor.
 
 use caprock_proto::caprock::session::{Launch, Reconcile, TaskReference, from_agent, order};
 use caprock_proto::mesos::v1::framework_info::capability::Type as Capability;
@@ -33,7 +33,7 @@ fn reconcile_for(rig: &mut AgentRig, task: &str, partition_aware: bool) -> Effec
 }
 
 #[test]
-fn a_repeated_launch_is_not_done_again() {
+fn repeated_launch_runs_only_once() {
     let mut rig = AgentRig::attached();
     let effects = launch_at(&mut rig, task("t"), 5);
     let container = launches(&effects)[0].container.clone();
@@ -43,7 +43,7 @@ fn a_repeated_launch_is_not_done_again() {
     let finished = rig.exited(&container, 0);
     assert!(launches(&launch_at(&mut rig, task("t"), 5)).is_empty());
     rig.acknowledge_all(&finished);
-    // Over and acknowledged: the end is told once more, with the same uuid.
+    // The task is terminal and acknowledged, so its terminal update is resent with the same UUID.
     let effects = launch_at(&mut rig, task("t"), 5);
     assert!(launches(&effects).is_empty());
     assert_eq!(statuses(&effects)[0].uuid, statuses(&finished)[0].uuid);
@@ -54,21 +54,21 @@ fn a_repeated_launch_is_not_done_again() {
 }
 
 #[test]
-fn an_id_is_used_again_by_a_later_launch() {
+fn task_id_can_be_reused_by_a_later_launch() {
     let mut rig = AgentRig::attached();
     let container = launches(&launch_at(&mut rig, task("t"), 5))[0]
         .container
         .clone();
     rig.started(&container);
     rig.exited(&container, 0);
-    // The acknowledgement got lost on its way to the agent; the log has it.
+    // The acknowledgement is in the log but never reached the agent.
     let effects = launch_at(&mut rig, task("t"), 9);
     assert_eq!(launches(&effects).len(), 1);
     assert!(launches(&launch_at(&mut rig, task("t"), 5)).is_empty());
 }
 
 #[test]
-fn an_id_of_a_running_task_is_refused_without_touching_it() {
+fn duplicate_id_is_rejected_without_affecting_the_running_task() {
     let mut rig = AgentRig::attached();
     launch_at(&mut rig, task("t"), 5);
     let effects = launch_at(&mut rig, task("t"), 9);
@@ -78,7 +78,7 @@ fn an_id_of_a_running_task_is_refused_without_touching_it() {
 }
 
 #[test]
-fn expectations_about_the_executor() {
+fn launch_must_match_the_executor_state() {
     let mut rig = AgentRig::attached();
     let seen = statuses(&rig.launch_of(framework(), custom_task("e", "t1"), false));
     assert_eq!(states(&seen), [TaskState::TaskLost]);
@@ -97,7 +97,7 @@ fn expectations_about_the_executor() {
 }
 
 #[test]
-fn partition_aware_frameworks_hear_dropped() {
+fn partition_aware_frameworks_receive_task_dropped() {
     let mut rig = AgentRig::attached();
     let owner = with_capabilities(&[Capability::PartitionAware]);
     let seen = statuses(&rig.launch_of(owner, custom_task("e", "t"), false));
@@ -106,7 +106,7 @@ fn partition_aware_frameworks_hear_dropped() {
 }
 
 #[test]
-fn a_dropped_launch_gives_the_charged_executor_back() {
+fn dropped_launch_releases_its_executor() {
     let mut rig = AgentRig::attached();
     let container = rig.run_custom("e", "t1");
     rig.exited(&container, 0);
@@ -123,9 +123,9 @@ fn a_dropped_launch_gives_the_charged_executor_back() {
     );
 }
 
-/// Seed 552 of the simulator: its resources stayed in use for ever.
+/// Regression test for simulator seed 552, where the executor's resources were never released.
 #[test]
-fn a_launch_that_is_over_gives_the_charged_executor_back() {
+fn finished_launch_releases_its_executor() {
     let owner = FrameworkInfo {
         checkpoint: Some(false),
         ..framework()
@@ -152,7 +152,7 @@ fn a_launch_that_is_over_gives_the_charged_executor_back() {
 }
 
 #[test]
-fn reconciliation_answers_for_what_is_not_here() {
+fn reconciliation_reports_unknown_tasks() {
     let mut rig = AgentRig::attached();
     let container = rig.run(task("t"));
     assert!(statuses(&reconcile(&mut rig, "t")).is_empty());
@@ -167,7 +167,7 @@ fn reconciliation_answers_for_what_is_not_here() {
         launches(&launch_at(&mut rig, task("ghost"), 7)).is_empty(),
         "it has been given up"
     );
-    // What is over is told as it ended.
+    // A finished task is reported with its terminal state.
     let effects = rig.exited(&container, 0);
     rig.acknowledge_all(&effects);
     assert_eq!(
@@ -177,7 +177,7 @@ fn reconciliation_answers_for_what_is_not_here() {
 }
 
 #[test]
-fn kill_of_a_task_that_is_not_here() {
+fn kill_of_an_unknown_task_is_handled() {
     let mut rig = AgentRig::attached();
     assert!(
         statuses(&rig.kill("t", None)).is_empty(),
@@ -190,7 +190,7 @@ fn kill_of_a_task_that_is_not_here() {
 }
 
 #[test]
-fn finished_launches_are_forgotten_within_bounds() {
+fn history_of_finished_launches_is_bounded() {
     let mut config = config();
     config.max_finished_launches = 2;
     let mut rig = AgentRig::with(config);
@@ -209,7 +209,7 @@ fn finished_launches_are_forgotten_within_bounds() {
 }
 
 #[test]
-fn the_leader_says_what_an_unknown_framework_wants_to_hear() {
+fn leader_supplies_the_capabilities_of_an_unknown_framework() {
     for (partition_aware, state) in [(false, TaskState::TaskLost), (true, TaskState::TaskDropped)] {
         let mut rig = AgentRig::attached();
         let effects = reconcile_for(&mut rig, "t", partition_aware);

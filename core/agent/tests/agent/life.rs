@@ -1,6 +1,6 @@
-//! Random lives: orders in any order and more than once, executors, crashes. What must hold:
-//! no launch is done twice, ends are told until they are acknowledged, one update per task is
-//! in flight, uuids are unique, the fence only rises.
+//! A property test over random sequences of reordered and repeated orders, executor calls and
+//! crashes. It checks that no launch runs twice, terminal updates are resent until acknowledged,
+//! each task has one update in flight, UUIDs are unique, and the fence never falls.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -283,7 +283,8 @@ impl World {
         self.take(&effects);
     }
 
-    /// Processes that run may end unseen; those that had been asked for may run or not.
+    /// Crashes the agent. Running processes may exit unobserved, and requested ones may or may not
+    /// have started.
     fn crash(&mut self) -> Effects {
         let probes: Vec<ContainerProbe> = self
             .rig
@@ -303,7 +304,8 @@ impl World {
         self.rig.advance(3000)
     }
 
-    /// Everything ends and is acknowledged: each task that was accepted has told its end.
+    /// Terminates and acknowledges everything, and checks that each accepted task reported a
+    /// terminal state.
     fn settle(&mut self) {
         for _ in 0..20 {
             let running: Vec<_> = self.containers.keys().cloned().collect();
@@ -332,7 +334,7 @@ proptest! {
     })]
 
     #[test]
-    fn lives(actions in moves()) {
+    fn invariants_hold_for_random_event_sequences(actions in moves()) {
         let mut world = World::new();
         let mut accepted = BTreeSet::new();
         for action in &actions {

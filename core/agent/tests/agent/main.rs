@@ -1,4 +1,4 @@
-//! Tests of the agent from outside: scripted inputs, asserted effects.
+//! Black-box tests of the agent, with scripted inputs and asserted effects.
 
 #![allow(clippy::unwrap_used, reason = "a failure is a failed test")]
 

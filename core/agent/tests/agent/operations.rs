@@ -84,7 +84,7 @@ fn a_reservation_is_kept_and_reported_until_acknowledged() {
 }
 
 #[test]
-fn what_the_agent_does_not_have_fails() {
+fn operation_on_missing_resources_fails() {
     let mut rig = AgentRig::attached();
     let report = reports(&apply(&mut rig, 1, reserve("cpus:99"))).remove(0);
     assert_eq!(
@@ -145,7 +145,7 @@ fn deleted(effects: &Effects) -> Vec<String> {
 }
 
 #[test]
-fn a_repeated_order_is_done_once() {
+fn repeated_order_is_applied_once() {
     let mut rig = AgentRig::attached();
     let first = reports(&apply(&mut rig, 1, reserve("cpus:1"))).remove(0);
     let again = reports(&apply(&mut rig, 1, reserve("cpus:1"))).remove(0);
@@ -165,7 +165,7 @@ fn rig_with_disk() -> AgentRig {
 }
 
 #[test]
-fn folders_of_volumes_follow_the_checkpoint() {
+fn volume_directories_follow_the_checkpoint() {
     let mut rig = rig_with_disk();
     apply(&mut rig, 1, reserve("disk:64"));
     let effects = apply(&mut rig, 2, create(volume(64, "v")));
@@ -176,7 +176,7 @@ fn folders_of_volumes_follow_the_checkpoint() {
     let place = |what: fn(&Effect) -> bool| effects.iter().position(what).unwrap();
     assert!(place(checkpoint) < place(work), "a crash must not lose it");
     assert!(place(work) < place(report), "only what is done is told");
-    // Whether the folder was made before the agent went down nobody knows.
+    // It is unknown whether the directory was created before the agent went down.
     let effects = rig.restart(alive);
     assert_eq!(made(&effects), ["v"]);
     rig.attach();
@@ -187,7 +187,7 @@ fn folders_of_volumes_follow_the_checkpoint() {
     let effects = rig.restart(alive);
     assert_eq!(deleted(&effects), ["v"]);
     rig.attach();
-    // Made again: a restart may not take it for the one that was destroyed.
+    // After a restart, the recreated volume must not be mistaken for the destroyed one.
     apply(&mut rig, 4, create(volume(64, "v")));
     let effects = rig.restart(alive);
     assert_eq!(made(&effects), ["v"]);

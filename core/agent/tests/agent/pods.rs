@@ -19,7 +19,7 @@ fn containers(effects: &Effects) -> Vec<ContainerId> {
 }
 
 #[test]
-fn a_group_runs_in_containers_below_the_executors() {
+fn group_runs_in_containers_nested_under_the_executor() {
     let mut rig = AgentRig::attached();
     let effects = rig.launch_group(default_executor(), vec![task("a"), task("b")]);
     let specs = launches(&effects);
@@ -93,7 +93,7 @@ fn a_failure_kills_the_group_and_no_other() {
 }
 
 #[test]
-fn a_kill_before_the_process_runs_waits_for_its_end() {
+fn kill_before_the_start_waits_for_the_process_to_exit() {
     let mut rig = AgentRig::attached();
     let effects = rig.launch_group(default_executor(), vec![task("a")]);
     let container = containers(&effects).remove(0);

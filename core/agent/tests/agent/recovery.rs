@@ -18,7 +18,7 @@ fn exit_error(effects: &Effects) -> Option<String> {
 }
 
 #[test]
-fn a_running_command_task_goes_on() {
+fn running_command_task_survives_a_restart() {
     let mut rig = AgentRig::attached();
     let container = rig.run(task("t"));
     let effects = rig.restart(alive);
@@ -34,7 +34,7 @@ fn a_running_command_task_goes_on() {
 }
 
 #[test]
-fn a_task_that_ended_meanwhile_is_told_as_it_ended() {
+fn exit_during_downtime_is_reported_with_its_status() {
     let mut rig = AgentRig::attached();
     rig.run(task("t"));
     rig.restart(|stored| ContainerProbe {
@@ -57,7 +57,7 @@ fn a_task_that_ended_meanwhile_is_told_as_it_ended() {
 }
 
 #[test]
-fn a_kill_under_way_goes_on() {
+fn kill_in_progress_is_resumed() {
     let mut rig = AgentRig::attached();
     let container = rig.run(task("t"));
     rig.kill("t", Some(2000));
@@ -71,7 +71,7 @@ fn a_kill_under_way_goes_on() {
 }
 
 #[test]
-fn executors_come_back_before_the_agent_attaches() {
+fn executors_resubscribe_before_the_agent_attaches() {
     let mut rig = AgentRig::attached();
     rig.run_custom("e", "t");
     rig.update("e", status("t", TaskState::TaskRunning, 1));
@@ -89,7 +89,7 @@ fn executors_come_back_before_the_agent_attaches() {
 }
 
 #[test]
-fn an_executor_that_is_back_is_heard_while_others_are_missing() {
+fn resubscribed_executor_is_served_while_others_are_missing() {
     let mut rig = AgentRig::attached();
     rig.run_custom("e", "t");
     rig.launch(custom_task("late", "t2"));
@@ -102,7 +102,7 @@ fn an_executor_that_is_back_is_heard_while_others_are_missing() {
 }
 
 #[test]
-fn executors_that_stay_away_are_destroyed() {
+fn executors_that_do_not_resubscribe_are_destroyed() {
     let mut rig = AgentRig::attached();
     let container = rig.run_custom("e", "t");
     let effects = rig.update("e", status("t", TaskState::TaskRunning, 1));
@@ -164,7 +164,7 @@ fn executors_of_frameworks_without_checkpoint_are_destroyed() {
             .any(|effect| matches!(effect, Effect::CollectSandbox(_)))
     );
     assert!(rig.stored().is_empty());
-    // The leader orders again what the agent did not report: it is not run twice.
+    // The leader resends the launch that the agent did not report. It must not run twice.
     rig.term = 1;
     let order = caprock_proto::caprock::session::Launch {
         framework: Some(owner()),
@@ -190,7 +190,7 @@ fn after_a_reboot_everything_is_dead() {
 }
 
 #[test]
-fn other_agent_info_is_fatal_but_after_a_reboot() {
+fn changed_agent_info_is_fatal_except_after_a_reboot() {
     let mut rig = AgentRig::attached();
     rig.run(task("t"));
     rig.config.info.hostname = "another".to_string();
@@ -211,7 +211,7 @@ fn other_agent_info_is_fatal_but_after_a_reboot() {
 }
 
 #[test]
-fn damage_is_fatal_unless_the_agent_is_lenient() {
+fn corrupt_checkpoint_is_fatal_only_in_strict_mode() {
     let mut rig = AgentRig::attached();
     rig.run(task("t"));
     rig.disk.insert(
@@ -227,10 +227,10 @@ fn damage_is_fatal_unless_the_agent_is_lenient() {
     assert_eq!(rig.agent.view().frameworks.len(), 1);
 }
 
-/// Found by simulation (seed 70): the tasks of the old agent were reported by the new one, and
-/// their ends never told.
+/// Found by simulation (seed 70): the new agent reported the old agent's tasks but never their
+/// terminal states.
 #[test]
-fn an_agent_without_its_identity_kills_what_the_old_one_ran() {
+fn agent_that_lost_its_id_kills_the_previous_tasks() {
     let mut rig = AgentRig::attached();
     let container = rig.run(task("t"));
     rig.config.strict = false;
@@ -244,9 +244,9 @@ fn an_agent_without_its_identity_kills_what_the_old_one_ran() {
     assert!(rig.stored().is_empty());
 }
 
-/// Found by simulation (seed 70): what was acknowledged of the task seemed to be its end.
+/// Found by simulation (seed 70): an acknowledged update was mistaken for the terminal one.
 #[test]
-fn a_task_whose_record_is_lost_is_told_of_although_updates_are_left() {
+fn task_with_a_lost_record_is_reported_despite_leftover_updates() {
     let mut rig = AgentRig::attached();
     rig.run(task("t"));
     rig.config.strict = false;
@@ -267,7 +267,7 @@ fn a_task_whose_record_is_lost_is_told_of_although_updates_are_left() {
 
 /// Found by simulation (seed 910000014741): the leader missed the task and ordered it again.
 #[test]
-fn a_launch_whose_record_is_damaged_is_not_done_twice() {
+fn launch_with_a_corrupt_record_does_not_run_twice() {
     let framework_key = Key::Framework(FRAMEWORK.into());
     let run_key = Key::Run(FRAMEWORK.into(), "t".into());
     let task_key = Key::Task(FRAMEWORK.into(), "t".into());
@@ -292,7 +292,7 @@ fn a_launch_whose_record_is_damaged_is_not_done_twice() {
         assert!(launches(&effects).is_empty(), "{damaged:?}");
         let told = rig.acknowledge_all(&effects);
         assert_eq!(states(&told), [TaskState::TaskDropped], "{damaged:?}");
-        // Nothing useless is left for the next start, and the id can be used again.
+        // No unusable record remains for the next start, and the ID can be reused.
         rig.restart(dead);
         let metrics = rig.agent.view().metrics;
         assert_eq!(metrics["slave/recovery_errors"], 0.0);
@@ -315,9 +315,9 @@ fn a_damaged_fence_is_not_replaced_by_a_lower_one() {
     assert_ne!(rig.disk[&fence], damaged);
 }
 
-/// Found by simulation (seed 2399): the task was over for the agent, and for nobody else.
+/// Found by simulation (seed 2399): only the agent knew that the task was terminal.
 #[test]
-fn an_end_whose_update_is_damaged_is_told_again() {
+fn corrupt_terminal_update_is_recreated() {
     let mut rig = AgentRig::attached();
     let container = rig.run(task("t"));
     rig.exited(&container, 0);

@@ -1,4 +1,4 @@
-//! SIGUSR1.
+//! Tests for the permanent shutdown on SIGUSR1.
 
 use caprock_proto::caprock::session::from_agent;
 
@@ -36,7 +36,7 @@ fn tasks_are_killed_then_the_agent_unregisters_and_exits() {
 }
 
 #[test]
-fn what_does_not_end_in_time_is_killed() {
+fn tasks_that_outlast_the_deadline_are_killed() {
     let mut rig = AgentRig::attached();
     let container = rig.run_custom("e", "t");
     rig.step(Input::Retire);
@@ -47,7 +47,7 @@ fn what_does_not_end_in_time_is_killed() {
 }
 
 #[test]
-fn an_idle_agent_leaves_at_once() {
+fn idle_agent_exits_immediately() {
     let mut rig = AgentRig::attached();
     let effects = rig.step(Input::Retire);
     assert!(unregistered(&effects) && exited(&effects));

@@ -61,7 +61,7 @@ fn retries_double_from_ten_seconds_to_ten_minutes() {
 }
 
 #[test]
-fn news_of_the_framework_resend_at_once() {
+fn framework_update_triggers_an_immediate_resend() {
     let mut rig = AgentRig::attached();
     let container = launches(&rig.launch(task("t")))[0].container.clone();
     rig.started(&container);
@@ -105,7 +105,7 @@ fn pending_updates_survive_a_restart_in_order() {
 }
 
 #[test]
-fn a_duplicate_is_known_after_a_restart() {
+fn duplicate_is_detected_after_a_restart() {
     let mut rig = AgentRig::attached();
     rig.run_custom("e", "t");
     let effects = rig.update("e", status("t", TaskState::TaskRunning, 1));
@@ -119,13 +119,13 @@ fn a_duplicate_is_known_after_a_restart() {
 }
 
 #[test]
-fn what_an_executor_says_of_a_task_that_is_over_is_acknowledged_and_not_told() {
+fn update_for_a_finished_task_is_acknowledged_but_not_forwarded() {
     let mut rig = AgentRig::attached();
     rig.run_custom("e", "t");
     let end = status("t", TaskState::TaskFinished, 1);
     let effects = rig.update("e", end.clone());
     rig.acknowledge_all(&effects);
-    // The end itself is repeated if its acknowledgement got lost.
+    // The executor also resends the terminal update if its acknowledgement was lost.
     for late in [end, status("t", TaskState::TaskStarting, 2)] {
         let effects = rig.update("e", late);
         assert_eq!(event_types(&effects), [event::Type::Acknowledged]);
@@ -133,7 +133,7 @@ fn what_an_executor_says_of_a_task_that_is_over_is_acknowledged_and_not_told() {
     }
 }
 
-/// Whether what a step has stored has to outlast a power cut.
+/// Returns whether a step's checkpoint must survive a power loss.
 fn outlasts_power(effects: &[Effect]) -> bool {
     let Some(Effect::Checkpoint(writes)) = effects.first() else {
         panic!("nothing is stored by {effects:?}");
@@ -142,7 +142,7 @@ fn outlasts_power(effects: &[Effect]) -> bool {
 }
 
 #[test]
-fn a_power_cut_may_take_what_it_makes_worthless() {
+fn only_state_that_matters_after_a_power_loss_is_synced() {
     let mut rig = AgentRig::attached();
     let launched = rig.launch(task("t"));
     assert!(outlasts_power(&launched), "it must not be launched twice");

@@ -1,4 +1,4 @@
-//! How times grow with agents and with frameworks, as an SVG with logarithmic axes.
+//! Plots how times scale with agents and frameworks, as an SVG with logarithmic axes.
 
 use std::fmt::Write;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use crate::report::time;
 use crate::shapes::Shape;
 
 const WIDTH: f64 = 960.0;
-/// Pixels for a factor of ten: to the right, and up.
+/// The width in pixels of a factor of ten, followed by its height.
 const ACROSS: f64 = 122.0;
 const UP: f64 = 62.0;
 const PANEL: f64 = 470.0;
@@ -17,7 +17,7 @@ const TOP: f64 = 96.0;
 const BETWEEN: f64 = 76.0;
 const COLOURS: [&str; 5] = ["#1b6ca8", "#2a9d3f", "#c4372b", "#8e44ad", "#d08700"];
 
-/// The frameworks of the panels that grow with agents.
+/// The number of frameworks in the panels that vary the number of agents.
 const USUAL: usize = FRAMEWORKS[2];
 
 /// One panel: a line for each shape.
@@ -28,7 +28,7 @@ struct Panel<'a> {
     figure: fn(&Point) -> Option<Duration>,
 }
 
-/// Where a panel is, and what its axes begin with.
+/// The position of a panel and the ranges of its axes.
 struct Frame {
     left: f64,
     bottom: f64,
@@ -177,7 +177,7 @@ impl Panel<'_> {
         }
     }
 
-    /// What the first point would grow to if time were proportional to the size.
+    /// Draws a reference line for linear growth from the first point.
     fn draw_linear(&self, out: &mut String, frame: &Frame) {
         let first = self.points.iter().min_by_key(|point| (self.size)(point));
         let Some((size, time)) = first.and_then(|p| Some(((self.size)(p), (self.figure)(p)?)))

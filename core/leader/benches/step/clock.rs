@@ -1,10 +1,10 @@
-//! The processor time of this thread: on a busy machine others count little.
+//! Measures this thread's CPU time, which other load on the machine barely affects.
 
 use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
 
-/// What this thread has used of a processor.
+/// Returns the CPU time that this thread has used.
 pub fn spent() -> Duration {
     let spent = clock_gettime(ClockId::ThreadCPUTime);
     let seconds = u64::try_from(spent.tv_sec).unwrap_or_default();
@@ -12,7 +12,7 @@ pub fn spent() -> Duration {
     Duration::new(seconds, nanos)
 }
 
-/// A moment in the life of this thread.
+/// A point in this thread's CPU time.
 #[derive(Debug, Clone, Copy)]
 pub struct Moment(Duration);
 

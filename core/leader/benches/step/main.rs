@@ -1,6 +1,6 @@
-//! How long the leader's steps take on large clusters, for every kind of cluster at every size:
-//! a cycle of the allocator from idle, one event, a storm of declined offers. And how that
-//! compares with Mesos' own benchmarks.
+//! Measures the leader's steps on large clusters of every shape and size: an allocation cycle from
+//! idle, a single event, and a storm of declined offers. It also compares the results with Mesos'
+//! own benchmarks.
 //!
 //! ```text
 //! cargo bench -p caprock-leader                       prints the figures
@@ -25,7 +25,7 @@ use std::path::PathBuf;
 
 use report::Report;
 
-/// As in the program.
+/// The same allocator as in the `caprock` binary.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -40,7 +40,7 @@ fn main() {
                 sizes = given.split(',').map(number).collect();
             }
             "--write" => folder = arguments.next().map(PathBuf::from),
-            // Cargo's own.
+            // Cargo passes this argument itself.
             "--bench" => {}
             other => panic!("unknown argument {other}"),
         }

@@ -1,4 +1,4 @@
-//! What is measured: every shape of cluster at every size, and Mesos' own benchmarks.
+//! The measurements: every cluster shape at every size, and Mesos' own benchmarks.
 
 use std::time::Duration;
 
@@ -11,24 +11,24 @@ use crate::shapes::{self, Cluster, Filters, SMALL_AGENT, Shape, flat, large_or_s
 pub const AGENTS: [usize; 3] = [1_000, 10_000, 50_000];
 pub const FRAMEWORKS: [usize; 4] = [1, 50, 200, 1_000];
 
-/// One kind of cluster at one size, in the leader's form.
+/// The leader's timings for one cluster shape and size.
 #[derive(Debug, Clone, Copy)]
 pub struct Point {
     pub shape: Shape,
     pub agents: usize,
     pub frameworks: usize,
-    /// Everything is free, and the allocator runs.
+    /// The time for a cycle when everything is free.
     pub cycle: Duration,
-    /// One offer is declined and made again; none if nobody wants any.
+    /// The time to decline one offer and make it again, or `None` if no framework has an offer.
     pub event: Option<Duration>,
-    /// Everything is declined, and offered to others.
+    /// The time to decline all offers and make them to other frameworks.
     pub storm: Duration,
-    /// The allocator runs on everything, and nothing is free.
+    /// The time for a full cycle when nothing is free.
     pub nothing: Duration,
 }
 
-/// The median; samples are taken until there are enough or it takes too long. Of the largest
-/// clusters that is after the first one.
+/// Returns the median, sampling until there are enough samples or time runs out. The largest
+/// clusters get only one sample.
 fn median(most: usize, mut sample: impl FnMut() -> Option<Duration>) -> Option<Duration> {
     let begun = Moment::now();
     let mut taken = Vec::new();
@@ -39,7 +39,8 @@ fn median(most: usize, mut sample: impl FnMut() -> Option<Duration>) -> Option<D
     Some(taken[taken.len() / 2])
 }
 
-/// All sizes of frameworks for one shape and number of agents: they join the same leader.
+/// Measures all framework counts for one shape and agent count, adding the frameworks to the same
+/// leader.
 pub fn points(shape: Shape, agents: usize, tell: &mut dyn FnMut(&Point)) {
     let mut rig = Rig::new();
     for number in 0..agents {
@@ -89,7 +90,7 @@ pub fn points(shape: Shape, agents: usize, tell: &mut dyn FnMut(&Point)) {
     }
 }
 
-/// A figure of Mesos, and what the same takes here: the allocator alone, and the whole leader.
+/// A Mesos result with the corresponding times for the allocator alone and the whole leader.
 #[derive(Debug, Clone)]
 pub struct Comparison {
     pub name: String,

@@ -1,4 +1,4 @@
-//! The figures as text, and their place in the documentation.
+//! Formats the results and writes them into the documentation.
 
 use std::fmt::Write;
 use std::path::Path;
@@ -79,7 +79,7 @@ impl Report {
         }
     }
 
-    /// Replaces the figures of before in `allocation.md`, and the plot beside it.
+    /// Replaces the figures in `allocation.md` and the plot beside it.
     pub fn write(&self, folder: &Path) -> std::io::Result<()> {
         let page = folder.join("allocation.md");
         let text = std::fs::read_to_string(&page)?;
@@ -125,7 +125,7 @@ fn number(number: usize) -> String {
     }
 }
 
-/// With two or three digits.
+/// Formats a time with two or three significant digits.
 pub fn time(time: Duration) -> String {
     let micros = time.as_secs_f64() * 1e6;
     let (amount, unit) = match micros {

@@ -20,7 +20,7 @@ use crate::clock;
 /// Longer than any pause of the allocator.
 const NEXT_RUN: DurationMs = DurationMs(1_500);
 
-/// Who refuses for so many seconds does so until the end of the measurement.
+/// A filter duration, in seconds, that outlasts the measurement.
 const FOR_LONG: f64 = 1e7;
 
 pub struct Rig {
@@ -46,7 +46,7 @@ impl Rig {
         }
     }
 
-    /// How long the leader takes for something.
+    /// Measures the time that the leader spends in `act`.
     pub fn time(&mut self, act: impl FnOnce(&mut Self)) -> Duration {
         self.cluster.spent = Duration::ZERO;
         act(self);
@@ -94,7 +94,7 @@ impl Rig {
         self.step(Input::Timer(TimerKey::Allocate));
     }
 
-    /// The interval is over: it runs on everything.
+    /// Runs the periodic allocation over all agents.
     pub fn run_on_all(&mut self) {
         self.cluster.now += NEXT_RUN;
         self.step(Input::Timer(TimerKey::AllocateAll));
@@ -151,18 +151,18 @@ impl Rig {
         }
     }
 
-    /// Nothing is offered, and nobody has anything against that.
+    /// Declines all offers without filters.
     pub fn idle(&mut self) {
         self.decline_all(0.0);
     }
 
-    /// All decline all that they have, for long, and the next ones are offered it.
+    /// Declines all offers with long filters and runs the allocator again.
     pub fn storm(&mut self) {
         self.decline_all(FOR_LONG);
         self.run();
     }
 
-    /// All refusals are forgotten.
+    /// Clears all filters.
     pub fn revive(&mut self) {
         let sessions: Vec<SessionId> = self.frameworks.keys().copied().collect();
         for session in sessions {
@@ -175,7 +175,7 @@ impl Rig {
         self.run_on_all();
     }
 
-    /// One offer is declined, and made again. False if nobody has one.
+    /// Declines one offer and makes it again. Returns false if there is no offer.
     pub fn one_event(&mut self) -> bool {
         let last = self.cluster.fresh();
         let start = SessionId(last * 7_919 % (last + 1));

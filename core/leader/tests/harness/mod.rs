@@ -1,4 +1,4 @@
-//! What the tests tell a leader without a shell.
+//! Helpers that drive a leader without an I/O shell.
 
 #![allow(dead_code, unused_imports, reason = "each test file uses its part")]
 #![allow(clippy::unwrap_used, reason = "a failure is a failed test")]

@@ -24,17 +24,17 @@ pub enum RestoreError {
     Unsupported(#[from] Unsupported),
     #[error("the snapshot does not begin with a header")]
     NoHeader,
-    #[error("the snapshot goes on after its end, or begins twice")]
+    #[error("the snapshot has a second header, or data after its trailer")]
     Disordered,
-    #[error("the snapshot ends early: there are {found} chunks and no trailer")]
+    #[error("the snapshot is truncated: it has {found} chunks and no trailer")]
     Truncated { found: u64 },
-    #[error("the snapshot has {found} chunks and not {expected}")]
+    #[error("the snapshot has {found} chunks instead of {expected}")]
     ChunkCount { expected: u64, found: u64 },
-    #[error("the snapshot's digest is {found} and not {expected}")]
+    #[error("the snapshot's digest is {found} instead of {expected}")]
     DigestMismatch { expected: String, found: Digest },
     #[error("the snapshot has a chunk that this build does not know")]
     UnknownChunk,
-    #[error("the snapshot has a broken record: {0}")]
+    #[error("the snapshot has a corrupt record: {0}")]
     Broken(#[from] Rejection),
 }
 
