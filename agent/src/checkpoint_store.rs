@@ -1,5 +1,5 @@
-//! The agent's checkpoints in a RocksDB of its own, `<work_dir>/meta`. It is small: the buffers
-//! are sized for an agent that should not be noticed beside its tasks.
+//! Stores the agent's checkpoints in a dedicated RocksDB at `<work_dir>/meta`. Its buffers are
+//! small, so that the agent uses little memory compared with its tasks.
 
 use std::fs;
 use std::io;
@@ -16,7 +16,7 @@ use crate::disk_reserve;
 /// Version of the store's own layout; records have one too.
 const FORMAT: &str = "1";
 
-/// Keys of this file start with zero; the typed ones never do.
+/// The prefix of this module's own keys. Typed keys never start with zero.
 const OWN: u8 = 0;
 const FORMAT_KEY: &[u8] = b"\0caprock-agent-format";
 const BOOT_KEY: &[u8] = b"\0boot-id";
@@ -24,19 +24,19 @@ const IP_KEY: &[u8] = b"\0advertised-ip";
 
 const MIB: usize = 1024 * 1024;
 
-/// Why the store cannot be used. Each text is one line for an operator.
+/// The reason why the store cannot be used. Each message is one line for an operator.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
     /// Another process has it open.
     #[error("the work dir {} is in use by another agent", .0.display())]
     InUse(PathBuf),
-    /// The folder has been made by something else.
+    /// The directory was created by another program.
     #[error("{} was not written by a Caprock agent", .0.display())]
     Foreign(PathBuf),
     /// A later version of Caprock wrote it.
     #[error("{} has format {found}; this version reads format {FORMAT}", .path.display())]
     Newer { path: PathBuf, found: String },
-    /// The folder cannot be read or written.
+    /// The directory cannot be read or written.
     #[error("cannot use {}: {error}", .path.display())]
     Io { path: PathBuf, error: io::Error },
     /// Tasks have filled the disk.
@@ -54,12 +54,12 @@ pub enum StoreError {
 #[derive(Debug)]
 pub struct CheckpointStore {
     work_dir: PathBuf,
-    /// None only while it is opened again.
+    /// The database, which is `None` only while it is being reopened.
     db: Option<DB>,
 }
 
 impl CheckpointStore {
-    /// Opens or makes the store of a work dir. If that is full, makes room there first.
+    /// Opens or creates the store in a work directory. If the disk is full, frees space first.
     pub fn open(work_dir: &Path) -> Result<Self, StoreError> {
         match Self::open_once(work_dir) {
             Err(StoreError::Full(_)) => {
@@ -120,13 +120,13 @@ impl CheckpointStore {
         Ok(records)
     }
 
-    /// Stores the changes, all or none, in order: on the disk if one of them has to outlast a power
-    /// cut. On a full disk it makes room and tries again.
+    /// Writes the changes atomically and in order, syncing if any of them must survive a power
+    /// loss. If the disk is full, frees space and retries.
     pub fn write(&mut self, changes: &[Write]) -> Result<(), StoreError> {
         match self.write_once(changes) {
             Err(StoreError::Full(_)) => {
                 disk_reserve::make_room(&self.work_dir);
-                // A database that could not write takes nothing more.
+                // After a failed write, RocksDB rejects all further writes until it is reopened.
                 self.db = None;
                 self.db = Self::open_once(&self.work_dir)?.db;
                 self.write_once(changes)
@@ -150,7 +150,7 @@ impl CheckpointStore {
         written.map_err(|error| failure(&self.work_dir, error))
     }
 
-    /// Whether the machine was booted since this was last asked; remembers the boot.
+    /// Records the current boot ID, and returns whether it has changed.
     pub fn note_boot(&self, boot_id: &str) -> Result<bool, StoreError> {
         let known = self.db().get(BOOT_KEY)?;
         if known.as_deref() == Some(boot_id.as_bytes()) {
@@ -196,7 +196,7 @@ fn open_database(work_dir: &Path, path: &Path) -> Result<DB, StoreError> {
     })
 }
 
-/// RocksDB passes on the system's words, and no code.
+/// Classifies an error by its text, because RocksDB does not pass on the system's error code.
 fn failure(work_dir: &Path, error: rocksdb::Error) -> StoreError {
     let texts = ["No space left on device", "Disk quota exceeded"];
     match texts.iter().any(|text| error.as_ref().contains(text)) {
@@ -205,7 +205,7 @@ fn failure(work_dir: &Path, error: rocksdb::Error) -> StoreError {
     }
 }
 
-/// Mesos keeps files of its own under the same name; they are not to be mixed.
+/// Rejects a directory that belongs to another program, such as Mesos, which uses the same name.
 fn refuse_foreign_folder(path: &Path) -> Result<(), StoreError> {
     let failed = |error| StoreError::Io {
         path: path.to_path_buf(),
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_is_there_after_a_restart() {
+    fn written_records_survive_a_restart() {
         let work = tempfile::tempdir().unwrap();
         {
             let mut store = CheckpointStore::open(work.path()).unwrap();

@@ -1,6 +1,6 @@
-//! Checks and health checks of the tasks that the agent runs itself. A check reports what
-//! changed; a health check reports failures and recoveries, and the core draws the
-//! consequences (Mesos: src/checks/checker.cpp, src/checks/health_checker.cpp).
+//! Runs the checks and health checks of tasks that the agent runs itself. A check reports changes,
+//! and a health check reports failures and recoveries, on which the core acts (Mesos:
+//! src/checks/checker.cpp, src/checks/health_checker.cpp).
 
 mod judge;
 mod probe;
@@ -31,12 +31,12 @@ pub struct Checks {
 struct Pace {
     delay: Duration,
     interval: Duration,
-    /// None: as long as it likes.
+    /// The timeout, or `None` for no limit.
     timeout: Option<Duration>,
 }
 
 impl Checks {
-    /// No checks yet.
+    /// Creates an empty set of checks.
     pub fn new(containerizer: Containerizer, inbox: Inbox) -> Self {
         Self {
             containerizer,
@@ -45,7 +45,7 @@ impl Checks {
         }
     }
 
-    /// Starts the checks of a container, in place of those that it has.
+    /// Starts a container's checks, replacing any existing ones.
     pub fn start(
         &mut self,
         container: ContainerId,
@@ -71,7 +71,7 @@ impl Checks {
         }
     }
 
-    /// Stops the checks of a container; a probe that is under way is killed.
+    /// Stops a container's checks, killing any probe in progress.
     pub fn stop(&mut self, container: &ContainerId) {
         for handle in self.running.remove(container).unwrap_or_default() {
             handle.abort();
@@ -102,7 +102,7 @@ impl Drop for Checks {
 
 /// Turns outcomes into updates.
 trait Judge {
-    /// The update that an outcome is worth, if any.
+    /// Returns the status update for an outcome, if it needs one.
     fn judge(&mut self, outcome: &probe::Outcome) -> Option<TaskStatus>;
 }
 
@@ -115,7 +115,7 @@ async fn repeat(
     mut judge: impl Judge,
 ) {
     tokio::time::sleep(pace.delay).await;
-    // Ends what a probe left behind when this is aborted.
+    // Dropping this scope cleans up after the probe if the check is aborted.
     let mut scope = JoinSet::new();
     loop {
         let attempt = probe.clone().run(containerizer.clone(), container.clone());
@@ -184,7 +184,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn mesos_defaults() {
+    fn default_timings_match_mesos() {
         let pace = pace_of_health(&HealthCheck::default());
         assert_eq!(pace.delay, Duration::from_secs(15));
         assert_eq!(pace.interval, Duration::from_secs(10));

@@ -1,5 +1,4 @@
-//! The executors' side of the driver: calls that wait for their answer, and open event
-//! streams.
+//! The driver's executor connections: calls that are waiting for a reply, and open event streams.
 
 use std::collections::BTreeMap;
 
@@ -29,12 +28,12 @@ pub struct Connections {
 struct Open {
     backlog: Backlog,
     stream: EventStream,
-    /// Dropped with the stream; ends the task that waits for the executor to go.
+    /// Dropping this stops the task that waits for the executor to disconnect.
     _watched: oneshot::Sender<()>,
 }
 
 impl Connections {
-    /// None yet.
+    /// Creates an empty set of connections.
     pub fn new(inbox: Inbox) -> Self {
         Self {
             inbox,
@@ -44,7 +43,7 @@ impl Connections {
         }
     }
 
-    /// Gives a call its ids.
+    /// Assigns IDs to a call.
     pub fn admit(&mut self, pending: PendingCall) -> Input {
         self.last_id += 1;
         let request = RequestId(self.last_id);
@@ -90,13 +89,13 @@ impl Connections {
             self.streams.remove(&connection);
         }
         if let Some(waiting) = self.requests.remove(&request) {
-            // An executor that has gone closes its stream, too.
+            // If the executor has disconnected, its stream closes too.
             let _ = waiting.send(reply);
         }
     }
 
-    /// Sends an event to an executor. One that does not read loses its connection, not
-    /// single events.
+    /// Sends an event to an executor. An executor that does not read is disconnected, so individual
+    /// events are never dropped.
     pub fn event(&mut self, connection: ConnectionId, event: &Event) {
         let Some(open) = self.streams.get(&connection) else {
             return;
@@ -113,7 +112,7 @@ impl Connections {
         }
     }
 
-    /// Ends a stream after what was sent.
+    /// Closes a stream after sending its queued events.
     pub fn forget(&mut self, connection: ConnectionId) {
         self.streams.remove(&connection);
     }

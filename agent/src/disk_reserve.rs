@@ -1,6 +1,5 @@
-//! Space that the agent keeps for itself on the disk of its work dir. When tasks have filled that
-//! disk, the agent gives the reserve up, removes the sandboxes of containers that are over, and
-//! goes on.
+//! Disk space that the agent reserves in its work directory. If tasks fill the disk, the agent
+//! releases the reserve, removes the sandboxes of terminated containers, and continues.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -10,17 +9,17 @@ use rustix::fs::FallocateFlags;
 
 use crate::containerizer::collector;
 
-/// For the checkpoints until tasks have ended and their sandboxes are removed.
+/// Enough space for checkpoints until tasks terminate and their sandboxes are removed.
 const BYTES: u64 = 16 << 20;
 
 fn path_of(work_dir: &Path) -> PathBuf {
     work_dir.join("disk-reserve")
 }
 
-/// Takes the space, unless it is taken or there is not much more.
+/// Reserves the space, unless it is already reserved or the disk is nearly full.
 ///
 /// # Errors
-/// The file system cannot do this.
+/// Fails if the filesystem cannot allocate the space.
 pub fn take(work_dir: &Path) -> io::Result<()> {
     let path = path_of(work_dir);
     let is_taken = fs::metadata(&path).is_ok_and(|found| found.len() == BYTES);
@@ -40,7 +39,7 @@ pub fn take(work_dir: &Path) -> io::Result<()> {
     )?)
 }
 
-/// Whether an agent has needed the space, and it was not taken again.
+/// Returns whether the reserve was released and has not been restored.
 pub fn was_needed(work_dir: &Path) -> bool {
     fs::metadata(path_of(work_dir)).is_ok_and(|found| found.len() == 0)
 }
@@ -50,9 +49,9 @@ pub fn is_nearly_full(work_dir: &Path) -> bool {
     free_bytes(work_dir).is_ok_and(|free| free < BYTES)
 }
 
-/// Makes room on a disk that is full.
+/// Frees space on a full disk.
 pub fn make_room(work_dir: &Path) {
-    // Emptied, not removed: the next agent can tell by it what has happened.
+    // Truncate the file instead of removing it, so that the next agent can tell what happened.
     if let Err(error) = File::create(path_of(work_dir)) {
         tracing::warn!(%error, "cannot release the disk space reserved for checkpoints");
     }
@@ -71,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_reserve_is_taken_given_up_and_taken_again() {
+    fn reserve_is_taken_released_and_taken_again() {
         let work = tempfile::tempdir().unwrap();
         let size = || fs::metadata(path_of(work.path())).unwrap().len();
         take(work.path()).unwrap();

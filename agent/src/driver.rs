@@ -1,8 +1,8 @@
-//! The loop that owns the agent's core. It takes in what has happened since the last turn,
-//! steps the core once for each, writes all checkpoints of the turn with one sync, and only
-//! then does what the core asked for. Whatever may wait for the disk runs on a thread of its
-//! own. The rest runs among the tasks of the connections: what one read has brought makes one
-//! turn there, and what a turn has to say leaves in one write.
+//! The event loop that owns the agent's state machine. Each turn takes the pending inputs, steps
+//! the state machine for each, writes all checkpoints with one sync, and only then performs the
+//! effects. Work that may block on the disk runs on a dedicated thread. The rest runs on the
+//! runtime with the connections, so the inputs from one read form one turn, and a turn's messages
+//! leave in one write.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,10 +23,10 @@ use crate::inbox::{Inbox, Message};
 use crate::links::Links;
 use crate::timers::Timers;
 
-/// Steps of one turn; a bound on how long an effect waits for others' steps.
+/// The maximum number of steps per turn, which bounds how long an effect waits for other steps.
 const BATCH_MAX: usize = 256;
 
-/// How long the last messages to the masters may take when the agent ends.
+/// The timeout for the final messages to the masters when the agent exits.
 const FAREWELL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Everything that the loop works with.
@@ -41,12 +41,12 @@ pub struct Driver {
     pub masters: mpsc::UnboundedSender<Vec<String>>,
 }
 
-/// Why the loop has ended.
+/// The reason why the loop stopped.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Ended {
-    /// SIGTERM: the containers go on.
+    /// The agent received SIGTERM. Its containers keep running.
     Stopped,
-    /// The core is done, with an error line or without.
+    /// The state machine asked to exit, possibly with an error message.
     Exit(Option<String>),
 }
 
@@ -61,7 +61,7 @@ struct Loop {
     checks: Checks,
     timers: Timers,
     now: Millis,
-    /// Carried out at the end of the turn, when the steps before them are durable.
+    /// The effects to perform at the end of the turn, once the preceding steps are durable.
     effects: Effects,
 }
 
@@ -108,7 +108,7 @@ impl Loop {
         }
     }
 
-    /// From one commit to the next; none if the agent has to stop.
+    /// Runs from one commit to the next. Returns `None` if the agent must stop.
     async fn turn(mut self: Box<Self>) -> Option<Box<Self>> {
         self.send();
         let mut batch = Vec::new();
@@ -126,7 +126,7 @@ impl Loop {
         if !readers.is_empty() {
             let view = Arc::new(self.agent.view());
             for reader in readers {
-                // A reader that has gone does not need it.
+                // The reader may have gone away.
                 let _ = reader.send(Arc::clone(&view));
             }
         }
@@ -146,7 +146,7 @@ impl Loop {
         let received = self.messages.recv_many(batch, BATCH_MAX);
         match wait_ms.and_then(|ms| u64::try_from(ms).ok()) {
             None => drop(received.await),
-            // Late is fine, and the timeout is the normal case.
+            // Timing out is the normal case, and waking late is harmless.
             Some(ms) => drop(tokio::time::timeout(Duration::from_millis(ms), received).await),
         }
         // A clock that is set back must not undo the order of events.
@@ -191,12 +191,12 @@ impl Loop {
         self.agent.take(moment, input);
     }
 
-    /// Writes the checkpoints, then does the rest but for sending messages.
+    /// Writes the checkpoints, then performs all effects except sending messages.
     fn commit(&mut self) -> Option<Ended> {
         let effects = std::mem::take(&mut self.effects);
         let mut writes = Vec::new();
         let mut rest = Vec::with_capacity(effects.len());
-        // Where the last change of each container's resources is: the others are out of date.
+        // Only the last resource update for each container is applied.
         let mut latest = BTreeMap::new();
         for effect in effects {
             if let Effect::UpdateContainer { container, .. } = &effect {
@@ -210,7 +210,8 @@ impl Loop {
         if !writes.is_empty()
             && let Err(error) = self.store.write(&writes)
         {
-            // What cannot be kept must not be promised: the next agent goes on from here.
+            // The agent must not act on state that it cannot persist. It exits, and a restart
+            // resumes from the last checkpoint.
             return Some(Ended::Exit(Some(error.to_string())));
         }
         let mut ended = None;
@@ -222,7 +223,7 @@ impl Loop {
                 | Effect::Event { .. }
                 | Effect::Close(_) => self.effects.push(effect),
                 Effect::Exit { error } => ended = Some(Ended::Exit(error)),
-                // What the log has and the disk has not must not be reported as done.
+                // A volume that could not be created must not be reported as created.
                 Effect::MakeVolumes(volumes) => {
                     if let Err(error) = self.containerizer.make_volumes(&volumes) {
                         return Some(Ended::Exit(Some(error)));
@@ -242,7 +243,7 @@ impl Loop {
     fn carry_out(&mut self, effect: Effect) {
         match effect {
             Effect::ToMaster { link, message } => self.links.send(link, message),
-            // Fails only when the process ends.
+            // This fails only when the process is exiting.
             Effect::FollowMasters(masters) => drop(self.masters.send(masters)),
             Effect::Reply { request, reply } => self.connections.reply(request, reply),
             Effect::Event { connection, event } => self.connections.event(connection, &event),
@@ -289,7 +290,7 @@ impl Loop {
         }
     }
 
-    /// Lets the last messages reach the masters: the links end when all is sent.
+    /// Closes the links and waits for their final messages to reach the masters.
     async fn say_farewell(&mut self) {
         let mut open = self.links.close_all();
         let drained = async {
@@ -301,7 +302,7 @@ impl Loop {
                 }
             }
         };
-        // A master that does not answer is left without its message.
+        // An unresponsive master does not get its message.
         let _ = tokio::time::timeout(FAREWELL_TIMEOUT, drained).await;
     }
 }

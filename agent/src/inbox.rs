@@ -1,4 +1,4 @@
-//! The way into the driver: everything that happens to the agent is put here.
+//! The driver's input queue, through which every event reaches the agent.
 
 use std::sync::Arc;
 
@@ -11,21 +11,22 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::master_link::Outbox;
 
-/// Inputs that wait while the driver is busy; whoever brings one more waits too.
+/// The number of inputs that can be queued. Senders wait when the queue is full.
 const CAPACITY: usize = 4096;
 
-/// What the driver takes in.
+/// A message to the driver.
 #[derive(Debug)]
 pub enum Message {
-    /// Something happened. Boxed: messages of masters are large, and the queue is long.
+    /// An input for the state machine. It is boxed because master messages are large and the queue
+    /// is long.
     Input(Box<Input>),
     /// A master can be reached.
     LinkUp { link: LinkId, outbox: Outbox },
-    /// It cannot any more.
+    /// The connection to a master was lost.
     LinkDown(LinkId),
     /// An executor's call; with a stream if it is SUBSCRIBE.
     Call(Box<PendingCall>),
-    /// A reader wants to see the agent as it is now.
+    /// A reader requests the agent's current state.
     View(oneshot::Sender<Arc<AgentView>>),
     /// SIGTERM: stop, and leave the containers alone.
     Stop,
@@ -53,13 +54,13 @@ pub struct Inbox {
 }
 
 impl Inbox {
-    /// The handle and the driver's end.
+    /// Creates the handle and the driver's receiver.
     pub fn new() -> (Self, mpsc::Receiver<Message>) {
         let (sender, receiver) = mpsc::channel(CAPACITY);
         (Self { sender }, receiver)
     }
 
-    /// Brings an input.
+    /// Queues an input.
     pub fn input(&self, input: Input) -> impl Future<Output = ()> + Send + '_ {
         self.boxed_input(Box::new(input))
     }
@@ -73,7 +74,7 @@ impl Inbox {
         self.send(Message::LinkUp { link, outbox }).await;
     }
 
-    /// It is over.
+    /// Reports that a session with a master has closed.
     pub async fn link_down(&self, link: LinkId) {
         self.send(Message::LinkDown(link)).await;
     }
@@ -83,7 +84,7 @@ impl Inbox {
         self.send(Message::Stop).await;
     }
 
-    /// Brings a call and waits for the answer; `None` while the process is ending.
+    /// Queues a call and waits for the reply. Returns `None` if the process is exiting.
     pub fn call(
         &self,
         call: Call,
@@ -93,7 +94,7 @@ impl Inbox {
         async { submitted.await.await.ok() }
     }
 
-    /// Brings a call; its answer comes out of what is returned.
+    /// Queues a call and returns the receiver for its reply.
     pub fn submit(
         &self,
         call: Call,
@@ -109,7 +110,7 @@ impl Inbox {
         sent.map(|()| answer)
     }
 
-    /// The agent as it is after the steps so far; `None` while the process is ending.
+    /// Returns the agent's state after the steps so far, or `None` if the process is exiting.
     pub async fn view(&self) -> Option<Arc<AgentView>> {
         let (sender, view) = oneshot::channel();
         self.send(Message::View(sender)).await;
@@ -117,7 +118,7 @@ impl Inbox {
     }
 
     async fn send(&self, message: Message) {
-        // When the driver has ended there is nobody left to tell.
+        // Messages are dropped once the driver has stopped.
         let _ = self.sender.send(message).await;
     }
 }

@@ -1,5 +1,5 @@
-//! The shell of a Caprock agent: it runs what the core (`caprock_agent_core`) decides, and
-//! tells it what happens. It decides nothing itself about tasks, frameworks or leaders.
+//! The agent's I/O shell. It performs the effects of the state machine (`caprock_agent_core`) and
+//! reports events to it. It makes no decisions of its own about tasks, frameworks or leaders.
 //!
 //! ```text
 //!  masters ◄─► master_link ─┐                       ┌─► links ─► masters
@@ -14,8 +14,8 @@
 //! (with `auth` and `acl`) are the network interfaces; `containerizer` with [`launcher`], `fetcher`
 //! and `checks` runs the tasks.
 //!
-//! [`master_link`], [`inbox`], [`links`] and [`timers`] also serve the simulated agents of
-//! `caprock-bench`, which are another shell around the same core.
+//! [`master_link`], [`inbox`], [`links`] and [`timers`] are also used by the simulated agents of
+//! `caprock-bench`, which are another shell around the same state machine.
 
 mod acl;
 mod address;

@@ -1,5 +1,5 @@
-//! Executors on the driver of libmesos. Their messages become calls of the executor API, and the
-//! events of their streams are sent to their own ports.
+//! Support for executors that use the libmesos driver. Their messages are translated into executor
+//! API calls, and their events are sent to their own ports.
 
 use std::io;
 use std::path::Path;
@@ -19,7 +19,7 @@ use tokio::sync::mpsc;
 use crate::http::Context;
 use crate::inbox::EventStream;
 
-/// Between two attempts to reach a driver, and how many there are.
+/// The delay between attempts to reach a driver, followed by the number of attempts.
 const PAUSE: Duration = Duration::from_millis(200);
 const ATTEMPTS: usize = 50;
 
@@ -39,7 +39,7 @@ pub async fn take(context: Context, letter: Letter) -> Result<(), Box<Reply>> {
     if call.r#type() == call::Type::Subscribe {
         return subscribe(context, letter, call).await;
     }
-    // An update that is refused comes again when the driver registers again.
+    // A rejected update is resent when the driver reregisters.
     match context.inbox.call(*call, None).await {
         Some(Answer::BadRequest(text) | Answer::Forbidden(text) | Answer::Unavailable(text)) => {
             Err(reply::bad_request(text).into())
@@ -68,8 +68,8 @@ async fn subscribe(context: Context, letter: Letter, call: Box<Call>) -> Result<
             ..ExecutorRecord::default()
         };
         let passed = pass_events(&context, (&pid, &link), events, returns, &mut record);
-        // After the end of the stream the record stays for as long as the executor: this agent may
-        // be stopping.
+        // The record must outlive the stream for as long as the executor runs, because this agent
+        // may be restarting.
         let error = match Box::pin(passed).await {
             Ok(()) => link.closed().await,
             Err(error) => error,
@@ -109,7 +109,7 @@ async fn pass_events(
     }
 }
 
-/// Asks the executors of the agent's last life to register again: they wait for that.
+/// Asks the executors from before the restart to reregister, which they wait for.
 pub fn reconnect_all(context: &Context) -> io::Result<()> {
     for record in records(&context.config.work_dir).load()? {
         tokio::spawn(reconnect(context.clone(), record));

@@ -40,7 +40,7 @@ fn cpus() -> usize {
     std::thread::available_parallelism().map_or(1, std::num::NonZero::get)
 }
 
-/// Memory without what is left to the host: 1 GiB, or half of it on a small machine.
+/// Returns the memory minus the host's share: 1 GiB, or half on a small machine.
 fn mem_mib() -> u64 {
     let text = fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let total = text.lines().find_map(|line| {
@@ -50,7 +50,7 @@ fn mem_mib() -> u64 {
     total.map_or(1024, |kib| left_for_tasks(kib * 1024, GIB) >> 20)
 }
 
-/// Disk without what is left to the host: 5 GiB, or half of it on a small one.
+/// Returns the disk space minus the host's share: 5 GiB, or half on a small disk.
 fn disk_mib(work_dir: &Path) -> u64 {
     match rustix::fs::statvfs(work_dir) {
         Ok(stat) => left_for_tasks(stat.f_blocks * stat.f_frsize, 5 * GIB) >> 20,
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn the_host_keeps_its_part() {
+    fn host_keeps_a_share_of_the_resources() {
         assert_eq!(left_for_tasks(8 * GIB, GIB), 7 * GIB);
         assert_eq!(left_for_tasks(GIB, GIB), GIB / 2);
     }

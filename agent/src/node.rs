@@ -1,4 +1,4 @@
-//! Puts an agent together and runs it; nothing else.
+//! Assembles an agent from its parts and runs it.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -31,7 +31,8 @@ use crate::signals::{Signal, Signals};
 use crate::{address, disk_reserve, libmesos, machine, master_link};
 
 /// Runs an agent until it is told to stop or has retired.
-// Boxed to have it compiled here, for speed; the program's own crate is compiled for size.
+// Boxing compiles the future in this crate, which is optimised for speed. The binary's crate is
+// optimised for size.
 #[inline(never)]
 pub fn run(config: AgentConfig, signals: Signals) -> BoxFuture<'static, anyhow::Result<()>> {
     Box::pin(serve(config, signals))
@@ -40,8 +41,8 @@ pub fn run(config: AgentConfig, signals: Signals) -> BoxFuture<'static, anyhow::
 async fn serve(mut config: AgentConfig, mut signals: Signals) -> anyhow::Result<()> {
     config.validate().map_err(|message| anyhow!(message))?;
     open_files::raise()?;
-    // Files that this process was started with, such as somebody's lock, are not for tasks, which
-    // may outlive it.
+    // Inherited file descriptors, such as a caller's lock, must not leak to tasks, which may
+    // outlive this process.
     close_fds::set_fds_cloexec(3, &[]);
     let listener = server::bind(config.listen)
         .with_context(|| format!("cannot listen on {}", config.listen))?;
@@ -91,9 +92,9 @@ async fn serve(mut config: AgentConfig, mut signals: Signals) -> anyhow::Result<
         logging_level: Arc::default(),
     };
     let cors = config.cors_allow_origin.clone().unwrap_or_default();
-    // Executors that know no TLS are on this machine.
+    // Executors without TLS support connect from this machine.
     let local = tls.clone().with_plain_text_from_here();
-    // Until the process ends.
+    // The server runs until the process exits.
     let never = std::future::pending();
     let serving = server::serve(listener, http.clone(), local, cors, never, Duration::ZERO);
     tasks.spawn(serving);
@@ -122,7 +123,7 @@ async fn serve(mut config: AgentConfig, mut signals: Signals) -> anyhow::Result<
     let links = master_link::run_all(masters, connector, followed, inbox.clone());
     let (refused, refusal) = oneshot::channel();
     tasks.spawn(async move {
-        // Tasks that run are looked after meanwhile.
+        // Running tasks are supervised in the meantime.
         match Keeper::start(identity, tls).await {
             Ok(Some(keeper)) => drop(tokio::join!(keeper.run(), links)),
             Ok(None) => links.await,

@@ -3,10 +3,10 @@
 use anyhow::Context;
 use tokio::signal::unix::{Signal as Stream, SignalKind, signal};
 
-/// What an operator wants.
+/// The action that a signal requests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Signal {
-    /// SIGTERM or SIGINT: stop; executors go on.
+    /// SIGTERM or SIGINT: exit and leave the executors running.
     Stop,
     /// SIGUSR1: kill the executors, unregister, stop.
     Retire,
@@ -21,7 +21,8 @@ pub struct Signals {
 }
 
 impl Signals {
-    /// From here on signals no longer end the process by themselves.
+    /// Installs the handlers. After this call, the signals no longer terminate the process
+    /// directly.
     pub fn listen() -> anyhow::Result<Self> {
         let listen = |kind| signal(kind).context("cannot install signal handlers");
         Ok(Self {

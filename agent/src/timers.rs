@@ -1,4 +1,5 @@
-//! The timers that the core has asked for: one per key, the later request counts.
+//! The timers that the state machine has requested. Each key has one timer, and a later request
+//! replaces an earlier one.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,6 +1,6 @@
-//! A simulated agent: the real state machine and the real sessions with every master, and tasks
-//! that only pretend to run. One tokio task each. It never dies before the run does, so
-//! what it would keep on disk is not kept.
+//! A simulated agent, with the real state machine and real sessions to every master, but without
+//! processes for its tasks. Each is one Tokio task. It never restarts during a run, so its
+//! checkpoints are discarded.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -25,11 +25,11 @@ use crate::world::World;
 
 /// What an agent offers.
 pub const RESOURCES: &str = "cpus:8;mem:8192;disk:65536;ports:[31000-32000]";
-/// Steady tasks that find room on an agent beside the launch load.
+/// The number of long-running tasks that fit on an agent alongside the launch load.
 pub const TASKS_MAX: usize = 60;
 
 const BATCH_MAX: usize = 64;
-/// Raw wait(2) words: exit status 0, SIGTERM, SIGKILL.
+/// The raw wait(2) statuses for exit code 0, SIGTERM and SIGKILL.
 const EXITED: i32 = 0;
 const TERMINATED: i32 = 15;
 const KILLED: i32 = 9;
@@ -49,10 +49,10 @@ struct Simulated {
     containers: BTreeMap<ContainerId, String>,
     /// When a task ends by itself.
     ends: BTreeSet<(Millis, ContainerId)>,
-    /// Links whose master has spoken.
+    /// The links on which a message has arrived.
     sessions: BTreeSet<LinkId>,
     attached: Option<LinkId>,
-    /// The state machine has ended the process that it believes to be in.
+    /// Whether the state machine has asked to exit.
     over: bool,
 }
 
@@ -111,7 +111,7 @@ fn start(number: usize, world: Arc<World>) -> Inbox {
 
 fn config(number: usize) -> Config {
     let resources = Resources::parse(RESOURCES, "*").expect("the text above is right");
-    // Nobody connects to it; the address has to be one of its own all the same.
+    // Nothing connects to this address, but it must still be unique.
     let [_, _, high, low] = u32::try_from(number + 1).unwrap_or(u32::MAX).to_be_bytes();
     let ip = format!("127.77.{high}.{low}");
     let info = AgentInfo {
@@ -189,7 +189,7 @@ impl Simulated {
         }
     }
 
-    /// What a master's words mean for the watch.
+    /// Reports a master's message to the stopwatch.
     fn hear(&mut self, link: LinkId, message: &FromMaster) {
         if self.sessions.insert(link) {
             self.world.watch.session_up();
@@ -283,7 +283,7 @@ impl Simulated {
     }
 
     fn end(&mut self, container: ContainerId, word: i32) {
-        // The end of a task that was killed before its time has come already.
+        // A task that was killed early has already exited.
         let Some(task) = self.containers.remove(&container) else {
             return;
         };

@@ -18,7 +18,7 @@ use crate::{Fault, Options};
 pub const MASTERS: usize = 3;
 const POLL: Duration = Duration::from_millis(50);
 
-/// What the bench starts and harms.
+/// The processes that the benchmark starts and injects faults into.
 #[derive(Debug)]
 pub struct Cluster {
     pub masters: Vec<Process>,
@@ -26,9 +26,9 @@ pub struct Cluster {
     /// Where the masters and the gateways listen.
     pub addresses: Vec<String>,
     pub gateway_addresses: Vec<String>,
-    /// Between the masters, if one is to be isolated.
+    /// The proxy network between the masters, if a fault isolates one.
     net: Option<Net>,
-    /// Those of the net.
+    /// The threads that run the proxies.
     proxies: Option<Threads>,
     admin: Admin,
     patience: Duration,
@@ -73,7 +73,8 @@ impl Cluster {
             ];
             let name = format!("gateway-{number}");
             let gateway = start(options, dir, &name, arguments)?;
-            // A stranger is only found to be one after a look at every file of every master.
+            // Register the gateway, because identifying an unknown process requires scanning every
+            // master's file descriptors.
             if let (Some(net), Some(pid)) = (&cluster.net, gateway.pid()) {
                 net.know(pid, &name);
             }
@@ -83,7 +84,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// `ports` is where they listen, `known` is how they know each other.
+    /// Starts the masters. They listen on `ports` and reach each other at `known`.
     fn start_masters(
         &mut self,
         options: &Options,
@@ -117,7 +118,7 @@ impl Cluster {
         }
     }
 
-    /// Waits for a member that leads and serves; its place among the masters.
+    /// Waits for a serving leader and returns its index.
     pub async fn leader(&mut self) -> Result<usize> {
         let began = Instant::now();
         loop {
@@ -137,7 +138,7 @@ impl Cluster {
         }
     }
 
-    /// Waits until all members follow one leader and have what it had when asked.
+    /// Waits until all members follow one leader and have caught up with it.
     pub async fn wait_until_whole(&mut self) -> Result<()> {
         let began = Instant::now();
         let mut target = None;
@@ -168,7 +169,7 @@ impl Cluster {
         }
     }
 
-    /// Harms a master.
+    /// Injects a fault into a master.
     pub fn harm(&mut self, place: usize, fault: Fault) -> Result<()> {
         match fault {
             Fault::Kill => self.masters[place].kill(),
@@ -179,8 +180,8 @@ impl Cluster {
                     .net
                     .as_ref()
                     .context("cannot isolate the leader: the cluster has no proxy network")?;
-                // Agents and gateways still reach it, which is the harder case: a leader that
-                // nobody follows goes on talking to them.
+                // Agents and gateways can still reach it, which is the harder case: a leader
+                // without followers keeps talking to them.
                 for other in (0..MASTERS).filter(|other| *other != place) {
                     for (from, to) in [(place, other), (other, place)] {
                         net.change(&name(from), &name(to), |rules| {
@@ -194,7 +195,7 @@ impl Cluster {
         }
     }
 
-    /// Brings it back.
+    /// Restores a master after a fault.
     pub async fn heal(&mut self, place: usize, fault: Fault) -> Result<()> {
         match fault {
             Fault::Kill | Fault::Stop => {
@@ -271,7 +272,7 @@ fn start(options: &Options, dir: &Path, name: &str, arguments: Vec<String>) -> R
     Process::start(name, spec)
 }
 
-/// Of the master at this place.
+/// Returns the name of the master with this index.
 fn name(place: usize) -> String {
     format!("master-{}", place + 1)
 }

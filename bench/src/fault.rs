@@ -1,20 +1,21 @@
-//! What is done to a leader.
+//! The faults that can be injected into a leader.
 
 use std::str::FromStr;
 
 use serde::Serialize;
 
-/// A way to take the leader from its cluster.
+/// A way to make the leader fail.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Fault {
-    /// SIGKILL; started again when its successor is at work.
+    /// SIGKILL. The master is restarted once its successor is serving.
     Kill,
-    /// SIGSTOP: its connections stay open and silent. It goes on when it has been replaced.
+    /// SIGSTOP. The master's connections stay open but silent, and it is resumed once it has been
+    /// replaced.
     Pause,
     /// Cut off from the other members, while agents and gateways still reach it.
     Isolate,
-    /// SIGTERM, as before maintenance: it hands over and ends. Started again then.
+    /// SIGTERM, as before maintenance. The master transfers leadership, exits and is restarted.
     Stop,
 }
 
@@ -51,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn faults_are_read_as_they_are_written() {
+    fn fault_names_round_trip() {
         for fault in [Fault::Kill, Fault::Pause, Fault::Isolate, Fault::Stop] {
             assert_eq!(fault.name().parse(), Ok(fault));
         }

@@ -1,5 +1,5 @@
-//! A framework: keeps its share of the steady tasks running, launches short ones all the
-//! time, and notices everything that a scheduler can notice of a change of leader.
+//! A simulated framework. It keeps its share of the long-running tasks running, launches short
+//! tasks continuously, and records every effect of a failover that a scheduler can observe.
 
 mod audit;
 mod calls;
@@ -25,30 +25,30 @@ use calls::{Caller, Outcome};
 
 /// Offers that are held for launches to come; more are declined.
 const OFFERS_HELD: usize = 100;
-/// How long an agent is not offered again whose offer was not wanted.
+/// The filter duration for unwanted offers.
 pub const REFUSAL: Duration = Duration::from_secs(10);
 const REFUSAL_AT_REST: Duration = Duration::from_secs(3_600);
 /// Steady tasks per ACCEPT, so that they spread over the agents.
 const BATCH_MAX: usize = 10;
 const TICK: Duration = Duration::from_millis(100);
-/// A stream without even a heartbeat for so long is as good as ended.
+/// A stream without a heartbeat for this long counts as broken.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 const RESUBSCRIBE_PAUSE: Duration = Duration::from_millis(200);
 
-/// What a framework is told by the run.
+/// An instruction from the run to a framework.
 #[derive(Debug)]
 pub enum Order {
-    /// The leader is gone just now: launch something.
+    /// Launch a task, because the leader has just failed.
     Launch,
-    /// Ask whether sampled tasks run until the answer is true.
+    /// Reconcile a sample of tasks until the answers are correct.
     Probe,
-    /// Ask after all tasks, and judge the answers.
+    /// Reconcile all tasks and check the answers.
     Audit(oneshot::Sender<AuditResult>),
     /// Launch nothing more.
     Calm,
 }
 
-/// What an audit has found, beside what went to the ledger.
+/// The findings of an audit, apart from those recorded in the ledger.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct AuditResult {
     /// Short tasks that have not ended.
@@ -78,7 +78,8 @@ pub struct Handle {
 
 impl Drop for Handle {
     fn drop(&mut self) {
-        // At once: it must not see the gateways go at the end of the run.
+        // Abort immediately, so that the framework does not see the gateways stop at the end of the
+        // run.
         self.task.abort();
     }
 }
@@ -100,11 +101,11 @@ struct Framework {
     caller: Caller,
     offers: VecDeque<Offer>,
     tasks: HashMap<String, Task>,
-    /// Steady tasks among them.
+    /// The number of long-running tasks.
     steady: usize,
     sequence: u64,
     calm: bool,
-    /// It has declined offers for good since it last revived them.
+    /// Whether the framework has declined offers with long filters since it last revived.
     has_refused: bool,
     /// Short tasks that are due.
     due: f64,
@@ -115,7 +116,7 @@ struct Framework {
 /// Subscribes and begins to launch.
 ///
 /// # Errors
-/// The first subscription did not succeed.
+/// Fails if the first subscription fails.
 pub async fn start(gateway: &str, plan: Plan, world: Arc<World>) -> Result<Handle> {
     let masters: Masters = gateway.parse()?;
     let mut scheduler = Scheduler::new(masters, info(&plan));
@@ -208,7 +209,7 @@ impl Framework {
         }
     }
 
-    /// A scheduler that has to do this has noticed something.
+    /// Resubscribes, which counts as a failure that the scheduler has noticed.
     async fn subscribe_again(&mut self, why: &str) -> EventStream<Event> {
         let number = self.plan.number;
         count(&self.world.counts.streams_broken);
@@ -229,7 +230,7 @@ impl Framework {
         }
     }
 
-    /// Takes an event in; an error if the stream is of no use any more.
+    /// Handles an event. Returns an error if the stream is no longer usable.
     fn event(&mut self, event: Result<Option<Event>, ClientError>) -> Result<(), String> {
         let event = match event {
             Ok(Some(event)) => event,
@@ -270,7 +271,8 @@ impl Framework {
 
     fn take_offers(&mut self, offers: Vec<Offer>) {
         let mut unwanted = Vec::new();
-        // Declining what it is about to need would fill a large cluster at the pace of refusals.
+        // Declining offers that are about to be needed would limit the fill rate of a large cluster
+        // to the filter duration.
         let needed = self.plan.steady.saturating_sub(self.steady) / BATCH_MAX;
         for offer in offers {
             self.world.watch.offer(self.plan.number, &offer.id.value);
@@ -296,7 +298,7 @@ impl Framework {
             self.due = (self.due + new).min(most);
         }
         self.launch();
-        // The offers that it kept had less room than it thought.
+        // The held offers had less capacity than expected.
         let lacks_offers = self.offers.is_empty() && self.steady < self.plan.steady;
         if lacks_offers && std::mem::take(&mut self.has_refused) {
             self.caller.revive();
@@ -349,7 +351,7 @@ impl Framework {
     /// The answer to an ACCEPT.
     fn outcome(&mut self, outcome: Outcome) {
         for id in outcome.tasks {
-            // One that has ended meanwhile was accepted, too.
+            // A task that has already finished was also accepted.
             if outcome.accepted {
                 count(&self.world.counts.accepted);
             }

@@ -1,4 +1,5 @@
-//! The truth about tasks: what the simulated agents have started and what still runs.
+//! The ground truth about tasks: which ones the simulated agents have started, and which are still
+//! running.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Mutex, MutexGuard};
@@ -25,7 +26,7 @@ pub enum Life {
 }
 
 impl Ledger {
-    /// An agent starts the task; says whether it is the first to do so.
+    /// Records that an agent started the task. Returns whether this is its first start.
     pub fn start(&self, task: &str) -> bool {
         let mut tasks = self.lock();
         let before = tasks.by_id.insert(task.to_owned(), Life::Runs);
@@ -37,7 +38,7 @@ impl Ledger {
         false
     }
 
-    /// It does not run any more.
+    /// Records that the task has exited.
     pub fn end(&self, task: &str) {
         let tasks = &mut *self.lock();
         if let Some(life @ Life::Runs) = tasks.by_id.get_mut(task) {
@@ -46,12 +47,12 @@ impl Ledger {
         }
     }
 
-    /// None if no agent ever started it.
+    /// Returns the task's state, or `None` if no agent ever started it.
     pub fn life(&self, task: &str) -> Option<Life> {
         self.lock().by_id.get(task).copied()
     }
 
-    /// Notes the loss of a task; false if it was known.
+    /// Records a lost task. Returns false if it was already recorded.
     pub fn lose(&self, task: &str) -> bool {
         self.lock().lost.insert(task.to_owned())
     }
@@ -81,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_second_start_is_a_double_whether_the_first_has_ended_or_not() {
+    fn second_start_counts_as_a_duplicate_even_after_the_first_exits() {
         let ledger = Ledger::default();
         assert!(ledger.start("a"));
         assert!(ledger.start("b"));

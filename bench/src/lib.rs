@@ -1,5 +1,5 @@
-//! `caprock bench failover`: how long a cluster is without its leader, as frameworks, agents
-//! and tasks see it, and whether anything is lost on the way.
+//! `caprock bench failover` measures how long a cluster is without a leader, as seen by frameworks,
+//! agents and tasks, and checks that nothing is lost.
 //!
 //! ```text
 //!   run ─ faults ──► master ×3 ◄──────── gateway ×G        (child processes)
@@ -10,12 +10,12 @@
 //!                       └──► report ──► table, JSON, plot
 //! ```
 //!
-//! The agents are the state machine of the real ones (`caprock-agent-core`) on the real session
-//! with every master, with tasks that only pretend to run. Everything else is the program itself.
+//! The agents use the real state machine (`caprock-agent-core`) and real sessions to every master,
+//! but start no processes. Masters and gateways run the real binary.
 //!
-//! Reading order: [`options`], `run`, `cluster`, `fault`, `agent`,
-//! `framework` with `task`, what they tell `watch` and `ledger`, `steps`, and what comes of it:
-//! [`report`], [`plot`]. [`scale`] does it all for clusters of several sizes.
+//! Reading order: [`options`], `run`, `cluster`, `fault`, `agent`, and `framework` with `task`.
+//! They report to `watch` and `ledger`, which with `steps` feed [`report`] and [`plot`]. [`scale`]
+//! repeats the run for several cluster sizes.
 
 mod agent;
 mod cluster;

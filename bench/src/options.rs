@@ -1,4 +1,4 @@
-//! What a run is made of.
+//! The options of a run.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use crate::Fault;
 
-/// The size of the cluster, its load, and what is done to it.
+/// The cluster's size, its load and the faults to inject.
 #[derive(Debug, Clone, Serialize)]
 pub struct Options {
     /// The program that masters and gateways are started from.
@@ -16,20 +16,20 @@ pub struct Options {
     pub program: PathBuf,
     /// Simulated agents.
     pub agents: usize,
-    /// So many of them share their connections with the masters; real ones have their own.
+    /// The number of agents that share a connection to each master. Real agents have their own.
     pub agents_per_connection: usize,
     /// Tasks that run all the time, over all frameworks.
     pub tasks: usize,
     pub frameworks: usize,
     /// Gateway processes that the frameworks share.
     pub gateways: usize,
-    /// How often the leader is harmed.
+    /// The number of faults to inject.
     pub kills: usize,
-    /// In turns.
+    /// The kinds of fault, used in rotation.
     pub faults: Vec<Fault>,
     /// Short tasks that are launched per second, over all frameworks.
     pub launches_per_second: f64,
-    /// Frameworks refuse the offers that they do not need for good, and not for some seconds.
+    /// Whether frameworks decline unneeded offers with long filters instead of short ones.
     pub rests: bool,
     /// How long a short task runs.
     #[serde(rename = "load_task_ms", serialize_with = "as_ms")]
@@ -37,21 +37,21 @@ pub struct Options {
     /// How long a paused or isolated leader stays so.
     #[serde(rename = "away_ms", serialize_with = "as_ms")]
     pub away: Duration,
-    /// From the moment when all is well again to the next fault.
+    /// The delay between a recovery and the next fault.
     #[serde(rename = "settle_ms", serialize_with = "as_ms")]
     pub settle: Duration,
-    /// After so long a round is given up and counted as incomplete.
+    /// The timeout after which a round is counted as incomplete.
     #[serde(rename = "patience_ms", serialize_with = "as_ms")]
     pub patience: Duration,
-    /// What masters, gateways and agents speak with each other.
+    /// The TLS mode between masters, gateways and agents.
     #[serde(serialize_with = "as_text")]
     pub tls: Mode,
     /// More flags for the masters.
     pub master_flags: Vec<String>,
-    /// Where logs and data go; a temporary directory that is removed if absent.
+    /// The directory for logs and data. If unset, a temporary directory is used and removed.
     #[serde(skip)]
     pub dir: Option<PathBuf>,
-    /// Takes the lines that tell how far the run is.
+    /// The callback for progress messages.
     #[serde(skip)]
     pub progress: fn(&str),
 }
@@ -89,10 +89,10 @@ impl Options {
         }
     }
 
-    /// What a run needs to make sense.
+    /// Validates the options.
     ///
     /// # Errors
-    /// Says which option is wrong.
+    /// Returns an error that names the invalid option.
     pub fn validate(&self) -> anyhow::Result<()> {
         anyhow::ensure!(self.agents > 0, "at least one agent is needed");
         anyhow::ensure!(

@@ -1,4 +1,4 @@
-//! The plot: how the times of each phase are spread, and how they were from kill to kill.
+//! Plots the distribution of each phase's times, and the times for each fault in sequence.
 
 use std::fmt::Write;
 

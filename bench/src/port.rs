@@ -1,13 +1,12 @@
-//! The port of a master, as agents that share connections look for it. On machines of their own,
-//! each would try a dead one every second. Here that takes the processors from the next leader, so
-//! one tries for all.
+//! Probes a master's port on behalf of the agents that share connections. Real agents would each
+//! retry a dead master every second, but on one machine that would take CPU from the next leader.
 
 use std::time::{Duration, Instant};
 
 use tokio::net::TcpStream;
 use tokio::sync::Mutex;
 
-/// Between two attempts.
+/// The delay between attempts.
 const PAUSE: Duration = Duration::from_millis(250);
 
 #[derive(Debug)]
@@ -25,7 +24,7 @@ impl Port {
         }
     }
 
-    /// Returns when somebody listens.
+    /// Waits until the port accepts connections.
     pub async fn open(&self) {
         let mut found_open = self.found_open.lock().await;
         if found_open.is_some_and(|at| at.elapsed() < PAUSE) {

@@ -1,4 +1,4 @@
-//! What a run has found, for people and for programs.
+//! The results of a run, in human-readable and machine-readable form.
 
 use std::time::Duration;
 
@@ -16,15 +16,15 @@ pub struct Report {
     /// CPUs of the machine, which ran masters, gateways, agents and frameworks alike.
     pub machine_cpus: usize,
     pub took_seconds: f64,
-    /// Before the first fault.
+    /// The measurements from before the first fault.
     pub start: Start,
-    /// Over the rounds, in the order in which things happen.
+    /// The statistics of each phase over all rounds, in chronological order.
     pub phases: Vec<Phase>,
-    /// The same for what precedes the new leader, over the kills.
+    /// The statistics of the steps before a new leader is known, over all kills.
     pub steps: Vec<Phase>,
     pub counts: Counts,
     pub rounds: Vec<Round>,
-    /// What ought not to have happened, in words.
+    /// Descriptions of unexpected events.
     pub notes: Vec<String>,
 }
 
@@ -39,22 +39,23 @@ pub struct Phase {
     pub max_ms: f64,
 }
 
-/// What happened how often, over the whole run.
+/// Event counts over the whole run.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
 pub struct Counts {
-    /// Accepted with 202, and then unknown, said to be lost though it runs, or never started.
+    /// Tasks that were accepted with 202 and were then unknown, wrongly reported as lost, or never
+    /// started.
     pub lost: u64,
     /// Started more than once.
     pub doubled: u64,
-    /// Event streams of frameworks that ended, broke, or began anew.
+    /// Framework event streams that closed, broke or restarted.
     pub streams_broken: u64,
     /// Calls that were not answered with success.
     pub calls_failed: u64,
-    /// Rounds in which something measured did not come in time.
+    /// Rounds in which a measured event timed out.
     pub rounds_incomplete: u64,
     /// Launches answered with TASK_DROPPED because their offer had died with its leader.
     pub launches_refused: u64,
-    /// Answers to RECONCILE that were behind, such as STAGING for a task that runs.
+    /// Answers to RECONCILE that were stale, such as STAGING for a running task.
     pub stale_answers: u64,
     pub tasks_accepted: u64,
     pub short_tasks_finished: u64,
@@ -180,7 +181,7 @@ impl Report {
         }
     }
 
-    /// Nothing is lost, doubled or broken, and every round was complete.
+    /// Returns whether nothing was lost, duplicated or broken, and every round was complete.
     pub fn is_clean(&self) -> bool {
         let counts = &self.counts;
         counts.lost + counts.doubled + counts.streams_broken + counts.rounds_incomplete == 0
@@ -200,7 +201,7 @@ impl Phase {
     }
 }
 
-/// The smallest value that so many percent of all are not above; 0 without values.
+/// Returns the nearest-rank percentile, or 0 if there are no values.
 pub(crate) fn quantile(sorted: &[f64], percent: usize) -> f64 {
     let rank = (sorted.len() * percent).div_ceil(100);
     sorted

@@ -1,5 +1,5 @@
-//! The run: builds the cluster up, harms its leader again and again, and checks in between
-//! that all is there.
+//! Runs the benchmark: starts the cluster, repeatedly injects faults into the leader, and verifies
+//! all tasks in between.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -28,14 +28,14 @@ const GUARANTEE: f64 = 0.1;
 const CPUS_PER_AGENT: f64 = 8.0;
 /// Open files of this process beside the agents' sessions.
 const FILES_SPARE: u64 = 500;
-/// A launch now and then moves a few offers.
+/// The number of declined offers that still counts as idle, because occasional launches move a few.
 const DECLINED_AT_REST: u64 = 200;
-/// How often it is told how far a slow start is.
+/// The interval between progress messages during a slow start.
 const TELL: Duration = Duration::from_secs(5);
 
 struct Bench {
     options: Options,
-    // Before the cluster: they are dropped, and so stopped, first.
+    // These fields come before the cluster so that they are dropped, and so stopped, first.
     frameworks: Vec<Handle>,
     agents: Threads,
     cluster: Cluster,
@@ -48,7 +48,7 @@ struct Bench {
 /// Runs the whole benchmark on this machine. Call it inside a tokio runtime.
 ///
 /// # Errors
-/// The options make no sense, or the cluster could not be started, or it did not recover.
+/// Fails if the options are invalid, or the cluster does not start or recover.
 pub async fn run(options: Options) -> Result<Report> {
     options.validate()?;
     allow_open_files(&options)?;
@@ -138,8 +138,7 @@ impl Bench {
         (self.options.progress)(&format!("{seconds:7.1}s  {text}"));
     }
 
-    /// Polls a condition; an error after the run's patience. A slow cluster that comes
-    /// nearer has more time.
+    /// Polls a condition until the run's timeout, which restarts whenever there is progress.
     async fn wait(&self, what: &str, goal: usize, have: impl Fn() -> usize) -> Result<()> {
         let (mut moved, mut told) = (Instant::now(), Instant::now());
         let mut last = 0;
@@ -179,7 +178,7 @@ impl Bench {
             .await?;
         let last = self.options.frameworks - 1;
         if last > 0 {
-            // Room for its tasks, twice: a limit that is in force and in nobody's way.
+            // Twice the role's usage gives a limit that is in force but never reached.
             let tasks = self.options.tasks / self.options.frameworks + 1;
             let limit = (tasks as f64 * task::CPUS * 2.0).ceil() + CPUS_PER_AGENT;
             self.cluster.set_quota(&role(last), 0.0, limit).await?;
@@ -216,7 +215,8 @@ impl Bench {
             .await
     }
 
-    /// Thousands of tasks have just begun: the first fault is not to be measured beside that.
+    /// Waits for the calls of the thousands of newly started tasks, so that they do not distort the
+    /// first fault.
     async fn wait_until_answered(&self) -> Result<()> {
         let counts = &self.world.counts;
         let number = |count: &AtomicU64| count.load(Ordering::Relaxed) as usize;
@@ -225,7 +225,7 @@ impl Bench {
             .await
     }
 
-    /// Waits until the frameworks have refused for good what they do not need.
+    /// Waits until the frameworks have declined all unneeded offers with long filters.
     async fn wait_until_at_rest(&self) -> Result<()> {
         let declined = || self.world.counts.declined.load(Ordering::Relaxed);
         let began = Instant::now();
@@ -256,7 +256,8 @@ impl Bench {
             self.tell(framework, Order::Launch)?;
         }
         if fault == Fault::Isolate {
-            // It may answer until its lease is over, but it is the next one that is measured.
+            // The old leader may respond until its lease expires, but only its successor is
+            // measured.
             self.wait_for_marks(|marks| marks.leader.is_none().then_some("a new leader"))
                 .await;
         }
@@ -271,7 +272,7 @@ impl Bench {
             );
             self.world.note(text);
         }
-        // An election of its own from here on is not this fault's.
+        // Any later election is not caused by this fault.
         let marks = self.world.watch.marks();
         let steps = match fault {
             Fault::Kill => steps::read(&self.cluster.logs(), by_the_clock),
@@ -297,7 +298,7 @@ impl Bench {
         Ok(())
     }
 
-    /// Waits until nothing is missing that is measured; says what did not come in time.
+    /// Waits for all measured events, and returns the one that timed out, if any.
     async fn wait_for_marks(
         &self,
         missing: impl Fn(&Marks) -> Option<&'static str>,
@@ -312,7 +313,7 @@ impl Bench {
         }
     }
 
-    /// Lets all frameworks ask after all their tasks; adds up what they say.
+    /// Has every framework reconcile all its tasks, and sums the results.
     async fn audit(&self) -> Result<AuditResult> {
         let mut answers = Vec::new();
         for framework in &self.frameworks {
@@ -334,7 +335,7 @@ impl Bench {
         sent.ok().context("a framework exited unexpectedly")
     }
 
-    /// Lets the short tasks end, asks after everything, and counts.
+    /// Waits for the short tasks to finish, reconciles everything and builds the report.
     async fn finish(mut self) -> Result<Report> {
         for framework in &self.frameworks {
             self.tell(framework, Order::Calm)?;

@@ -1,4 +1,5 @@
-//! The same figures for clusters of several sizes: what grows with the number of agents, and how.
+//! Repeats the benchmark for several cluster sizes, to show how each figure scales with the number
+//! of agents.
 
 use anyhow::{Context, Result};
 use serde::Serialize;
@@ -12,7 +13,7 @@ use crate::{Options, run};
 pub struct Size {
     pub agents: usize,
     pub tasks: usize,
-    /// In the order of [`FIGURES`]; none for what did not happen in time.
+    /// The figures in the order of [`FIGURES`], with `None` for any that timed out.
     pub figures: [Option<f64>; FIGURES.len()],
     /// Whether nothing was lost, doubled or broken.
     pub clean: bool,
@@ -29,13 +30,13 @@ pub const FIGURES: [(&str, &str); 8] = [
     ("fault to first launch, p50", "ms"),
     ("fault to all agents attached, p50", "ms"),
 ];
-/// Those phases of a failover, by their places among [`PHASES`].
+/// The failover phases to show, as indexes into [`PHASES`].
 const SHOWN: [usize; 4] = [0, 1, 2, 5];
 
 /// Runs the benchmark with so many agents.
 ///
 /// # Errors
-/// As [`run`].
+/// Returns the errors of [`run`].
 pub async fn measure(options: Options, agents: usize, tasks_per_agent: usize) -> Result<Size> {
     let tasks = (agents * tasks_per_agent).max(options.frameworks);
     (options.progress)(&format!("{agents} agents, {tasks} tasks"));
@@ -78,8 +79,8 @@ impl Size {
 const PANEL: (f64, f64) = (460.0, 170.0);
 const MARGIN: (f64, f64) = (70.0, 42.0);
 
-/// A panel for each figure, over the number of agents. Both axes begin at nothing: what grows
-/// with the cluster and no faster is a straight line, or lies below one.
+/// Plots each figure against the number of agents. Both axes start at zero, so linear growth is a
+/// straight line.
 pub fn svg(sizes: &[Size]) -> String {
     let rows = FIGURES.len().div_ceil(2) as f64;
     let (width, height) = (2.0 * PANEL.0 + 20.0, rows * PANEL.1 + 50.0);
@@ -128,7 +129,7 @@ fn panel(out: &mut String, corner: (f64, f64), title: &str, points: &[(f64, f64)
     let axis = "stroke=\"#999\"";
     line(out, (left, bottom), (left + wide, bottom), axis);
     line(out, (left, bottom), (left, bottom - high), axis);
-    // What strict proportion to the largest cluster would be.
+    // A reference line shows linear growth up to the largest cluster.
     line(
         out,
         (left, bottom),

@@ -1,4 +1,4 @@
-//! The cluster when all is there and next to nothing happens, before its leader is harmed.
+//! Measures the nearly idle cluster before the first fault.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use serde::Serialize;
 /// For how long the masters are watched.
 const SPAN: Duration = Duration::from_secs(3);
 
-/// What it took to get there, and what it takes to stay there.
+/// The startup time and the idle resource usage.
 #[derive(Debug, Clone, Copy, Default, Serialize)]
 pub struct Start {
     /// Until all agents were attached.
@@ -17,7 +17,7 @@ pub struct Start {
     pub leader_mb: f64,
     /// The larger one of the followers.
     pub follower_mb: f64,
-    /// Of one CPU, all masters together.
+    /// The combined CPU usage of all masters, as a percentage of one CPU.
     pub cpu_percent: f64,
 }
 

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use chrono::DateTime;
 
-/// What each step is called, and the words of the line that is logged at its end.
+/// The name of each step, and the text of the log line that marks its end.
 pub const STEPS: [(&str, &str); 5] = [
     ("connections closed", "the leader's stream ended"),
     ("death reported", "the leader's process has ended"),
@@ -14,7 +14,7 @@ pub const STEPS: [(&str, &str); 5] = [
     ("cluster taken over", "Leading since term"),
 ];
 
-/// In the order of [`STEPS`], from the kill; None for what nobody has logged.
+/// The times since the kill in the order of [`STEPS`], with `None` for steps that were not logged.
 pub type Steps = [Option<Duration>; STEPS.len()];
 
 /// The first time of each step after the kill.

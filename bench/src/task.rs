@@ -5,7 +5,7 @@ use std::time::Duration;
 use caprock_model::DurationMs;
 use caprock_proto::mesos::v1::{CommandInfo, Offer, Resource, TaskInfo, resource, value};
 
-/// What one task takes.
+/// The resources of one task.
 pub const CPUS: f64 = 0.1;
 /// In MB.
 pub const MEM: f64 = 32.0;
@@ -48,7 +48,7 @@ pub fn task(id: &str, command: String, offer: &Offer) -> TaskInfo {
     }
 }
 
-/// How many tasks an offer has room for.
+/// Returns how many tasks fit in an offer.
 pub fn room(offer: &Offer) -> usize {
     let sum = |name: &str| -> f64 {
         let scalars = offer.resources.iter().filter(|r| r.name == name);

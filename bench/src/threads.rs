@@ -1,5 +1,5 @@
-//! Threads for what stands in for other machines, so that the tasks of one part do not queue
-//! behind those of another.
+//! Separate runtimes for the parts that stand in for other machines, so that their tasks do not
+//! queue behind each other.
 
 use std::io;
 

@@ -1,5 +1,5 @@
-//! A stopwatch per fault: agents and frameworks tell what they see, the watch knows what it
-//! means for the round.
+//! A stopwatch for each fault. Agents and frameworks report what they observe, and it derives the
+//! round's times.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard};
@@ -19,9 +19,9 @@ struct State {
     attached: Vec<u64>,
     /// How many of them are attached in the highest term.
     attached_now: usize,
-    /// Sessions with masters in which the master has spoken.
+    /// The number of sessions on which a message has arrived.
     sessions: usize,
-    /// Who made the offers that were seen so far.
+    /// The master IDs of the offers seen so far.
     makers: BTreeSet<String>,
     frameworks: usize,
     round: Option<Round>,
@@ -40,11 +40,11 @@ struct Round {
 /// Times from the fault; None for what has not happened.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Marks {
-    /// An agent hears of a leader of a higher term.
+    /// An agent learns of a leader with a higher term.
     pub leader: Option<Duration>,
     /// A framework gets an offer of that leader.
     pub offer: Option<Duration>,
-    /// Each framework has got one.
+    /// Every framework has received an offer from that leader.
     pub every_offer: Option<Duration>,
     /// A task whose launch was sent after the fault is TASK_RUNNING.
     pub launch: Option<Duration>,
@@ -55,7 +55,7 @@ pub struct Marks {
 }
 
 impl Marks {
-    /// What is still awaited before the round goes on.
+    /// Returns the first event that the round is still waiting for.
     pub fn missing(&self) -> Option<&'static str> {
         let all = [
             ("a new leader", self.leader),
@@ -116,7 +116,7 @@ impl Watch {
         if let Some(round) = state.round.as_mut().filter(|r| term > r.term_before) {
             let at = round.began.elapsed();
             round.marks.leader.get_or_insert(at);
-            // Those who were attached to an earlier winner have to come again.
+            // Agents attached to an earlier winner must attach again.
             round.marks.attached = None;
         }
     }
@@ -135,7 +135,7 @@ impl Watch {
         }
     }
 
-    /// It is not any more.
+    /// Records that an agent is no longer attached.
     pub fn detached(&self, agent: usize) {
         self.lock().set_attached(agent, 0);
     }
@@ -150,7 +150,7 @@ impl Watch {
         self.lock().sessions += 1;
     }
 
-    /// It does not any more.
+    /// Records that a session has closed.
     pub fn session_down(&self) {
         self.lock().sessions -= 1;
     }
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_change_of_leader_takes_the_agents_back() {
+    fn second_leader_change_resets_the_attached_agents() {
         let watch = Watch::new(2, 1);
         watch.leads(1);
         watch.begin(Instant::now());

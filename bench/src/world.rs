@@ -8,7 +8,7 @@ use caprock_tls::Connector;
 use crate::ledger::Ledger;
 use crate::watch::Watch;
 
-/// Notes that are kept; more of the same would not tell more.
+/// The maximum number of notes kept, because more would add nothing.
 const NOTES_MAX: usize = 200;
 const REFUSALS_TOLD: u64 = 5;
 
@@ -21,7 +21,8 @@ pub struct World {
     /// How agents reach masters.
     pub link: Connector,
     progress: fn(&str),
-    /// None when the run is over: what still is under way fails as the cluster goes.
+    /// The notes, or `None` once the run is over, because calls in flight fail as the cluster
+    /// stops.
     notes: Mutex<Option<Vec<String>>>,
 }
 
@@ -42,9 +43,9 @@ pub struct Counts {
     pub calls_failed: AtomicU64,
     /// Acknowledgements, declines and questions that frameworks had to send.
     pub calls_due: AtomicU64,
-    /// Those of them that are over, in whatever way.
+    /// The number of those calls that have completed, successfully or not.
     pub calls_done: AtomicU64,
-    /// Answers to RECONCILE that were behind the truth, though not wrong about life.
+    /// Answers to RECONCILE that were stale but still correct about whether the task is alive.
     pub stale_answers: AtomicU64,
 }
 
@@ -60,7 +61,7 @@ impl World {
         }
     }
 
-    /// Something that ought not to happen: told at once, and kept for the report.
+    /// Reports an unexpected event immediately, and keeps it for the report.
     pub fn note(&self, text: String) {
         let mut notes = self.notes.lock().expect("nobody panics with this lock");
         if let Some(notes) = notes.as_mut().filter(|notes| notes.len() < NOTES_MAX) {
@@ -76,7 +77,8 @@ impl World {
         }
     }
 
-    /// A launch was turned down because its offer was gone: told a few times.
+    /// Records a launch that was dropped because its offer was invalid. Only the first few are
+    /// reported.
     pub fn refused(&self, task: &str, why: &str) {
         if self.counts.refused.fetch_add(1, Ordering::Relaxed) < REFUSALS_TOLD {
             self.note(format!("launch of {task} was refused: {why}"));
@@ -89,7 +91,7 @@ impl World {
     }
 }
 
-/// One more.
+/// Increments a counter.
 pub fn count(counter: &AtomicU64) {
     counter.fetch_add(1, Ordering::Relaxed);
 }

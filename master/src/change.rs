@@ -1,5 +1,5 @@
-//! One applied entry with the registry before and after it: what operator streams make
-//! their events of. The registries share all that is equal.
+//! An applied entry with the registry before and after it, from which operator streams build their
+//! events. The two registries share all unchanged data.
 
 use caprock_proto::caprock::registry::Entry;
 use caprock_registry::{LogIndex, Registry};

@@ -1,4 +1,4 @@
-//! What the tasks of requests share: settings, the log, the published state, the driver.
+//! The state shared by request handlers: settings, the log, the published state and the driver.
 
 use std::sync::Arc;
 
@@ -55,7 +55,7 @@ pub struct Master {
 }
 
 impl Master {
-    /// Counts a call, if metrics of single frameworks are wanted and the framework is known.
+    /// Counts a call, if per-framework metrics are enabled and the framework is known.
     pub fn count_call(&self, call: &Call) {
         let known = |id: &v1::FrameworkId| {
             let registry = self.published.registry();
@@ -67,7 +67,7 @@ impl Master {
         }
     }
 
-    /// Counts an event that a framework was sent, if metrics of single frameworks are wanted.
+    /// Counts an event sent to a framework, if per-framework metrics are enabled.
     pub fn count_event(&self, framework: &FrameworkId, event: &Event) {
         if !self.config.publish_per_framework_metrics {
             return;
@@ -84,12 +84,12 @@ impl Master {
         self.leads() && self.store.has_quorum_lease()
     }
 
-    /// Whether this member leads, perhaps with its lease in doubt.
+    /// Returns whether this member is the leader, even if its lease is in doubt.
     pub fn leads(&self) -> bool {
         self.leadership().leading_term().is_some()
     }
 
-    /// Who leads, as far as this member knows.
+    /// Returns the current leader as known to this member.
     pub fn leadership(&self) -> Leadership {
         self.store.leadership().borrow().clone()
     }

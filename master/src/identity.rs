@@ -15,7 +15,7 @@ const RESOLVE_INTERVAL: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone)]
 pub struct Identity {
     pub member_id: MemberId,
-    /// host:port under which other members and agents reach this one.
+    /// The `host:port` address at which other members and agents reach this one.
     pub address: String,
     pub ip: IpAddr,
     pub port: u16,
@@ -98,8 +98,8 @@ impl Identity {
                 port: i32::from(self.port),
             }),
             domain: self.domain.clone(),
-            // Only what old clients know: the JSON codec of mesos-go refuses names that are
-            // newer than itself, such as QUOTA_V2.
+            // Advertise only what old clients know. The JSON codec of mesos-go rejects newer names
+            // such as QUOTA_V2.
             capabilities: vec![capability(master_info::capability::Type::AgentUpdate)],
         }
     }

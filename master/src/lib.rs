@@ -1,7 +1,7 @@
-//! The master's shell: everything between the sockets and the deterministic core.
+//! The master's I/O shell: everything between the sockets and the deterministic core.
 //!
-//! It takes no scheduling decision and keeps no state of the cluster: decisions are made in
-//! `caprock-leader`, the state in `caprock-registry`, the log in `caprock-raft-store`.
+//! It makes no scheduling decisions and holds no cluster state. Decisions are made in
+//! `caprock-leader`, the state is in `caprock-registry`, and the log is in `caprock-raft-store`.
 //!
 //! ```text
 //!   schedulers, operators ──► http ──────┐            ┌──► raft-store ──► machine ─┐

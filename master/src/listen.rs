@@ -22,7 +22,7 @@ use crate::context::Master;
 use crate::gateway::libmesos::Drivers;
 use crate::http::Server;
 
-/// Answers at the port of a master.
+/// The service on a master's port.
 #[derive(Debug)]
 pub struct Port {
     pub master: Arc<Master>,

@@ -26,7 +26,7 @@ pub struct RegistryMachine {
 }
 
 impl RegistryMachine {
-    /// An empty registry that publishes there.
+    /// Creates an empty registry that publishes its state to `published`.
     pub fn new(published: Arc<Published>) -> Self {
         Self {
             registry: Registry::new(Limits::default()),
@@ -90,8 +90,8 @@ fn decode(committed: &Committed) -> Result<Entry, ApplyError> {
     })
 }
 
-/// Whether the work grows with the entry alone. A few bytes that remove a framework may end a
-/// hundred thousand tasks.
+/// Returns whether an entry's cost is proportional to its size. A small entry that removes a
+/// framework may terminate a hundred thousand tasks.
 fn costs_by_size(entry: &Entry) -> bool {
     use entry::Command::{AcknowledgeTask, Launch, RecordUpdates, RequestKill, ReviveRoles};
     matches!(
@@ -138,7 +138,8 @@ impl StateMachine for RegistryMachine {
         chunks: &mut dyn Iterator<Item = anyhow::Result<Bytes>>,
     ) -> anyhow::Result<()> {
         let (mut bytes, mut read) = (0, Ok(()));
-        // Piece by piece: all chunks at once would take more memory than the registry.
+        // Decode one piece at a time, because all chunks together would take more memory than the
+        // registry.
         let pieces = chunks.map_while(|piece| {
             let piece = piece.inspect(|piece| bytes += piece.len());
             let unpacked = piece.and_then(unpack);
@@ -183,7 +184,7 @@ impl FrozenState for FrozenRegistry {
     }
 }
 
-/// What a snapshot of the registry would take.
+/// Returns the size that a snapshot of the registry would have.
 pub fn snapshot_bytes(registry: &Registry) -> usize {
     let length = |chunk: SnapshotChunk| {
         let length = chunk.encoded_len();
@@ -238,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn a_piece_that_cannot_be_read_is_named_wherever_it_comes() {
+    fn unreadable_piece_is_reported_at_any_position() {
         let mut machine = machine();
         let whole = snapshot(&machine);
         for place in 0..=whole.len() {

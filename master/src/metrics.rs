@@ -95,15 +95,15 @@ const COUNTERS: &[&str] = &[
     "master/valid_status_updates",
 ];
 
-/// All metrics of this member. Those of the cluster are zero where it does not lead, so that
-/// a sum over all masters is right.
+/// Returns all metrics of this member. Cluster metrics are zero on followers, so that a sum over
+/// all masters is correct.
 pub fn snapshot(master: &Master) -> Values {
     let mut values = counters(master);
     values.extend(gauges(master));
     values
 }
 
-/// The same, with what is known of how they change.
+/// Returns all metrics, grouped into counters and gauges.
 pub fn by_kind(master: &Master) -> [(Kind, Values); 2] {
     [
         (Kind::Counter, counters(master)),
@@ -111,7 +111,7 @@ pub fn by_kind(master: &Master) -> [(Kind, Values); 2] {
     ]
 }
 
-/// What only grows while this member leads.
+/// Returns the counters, which only increase while this member is the leader.
 fn counters(master: &Master) -> Values {
     let mut values = Values::default();
     for name in COUNTERS {
@@ -147,8 +147,8 @@ fn counters(master: &Master) -> Values {
     values
 }
 
-/// Such as `master/task_lost/source_master/reason_slave_removed`: these names keep the old
-/// words for agents.
+/// Adds a counter such as `master/task_lost/source_master/reason_slave_removed`. These names keep
+/// Mesos' old word for agents.
 fn count_end(end: &TaskEnd, count: f64, values: &mut Values) {
     let words = [
         end.state.as_str_name(),
@@ -163,7 +163,7 @@ fn count_end(end: &TaskEnd, count: f64, values: &mut Values) {
     values.set_labelled(&TASK_ENDS, &labels, count);
 }
 
-/// What goes up and down.
+/// Returns the gauges.
 fn gauges(master: &Master) -> Values {
     let mut values = Values::default();
     process(master, &mut values);
@@ -264,7 +264,7 @@ fn log(master: &Master, values: &mut Values) {
     );
 }
 
-/// Over the limits of a leader, it hands over.
+/// Adds the leader health metrics. A leader that exceeds their limits transfers leadership.
 fn health(master: &Master, values: &mut Values) {
     let reading = master.health.reading(&master.store);
     let ms = |duration: Duration| duration.as_secs_f64() * 1_000.0;

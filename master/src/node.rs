@@ -1,4 +1,4 @@
-//! Assembles a master from its parts, runs it, and takes it down in the right order.
+//! Assembles a master from its parts, runs it, and shuts it down in the right order.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -47,9 +47,9 @@ use crate::watchdog;
 const TRANSFER_PATIENCE: Duration = Duration::from_secs(3);
 /// How long open requests may take to end when the process stops.
 const DRAIN: Duration = Duration::from_millis(500);
-/// How long a gateway holds a scheduler's stream while nobody leads.
+/// How long a gateway keeps a scheduler's stream open while there is no leader.
 const STREAM_WAIT: Duration = Duration::from_secs(60);
-/// Largest message of an agent: what it runs, when it attaches.
+/// The maximum size of an agent's message. The largest is its full report when it attaches.
 const AGENT_MESSAGE_BYTES_MAX: usize = 256 << 20;
 
 /// The parts that run beside the server.
@@ -60,11 +60,11 @@ struct Parts {
     job_requests: jobs::Requests,
 }
 
-/// Runs a master until `shutdown` is ready or the log of this member fails. While its disk is full
-/// it takes no part and waits for room.
+/// Runs a master until `shutdown` completes or this member's log fails. While its disk is full, the
+/// member suspends itself and waits for free space.
 ///
 /// # Errors
-/// One line that says what is wrong: a setting, the data directory, the port, the log.
+/// Returns a one-line error about a setting, the data directory, the port or the log.
 pub async fn run(
     config: MasterConfig,
     shutdown: impl Future<Output = ()> + Send,
@@ -72,7 +72,8 @@ pub async fn run(
     boxed(config, Box::pin(shutdown)).await
 }
 
-/// Has the master compiled here, for speed; the program's own crate is compiled for size.
+/// Boxes the future so that it is compiled in this crate, which is optimised for speed. The
+/// binary's crate is optimised for size.
 #[inline(never)]
 fn boxed(config: MasterConfig, shutdown: BoxFuture<'_, ()>) -> BoxFuture<'_, anyhow::Result<()>> {
     Box::pin(run_until(config, shutdown))
@@ -208,7 +209,8 @@ async fn run_while_there_is_room(
     {
         hand_over(&master).await;
     }
-    // Resign before the streams of frameworks end, since a leader would take them for disconnected.
+    // Resign before the frameworks' streams close, because a leader would treat them as
+    // disconnected.
     master.store.resign();
     driver.await.context("the driver failed")?;
     watchdog.abort();
@@ -244,7 +246,7 @@ async fn assemble(
     let store: RegistryStore = raft_threads.run(opening).await??;
 
     let (driver_handle, commands) = DriverHandle::new();
-    // It starts the proposer, whose batches stay whole only beside the log.
+    // This starts the proposer, whose batches stay intact only on the Raft threads.
     let driver = raft_threads.enter(|| {
         Driver::new(
             driver_settings(&config, leader_config),
@@ -315,7 +317,7 @@ async fn log_failure(store: &RegistryStore) -> anyhow::Error {
     }
 }
 
-/// Hands leadership over before this member stops, so that the others need not wait for an election
+/// Transfers leadership before this member stops, so that the others need not wait for an election
 /// timeout.
 async fn hand_over(master: &Master) {
     if master
@@ -332,7 +334,7 @@ async fn hand_over(master: &Master) {
     if !master.store.status().is_leader() || faults::is(Fault::StopAtOnce) {
         return;
     }
-    // `retire` waits so long for a member that has just started.
+    // `retire` waits this long for a member that has just started.
     let leases = Duration::from_millis(master.config.election_timeout_max_ms * 2);
     let transfer = master.store.retire();
     match tokio::time::timeout(leases + TRANSFER_PATIENCE, transfer).await {

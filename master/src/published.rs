@@ -14,7 +14,7 @@ use crate::change::Change;
 use crate::machine::snapshot_bytes;
 use crate::metrics::Timer;
 
-/// An operator stream that is further behind than so many changes is closed.
+/// An operator stream that lags by more than this many changes is closed.
 const CHANGE_BUFFER: usize = 16_384;
 
 /// Counts of what the driver holds open.
@@ -25,7 +25,7 @@ pub struct Open {
     pub timers: usize,
 }
 
-/// How much of each history is shown. The registry may keep more.
+/// The number of entries shown from each history. The registry may keep more.
 #[derive(Debug, Clone, Copy)]
 pub struct Shown {
     pub completed_frameworks: usize,
@@ -50,7 +50,7 @@ pub struct Published {
     pub(crate) timings: Timings,
 }
 
-/// How long the leader's work takes.
+/// The timers for the leader's work.
 #[derive(Debug, Default)]
 pub struct Timings {
     /// One run of the allocator.
@@ -79,12 +79,12 @@ impl Published {
         }
     }
 
-    /// The registry now, borrowed: cheap, but to be held only for a moment.
+    /// Borrows the current registry. This is cheap, but the guard must be held only briefly.
     pub fn registry(&self) -> Guard<Arc<Registry>> {
         self.registry.load()
     }
 
-    /// The registry now, to be kept.
+    /// Returns the current registry as an owned handle.
     pub fn registry_to_keep(&self) -> Arc<Registry> {
         self.registry.load_full()
     }
@@ -106,8 +106,8 @@ impl Published {
         self.applied_at_ms.store(clock::now().0, Ordering::Relaxed);
     }
 
-    /// The size of the last snapshot. Before the first one the registry is small enough to be
-    /// measured now.
+    /// Returns the size of the last snapshot. Before the first one, the registry is small enough to
+    /// measure directly.
     pub fn registry_bytes(&self) -> u64 {
         match self.snapshot_bytes() {
             0 => snapshot_bytes(&self.registry_to_keep()) as u64,
@@ -123,8 +123,8 @@ impl Published {
         self.snapshot_bytes.store(bytes as u64, Ordering::Relaxed);
     }
 
-    /// How old the published registry may be: nothing on a leader, else the time since the
-    /// last entry was applied.
+    /// Returns the maximum staleness of the published registry: zero on the leader, and otherwise
+    /// the time since the last applied entry.
     pub fn age_ms(&self) -> u64 {
         if self.view.load().term != 0 {
             return 0;
@@ -133,7 +133,8 @@ impl Published {
         u64::try_from(clock::now().0.saturating_sub(applied_at)).unwrap_or(0)
     }
 
-    /// The leader's view now; an empty one of term 0 if this member does not lead.
+    /// Returns the leader's current view, or an empty one with term 0 if this member is not the
+    /// leader.
     pub fn view(&self) -> Arc<LeaderView> {
         self.view.load_full()
     }
@@ -147,7 +148,7 @@ impl Published {
         self.changes.subscribe()
     }
 
-    /// How many follow the changes.
+    /// Returns the number of subscribers to changes.
     pub fn change_watchers(&self) -> usize {
         self.changes.receiver_count()
     }

@@ -13,7 +13,7 @@ impl RaftThreads {
     /// Starts this number of threads.
     ///
     /// # Errors
-    /// The system cannot start the threads.
+    /// Fails if the system cannot start the threads.
     pub fn start(number: usize) -> anyhow::Result<Self> {
         if number == 0 {
             return Ok(Self(None));
@@ -27,7 +27,8 @@ impl RaftThreads {
         Ok(Self(Some(runtime)))
     }
 
-    /// For the connections of other members; none if the log has no threads of its own.
+    /// Returns the runtime for connections from other members, or `None` if there are no dedicated
+    /// threads.
     pub fn handle(&self) -> Option<Handle> {
         self.0.as_ref().map(|runtime| runtime.handle().clone())
     }
@@ -41,7 +42,7 @@ impl RaftThreads {
     /// Runs a task, and every task that it spawns, on these threads.
     ///
     /// # Errors
-    /// The task panicked.
+    /// Fails if the task panics.
     pub async fn run<T: Send + 'static>(
         &self,
         work: impl Future<Output = T> + Send + 'static,

@@ -38,13 +38,13 @@ impl Requests {
         }
     }
 
-    /// A call or message that has the metric of this name was received.
+    /// Counts a received call or message under this metric name.
     pub fn received(&self, metric: &'static str) {
         let mut messages = self.messages.lock().unwrap_or_else(PoisonError::into_inner);
         *messages.entry(metric).or_default() += 1;
     }
 
-    /// How many of each were received, by the name of their metric.
+    /// Returns the counts of received calls and messages by metric name.
     pub fn messages(&self) -> BTreeMap<&'static str, u64> {
         self.messages
             .lock()
@@ -57,7 +57,7 @@ impl Requests {
         self.in_flight.load(Ordering::Relaxed)
     }
 
-    /// Answers per hundred of the status code: `(2, count of 2xx)` and so on.
+    /// Iterates over the response counts by status class, such as `(2, count of 2xx)`.
     pub fn by_class(&self) -> impl Iterator<Item = (usize, u64)> {
         (1..self.by_class.len()).map(|class| (class, self.by_class[class].load(Ordering::Relaxed)))
     }

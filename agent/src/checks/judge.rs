@@ -1,4 +1,4 @@
-//! Which outcomes of a probe are worth an update of the task.
+//! Decides which probe outcomes produce a status update.
 
 use std::time::{Duration, Instant};
 
@@ -17,7 +17,7 @@ pub struct CheckJudge {
 }
 
 impl CheckJudge {
-    /// No result yet: the type is there, its content is empty.
+    /// Starts with an empty result of the check's type.
     pub fn new(check: &CheckInfo) -> Self {
         Self {
             last: check_status(check.r#type(), None),
@@ -81,7 +81,7 @@ pub struct HealthJudge {
 }
 
 impl HealthJudge {
-    /// The grace period begins now.
+    /// Starts the grace period.
     pub fn new(health: &HealthCheck) -> Self {
         let grace_period = seconds(health.grace_period_seconds());
         Self {

@@ -1,4 +1,4 @@
-//! One look at a task: a command in its sandbox, an HTTP request, or a TCP connection.
+//! One probe of a task: a command in its sandbox, an HTTP request or a TCP connection.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::os::fd::AsFd;
@@ -22,7 +22,7 @@ use crate::containerizer::{Containerizer, kill_session};
 /// Runs a program with the soft limit of open files that tasks have; the agent's own is higher.
 const LIMITED: &str = r#"ulimit -S -n "$0"; exec "$@""#;
 
-/// What to look at.
+/// The kind of probe and its target.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Probe {
     Command(CommandInfo),
@@ -30,16 +30,16 @@ pub enum Probe {
     Tcp { address: IpAddr, port: u16 },
 }
 
-/// What was seen.
+/// The result of a probe.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
-    /// The command has ended with this code.
+    /// The command exited with this code.
     Exited(i32),
     /// The server has answered with this status.
     Answered(u16),
-    /// The port is open, or not.
+    /// Whether the port accepted a connection.
     Connected(bool),
-    /// There is no result.
+    /// The probe produced no result.
     Failed(String),
 }
 
@@ -47,7 +47,7 @@ impl Outcome {
     fn of(status: ExitStatus) -> Self {
         match (status.code(), status.signal()) {
             (Some(code), _) => Self::Exited(code),
-            // As the shell reports it.
+            // Use the shell's convention for signals.
             (None, Some(signal)) => Self::Exited(128 + signal),
             (None, None) => Self::Failed("unknown exit status".into()),
         }
@@ -55,7 +55,7 @@ impl Outcome {
 }
 
 impl Probe {
-    /// The probe of a check; `None` if it does not say what to do.
+    /// Returns a check's probe, or `None` if the check does not specify one.
     pub fn of_check(check: &CheckInfo) -> Option<Self> {
         match check.r#type() {
             check_info::Type::Command => {
@@ -88,7 +88,7 @@ impl Probe {
         }
     }
 
-    /// Looks once.
+    /// Runs the probe once.
     pub async fn run(self, containerizer: Containerizer, container: ContainerId) -> Outcome {
         match self {
             Probe::Command(command) => run_command(&containerizer, &container, &command)
@@ -111,8 +111,8 @@ impl Probe {
     }
 }
 
-/// Looks at what the container itself has at its address 127.0.0.1. Namespaces belong to threads,
-/// and those of the runtime stay where they are.
+/// Runs a probe in the container's network namespace, so that it reaches the container's 127.0.0.1.
+/// Namespaces are per thread, so it uses a new thread instead of moving one of the runtime's.
 async fn in_network<L>(
     namespace: Option<PathBuf>,
     look: impl FnOnce() -> L + Send + 'static,
@@ -129,7 +129,7 @@ where
             runtime.block_on(async {
                 tokio::select! {
                     outcome = look() => Ok(outcome),
-                    // The check is stopped, or takes too long.
+                    // The check was stopped or timed out.
                     () = answer.closed() => Err(std::io::ErrorKind::TimedOut.into()),
                 }
             })
@@ -139,7 +139,7 @@ where
                 "cannot enter the container's network namespace: {error}"
             ))
         };
-        // Nobody waits any more if it is stopped.
+        // The receiver is gone if the check was stopped.
         let _ = answer.send(outcome.unwrap_or_else(failed));
     };
     let thread = std::thread::Builder::new().name("check".into());
@@ -151,7 +151,7 @@ where
     }
 }
 
-/// Brings this thread, and what the new runtime starts, into a network.
+/// Moves this thread into a network namespace and creates a runtime there.
 fn enter(namespace: &Path) -> std::io::Result<tokio::runtime::Runtime> {
     let file = std::fs::File::open(namespace)?;
     move_into_link_name_space(file.as_fd(), Some(LinkNameSpaceType::Network))?;
@@ -195,8 +195,8 @@ fn tcp_probe(protocol: Protocol, port: u32) -> Option<Probe> {
     })
 }
 
-/// Runs as the task runs: its sandbox, environment and user; output is dropped. The process
-/// is killed when the check is over or stopped.
+/// Runs a command with the task's sandbox, environment and user, discarding its output. The process
+/// is killed when the check finishes or is stopped.
 async fn run_command(
     containerizer: &Containerizer,
     container: &ContainerId,
@@ -245,7 +245,8 @@ async fn run_command(
     Ok(Outcome::of(status))
 }
 
-/// In a container that a runtime runs. What is left when the check is stopped is killed, too.
+/// Runs a command inside an OCI container. Any remaining processes are killed when the check is
+/// stopped.
 async fn run_inside(mut inside: CheckInside) -> std::io::Result<Outcome> {
     inside
         .command
@@ -260,7 +261,8 @@ async fn run_inside(mut inside: CheckInside) -> std::io::Result<Outcome> {
     Ok(Outcome::of(status))
 }
 
-/// Kills a session and what it has in a container when it is dropped before its leader has ended.
+/// A guard that kills a session, including its processes inside a container, if it is dropped
+/// before the session leader exits.
 struct Session(Option<u32>);
 
 impl Session {
@@ -271,15 +273,16 @@ impl Session {
 
 impl Drop for Session {
     fn drop(&mut self) {
-        // Walks /proc. Without a runtime nobody is left who could be in the way.
+        // This walks /proc. If the runtime is gone, the agent is exiting and the cleanup is
+        // skipped.
         if let (Some(leader), Ok(runtime)) = (self.0, tokio::runtime::Handle::try_current()) {
             runtime.spawn_blocking(move || kill_session(leader));
         }
     }
 }
 
-/// Kills a process group when it is dropped before its leader has ended: the leader is not
-/// waited for then, so the id of the group is still its own.
+/// A guard that kills a process group if it is dropped before the group leader exits. The leader
+/// has not been reaped then, so the group ID cannot have been reused.
 struct Group(Option<Pid>);
 
 impl Group {
@@ -291,15 +294,16 @@ impl Group {
 impl Drop for Group {
     fn drop(&mut self) {
         if let Some(group) = self.0 {
-            // It may have ended by itself in this moment.
+            // The group may have just exited.
             let _ = kill_process_group(group, Signal::KILL);
         }
     }
 }
 
-/// A certificate is not checked: the task's own has no name of its own on this address.
+/// Sends the HTTP request without verifying certificates, because a task's certificate does not
+/// name this address.
 async fn ask(url: &str) -> reqwest::Result<StatusCode> {
-    // The client takes the one of the process; installed twice, the first one stays.
+    // The client uses the process-wide crypto provider. Installing it again has no effect.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let client = reqwest::Client::builder()
         .tls_danger_accept_invalid_certs(true)
@@ -315,7 +319,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn urls_of_checks() {
+    fn http_checks_build_the_right_url() {
         let check = |path: Option<&str>| {
             Probe::of_check(&CheckInfo {
                 r#type: Some(check_info::Type::Http.into()),
@@ -334,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn a_health_check_without_type() {
+    fn health_check_type_is_inferred() {
         let command = CommandInfo {
             value: Some("true".into()),
             ..CommandInfo::default()

@@ -1,4 +1,4 @@
-//! A cluster with a scheduler that never waits for an answer before it reads on.
+//! A cluster with a scheduler that keeps reading events while its calls are in flight.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -15,11 +15,11 @@ use caprock_proto::mesos::v1::{
 use caprock_tests::Cluster;
 use caprock_tests::wait::PATIENCE;
 
-/// What one task takes.
+/// The resources of one task.
 const TASK_CPUS: f64 = 0.01;
 const TASK_MEM_MB: f64 = 1.0;
 
-/// What runs the tasks of a measurement.
+/// The way in which a measurement's tasks are run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     /// One executor of ours per agent.
@@ -62,8 +62,8 @@ impl Bench {
         })
     }
 
-    /// The next event, within a generous time. Subscribes again, at whichever master takes
-    /// it first, when the stream has ended: it does if it was the leader's own.
+    /// Returns the next event, with a generous timeout. A stream served by the leader closes with
+    /// it, and is reopened at the first master that accepts it.
     pub async fn next(&mut self) -> Result<Event> {
         let started = Instant::now();
         loop {
@@ -96,7 +96,7 @@ impl Bench {
         }
     }
 
-    /// How many tasks an offer has room for.
+    /// Returns how many tasks fit in an offer.
     pub fn room(&self, offer: &Offer) -> usize {
         let amount = |name| caprock_tests::framework::scalar(&offer.resources, name);
         let overhead = if self.kind == Kind::Custom {
@@ -146,7 +146,8 @@ impl Bench {
         Ok(self.scheduler.call(accept(offer, tasks)).await?)
     }
 
-    /// The same in the background; a failure ends the process, as the figures are wrong then.
+    /// Launches tasks in the background. A failure exits the process, because the results would be
+    /// wrong.
     pub fn launch_soon(&self, offer: &Offer, tasks: Vec<TaskInfo>) {
         self.send(accept(offer, tasks));
     }
@@ -155,7 +156,7 @@ impl Bench {
     pub fn acknowledge(&self, status: TaskStatus) {
         let scheduler = self.scheduler.clone();
         tokio::spawn(async move {
-            // What is not acknowledged comes again.
+            // An unacknowledged update is resent.
             if let Err(error) = scheduler.acknowledge(&status).await
                 && !error.is_retryable()
             {
@@ -164,7 +165,7 @@ impl Bench {
         });
     }
 
-    /// Gives offers back in the background, to be offered again at once.
+    /// Declines an offer in the background, without a filter.
     pub fn decline(&self, offer: &Offer) {
         let decline = call::Decline {
             offer_ids: vec![offer.id.clone()],

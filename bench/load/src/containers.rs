@@ -1,5 +1,5 @@
-//! How fast a container starts and goes whose image is there, beside the runtime alone and podman,
-//! and what one costs that only waits.
+//! Measures how fast a container with a cached image starts and exits, compared with the bare
+//! runtime and podman, and the memory of an idle container.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -15,12 +15,12 @@ use crate::figures::{Figures, Times};
 
 /// The first containers pull the image, and fill the caches of the system.
 const WARM_UP: usize = 5;
-/// Containers that wait at a time.
+/// The number of concurrent idle containers.
 const IDLE: usize = 20;
-/// Where a host with both versions of control groups has the second, which crun refuses.
+/// The cgroup v2 mount point on a hybrid host, which crun rejects.
 const UNIFIED: &str = "/sys/fs/cgroup/unified";
 
-/// Runs `true` so many times in each way, in turn.
+/// Runs `true` this many times with each method, alternating between them.
 pub async fn measure(rounds: usize) -> Result<Figures> {
     let cluster = Cluster::start(1, 1).await?;
     let registry = TestRegistry::start(Access::Everybody);
@@ -94,7 +94,7 @@ pub async fn measure(rounds: usize) -> Result<Figures> {
     Ok(figures)
 }
 
-/// The API of an agent, for containers of its own.
+/// An agent's API, used to launch standalone containers.
 struct Agent {
     address: String,
 }
@@ -141,13 +141,13 @@ impl Agent {
     }
 }
 
-/// The same image for others.
+/// The same image, prepared for crun and podman.
 struct Peers {
     bundle: PathBuf,
     /// A mount namespace in which crun works.
     namespace: PathBuf,
     podman: Vec<String>,
-    /// What podman reads in the place of the machine's settings.
+    /// The configuration that podman uses instead of the machine's.
     settings: PathBuf,
 }
 
@@ -207,7 +207,7 @@ impl Peers {
             "--runtime=runc".to_owned(),
         ];
         let settings = dir.join("containers.conf");
-        // Its own would need more rights than some containers have.
+        // podman's default ulimits need privileges that some containers lack.
         std::fs::write(&settings, "[containers]\ndefault_ulimits=[]\n")?;
         let peers = Self {
             settings,
@@ -256,7 +256,7 @@ impl Drop for Peers {
             .unwrap_or_default();
         let overlay = self.podman[1].clone() + "/overlay";
         for mount in [&self.namespace, &folder, Path::new(&overlay)] {
-            // Some are mounted more than once, and what was never mounted need not go.
+            // Some paths are mounted more than once, and others not at all.
             let unmount = || {
                 let mut command = std::process::Command::new("umount");
                 command.arg(mount).stderr(Stdio::null()).status()
@@ -280,8 +280,8 @@ async fn finish(command: &mut Command) -> Result<()> {
     Ok(())
 }
 
-/// Memory of the direct children of a process: the launchers of an agent. What several share counts
-/// in parts.
+/// Returns the proportional set size of a process's direct children, which for an agent are its
+/// launchers.
 fn proportional_kb(parent: u32) -> Result<u64> {
     let mut sum = 0;
     for entry in std::fs::read_dir("/proc")? {

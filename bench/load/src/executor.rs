@@ -1,4 +1,4 @@
-//! The executor of the measurements: every task is RUNNING and FINISHED at once.
+//! The benchmark executor, which immediately reports every task as RUNNING and FINISHED.
 
 use anyhow::{Result, anyhow};
 use caprock_client::Executor;

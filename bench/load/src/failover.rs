@@ -1,4 +1,4 @@
-//! kill -9 of the leader, and how long until a framework can go on.
+//! Measures how long a framework is interrupted after kill -9 of the leader.
 
 use std::time::Instant;
 

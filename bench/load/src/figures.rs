@@ -1,4 +1,4 @@
-//! What was measured, as rows.
+//! The results of measurements, as table rows.
 
 use std::fmt;
 use std::time::Duration;
@@ -58,7 +58,7 @@ impl fmt::Display for Figures {
     }
 }
 
-/// Longer times count as this: ten minutes.
+/// The maximum recorded time, which is ten minutes.
 const MAX_US: u64 = 600_000_000;
 
 /// A distribution of times, in microseconds.

@@ -40,10 +40,10 @@ struct Cli {
 
 #[derive(Debug, Args)]
 struct Size {
-    /// Masters of the quorum
+    /// Number of masters
     #[arg(long, default_value_t = 3)]
     masters: usize,
-    /// Agents
+    /// Number of agents
     #[arg(long, default_value_t = 1)]
     agents: usize,
 }
@@ -54,7 +54,7 @@ enum Command {
     Throughput {
         #[command(flatten)]
         size: Size,
-        /// Tasks that may be under way at a time
+        /// Maximum number of tasks in flight
         #[arg(long, default_value_t = 64)]
         in_flight: usize,
         /// How long to measure
@@ -89,7 +89,7 @@ enum Command {
         #[arg(long, default_value_t = 20)]
         kills: usize,
     },
-    /// SIGTERM of the leader: what a framework behind a gateway or a follower sees of it
+    /// Effect of SIGTERM to the leader on a framework behind a gateway or a follower
     Transfer {
         #[arg(long, default_value_t = 3)]
         masters: usize,
@@ -111,9 +111,9 @@ enum Command {
         #[arg(long, default_value_t = 100)]
         rounds: usize,
     },
-    /// All but containers, one after the other
+    /// Run all measurements except containers, one after another
     All,
-    /// What the agents run; not for people
+    /// Internal: the executor that the agents run
     #[command(hide = true)]
     Executor,
 }

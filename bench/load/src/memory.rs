@@ -7,7 +7,7 @@ use caprock_proto::mesos::v1::scheduler::event;
 use crate::bench::{Bench, Kind};
 use crate::figures::Figures;
 
-/// Tasks under way at a time while memory is filled.
+/// The number of tasks in flight while memory usage builds up.
 const IN_FLIGHT: usize = 64;
 
 pub async fn measure(masters: usize, agents: usize, tasks: usize) -> Result<Figures> {

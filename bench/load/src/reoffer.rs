@@ -1,4 +1,4 @@
-//! How long the resources of a finished task stay away from the offers.
+//! Measures the time until a finished task's resources are offered again.
 
 use std::time::Instant;
 
@@ -12,8 +12,8 @@ use crate::figures::{Figures, Times};
 
 const WARM_UP_TASKS: usize = 10;
 
-/// All offers are held, so that together they are all that is free: the resources of a
-/// task are back when the sum is what it was before the launch.
+/// Holds all offers, so their sum is all free resources. A task's resources are back when the sum
+/// returns to its value before the launch.
 pub async fn measure(masters: usize, agents: usize, tasks: usize) -> Result<Figures> {
     let mut bench = Bench::start(masters, agents, Kind::Custom).await?;
     let mut times = Times::default();

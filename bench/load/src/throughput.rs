@@ -1,4 +1,4 @@
-//! Tasks per second: a greedy scheduler keeps so many tasks under way.
+//! Measures tasks per second with a greedy scheduler that keeps a fixed number in flight.
 
 use std::time::{Duration, Instant};
 

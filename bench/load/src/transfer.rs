@@ -1,5 +1,5 @@
-//! SIGTERM of the leader, and what a framework behind a gateway sees of it: how long it is
-//! without offers, and how long its calls are held.
+//! Measures how SIGTERM to the leader affects a framework behind a gateway: how long it has no
+//! offers, and how long its calls are queued.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,7 +14,7 @@ use caprock_tests::wait::PATIENCE;
 
 use crate::figures::{Figures, Times};
 
-/// Between two calls of the framework.
+/// The delay between the framework's calls.
 const PAUSE: Duration = Duration::from_millis(1);
 
 /// What a framework is connected to.
@@ -119,7 +119,7 @@ async fn next_offers(stream: &mut EventStream<Event>) -> Result<(Option<Instant>
     }
 }
 
-/// A framework that calls all the while.
+/// A framework that makes calls continuously.
 struct Calls {
     stop: Arc<AtomicBool>,
     running: tokio::task::JoinHandle<Result<Duration>>,
@@ -147,7 +147,7 @@ impl Calls {
         Self { stop, running }
     }
 
-    /// Ends them; fails if one of them did.
+    /// Stops the calls and returns the longest latency. Fails if any call failed.
     async fn longest(self) -> Result<Duration> {
         self.stop.store(true, Ordering::Relaxed);
         self.running.await?

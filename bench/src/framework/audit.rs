@@ -1,4 +1,5 @@
-//! Reconciliation as a check: of a sample until the answer is true, and of everything.
+//! Uses reconciliation as a check, either of a sample until the answers are correct or of all
+//! tasks.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -11,13 +12,13 @@ use crate::world::count;
 
 /// Tasks of one probe.
 const SAMPLE: usize = 20;
-/// What is not answered is asked again.
+/// The delay before unanswered tasks are reconciled again.
 const ASK_AGAIN: Duration = Duration::from_millis(500);
-/// A whole audit takes longer, and its answers are not waited for by the watch.
+/// The retry delay for a full audit, which takes longer and is not timed.
 const AUDIT_AGAIN: Duration = Duration::from_secs(5);
-/// Tasks that an audit asks after at once. The answers to all would take longer than its patience.
+/// The number of tasks that an audit reconciles at once. Asking for all would exceed its timeout.
 const AUDIT_BATCH: usize = 2_000;
-/// An accepted task that no agent has started after so long never will be.
+/// An accepted task that has not started within this time counts as lost.
 const START_MAX: Duration = Duration::from_secs(30);
 
 /// Sampled tasks whose TASK_RUNNING is awaited.
@@ -33,7 +34,7 @@ pub struct Audit {
     unasked: Vec<String>,
     waiting: BTreeSet<String>,
     asked: Instant,
-    /// When those that are waited for were first asked after.
+    /// When the outstanding tasks were first reconciled.
     began: Instant,
     reply: oneshot::Sender<AuditResult>,
 }
@@ -64,7 +65,7 @@ impl Framework {
         self.continue_audit();
     }
 
-    /// A status came, asked for or not.
+    /// Handles a status, whether or not it was requested.
     pub(super) fn answered(&mut self, id: &str, state: TaskState) {
         if let Some(probe) = self.probe.as_mut().filter(|p| p.waiting.contains(id)) {
             if state == TaskState::TaskRunning {
@@ -89,7 +90,7 @@ impl Framework {
 
     pub(super) fn ask_again(&mut self) {
         if let Some(probe) = &mut self.probe {
-            // A task that was lost meanwhile is not asked after any more.
+            // Stop reconciling tasks that have been lost in the meantime.
             probe.waiting.retain(|id| self.tasks.contains_key(id));
             if probe.asked.elapsed() >= ASK_AGAIN {
                 probe.asked = Instant::now();
@@ -112,7 +113,7 @@ impl Framework {
         self.continue_audit();
     }
 
-    /// When all questions are answered, asks the next ones or tells the result.
+    /// Once the current batch is answered, reconciles the next one or reports the result.
     fn continue_audit(&mut self) {
         let Some(audit) = self.audit.as_mut().filter(|it| it.waiting.is_empty()) else {
             return;

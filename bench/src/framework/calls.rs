@@ -1,5 +1,5 @@
-//! The calls of a framework: each goes its own way, so that one that a gateway holds keeps
-//! nobody from reading events. A bound on how many are under way keeps connections few.
+//! Sends a framework's calls concurrently, so that a call queued by a gateway does not block event
+//! handling. Limiting the calls in flight keeps the number of connections low.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,14 +13,14 @@ use tokio::sync::{Semaphore, mpsc};
 
 use crate::world::{World, count};
 
-/// Calls under way that launch or ask.
+/// The maximum number of launches and reconciliations in flight.
 const CALLS_MAX: usize = 8;
-/// Acknowledgements and declines under way.
+/// The maximum number of acknowledgements and declines in flight.
 const ANSWERS_MAX: usize = 8;
 const WAITING_MAX: usize = 200;
 const TASKS_PER_QUESTION: usize = 200;
 
-/// What became of an ACCEPT.
+/// The result of an ACCEPT.
 #[derive(Debug)]
 pub struct Outcome {
     pub tasks: Vec<String>,
@@ -134,7 +134,7 @@ impl Caller {
         self.send("ACKNOWLEDGE", &self.answers, call);
     }
 
-    /// Asks after tasks.
+    /// Reconciles tasks.
     pub fn reconcile<'a>(&self, ids: impl Iterator<Item = &'a String>) {
         let tasks: Vec<call::reconcile::Task> = ids
             .map(|id| call::reconcile::Task {

@@ -1,4 +1,4 @@
-//! What a framework makes of a status: its task goes on, has ended as it should, or is lost.
+//! Classifies a status update: its task is still running, finished as expected, or was lost.
 
 use caprock_proto::mesos::v1::{TaskState, TaskStatus, task_status::Reason};
 
@@ -13,7 +13,7 @@ impl Framework {
         let state = status.state();
         self.answered(id, state);
         let Some(task) = self.tasks.get_mut(id) else {
-            // It is over, and this is a repetition.
+            // This is a duplicate update for a terminal task.
             return;
         };
         match state {
@@ -39,7 +39,8 @@ impl Framework {
         let gave_way = reason == Reason::InvalidOffers
             && matches!(state, TaskState::TaskDropped | TaskState::TaskLost);
         if started.is_none() && gave_way {
-            // Told at once, and nothing ran: the offer had died with its leader.
+            // The task was dropped immediately and never ran, because its offer came from the
+            // failed leader.
             self.world.refused(id, status.message());
         } else if started.is_none() && !accepted && state == TaskState::TaskUnknown {
             // The call failed, and that is counted.

@@ -1,5 +1,5 @@
-//! Commands in words. Only ids, names and amounts are taken from them: commands, environments,
-//! labels and data may hold secrets.
+//! Describes commands for the audit log. Only IDs, names and amounts are included, because
+//! commands, environments, labels and data may contain secrets.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -38,7 +38,7 @@ impl fmt::Display for Kind {
 
 type Change = (Kind, String);
 
-/// What a command changes; nothing for those that only keep the books.
+/// Describes a command's changes. Bookkeeping commands have none.
 pub(super) fn changes(command: &Command) -> Vec<Change> {
     let agent = |verb: &str, id: &str| (Kind::Agent, format!("{verb} {id}"));
     vec![match command {

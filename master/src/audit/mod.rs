@@ -1,5 +1,5 @@
-//! Who changed what: each entry of the log says who asked for it, and brings the records that the
-//! registry keeps as the audit trail.
+//! The audit log. Each Raft entry names its requester and carries the audit records that the
+//! registry stores.
 //!
 //! Reading order: [`Requester`], `describe` (the words), `http` (`GET /audit`).
 
@@ -21,18 +21,20 @@ use crate::machine::RegistryStore;
 pub use describe::Kind;
 pub use http::Shown;
 
-/// Names are chosen by clients, and every member keeps thousands of records.
+/// The maximum length of a text. Clients choose the names, and every member keeps thousands of
+/// records.
 const TEXT_BYTES_MAX: usize = 512;
 
 tokio::task_local! {
-    /// Set while a request is answered, so that no handler can forget to pass it on.
+    /// The requester of the current request. It is task-local so that no handler can forget to pass
+    /// it on.
     static CURRENT: Arc<Requester>;
 }
 
 /// The sender of a request.
 #[derive(Debug, Default)]
 pub(crate) struct Requester {
-    /// Whom its certificate names. Handlers that know a principal say so in the entry.
+    /// The name in the client's certificate. Handlers that know a principal set it in the entry.
     certified: String,
     origin: Option<Origin>,
 }
@@ -41,7 +43,7 @@ impl Requester {
     /// The sender of a request to this member, whose right to forward others has been checked.
     pub fn of<B>(request: &Request<B>, member: u64) -> Self {
         let (headers, peer) = (request.headers(), request.extensions().get::<Peer>());
-        // Nobody forwards gRPC, so nobody has checked these headers of it.
+        // gRPC is never forwarded, so its forwarding headers have not been verified.
         let is_http = !caprock_http::accept::is_grpc(headers);
         let forwarder = headers::text(headers, &FORWARDED_BY).filter(|_| is_http);
         let client = forwarder.and(headers::text(headers, &CLIENT)).map(clipped);
@@ -75,12 +77,12 @@ impl Requester {
         CURRENT.scope(Arc::new(self), answer)
     }
 
-    /// The sender of the request that is being answered; nobody if the master acts by itself.
+    /// Returns the current request's sender, or an empty one if the master acts on its own.
     pub fn current() -> Arc<Self> {
         CURRENT.try_with(Arc::clone).unwrap_or_default()
     }
 
-    /// Says in an entry that this sender has asked for it.
+    /// Records this sender in an entry.
     pub fn stamp(&self, entry: &mut Entry) {
         entry.origin.clone_from(&self.origin);
         if entry.principal.is_empty() {
@@ -88,7 +90,7 @@ impl Requester {
         }
     }
 
-    /// The record of a change that no command names.
+    /// Builds the record for a change that has no command.
     pub fn record(&self, principal: Option<&str>, kind: Kind, text: &str) -> AuditRecord {
         record(
             principal.unwrap_or(&self.certified),
@@ -117,7 +119,7 @@ fn clipped(text: &str) -> String {
     }
 }
 
-/// An entry as it goes into the log: with its records, and without what some member would not
+/// Encodes an entry with its audit records, omitting anything that some member would not
 /// understand.
 pub(crate) fn encode(store: &RegistryStore, mut entry: Entry) -> bytes::Bytes {
     for (kind, text) in entry.command.iter().flat_map(describe::changes) {
@@ -129,7 +131,7 @@ pub(crate) fn encode(store: &RegistryStore, mut entry: Entry) -> bytes::Bytes {
     entry.encode_to_vec().into()
 }
 
-/// Records a change of the quorum, for which Raft has entries of its own.
+/// Records a membership change, for which Raft uses its own entries.
 pub(crate) async fn note_member(master: &Master, text: String) {
     let nothing = Command::RecordUpdates(RecordUpdates::default());
     let mut entry = caprock_registry::entry(clock::now(), nothing);

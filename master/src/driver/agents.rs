@@ -1,4 +1,4 @@
-//! Open agent streams of this member, whether it leads or not.
+//! This member's open agent streams, whether or not it is the leader.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +15,8 @@ use crate::audit::Requester;
 pub struct AgentStream {
     pub hello: Hello,
     pub requester: Arc<Requester>,
-    /// Boxed, as a channel sets room aside for 32 messages: each master has one for each agent.
+    /// The order queue. Messages are boxed because a channel preallocates 32 slots, and each master
+    /// has one channel per agent.
     pub orders: mpsc::Sender<Box<FromMaster>>,
     pub backlog: Backlog,
     /// Dropped with the stream, which stops the task that reads from the agent.
@@ -25,13 +26,13 @@ pub struct AgentStream {
     pub members: Arc<Members>,
 }
 
-/// Identifies the sender of each message to an agent. Agents compare it with the highest leadership
-/// that they have seen, and obey no older one.
+/// Identifies the sender of each message to an agent. Agents reject any sender older than the
+/// highest epoch and term that they have seen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Stamp {
     /// The epoch of the cluster.
     pub epoch: u64,
-    /// The term that it leads, or the highest that it knows.
+    /// The term that this member leads, or the highest that it knows.
     pub term: u64,
     /// Its member id if it leads, or 0.
     pub leader_id: u64,
@@ -44,7 +45,7 @@ pub struct Agents {
 }
 
 impl Agents {
-    /// Who has opened a stream, while it is open.
+    /// Returns the requester that opened a stream, if it is still open.
     pub fn requester(&self, session: AgentSessionId) -> Option<Arc<Requester>> {
         self.streams
             .get(&session)
@@ -56,7 +57,7 @@ impl Agents {
         self.streams.insert(session, stream);
     }
 
-    /// Ends a stream after what is queued; false if there is none.
+    /// Closes a stream after its queued messages. Returns false if it does not exist.
     pub fn remove(&mut self, session: AgentSessionId) -> bool {
         self.streams.remove(&session).is_some()
     }
@@ -66,7 +67,8 @@ impl Agents {
         self.streams.contains_key(&session)
     }
 
-    /// Queues a message without waiting; false if the agent has gone or does not read.
+    /// Queues a message without waiting. Returns false if the agent has disconnected or is not
+    /// reading.
     pub fn send(
         &self,
         session: AgentSessionId,

@@ -1,24 +1,24 @@
-//! When a member that does not lead tells which of its agents so, and who does.
+//! Schedules when a follower tells its agents who the leader is.
 
 use caprock_leader::AgentSessionId;
 use caprock_model::{DurationMs, Millis};
 
-/// For each of its agents, a follower waits so long before it tells them of a change of leader. The
-/// new leader tells them itself, and thousands of messages would slow its election down.
+/// The delay per agent before a follower announces a new leader. The leader announces itself, and
+/// thousands of extra messages would slow down its election.
 const DELAY_MS: i64 = 2;
-/// So many agents are told at once, and the next ones after a pause: the calls that a follower
-/// forwards must not queue behind thousands of messages.
+/// The number of agents notified in one batch before a pause, so that forwarded calls do not queue
+/// behind thousands of messages.
 const SLICE: usize = 100;
 const PAUSE: DurationMs = DurationMs(10);
 
 /// Rounds over all agent streams, in slices.
 #[derive(Debug)]
 pub struct Announcements {
-    /// Between two rounds.
+    /// The interval between rounds.
     interval: DurationMs,
     /// When the next slice is due.
     pub at: Millis,
-    /// Its first stream.
+    /// The first stream of the next slice.
     pub from: AgentSessionId,
 }
 
@@ -31,14 +31,14 @@ impl Announcements {
         }
     }
 
-    /// All of so many agents are to be told of another leader.
+    /// Restarts the round to announce a new leader to all agents.
     pub fn begin_anew(&mut self, now: Millis, agents: usize) {
         let agents = i64::try_from(agents).unwrap_or_default();
         self.at = now + DurationMs(agents * DELAY_MS).min(self.interval);
         self.from = AgentSessionId(0);
     }
 
-    /// Those of the streams from `from` on that are told now.
+    /// Returns the streams, starting at `from`, to notify now.
     pub fn slice(
         &mut self,
         now: Millis,
@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn each_agent_is_told_once_a_round_and_again_of_another_leader() {
+    fn each_agent_is_notified_once_per_round_and_again_for_a_new_leader() {
         let mut announcements = Announcements::new(DurationMs(15_000));
         announcements.begin_anew(Millis(0), 250);
         let told = [(); 4].map(|()| next(&mut announcements));

@@ -1,5 +1,5 @@
-//! The event loop. One turn takes all waiting inputs, steps the leader's state machine through it,
-//! publishes the view and then carries out the effects. It never waits for I/O.
+//! The event loop. Each turn takes all pending inputs, steps the leader's state machine, publishes
+//! the view and then performs the effects. It never waits for I/O.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -26,7 +26,7 @@ use crate::identity::Identity;
 use crate::machine::RegistryStore;
 use crate::published::{Open, Published};
 
-/// Inputs of one kind that are taken in one turn at most.
+/// The maximum number of inputs of one kind per turn.
 const BATCH: usize = 512;
 /// How often a leader without its lease checks for it.
 const LEASE_POLL: Duration = Duration::from_millis(5);
@@ -56,7 +56,7 @@ pub struct Driver {
 
     sessions: Sessions,
     agents: Agents,
-    /// The quorum, as agents are told.
+    /// The member list as sent to agents.
     members: Arc<session::Members>,
     member_addresses: watch::Receiver<Vec<String>>,
     announcements: Announcements,
@@ -71,7 +71,7 @@ pub struct Driver {
     closed: mpsc::UnboundedReceiver<SessionId>,
 }
 
-/// What ended the wait and begins a turn.
+/// The event that starts a turn.
 #[expect(clippy::large_enum_variant, reason = "there is one at a time")]
 enum Wakeup {
     Leadership,
@@ -161,8 +161,8 @@ impl Driver {
         }
     }
 
-    /// Waits until this leader has its lease again, or the log has ended its leadership. Without
-    /// the lease another member may lead, so this one must answer nobody.
+    /// Waits until this leader regains its lease or loses leadership. Without the lease another
+    /// member may be the leader, so this one must not answer requests.
     async fn hold_without_lease(&mut self) {
         while !self.store.has_quorum_lease() {
             if self.leadership.borrow().own() != self.term.map(|term| (term, self.serial)) {
@@ -261,7 +261,7 @@ impl Driver {
 
     // ---- inputs ----
 
-    /// Whatever the leader proposes in answer to a command was asked for by its sender.
+    /// Handles a command. Any resulting proposals are attributed to its sender.
     fn take_command(&mut self, command: Command) {
         let requester = match &command {
             Command::Subscribe { requester, .. }
@@ -582,7 +582,7 @@ impl Driver {
     }
 }
 
-/// Tokio rounds every sleep up to its next millisecond, also one of no length.
+/// Sleeps, or only yields for a zero duration, which Tokio would round up to a millisecond.
 async fn sleep(span: Duration) {
     if span.is_zero() {
         tokio::task::yield_now().await;

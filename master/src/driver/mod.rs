@@ -30,10 +30,10 @@ pub use agents::AgentStream;
 pub use event_loop::{Driver, DriverSettings};
 pub use sessions::{Answer, EventStream};
 
-/// Commands that wait for the driver; senders wait when there are more.
+/// The number of commands that can be queued. Senders wait when the queue is full.
 const COMMAND_QUEUE: usize = 4_096;
 
-/// Text of 503 when nobody leads (Mesos: src/master/http.cpp `redirect`).
+/// The text of the 503 response when there is no leader (Mesos: src/master/http.cpp `redirect`).
 pub const NO_LEADER: &str = "No leader elected";
 
 /// What the shell asks of the driver.
@@ -59,7 +59,7 @@ pub(crate) enum Command {
         requester: Arc<Requester>,
         answer: oneshot::Sender<Answer>,
     },
-    /// What the allocator sees; none if this member does not lead.
+    /// Requests the allocator's view, which is `None` if this member is not the leader.
     ClusterView(oneshot::Sender<Option<Box<ClusterView>>>),
     AgentOpened {
         session: AgentSessionId,
@@ -74,7 +74,7 @@ pub(crate) enum Command {
     Probe(oneshot::Sender<()>),
 }
 
-/// Speaks to the driver from the tasks of HTTP and gRPC requests.
+/// The handle through which HTTP and gRPC handlers send commands to the driver.
 #[derive(Debug, Clone)]
 pub struct DriverHandle {
     commands: mpsc::Sender<Command>,
@@ -93,7 +93,7 @@ impl DriverHandle {
         )
     }
 
-    /// A SUBSCRIBE call; the answer is a stream, or why there is none.
+    /// Sends a SUBSCRIBE call, and returns a stream or an error reply.
     pub async fn subscribe(
         &self,
         caller: Caller,
@@ -116,7 +116,7 @@ impl DriverHandle {
         self.submit(caller, call).await.await
     }
 
-    /// Puts such a call into the queue; what is returned waits for its answer.
+    /// Queues a scheduler call, and returns a future for its reply.
     pub async fn submit(
         &self,
         caller: Caller,
@@ -150,7 +150,7 @@ impl DriverHandle {
         .await
     }
 
-    /// What the allocator sees; None if this member does not lead.
+    /// Returns the allocator's view, or `None` if this member is not the leader.
     pub async fn cluster_view(&self) -> Option<Box<ClusterView>> {
         let (answer, receiver) = oneshot::channel();
         self.commands
@@ -183,7 +183,7 @@ impl DriverHandle {
         Some((session, ended))
     }
 
-    /// An agent sent a message; false if the driver has ended.
+    /// Passes on an agent's message. Returns false if the driver has stopped.
     pub async fn agent_message(
         &self,
         session: AgentSessionId,
@@ -208,13 +208,14 @@ impl DriverHandle {
         }
     }
 
-    /// Waits until the driver has taken all commands that are queued now; false if it has ended.
+    /// Waits until the driver has taken all currently queued commands. Returns false if it has
+    /// stopped.
     pub async fn probe(&self) -> bool {
         let (answer, answered) = oneshot::channel();
         self.commands.send(Command::Probe(answer)).await.is_ok() && answered.await.is_ok()
     }
 
-    /// Commands that wait for the driver now.
+    /// Returns the number of queued commands.
     pub fn queue_length(&self) -> usize {
         self.commands.max_capacity() - self.commands.capacity()
     }
@@ -228,7 +229,7 @@ impl DriverHandle {
         command: impl FnOnce(oneshot::Sender<Answer>) -> Command,
     ) -> BoxFuture<'static, Answer> {
         let (answer, receiver) = oneshot::channel();
-        // If the driver has ended the command is dropped, and with it the way to answer.
+        // If the driver has stopped, the command is dropped together with its reply channel.
         drop(self.commands.send(command(answer)).await);
         let gone = |_| Answer::Reply(Reply::Unavailable(NO_LEADER.to_owned()));
         Box::pin(async move { receiver.await.unwrap_or_else(gone) })

@@ -1,6 +1,6 @@
-//! Proposes entries to the log in the order in which the leader made them, without waiting for
-//! one before the next, and returns their results in the same order. Both go in batches: the
-//! entries of a turn of the driver share one append, and their results one turn.
+//! Proposes the leader's entries in order, without waiting for each to commit, and returns their
+//! results in the same order. Both directions are batched: the entries of one driver turn share an
+//! append, and their results share a turn.
 
 use std::time::{Duration, Instant};
 
@@ -17,19 +17,19 @@ use crate::machine::RegistryStore;
 /// The leadership in which a proposal was made: it is logged in that term or not at all.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LeadershipId {
-    /// Differs between two leaderships of this process, even in the same term.
+    /// Distinguishes two periods of leadership of this process, even within one term.
     pub serial: u64,
     pub term: Term,
 }
 
-/// How a proposal ended.
+/// The result of a proposal.
 #[derive(Debug)]
 pub struct Ended {
     /// The serial number of the leadership that made it.
     pub serial: u64,
     pub proposal: ProposalId,
     pub result: Result<Applied, ProposalFailure>,
-    /// Until the entry was applied, or refused.
+    /// The time until the entry was applied or rejected.
     pub took: Duration,
 }
 
@@ -51,10 +51,10 @@ pub struct Proposer {
 }
 
 impl Proposer {
-    /// Starts the task; ended proposals come out of the returned channel.
+    /// Starts the proposer task, and returns the channel on which results arrive.
     pub fn start(store: RegistryStore) -> (Self, mpsc::UnboundedReceiver<Vec<Ended>>) {
-        // Unbounded, because the leader bounds what it has in flight and the store refuses
-        // what is too much.
+        // The channels are unbounded because the leader limits its in-flight proposals and the
+        // store rejects any excess.
         let (jobs, queue) = mpsc::unbounded_channel();
         let (ended, results) = mpsc::unbounded_channel();
         tokio::spawn(run(store, queue, ended));
@@ -76,8 +76,8 @@ impl Proposer {
         self.of_this_turn.push(Job::Forget);
     }
 
-    /// Ends a turn. Its proposals are dropped if the task has ended: then the process is stopping,
-    /// and its leadership ends with it.
+    /// Submits the turn's proposals. They are dropped if the task has stopped, which happens only
+    /// when the process is exiting.
     pub fn flush(&mut self) {
         let jobs = std::mem::take(&mut self.of_this_turn);
         if !jobs.is_empty() && self.jobs.send(jobs).is_err() {
@@ -113,8 +113,9 @@ async fn run(
                     entry,
                 } => {
                     let ended = propose(store.clone(), leadership, proposal, entry);
-                    // Each has to reach the log when it is first polled. Tokio would make a busy
-                    // task pause there, and later entries would overtake it.
+                    // Each proposal must reach the log on its first poll. Tokio's cooperative
+                    // scheduling could otherwise make it yield, and later entries would overtake
+                    // it.
                     in_flight.push_back(Box::pin(unconstrained(ended)));
                 }
                 Job::Forget => in_flight = FuturesOrdered::new(),
@@ -174,7 +175,7 @@ mod tests {
     const PATIENCE: Duration = Duration::from_secs(60);
 
     #[tokio::test]
-    async fn the_many_entries_of_one_turn_are_logged_in_their_order() {
+    async fn entries_of_one_turn_are_logged_in_order() {
         let dir = tempfile::tempdir().unwrap();
         let options = Options {
             member_id: 1,

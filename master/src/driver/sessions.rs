@@ -8,7 +8,7 @@ use caprock_leader::{Reply, RequestId, SessionId, SubscribeError};
 use caprock_proto::mesos::v1::scheduler::Event;
 use tokio::sync::{mpsc, oneshot};
 
-/// What a waiting HTTP request gets.
+/// The response to a waiting HTTP request.
 #[derive(Debug)]
 pub enum Answer {
     /// A status and perhaps a text.
@@ -23,7 +23,7 @@ pub enum Answer {
 pub struct EventStream {
     /// For the `Mesos-Stream-Id` header.
     pub stream_id: String,
-    /// Why the stream ends after an ERROR event.
+    /// The error, if the stream closes after an ERROR event.
     pub error: Option<SubscribeError>,
     pub events: mpsc::Receiver<Arc<Event>>,
     guard: SessionGuard,
@@ -37,7 +37,7 @@ struct SessionGuard {
 
 impl Drop for SessionGuard {
     fn drop(&mut self) {
-        // No receiver: the driver has ended, and with it all sessions.
+        // If there is no receiver, the driver has stopped and all sessions are closed.
         let _: Result<(), _> = self.closed.send(self.session);
     }
 }
@@ -74,7 +74,8 @@ pub struct Sessions {
 }
 
 impl Sessions {
-    /// `buffer` is the limit of each backlog; closed sessions are reported on `closed`.
+    /// Creates an empty set. `buffer` limits each backlog, and closed sessions are reported on
+    /// `closed`.
     pub fn new(buffer: usize, closed: mpsc::UnboundedSender<SessionId>) -> Self {
         Self {
             buffer: buffer.max(1),
@@ -118,8 +119,8 @@ impl Sessions {
         );
     }
 
-    /// Answers a request. An answer that nobody waits for any more is dropped; if it was
-    /// a stream, its guard reports the session as closed.
+    /// Replies to a request. If the client has gone, the reply is dropped, and a stream's guard
+    /// then reports its session as closed.
     pub fn reply(&mut self, request: RequestId, reply: Reply) {
         let Some(Waiting { answer, stream }) = self.waiting.remove(&request) else {
             tracing::warn!(
@@ -155,12 +156,12 @@ impl Sessions {
         }
     }
 
-    /// Ends a stream after what is queued; false if there is none.
+    /// Closes a stream after its queued events. Returns false if it does not exist.
     pub fn close(&mut self, session: SessionId) -> bool {
         self.open.remove(&session).is_some()
     }
 
-    /// Ends everything: streams close, requests get `reply`.
+    /// Closes all streams and answers all requests with `reply`.
     pub fn end_all(&mut self, reply: &Reply) {
         self.open.clear();
         for (_, waiting) in std::mem::take(&mut self.waiting) {
@@ -237,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_of_a_leadership_answers_everybody() {
+    fn losing_leadership_answers_all_waiting_requests() {
         let (mut sessions, _reports) = sessions(2);
         let mut receiver = open(&mut sessions);
         sessions.end_all(&Reply::Unavailable("No leader elected".to_owned()));

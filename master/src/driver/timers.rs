@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use caprock_leader::TimerKey;
 use caprock_model::Millis;
 
-/// Pending timers, earliest first; those of the same time in the order of their making.
+/// Pending timers, earliest first. Timers with the same time fire in creation order.
 #[derive(Debug, Default)]
 pub struct Timers {
     pending: BTreeMap<(Millis, u64), TimerKey>,
@@ -13,7 +13,7 @@ pub struct Timers {
 }
 
 impl Timers {
-    /// Adds a timer; one of the same key that is pending stays.
+    /// Adds a timer, keeping any pending one with the same key.
     pub fn add(&mut self, at: Millis, key: TimerKey) {
         self.made += 1;
         self.pending.insert((at, self.made), key);
@@ -30,12 +30,12 @@ impl Timers {
         (entry.key().0 <= now).then(|| entry.remove())
     }
 
-    /// Forgets all of them.
+    /// Removes all timers.
     pub fn clear(&mut self) {
         self.pending.clear();
     }
 
-    /// How many are pending.
+    /// Returns the number of pending timers.
     pub fn len(&self) -> usize {
         self.pending.len()
     }

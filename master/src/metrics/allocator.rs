@@ -1,4 +1,4 @@
-//! Gauges of roles as the allocator sees them: their shares, and what they refuse (Mesos:
+//! Per-role allocator gauges: shares and offer filters (Mesos:
 //! src/master/allocator/mesos/metrics.cpp, src/master/allocator/mesos/sorter/drf/metrics.cpp).
 
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ static OFFER_FILTERS: Family = Family {
     help: "Number of active offer filters of the frameworks in a role",
 };
 
-/// Adds those of all roles that something is known of. Some resources do not count in shares.
+/// Adds the gauges of all known roles. The `excluded` resources do not count towards shares.
 pub fn gauges(
     snapshot: &Snapshot,
     uses: &BTreeMap<Role, RoleUse>,
@@ -38,7 +38,7 @@ pub fn gauges(
     for (role, used) in uses {
         let label = [("role", role.as_str())];
         let held = (&used.allocated + &used.offered).quantities();
-        // The order of roles is that of these.
+        // This share determines the allocation order of the roles.
         let share = held.dominant_share(&total) / snapshot.registry.weight(role);
         let name = format!("allocator/mesos/roles/{role}/shares/dominant");
         values.set(name, share);

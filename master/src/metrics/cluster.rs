@@ -7,7 +7,7 @@ use caprock_proto::mesos::v1::TaskState;
 
 use crate::reads::{Snapshot, live_tasks, unreachable_tasks};
 
-/// Resources of which the allocator tells.
+/// The resources that have allocator metrics.
 const ALLOCATED: [&str; 3] = ["cpus", "mem", "disk"];
 
 /// States of tasks that have a gauge.
@@ -18,7 +18,7 @@ const STATES: [(TaskState, &str); 4] = [
     (TaskState::TaskKilling, "master/tasks_killing"),
 ];
 
-/// Adds all of them; zeros without a snapshot.
+/// Adds all cluster gauges, which are zero without a snapshot.
 pub fn gauges(snapshot: Option<&Snapshot>, values: &mut Values) {
     agents(snapshot, values);
     frameworks(snapshot, values);
@@ -45,7 +45,8 @@ fn agents(snapshot: Option<&Snapshot>, values: &mut Values) {
         "caprock/agents_deactivated",
         count(|_, agent| agent.deactivated),
     );
-    // Above 0, no agent is marked unreachable: page somebody.
+    // A value above 0 means that marking agents unreachable is paused, and needs an operator's
+    // attention.
     let missing = snapshot.and_then(|snapshot| snapshot.view.mass_loss);
     values.set("caprock/alarm_agents_missing", missing.unwrap_or(0) as f64);
     let unconfirmed = snapshot.map_or(0, |snapshot| snapshot.view.unconfirmed_agents);
@@ -112,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn without_the_lead_everything_is_zero() {
+    fn cluster_gauges_are_zero_on_a_follower() {
         let mut values = Values::default();
         gauges(None, &mut values);
         assert!(values.named.values().all(|value| *value == 0.0));

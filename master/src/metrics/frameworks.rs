@@ -1,5 +1,5 @@
-//! Metrics of single frameworks (Mesos: `FrameworkMetrics` in src/master/metrics.cpp). What
-//! frameworks ask and are told is counted where it passes; the rest is read from the registry.
+//! Per-framework metrics (Mesos: `FrameworkMetrics` in src/master/metrics.cpp). Calls and events
+//! are counted as they pass, and the rest is read from the registry.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -14,7 +14,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::reads::Snapshot;
 
-/// What stays as it is in the name of a framework.
+/// The characters that are percent-encoded in a framework's name.
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'_')
@@ -54,7 +54,7 @@ static SUPPRESSED: Family = Family {
     help: "1 while a framework has suppressed offers for a role",
 };
 
-/// Counts by what is counted and, below it, by the type of call, event or operation.
+/// Counts by category and by the type of call, event or operation.
 type Counts = BTreeMap<(&'static str, &'static str), u64>;
 
 /// Counts the calls of frameworks and the events sent to them while this member led.
@@ -119,7 +119,7 @@ impl Traffic {
         all.retain(|id, _| registry.framework(id).is_some());
     }
 
-    /// Adds the counts of the frameworks that are there.
+    /// Adds the counts of the existing frameworks.
     pub fn write(&self, snapshot: &Snapshot, values: &mut Values) {
         let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         for (id, counts) in &*all {
@@ -152,7 +152,7 @@ impl Traffic {
     }
 }
 
-/// Adds how the tasks of each framework have ended.
+/// Adds each framework's terminal task counts.
 pub fn task_ends(snapshot: &Snapshot, values: &mut Values) {
     for framework in snapshot.registry.frameworks() {
         let mut of = Of::new(framework, values);
@@ -176,7 +176,7 @@ fn lower(state: TaskState) -> String {
     state.as_str_name().to_lowercase()
 }
 
-/// Adds what the registry says of each framework.
+/// Adds each framework's gauges from the registry.
 pub fn gauges(snapshot: &Snapshot, values: &mut Values) {
     for framework in snapshot.registry.frameworks() {
         let mut of = Of::new(framework, values);
@@ -204,7 +204,7 @@ pub fn gauges(snapshot: &Snapshot, values: &mut Values) {
     }
 }
 
-/// Where the metrics of one framework are put.
+/// A writer for one framework's metrics.
 struct Of<'a> {
     framework: &'a Framework,
     prefix: String,
@@ -221,7 +221,7 @@ impl<'a> Of<'a> {
         }
     }
 
-    /// Sets what the metrics with labels add up to.
+    /// Sets the total over all labels of a metric.
     fn set_sum(&mut self, name: &str, value: f64) {
         self.values.set(format!("{}{name}", self.prefix), value);
     }

@@ -1,4 +1,4 @@
-//! Offer operations, over all and by type (Mesos: src/master/metrics.cpp).
+//! Metrics of offer operations, in total and by type (Mesos: src/master/metrics.cpp).
 
 use caprock_http::metrics::Values;
 use caprock_leader::OperationEnds;
@@ -32,7 +32,7 @@ const ENDS: [(OperationState, &str); 5] = [
     (OperationState::OperationGoneByOperator, "gone_by_operator"),
 ];
 
-/// Adds how operations have ended.
+/// Adds the counts of terminal operations.
 pub fn counters(ends: &OperationEnds, values: &mut Values) {
     for (state, end) in ENDS {
         let mut all = 0.0;
@@ -46,7 +46,7 @@ pub fn counters(ends: &OperationEnds, values: &mut Values) {
     }
 }
 
-/// Adds what has not ended; zeros without a snapshot.
+/// Adds the counts of non-terminal operations, which are zero without a snapshot.
 pub fn gauges(snapshot: Option<&Snapshot>, values: &mut Values) {
     let names = TYPES.map(|kind| format!("{}/", kind.as_str_name().to_lowercase()));
     for kind in names.iter().map(String::as_str).chain([""]) {
@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ends_are_counted_by_type_and_there_from_the_start() {
+    fn terminal_operations_are_counted_by_type_starting_at_zero() {
         let mut values = Values::default();
         counters(&OperationEnds::default(), &mut values);
         assert_eq!(values.named.len(), (TYPES.len() + 1) * ENDS.len());

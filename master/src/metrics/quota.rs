@@ -24,7 +24,7 @@ static CONSUMED: Family = Family {
     help: "Amount of a resource that counts against a role's quota, including reservations",
 };
 
-/// Adds those of all roles that have a quota.
+/// Adds the gauges of all roles that have a quota.
 pub fn gauges(snapshot: &Snapshot, uses: &BTreeMap<Role, RoleUse>, values: &mut Values) {
     for (role, quota) in snapshot.registry.quotas() {
         let mut set = |name: &Name, (what, family): (&str, &'static Family), amount: Scalar| {

@@ -1,5 +1,5 @@
-//! How long something takes, told as libprocess tells it: the last time, and the distribution
-//! of the last times (Mesos: 3rdparty/libprocess/include/process/metrics/timer.hpp).
+//! A timer metric in the style of libprocess, which reports the last duration and the distribution
+//! of recent ones (Mesos: 3rdparty/libprocess/include/process/metrics/timer.hpp).
 
 use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
@@ -33,8 +33,8 @@ impl Timer {
         times.push_back(took.as_secs_f64() * 1_000.0);
     }
 
-    /// Adds `NAME_ms`, `NAME_ms/count` and so on; nothing before the first time, and no
-    /// distribution of a single one.
+    /// Adds `NAME_ms`, `NAME_ms/count` and so on. Nothing is added before the first sample, and the
+    /// distribution needs at least two.
     pub fn write(&self, name: &str, values: &mut Values) {
         let times = self
             .0

@@ -5,8 +5,8 @@ use caprock_registry::Agent;
 
 use super::Snapshot;
 
-/// All reachable agents. Those that have not come back since the election are "recovered" as well:
-/// Mesos' masters know no more of them, ours have all of it in the log.
+/// Lists all reachable agents. Those that have not reregistered since the election are also listed
+/// as recovered. Unlike Mesos, Caprock has their full state in the log.
 pub fn agents(snapshot: &Snapshot) -> GetAgents {
     GetAgents {
         agents: snapshot

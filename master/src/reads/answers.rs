@@ -1,5 +1,5 @@
-//! Answers of many megabytes are written once for all who ask the same at the same time, and not
-//! again before something has changed. No reader gets a state older than its question.
+//! Caches large responses. One is built once for all concurrent identical requests, and rebuilt
+//! only after the state changes. No reader receives a state older than its request.
 
 use std::convert::Infallible;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -12,19 +12,19 @@ use caprock_registry::Registry;
 use super::Snapshot;
 use crate::published::Published;
 
-/// Different questions whose last answers are kept.
+/// The number of distinct requests whose responses are cached.
 const KEPT: usize = 4;
-/// How long an answer takes up memory after it was written.
+/// How long a response stays cached after it was built.
 const KEPT_FOR: Duration = Duration::from_secs(10);
 
-/// All that an answer depends on, beside the state.
+/// Everything that a response depends on, apart from the state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Question {
     /// The call, its parameters, and the format.
     pub call: String,
-    /// Who asks: not everybody may see everything.
+    /// The requesting principal, whose permissions determine what is visible.
     pub principal: Option<String>,
-    /// Whether the client takes a compressed body.
+    /// Whether the client accepts a compressed body.
     pub zip: bool,
 }
 
@@ -32,7 +32,7 @@ pub struct Question {
 #[derive(Debug, Clone)]
 pub struct Answer {
     pub content: Content,
-    /// The last entry of the log that it has.
+    /// The index of the last log entry that the response reflects.
     pub applied: u64,
     taken_at: Instant,
     registry: Weak<Registry>,
@@ -50,20 +50,20 @@ impl Answer {
 #[derive(Debug)]
 struct Slot {
     question: Question,
-    /// Locked while the answer is written: whoever asks the same waits for it.
+    /// Locked while the response is being built, so identical requests wait for it.
     last: Mutex<Option<Answer>>,
 }
 
-/// The last answers, the one asked for last at the end.
+/// The cached responses, with the most recently requested last.
 #[derive(Debug, Default)]
 pub struct Answers(Mutex<Vec<Arc<Slot>>>);
 
 impl Answers {
-    /// The answer to a question of this moment, written by `write` unless there is one that is new
-    /// enough. Takes a thread for as long as that lasts.
+    /// Returns a cached response that is recent enough, or builds one with `write`. This blocks the
+    /// calling thread meanwhile.
     ///
     /// # Errors
-    /// Those of `write`.
+    /// Returns the errors of `write`.
     pub fn get<E>(
         &self,
         published: &Published,
@@ -113,13 +113,13 @@ impl Answers {
         slot
     }
 
-    /// Gives back the memory of old answers, for as long as the process lives.
+    /// Periodically evicts old responses. This never returns.
     pub async fn forget_the_old(&self) -> Infallible {
         loop {
             tokio::time::sleep(KEPT_FOR).await;
             let mut slots = self.0.lock().unwrap_or_else(PoisonError::into_inner);
             slots.retain(|slot| {
-                // One that is locked is being written.
+                // A locked slot is being written.
                 let last = slot.last.try_lock();
                 last.is_err() || last.is_ok_and(|last| last.as_ref().is_some_and(is_young))
             });
@@ -152,7 +152,7 @@ mod tests {
         }
     }
 
-    /// How often the answer was written when these questions had been asked.
+    /// Returns how many responses were built for these requests.
     fn written(answers: &Answers, published: &Published, questions: &[&str]) -> usize {
         let mut count = 0;
         for call in questions {
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_not_changed_is_not_written_again() {
+    fn unchanged_state_reuses_the_cached_response() {
         let (answers, published) = (Answers::default(), published());
         assert_eq!(written(&answers, &published, &["a", "a", "b", "a"]), 2);
         published.set_view(LeaderView::default());
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn few_questions_are_kept() {
+    fn cache_size_is_bounded() {
         let (answers, published) = (Answers::default(), published());
         assert_eq!(written(&answers, &published, &["a", "b", "c", "d", "e"]), 5);
         assert_eq!(written(&answers, &published, &["e", "d", "c", "b"]), 0);
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_is_not_kept() {
+    fn errors_are_not_cached() {
         let (answers, published) = (Answers::default(), published());
         let refused = answers.get(&published, Instant::now(), question("a"), |_| Err("no"));
         assert_eq!(refused.unwrap_err(), "no");
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn who_waited_while_it_was_written_gets_it_too() {
+    fn concurrent_readers_share_one_response() {
         let (answers, published) = (Answers::default(), published());
         let (before, write) = (Instant::now(), |_| Ok::<_, ()>(Vec::new()));
         let first = answers.get(&published, before, question("a"), write);

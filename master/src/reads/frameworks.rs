@@ -5,7 +5,7 @@ use caprock_registry::Framework;
 
 use super::Snapshot;
 
-/// All frameworks, and those that were removed lately.
+/// Lists all active and recently removed frameworks.
 pub fn frameworks(snapshot: &Snapshot) -> GetFrameworks {
     GetFrameworks {
         frameworks: snapshot
@@ -40,7 +40,7 @@ pub fn framework(snapshot: &Snapshot, framework: &Framework) -> get_frameworks::
     }
 }
 
-/// Known only from what an agent reported: its scheduler has never subscribed.
+/// Returns whether a framework is known only from agent reports and has never subscribed.
 pub fn is_recovered(framework: &Framework) -> bool {
     !framework.subscribed && framework.deadline.is_none() && !framework.is_completed()
 }

@@ -1,4 +1,4 @@
-//! The maintenance schedule, and what frameworks say to it.
+//! The maintenance schedule and the frameworks' answers to inverse offers.
 
 use caprock_proto::mesos::v1::maintenance::cluster_status::DrainingMachine;
 use caprock_proto::mesos::v1::maintenance::{ClusterStatus, Schedule};
@@ -6,7 +6,7 @@ use caprock_registry::Machine;
 
 use crate::published::Published;
 
-/// As it was given; empty if it is not to be shown.
+/// Returns the schedule as submitted, or an empty one if the reader may not see it.
 pub fn maintenance_schedule(published: &Published, shown: bool) -> Schedule {
     match shown {
         true => Schedule::clone(&published.registry().maintenance().schedule),

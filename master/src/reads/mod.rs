@@ -1,5 +1,6 @@
-//! Answers of the read calls, built from one consistent snapshot: no lock is held and no
-//! writer waits. Messages of the v1 API here; the older JSON shapes are in `http/legacy`.
+//! Builds the responses to read calls from one consistent snapshot, without holding a lock or
+//! blocking a writer. This module has the v1 API messages; the legacy JSON formats are in
+//! `http/legacy`.
 
 mod agents;
 mod answers;

@@ -1,4 +1,4 @@
-//! GET_OPERATIONS: what was asked of reachable agents and is not acknowledged.
+//! GET_OPERATIONS: the unacknowledged operations on reachable agents.
 
 use caprock_model::operation::conversion;
 use caprock_proto::mesos::v1::master::response::GetOperations;

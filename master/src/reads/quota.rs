@@ -6,8 +6,8 @@ use caprock_proto::mesos::v1::quota::{QuotaInfo, QuotaStatus};
 use caprock_proto::mesos::v1::{self, WeightInfo};
 use caprock_registry::Registry;
 
-/// The quotas of the roles that may be seen: in the old form, which knows guarantees only,
-/// and in the new one.
+/// Returns the quotas of the visible roles, in both the legacy form, which has only guarantees, and
+/// the current one.
 pub fn quota_status(registry: &Registry, may_see: impl Fn(&str) -> bool) -> QuotaStatus {
     let seen = registry.quotas().filter(|(role, _)| may_see(role));
     let mut status = QuotaStatus::default();
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn what_may_not_be_seen_is_left_out() {
+    fn hidden_roles_are_omitted() {
         let registry = registry();
         let status = quota_status(&registry, |role| role == "b");
         assert_eq!(status.configs.len(), 1);

@@ -1,4 +1,4 @@
-//! Roles in use: who is in them, what they hold.
+//! The roles in use, with their frameworks and resources.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,11 +12,11 @@ use super::Snapshot;
 /// Resources that GET_ROLES counts.
 const COUNTED: [&str; 4] = ["cpus", "mem", "disk", "gpus"];
 
-/// What one role has; but for the frameworks, with the roles below it (Mesos:
+/// A role's frameworks and resources. The resources include those of its subroles (Mesos:
 /// RoleResourceBreakdown in src/master/readonly_handler.cpp).
 #[derive(Debug, Clone, Default)]
 pub struct RoleUse {
-    /// Those that have subscribed in this very role.
+    /// The frameworks subscribed to exactly this role.
     pub frameworks: BTreeSet<FrameworkId>,
     pub allocated: Resources,
     pub offered: Resources,
@@ -24,18 +24,18 @@ pub struct RoleUse {
 }
 
 impl RoleUse {
-    /// What counts against its quota as operators see it: reservations, and what else is in
-    /// use and not revocable.
+    /// Returns the quota consumption shown to operators: reservations plus other non-revocable
+    /// resources in use.
     pub fn consumed(&self) -> Quantities {
         self.reserved.quantities() + &charged(&self.allocated)
     }
 
-    /// The same as the allocator sees it: what is offered counts as well.
+    /// Returns the quota consumption used by the allocator, which also includes offers.
     pub fn consumed_with_offers(&self) -> Quantities {
         self.consumed() + &charged(&self.offered)
     }
 
-    /// What is in use or offered, and not revocable.
+    /// Returns the non-revocable resources that are in use or offered.
     pub fn offered_or_allocated(&self) -> Quantities {
         let held = &self.allocated + &self.offered;
         held.non_revocable().quantities()
@@ -52,8 +52,8 @@ fn charged(resources: &Resources) -> Quantities {
     resources.unreserved().non_revocable().quantities()
 }
 
-/// The whitelist if there is one; else every role that something is known of, with its
-/// ancestors (Mesos: src/master/master.cpp `Master::knownRoles`).
+/// Returns the usage of the allowed roles if `--roles` is set, or otherwise of every known role and
+/// its ancestors (Mesos: src/master/master.cpp `Master::knownRoles`).
 pub fn role_uses(snapshot: &Snapshot, whitelist: Option<&[String]>) -> BTreeMap<Role, RoleUse> {
     let mut uses: BTreeMap<Role, RoleUse> = BTreeMap::new();
     for framework in snapshot.registry.frameworks() {

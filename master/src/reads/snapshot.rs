@@ -1,5 +1,4 @@
-//! One moment of the cluster: the registry and the leader's view, with what readers ask
-//! of both.
+//! A consistent snapshot of the registry and the leader's view, with the queries that readers need.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +17,7 @@ pub struct Snapshot {
     pub registry: Arc<Registry>,
     pub view: Arc<LeaderView>,
     shown: Shown,
-    /// Who reads, if something is hidden from them.
+    /// The reader, if ACLs hide anything from it.
     viewer: Option<Viewer>,
     offers_by_framework: BTreeMap<FrameworkId, Vec<Arc<Offer>>>,
     offered_by_framework: BTreeMap<FrameworkId, Resources>,
@@ -44,7 +43,7 @@ impl Snapshot {
         snapshot
     }
 
-    /// A snapshot that knows nothing of offers and use, and costs nothing.
+    /// Creates a snapshot cheaply, without the totals of offered and used resources.
     pub fn without_sums(registry: Arc<Registry>, view: Arc<LeaderView>, shown: Shown) -> Self {
         Self {
             registry,
@@ -58,7 +57,7 @@ impl Snapshot {
         }
     }
 
-    /// The same without what is hidden from this reader.
+    /// Restricts the snapshot to what this reader may see.
     pub fn seen_by(self, viewer: Option<Viewer>) -> Self {
         Self { viewer, ..self }
     }
@@ -130,15 +129,16 @@ impl Snapshot {
         agent.is_reachable() && self.view.connected_agents.contains_key(&agent.id)
     }
 
-    /// When the agent came back last, if it ever was away. One that comes back with what the log
-    /// has leaves no trace in the log.
+    /// Returns when the agent last reregistered, if ever. A reregistration that matches the log is
+    /// not logged, so the leader's view is consulted too.
     pub fn reregistered_at(&self, agent: &Agent) -> Option<Millis> {
         let attached_at = self.view.attached_at.get(&agent.id).copied();
         let came_back = attached_at.filter(|at| *at > agent.registered_at);
         came_back.max(agent.reregistered_at)
     }
 
-    /// Agents that have not come back since the election. Nothing is wrong with them yet.
+    /// Iterates over the agents that have not reregistered since the election but are not yet
+    /// considered lost.
     pub fn awaited_agents(&self) -> impl Iterator<Item = &Arc<Agent>> {
         self.reachable_agents()
             .filter(|agent| !self.view.attached_at.contains_key(&agent.id))
@@ -162,13 +162,13 @@ impl Snapshot {
         all.skip(hidden).filter(|framework| self.shows(framework))
     }
 
-    /// The tasks of a framework that live, or whose end is not acknowledged.
+    /// Iterates over a framework's active and unacknowledged terminal tasks.
     pub fn tasks_of<'a>(&'a self, framework: &'a Framework) -> impl Iterator<Item = &'a Arc<Task>> {
         let all = framework.tasks.values();
         all.filter(|task| self.shows_task(framework, task))
     }
 
-    /// The tasks of a framework that ended last, oldest first.
+    /// Iterates over a framework's most recently completed tasks, oldest first.
     pub fn completed_tasks_of<'a>(
         &'a self,
         framework: &'a Framework,
@@ -208,7 +208,7 @@ impl Snapshot {
             .collect()
     }
 
-    /// What a framework holds in offers.
+    /// Returns the resources offered to a framework.
     pub fn offered_to(&self, framework: &FrameworkId) -> Resources {
         self.offered_by_framework
             .get(framework)
@@ -216,7 +216,7 @@ impl Snapshot {
             .unwrap_or_default()
     }
 
-    /// What of an agent is in offers.
+    /// Returns an agent's offered resources.
     pub fn offered_on(&self, agent: &AgentId) -> Resources {
         self.offered_by_agent
             .get(agent)

@@ -24,7 +24,7 @@ fn all_frameworks(snapshot: &Snapshot) -> impl Iterator<Item = &Arc<Framework>> 
     snapshot.frameworks().chain(snapshot.completed_frameworks())
 }
 
-/// Tasks that run, or whose end is not acknowledged.
+/// Iterates over the active and unacknowledged terminal tasks.
 pub fn live_tasks(snapshot: &Snapshot) -> impl Iterator<Item = &Arc<Task>> {
     all_frameworks(snapshot).flat_map(|framework| snapshot.tasks_of(framework))
 }
@@ -34,12 +34,12 @@ pub fn unreachable_tasks(snapshot: &Snapshot) -> impl Iterator<Item = &Arc<Task>
     all_frameworks(snapshot).flat_map(|framework| snapshot.unreachable_tasks_of(framework))
 }
 
-/// Tasks that ended, oldest end first.
+/// Iterates over the completed tasks, in order of completion.
 pub fn completed_tasks(snapshot: &Snapshot) -> impl Iterator<Item = &Arc<Task>> {
     all_frameworks(snapshot).flat_map(|framework| snapshot.completed_tasks_of(framework))
 }
 
-/// What the agent last said of the task, or that it cannot say anything any more.
+/// Returns the latest state from the agent, unless the task has become unreachable or lost.
 pub fn shown_state(task: &Task) -> TaskState {
     match task.state {
         TaskState::TaskUnreachable | TaskState::TaskLost => task.state,
