@@ -1,4 +1,4 @@
-//! A gateway whose leader is lost at an awkward moment.
+//! Tests a gateway whose leader fails at an awkward moment.
 
 #![allow(clippy::unwrap_used, reason = "a failure is a failed test")]
 
@@ -17,8 +17,8 @@ use tokio::sync::{mpsc, watch};
 const PATIENCE: Duration = Duration::from_secs(30);
 const SUBSCRIBED: &str = r#"{"type":"SUBSCRIBED","subscribed":{"framework_id":{"value":"f"}}}"#;
 
-/// Leads at this address: tells what it was asked, and ends each connection after the next of
-/// these records.
+/// Runs a fake leader that reports each request and closes each connection after sending the next
+/// record.
 async fn leader(records: &'static [&'static str], asked: mpsc::UnboundedSender<String>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -47,9 +47,9 @@ async fn leader(records: &'static [&'static str], asked: mpsc::UnboundedSender<S
     address
 }
 
-/// Found by review: the scheduler never got its SUBSCRIBED.
+/// Regression test: the scheduler never received SUBSCRIBED.
 #[tokio::test]
-async fn a_leader_that_is_lost_before_subscribed_is_not_noticed() {
+async fn leader_loss_before_subscribed_is_hidden_from_the_scheduler() {
     let (sender, mut asked) = mpsc::unbounded_channel();
     let address = leader(&["", SUBSCRIBED], sender).await;
     let (_leads, known) = watch::channel(Leadership::Following(Leader {

@@ -1,4 +1,4 @@
-//! A cluster of one, from outside.
+//! Black-box tests of a single-member cluster.
 
 mod common;
 
@@ -57,7 +57,7 @@ async fn endpoints_answer_as_mesos_does() {
 }
 
 #[tokio::test]
-async fn operator_calls() {
+async fn operator_calls_are_answered() {
     let cluster = Cluster::start(1, |_| {});
     let master = cluster.leader(None).await;
 
@@ -104,7 +104,7 @@ async fn operator_calls() {
 }
 
 #[tokio::test]
-async fn the_life_of_a_subscription() {
+async fn subscription_is_opened_replaced_and_closed() {
     let cluster = Cluster::start(1, |_| {});
     let master = cluster.leader(None).await;
 
@@ -144,7 +144,7 @@ async fn the_life_of_a_subscription() {
     assert!(stream.next().await.is_none());
     let mut again = Stream::subscribe(master.address, &subscribe("life", Some(&id), 60.0)).await;
     assert_eq!(again.status, 200);
-    // What gateways go by.
+    // Gateways rely on this header.
     let code = again.headers.get("caprock-subscribe-error");
     assert_eq!(code.map(String::as_str), Some("framework-removed"));
     assert_eq!(
@@ -180,7 +180,7 @@ async fn operators_see_a_framework_come_and_go() {
 }
 
 #[tokio::test]
-async fn a_port_in_use_is_one_clear_line() {
+async fn port_in_use_gives_a_one_line_error() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let data = tempfile::tempdir().unwrap();
     let config = caprock_master::MasterConfig {

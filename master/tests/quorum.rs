@@ -1,4 +1,4 @@
-//! Three masters, from outside: who answers, and what a scheduler sees of a failover.
+//! Black-box tests of three masters: which member answers, and what a scheduler sees of a failover.
 
 mod common;
 
@@ -39,7 +39,7 @@ async fn followers_redirect_as_mesos_does() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn followers_forward_and_mark_what_they_know_themselves() {
+async fn followers_forward_calls_and_label_their_local_responses() {
     let cluster = Cluster::start(3, |_| {});
     let leader = cluster.leader(None).await;
     let follower = cluster
@@ -121,7 +121,7 @@ async fn a_stream_outlives_its_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_stops_hands_over_first() {
+async fn stopping_leader_transfers_leadership_first() {
     let mut cluster = Cluster::start(3, |_| {});
     let leader = cluster.leader(None).await.id;
     cluster.stop(leader).await;
@@ -132,7 +132,7 @@ async fn a_leader_that_stops_hands_over_first() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_gateway_of_its_own_follows_the_leader() {
+async fn standalone_gateway_follows_the_leader() {
     let mut cluster = Cluster::start(3, |config| config.follower_mode = FollowerMode::Redirect);
     let leader = cluster.leader(None).await.id;
     let address = common::free_address();
@@ -178,7 +178,7 @@ async fn a_gateway_of_its_own_follows_the_leader() {
         if answer.status == 202 {
             break;
         }
-        // A call that was under way when the leader died: its sender tries again.
+        // A call that was in flight when the leader died is retried by its sender.
         assert_eq!(answer.status, 503, "{}", answer.text());
         assert!(std::time::Instant::now() < deadline, "no leader took over");
     }

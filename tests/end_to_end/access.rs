@@ -1,4 +1,4 @@
-//! Who may do and see what, when principals have to say who they are.
+//! Tests for authorization with authenticated principals.
 
 use anyhow::Result;
 use caprock_proto::mesos::v1::TaskState;
@@ -26,7 +26,7 @@ const ACLS: &str = r#"{
         {"principals":{"type":"ANY"},"roles":{"values":["qa"]}},
         {"principals":{"type":"ANY"},"roles":{"type":"NONE"}}]}"#;
 
-/// `alice:a` and `bob:b` as HTTP has them.
+/// The HTTP basic credentials for `alice:a` and `bob:b`.
 const ALICE: Option<&str> = Some("Basic YWxpY2U6YQ==");
 const BOB: Option<&str> = Some("Basic Ym9iOmI=");
 
@@ -45,7 +45,7 @@ fn subscribe(principal: &str, role: &str) -> String {
 }
 
 #[tokio::test]
-async fn each_principal_does_and_sees_what_its_lists_allow() -> Result<()> {
+async fn each_principal_is_limited_by_its_acls() -> Result<()> {
     let flags = [
         "--authenticate-http-readonly",
         "--authenticate-http-readwrite",
@@ -55,7 +55,7 @@ async fn each_principal_does_and_sees_what_its_lists_allow() -> Result<()> {
     ];
     let flags = [&flags[..], &LASTING_LEADER].concat();
     let cluster = Cluster::start_with(3, 0, &flags).await?;
-    // Through a follower: it has to pass on who is asking.
+    // Use a follower, which must forward the principal.
     let address = cluster.masters[cluster.follower().await].address();
     let operator = async |who, body: &str| call(&address, "/api/v1", who, body).await;
 
@@ -105,7 +105,7 @@ async fn each_principal_does_and_sees_what_its_lists_allow() -> Result<()> {
     Ok(())
 }
 
-/// Lists that let Alice do something, and nobody else.
+/// Builds ACLs that allow only Alice.
 fn for_alice(lists: &[(&str, &str)]) -> String {
     let lists = lists.iter().map(|(list, objects)| {
         format!(
@@ -117,7 +117,7 @@ fn for_alice(lists: &[(&str, &str)]) -> String {
 }
 
 #[tokio::test]
-async fn agents_have_lists_of_their_own() -> Result<()> {
+async fn agents_enforce_their_own_acls() -> Result<()> {
     let mut cluster = Cluster::start(1, 0).await?;
     let acls = for_alice(&[
         ("access_sandboxes", "users"),
@@ -160,7 +160,7 @@ async fn agents_have_lists_of_their_own() -> Result<()> {
             "duration":{"nanoseconds":0}}}"#
             .to_owned(),
         format!(r#"{{"type":"LIST_FILES","list_files":{{"path":"{sandbox}"}}}}"#),
-        // SIGCONT: it goes on.
+        // SIGCONT leaves the container running.
         format!(
             r#"{{"type":"KILL_CONTAINER","kill_container":{{"container_id":{id},"signal":18}}}}"#
         ),

@@ -1,4 +1,4 @@
-//! Agents die and come back; their tasks go on.
+//! Tests that tasks keep running while their agent restarts.
 
 use anyhow::Result;
 use caprock_proto::mesos::v1::TaskState;

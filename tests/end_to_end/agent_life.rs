@@ -1,5 +1,4 @@
-//! Draining, giving up and maintaining agents: what operators decided holds when the leader
-//! dies in the middle of it.
+//! Tests that drains, gone agents and maintenance survive a leader failure in the middle of them.
 
 use std::path::Path;
 
@@ -55,12 +54,12 @@ async fn wait_for_file(file: &Path) {
 }
 
 #[tokio::test]
-async fn a_drain_goes_on_under_the_next_leader() -> Result<()> {
+async fn drain_continues_under_the_next_leader() -> Result<()> {
     let mut cluster = Cluster::start(3, 1).await?;
     let id = the_agent(&cluster).await?;
     let mut framework = Framework::subscribe(cluster.target(), "drained").await?;
     let [ready, told, gate] = ["ready", "told", "gate"].map(|name| cluster.dir.path().join(name));
-    // It goes on when it is told to end, and notes that.
+    // The task ignores SIGTERM but records that it arrived.
     let script = format!(
         "trap 'touch {}' TERM; touch {}; while [ ! -e {} ]; do sleep 0.05; done",
         told.display(),
@@ -96,7 +95,7 @@ async fn a_drain_goes_on_under_the_next_leader() -> Result<()> {
     let agent = wait_for_drain(&cluster, DrainState::Draining).await;
     assert!(agent.deactivated() && !agent.active);
     assert!(agent.estimated_drain_start_time.is_some());
-    // If the order was lost with its leader, the agent hears of it from the next one.
+    // If the order was lost with the leader, the next leader resends it.
     wait_for_file(&told).await;
     std::fs::write(&gate, "")?;
     let status = framework.wait_for("t", TaskState::TaskKilled).await?;
@@ -116,7 +115,7 @@ async fn a_drain_goes_on_under_the_next_leader() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_gone_agent_exits_and_comes_back_as_another() -> Result<()> {
+async fn gone_agent_exits_and_returns_with_a_new_id() -> Result<()> {
     let mut cluster = Cluster::start(3, 1).await?;
     let id = the_agent(&cluster).await?;
     let mut framework = Framework::subscribe(cluster.target(), "gone").await?;
@@ -216,10 +215,10 @@ async fn a_machine_stays_down_under_the_next_leader() -> Result<()> {
     Ok(())
 }
 
-/// An agent is started again with more than it had, while the leader dies: it is the same agent,
-/// its task goes on, and frameworks are offered what is new. With less it does not start.
+/// An agent restarts with more resources while the leader dies. It keeps its ID and its task, and
+/// the new resources are offered. With fewer resources it refuses to start.
 #[tokio::test]
-async fn an_agent_comes_back_with_more_under_the_next_leader() -> Result<()> {
+async fn agent_restarts_with_more_resources_during_a_failover() -> Result<()> {
     let mut cluster = Cluster::start(3, 1).await?;
     let id = the_agent(&cluster).await?;
     let mut framework = Framework::subscribe(cluster.target(), "reconfigured").await?;

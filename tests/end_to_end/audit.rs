@@ -1,4 +1,4 @@
-//! Who changed what is known after a failover, and secrets are nowhere.
+//! Tests that the audit log survives a failover and that secrets are never exposed.
 
 use std::process::Command;
 
@@ -17,7 +17,7 @@ use crate::program::Program;
 const JSON: (&str, &str) = ("Content-Type", "application/json");
 
 #[tokio::test]
-async fn the_trail_says_who_and_from_where_after_a_failover() -> Result<()> {
+async fn audit_log_keeps_principal_and_source_after_a_failover() -> Result<()> {
     let credentials = r#"--credentials={"credentials":[{"principal":"alice","secret":"a"}]}"#;
     let flags = [
         LASTING_LEADER,
@@ -84,7 +84,7 @@ async fn the_trail_says_who_and_from_where_after_a_failover() -> Result<()> {
 }
 
 #[tokio::test]
-async fn the_trail_and_the_log_are_closed_by_their_acls() -> Result<()> {
+async fn audit_log_and_process_log_are_protected_by_acls() -> Result<()> {
     let none = |list: &str, object: &str, value: Value| {
         let rule = json!({"principals": {"type": "NONE"}, object: value});
         json!({list: [rule]})
@@ -111,7 +111,7 @@ async fn the_trail_and_the_log_are_closed_by_their_acls() -> Result<()> {
 }
 
 #[tokio::test]
-async fn secrets_are_in_no_answer_and_no_log() -> Result<()> {
+async fn secrets_appear_in_no_response_or_log() -> Result<()> {
     let (secret, encoded) = ("swordfish", "c3dvcmRmaXNo");
     let credentials = format!(
         "--credentials={}",

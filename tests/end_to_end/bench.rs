@@ -1,5 +1,4 @@
-//! `caprock bench failover`, small: what it promises about nothing being lost is a promise
-//! of the cluster that it measures.
+//! Runs a small `caprock bench failover`, which also checks that the cluster loses nothing.
 
 use std::process::Command;
 
@@ -8,7 +7,7 @@ use caprock_tests::process::binary;
 use serde_json::Value;
 
 #[test]
-fn a_small_failover_bench_loses_doubles_and_breaks_nothing() -> Result<()> {
+fn small_failover_bench_reports_no_losses_or_duplicates() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let svg = dir.path().join("failover.svg");
     let output = Command::new(binary())

@@ -1,4 +1,4 @@
-//! The command line as a person and a script use it.
+//! Tests the command line as people and scripts use it.
 
 use std::io::Write;
 use std::net::TcpListener;
@@ -111,7 +111,7 @@ async fn exec_runs_a_command_where_the_task_runs() -> Result<()> {
 }
 
 #[tokio::test]
-async fn quorum_status_tells_who_leads_and_hands_over() -> Result<()> {
+async fn quorum_commands_show_and_transfer_leadership() -> Result<()> {
     let cluster = Cluster::start_with(3, 0, &LASTING_LEADER).await?;
     let leader = cluster.leader().await;
     let masters = format!("--masters={}", cluster.addresses());
@@ -134,7 +134,7 @@ async fn quorum_status_tells_who_leads_and_hands_over() -> Result<()> {
     Ok(())
 }
 
-/// Found by review: it failed at once.
+/// Regression test: the command used to fail immediately.
 #[tokio::test]
 async fn a_command_for_the_leader_waits_for_an_election() -> Result<()> {
     // Slow timers, so that there is none yet when the command begins.
@@ -163,7 +163,7 @@ async fn tables_and_json_list_the_same_agents() -> Result<()> {
 }
 
 #[test]
-fn mistakes_get_one_clear_line_and_a_failure() -> Result<()> {
+fn usage_errors_print_one_line_and_fail() -> Result<()> {
     let taken = TcpListener::bind("127.0.0.1:0")?;
     let address = taken.local_addr()?.to_string();
     let dir = tempfile::tempdir()?;
@@ -205,7 +205,7 @@ fn mistakes_get_one_clear_line_and_a_failure() -> Result<()> {
 }
 
 #[test]
-fn whoever_closes_the_pipe_has_read_enough() -> Result<()> {
+fn closed_stdout_pipe_is_not_an_error() -> Result<()> {
     for arguments in [&["completions", "bash"][..], &["version"]] {
         let mut command = Command::new(binary());
         command.args(arguments).stdout(Stdio::piped());

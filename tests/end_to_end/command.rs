@@ -1,4 +1,4 @@
-//! The program as an operator runs it.
+//! Runs the `caprock` binary as an operator would.
 
 use std::process::Command;
 
@@ -33,7 +33,7 @@ pub async fn output(arguments: &[&str]) -> Result<String> {
     Ok(ended.stdout)
 }
 
-/// What a command says that has to fail: one line.
+/// Runs a command that must fail, and returns its one-line error.
 pub async fn failure(arguments: &[&str]) -> Result<String> {
     let ended = run(arguments).await?;
     ensure!(!ended.success, "{arguments:?} succeeded: {}", ended.stdout);

@@ -13,7 +13,8 @@ use caprock_proto::mesos::v1::{ContainerInfo, Offer, TaskInfo, TaskState, TaskSt
 use caprock_tests::framework::command_task;
 use caprock_tests::{Cluster, Framework, eventually};
 
-/// Why a machine cannot run these tests, or nothing. What `script/test` installs is no reason.
+/// Returns why this machine cannot run these tests, if it cannot. Packages that `script/test`
+/// installs must be present.
 fn missing() -> Option<&'static str> {
     let is_root = rustix::process::geteuid().is_root();
     (!is_root).then_some("containers need root")
@@ -133,7 +134,7 @@ async fn a_server_in_a_container_outlives_the_leader_and_its_agent() -> Result<(
 }
 
 #[tokio::test]
-async fn who_takes_too_much_memory_is_ended_alone() -> Result<()> {
+async fn only_the_container_over_its_memory_limit_is_killed() -> Result<()> {
     if let Some(reason) = missing() {
         eprintln!("skipped: {reason}");
         return Ok(());
@@ -144,7 +145,7 @@ async fn who_takes_too_much_memory_is_ended_alone() -> Result<()> {
     let mut framework = Framework::subscribe(cluster.target(), "greedy").await?;
     framework.launch("modest", "sleep 1000").await?;
     framework.wait_for("modest", TaskState::TaskRunning).await?;
-    // The shell would live on: the whole container ends.
+    // The shell alone would survive, but the whole container is killed.
     framework
         .launch("greedy", "tail /dev/zero; sleep 1000")
         .await?;
@@ -213,7 +214,7 @@ async fn unchanged_frameworks_run_docker_containers_through_a_follower() -> Resu
     let follower = cluster.masters[cluster.follower().await].address();
     let dir = cluster.dir.path().to_owned();
     let port = caprock_tests::cluster::free_ports(1)?[0].to_string();
-    // At once: avmesos hears of an event only when the next one comes.
+    // Run them concurrently, because avmesos processes an event only when the next one arrives.
     let avmesos = {
         let (follower, dir) = (follower.clone(), dir.clone());
         tokio::task::spawn_blocking(move || {

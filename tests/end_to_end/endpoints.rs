@@ -1,4 +1,4 @@
-//! The older endpoints, which many tools read, tell the same as the v1 API.
+//! Tests that the legacy endpoints, which many tools read, agree with the v1 API.
 
 use anyhow::{Context, Result, ensure};
 use caprock_proto::mesos::v1::TaskState;
@@ -13,7 +13,8 @@ async fn read(cluster: &Cluster, path: &str) -> Result<Value> {
 
 #[tokio::test]
 async fn a_task_on_an_unreachable_agent_is_shown_as_such() -> Result<()> {
-    // Counted from the end of its session: an agent that is only slow is not given up.
+    // The timeout starts when the session closes, so an agent that is merely slow is not marked
+    // unreachable.
     let flags = ["--agent-reregister-timeout=1secs"];
     let mut cluster = Cluster::start_with(1, 1, &flags).await?;
     let mut framework = Framework::subscribe(cluster.target(), "away").await?;
@@ -60,7 +61,7 @@ async fn an_agent_is_recovered_until_it_is_back() -> Result<()> {
 }
 
 #[tokio::test]
-async fn who_lost_the_quorum_sends_nobody_to_a_dead_leader() -> Result<()> {
+async fn member_without_quorum_does_not_redirect_to_a_dead_leader() -> Result<()> {
     let mut cluster = Cluster::start_with(3, 0, &["--follower-mode=redirect"]).await?;
     let (leader, address) = eventually("a follower that knows who leads", async || {
         let leader = cluster.leader().await;

@@ -1,4 +1,4 @@
-//! The leader dies, and nothing that was accepted is lost.
+//! Tests that nothing accepted is lost when the leader dies.
 
 use anyhow::Result;
 use caprock_proto::mesos::v1::TaskState;
@@ -7,7 +7,7 @@ use caprock_tests::{Cluster, Framework, eventually, wire};
 use rustix::process::Signal;
 
 #[tokio::test]
-async fn tasks_go_on_and_new_ones_start_after_the_leader_is_killed() -> Result<()> {
+async fn tasks_survive_and_new_ones_start_after_the_leader_is_killed() -> Result<()> {
     let mut cluster = Cluster::start(3, 1).await?;
     let mut framework = Framework::subscribe(cluster.target(), "survivor").await?;
     let id = framework.id();
@@ -70,7 +70,7 @@ async fn the_new_leader_answers_reconciliation_before_any_agent_is_back() -> Res
 }
 
 #[tokio::test]
-async fn a_stopped_leader_hands_over_first() -> Result<()> {
+async fn stopped_leader_transfers_leadership_first() -> Result<()> {
     let mut cluster = Cluster::start(3, 1).await?;
     let leader = cluster.stop_leader().await;
     let next = cluster.leader().await;
@@ -79,10 +79,10 @@ async fn a_stopped_leader_hands_over_first() -> Result<()> {
     Ok(())
 }
 
-/// Found by an hour of chaos: for some milliseconds it took old answers of its followers for new
-/// ones, and said what had been true before it slept.
+/// Found by a chaos run: for a few milliseconds, a resumed leader mistook old follower responses
+/// for new ones and served stale state.
 #[tokio::test]
-async fn a_woken_leader_says_nothing_that_is_over() -> Result<()> {
+async fn resumed_leader_does_not_serve_stale_state() -> Result<()> {
     let cluster = Cluster::start(3, 0).await?;
     let json = [("Content-Type", "application/json")];
     let weigh = async |address: &str, weight: usize| {

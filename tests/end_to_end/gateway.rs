@@ -4,7 +4,7 @@ use anyhow::Result;
 use caprock_proto::mesos::v1::FrameworkInfo;
 use caprock_tests::{Cluster, Steady, framework};
 
-/// How many leaders die in a test; `CAPROCK_TEST_KILLS` says otherwise.
+/// Returns the number of leaders to kill in a test, which `CAPROCK_TEST_KILLS` overrides.
 pub fn kills() -> usize {
     let kills = std::env::var("CAPROCK_TEST_KILLS").ok();
     kills.and_then(|kills| kills.parse().ok()).unwrap_or(10)
@@ -23,7 +23,7 @@ async fn kill_leaders(cluster: &mut Cluster, home: Option<usize>, steady: &Stead
 }
 
 #[tokio::test]
-async fn a_framework_behind_a_follower_outlives_leader_after_leader() -> Result<()> {
+async fn framework_behind_a_follower_survives_repeated_failovers() -> Result<()> {
     let mut cluster = Cluster::start(3, 1).await?;
     let home = cluster.follower().await;
     let file = cluster.dir.path().join("runs");
@@ -36,7 +36,7 @@ async fn a_framework_behind_a_follower_outlives_leader_after_leader() -> Result<
 }
 
 #[tokio::test]
-async fn a_framework_behind_a_gateway_outlives_leader_after_leader() -> Result<()> {
+async fn framework_behind_a_gateway_survives_repeated_failovers() -> Result<()> {
     let mut cluster = Cluster::start(3, 1).await?;
     let gateway = cluster.start_gateway(&[]).await?;
     let file = cluster.dir.path().join("runs");
@@ -49,7 +49,7 @@ async fn a_framework_behind_a_gateway_outlives_leader_after_leader() -> Result<(
 }
 
 #[tokio::test]
-async fn frameworks_that_may_not_be_away_stay_through_leader_changes() -> Result<()> {
+async fn frameworks_without_failover_timeout_survive_leader_changes() -> Result<()> {
     let mut cluster = Cluster::start(3, 2).await?;
     let gateway = cluster.start_gateway(&[]).await?;
     let mut frameworks = Vec::new();

@@ -1,4 +1,5 @@
-//! While nobody leads: streams stay, calls wait, and what waited is carried out once.
+//! Tests that while there is no leader, streams stay open, calls are queued, and queued calls are
+//! applied once.
 
 use std::collections::BTreeSet;
 
@@ -68,7 +69,7 @@ async fn clients_of_both_media_types_see_rescinds_and_then_new_offers() -> Resul
 }
 
 #[tokio::test]
-async fn a_stream_gets_heartbeats_and_calls_are_refused_in_time_while_nobody_leads() -> Result<()> {
+async fn without_a_leader_streams_get_heartbeats_and_calls_time_out() -> Result<()> {
     let mut cluster = Cluster::start(3, 1).await?;
     let gateway = cluster.start_gateway(&["--hold=500ms"]).await?;
     let info = framework::info("patient");
@@ -80,7 +81,7 @@ async fn a_stream_gets_heartbeats_and_calls_are_refused_in_time_while_nobody_lea
     offers(&mut scheduler).await?;
     let leader = cluster.leader().await;
     let other = (leader + 1) % 3;
-    // The leader last: nobody can be elected in between.
+    // Kill the leader last, so that no election can happen in between.
     cluster.masters[other].kill();
     cluster.masters[leader].kill();
 
@@ -88,7 +89,7 @@ async fn a_stream_gets_heartbeats_and_calls_are_refused_in_time_while_nobody_lea
     let answer = scheduler.call(revive()).await?;
     assert_eq!(answer.status, 503, "{}", answer.text());
     assert!(answer.header("retry-after").is_some(), "{answer:?}");
-    // The gateway's own: nobody else could send one.
+    // This heartbeat must come from the gateway, because there is no leader.
     scheduler.event(event::Type::Heartbeat, |_| {}).await?;
 
     cluster.masters[leader].start_again()?;
@@ -104,7 +105,7 @@ async fn a_stream_gets_heartbeats_and_calls_are_refused_in_time_while_nobody_lea
     Ok(())
 }
 
-/// RESERVE_RESOURCES of a tenth of a CPU. As often as it is carried out, so much is reserved.
+/// Reserves a tenth of a CPU, so the total shows how often the call was applied.
 async fn reserve(address: &str, agent: &str) -> Result<Answer> {
     let resource = Resource {
         name: "cpus".to_owned(),
@@ -133,7 +134,7 @@ async fn reserve(address: &str, agent: &str) -> Result<Answer> {
 }
 
 #[tokio::test]
-async fn an_operators_calls_are_held_over_a_failover_and_carried_out_once() -> Result<()> {
+async fn operator_calls_are_queued_across_a_failover_and_applied_once() -> Result<()> {
     let mut cluster = Cluster::start(3, 1).await?;
     let gateway = cluster.start_gateway(&[]).await?;
     let state = cluster.state().await?.get_state.context("no state")?;
@@ -143,7 +144,7 @@ async fn an_operators_calls_are_held_over_a_failover_and_carried_out_once() -> R
     for _ in 0..3 {
         let home = cluster.follower().await;
         let addresses = [gateway.address(), cluster.masters[home].address()];
-        // Both ways at once, some of them under way when the leader dies.
+        // Use both routes concurrently, so that some calls are in flight when the leader dies.
         let posts: Vec<_> = (0..8)
             .map(|number| {
                 let (address, id) = (addresses[number % 2].clone(), id.clone());
@@ -169,7 +170,7 @@ async fn an_operators_calls_are_held_over_a_failover_and_carried_out_once() -> R
     Ok(())
 }
 
-/// Asks for an event about each of so many tasks that nobody knows.
+/// Builds a RECONCILE for this many unknown tasks, each of which produces an event.
 fn reconcile(tasks: usize) -> Call {
     let task = |number: usize| call::reconcile::Task {
         task_id: format!("unknown-{number}").as_str().into(),
@@ -213,7 +214,7 @@ async fn flood(slow: &WireScheduler, log: impl Fn() -> String) -> Result<()> {
     Ok(())
 }
 
-/// Reads what had been sent, up to the end, which must come.
+/// Reads the queued events until the stream closes, which it must.
 async fn read_out(mut slow: WireScheduler) -> Result<usize> {
     let mut events = 0;
     while let Ok(Some(_)) = slow.next().await {
@@ -241,14 +242,14 @@ async fn slow_and_quick(address: &str, cluster: &Cluster, cutting: &Process) -> 
 }
 
 #[tokio::test]
-async fn a_scheduler_that_reads_nothing_is_cut_off_by_the_leader_and_slows_nobody() -> Result<()> {
+async fn leader_disconnects_a_stalled_scheduler_without_slowing_others() -> Result<()> {
     let cluster = Cluster::start(1, 1).await?;
     let master = &cluster.masters[0];
     slow_and_quick(&master.address(), &cluster, master).await
 }
 
 #[tokio::test]
-async fn a_scheduler_that_reads_nothing_is_cut_off_by_its_gateway_and_slows_nobody() -> Result<()> {
+async fn gateway_disconnects_a_stalled_scheduler_without_slowing_others() -> Result<()> {
     let cluster = Cluster::start(3, 1).await?;
     let gateway = cluster.start_gateway(&[]).await?;
     slow_and_quick(&gateway.address(), &cluster, &gateway).await

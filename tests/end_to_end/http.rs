@@ -1,4 +1,5 @@
-//! What browsers, scripts and simple clients see on the wire, at each kind of process.
+//! Tests the HTTP wire format that browsers, scripts and simple clients see at each kind of
+//! process.
 
 use anyhow::{Context, Result, bail, ensure};
 use caprock_tests::wire::{self, Answer};
@@ -10,7 +11,7 @@ const JSON: [(&str, &str); 2] = [
     ("Content-Type", "application/json"),
     ("Accept", "application/json"),
 ];
-/// Where the proxy of these tests shows a server.
+/// The path prefix under which the test's reverse proxy serves a server.
 const BELOW: &str = "/mesos";
 const UI: &str = "https://ui.example.com";
 
@@ -107,7 +108,7 @@ async fn paths_headers_and_records_are_as_in_mesos() -> Result<()> {
     Ok(())
 }
 
-/// Shows a server below a path, as a web server in front of many does.
+/// Starts a reverse proxy that serves a server under a path prefix.
 async fn proxy(to: String) -> Result<String> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let address = listener.local_addr()?.to_string();
@@ -179,7 +180,7 @@ async fn pages_work_below_the_path_of_a_proxy() -> Result<()> {
 }
 
 #[tokio::test]
-async fn pages_of_others_may_read_what_a_flag_allows() -> Result<()> {
+async fn cross_origin_reads_follow_the_cors_flag() -> Result<()> {
     let world = World::start(&[&format!("--cors-allow-origin={UI}")]).await?;
     for address in world.masters().into_iter().chain([world.agent()]) {
         let answer = wire::get_with(&address, "/state", &[("Origin", UI)]).await?;

@@ -1,5 +1,5 @@
-//! A cluster that speaks nothing but TLS, on machines of its own: it comes up with one command more
-//! than without, and certificates are replaced, revoked and given again while tasks run.
+//! Tests a TLS-only cluster on separate simulated machines. It needs one more command than a
+//! plaintext cluster, and its certificates are rotated, revoked and reissued while tasks run.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -188,7 +188,7 @@ fn a_cluster_speaks_only_tls_after_one_more_command() -> Result<()> {
         })
         .await;
 
-        // Nobody gets in without a certificate, nor with the token that formed the cluster.
+        // Neither a client without a certificate nor the bootstrap token is accepted.
         let masters = format!("--masters={}", cluster.masters);
         let ask = ["agents", "--timeout=1secs", &masters];
         let refused = cluster.machines.ask("a1", &nowhere, &ask).await?;
@@ -205,7 +205,8 @@ fn a_cluster_speaks_only_tls_after_one_more_command() -> Result<()> {
     })
 }
 
-/// A task goes on while every certificate is replaced, and while its agent loses and gets its own.
+/// Checks that a task keeps running while all certificates are rotated, and while its agent's is
+/// revoked and reissued.
 async fn rotation_and_revocation(cluster: &mut Cluster) -> Result<()> {
     let masters = format!("--masters={}", cluster.masters);
     let identity = cluster.identity.clone();

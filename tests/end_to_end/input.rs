@@ -1,4 +1,4 @@
-//! Whatever is sent to a master, it answers and goes on.
+//! Tests that a master responds to any input and keeps running.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

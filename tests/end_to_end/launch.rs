@@ -63,8 +63,7 @@ async fn offers_of_two_frameworks_never_overlap() -> Result<()> {
 }
 
 #[tokio::test]
-async fn what_fails_at_once_is_launched_again_at_the_pace_of_the_allocation_interval() -> Result<()>
-{
+async fn crash_loop_is_throttled_to_the_allocation_interval() -> Result<()> {
     let cluster = Cluster::start(1, 1).await?;
     let mut framework = Framework::subscribe(cluster.target(), "hasty").await?;
     let begun = Instant::now();

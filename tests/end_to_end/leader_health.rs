@@ -1,4 +1,4 @@
-//! Members that stall, stop or come back, and what the others notice of it.
+//! Tests for members that stall, stop or return, and for their effect on the others.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,7 +25,7 @@ async fn standings(cluster: &Cluster) -> Vec<(u64, Option<u64>)> {
 }
 
 #[tokio::test]
-async fn a_follower_back_from_a_long_pause_disturbs_nobody() -> Result<()> {
+async fn follower_returning_from_a_long_pause_causes_no_election() -> Result<()> {
     let cluster = Cluster::start_with(3, 1, &LASTING_LEADER).await?;
     let file = cluster.dir.path().join("runs");
     let follower = cluster.follower().await;
@@ -54,7 +54,7 @@ async fn a_follower_back_from_a_long_pause_disturbs_nobody() -> Result<()> {
 }
 
 #[tokio::test]
-async fn leaders_that_are_told_to_stop_hand_over_and_no_framework_notices() -> Result<()> {
+async fn graceful_leader_stops_are_invisible_to_frameworks() -> Result<()> {
     let mut cluster = Cluster::start(3, 1).await?;
     let gateway = cluster.start_gateway(&[]).await?;
     let file = cluster.dir.path().join("runs");
@@ -71,7 +71,7 @@ async fn leaders_that_are_told_to_stop_hand_over_and_no_framework_notices() -> R
     Ok(())
 }
 
-/// Waits until this member does not lead any more because it said that it is not well.
+/// Waits until this member has stepped down because it reported itself unhealthy.
 async fn gives_way(cluster: &Cluster, leader: usize, complaint: &str) {
     eventually("another leader", async || {
         let now = cluster.leader().await;
@@ -86,7 +86,7 @@ async fn gives_way(cluster: &Cluster, leader: usize, complaint: &str) {
 }
 
 #[tokio::test]
-async fn a_leader_with_a_slow_disk_hands_over_by_itself() -> Result<()> {
+async fn leader_with_a_slow_disk_transfers_leadership() -> Result<()> {
     let flags = [
         "--leader-max-fsync=150ms",
         // An event loop that waits for the disk is late, too; here the disk is to be named.
@@ -147,7 +147,7 @@ impl Drop for Stutter {
 }
 
 #[tokio::test]
-async fn a_leader_that_is_not_run_often_enough_hands_over_by_itself() -> Result<()> {
+async fn cpu_starved_leader_transfers_leadership() -> Result<()> {
     // Members that are only busy are within the limit, and so can take over.
     let flags = [
         "--leader-max-loop-delay=400ms",

@@ -1,4 +1,4 @@
-//! Past a limit a client is refused with the name of its flag, and others go on.
+//! Tests that a client over a limit is rejected with the flag's name while others are unaffected.
 
 use anyhow::{Result, ensure};
 use caprock_proto::MediaType;
@@ -69,7 +69,7 @@ async fn masters_gateways_and_agents_bound_each_request() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_crowded_address_keeps_out_neither_agents_nor_other_addresses() -> Result<()> {
+async fn connection_flood_from_one_address_does_not_block_others() -> Result<()> {
     let mut cluster = Cluster::start_with(1, 0, &["--max-connections-per-address=8"]).await?;
     let address = cluster.addresses();
     let mut crowd = Vec::new();
@@ -99,7 +99,7 @@ async fn a_crowded_address_keeps_out_neither_agents_nor_other_addresses() -> Res
 }
 
 #[tokio::test]
-async fn frameworks_have_so_many_streams_and_calls() -> Result<()> {
+async fn framework_streams_and_calls_are_limited() -> Result<()> {
     let flags = ["--max-scheduler-streams=1", "--max-calls-per-framework=1"];
     let cluster = Cluster::start_with(1, 0, &flags).await?;
     let address = cluster.addresses();

@@ -1,4 +1,4 @@
-//! Members come and go while tasks run.
+//! Tests for membership changes while tasks are running.
 
 use anyhow::{Result, ensure};
 use caprock_proto::mesos::v1::TaskState;
@@ -7,8 +7,8 @@ use caprock_tests::{Cluster, Framework, Process, Steady, eventually};
 
 use crate::command;
 
-/// Runs `caprock quorum` and returns its output. On a busy machine a member may be silent for a
-/// moment: what needs it is refused then, and can be done a little later.
+/// Runs `caprock quorum` and returns its output. It retries, because a member on a busy machine may
+/// be briefly unresponsive.
 async fn quorum(masters: &str, arguments: &[&str]) -> Result<String> {
     let target = ["--masters", masters, "--timeout=30secs"];
     let all: Vec<&str> = ["quorum"]
@@ -62,7 +62,7 @@ fn start_member(
 }
 
 #[tokio::test]
-async fn a_new_member_replaces_one_that_is_gone_for_good() -> Result<()> {
+async fn new_member_replaces_a_permanently_lost_one() -> Result<()> {
     let mut cluster = Cluster::start(3, 1).await?;
     let mut framework = Framework::subscribe(cluster.target(), "membership").await?;
     framework.launch("t", "sleep 1000").await?;
@@ -138,7 +138,7 @@ async fn status_of(masters: &str, id: u64) -> Result<serde_json::Value> {
 }
 
 #[tokio::test]
-async fn one_becomes_three_and_five_and_one_again_and_frameworks_notice_nothing() -> Result<()> {
+async fn scaling_from_one_to_five_members_and_back_is_invisible_to_frameworks() -> Result<()> {
     // One of the frameworks speaks to a member that must not lead: its stream would be lost then.
     let mut cluster = Cluster::start_with(1, 0, &LASTING_LEADER).await?;
     let first = cluster.masters[0].address();
@@ -231,7 +231,7 @@ async fn a_change_that_would_lose_the_quorum_is_refused() -> Result<()> {
 
 /// Every member gets a new port, and two of them one that another member had.
 #[tokio::test]
-async fn a_cluster_goes_on_at_other_addresses() -> Result<()> {
+async fn cluster_survives_a_change_of_all_addresses() -> Result<()> {
     let mut cluster = Cluster::start(3, 0).await?;
     cluster.assert_members_agree().await;
     let cluster_id = status_of(&cluster.addresses(), 1).await?["cluster_id"].clone();
@@ -262,7 +262,7 @@ async fn a_cluster_goes_on_at_other_addresses() -> Result<()> {
 
 /// One member is told nothing of the new addresses of the others, and says what is missing.
 #[tokio::test]
-async fn a_member_that_finds_no_majority_says_what_to_do() -> Result<()> {
+async fn member_without_a_majority_logs_how_to_recover() -> Result<()> {
     let mut cluster = Cluster::start(3, 0).await?;
     for master in &mut cluster.masters {
         master.stop().await;
@@ -281,10 +281,10 @@ async fn a_member_that_finds_no_majority_says_what_to_do() -> Result<()> {
     Ok(())
 }
 
-/// The agent is told one master at its start. That one leaves, and the agent finds the others,
-/// even after it was started again.
+/// The agent is configured with one master. That master leaves, and the agent finds the others,
+/// even after a restart.
 #[tokio::test]
-async fn an_agent_follows_the_quorum_wherever_it_goes() -> Result<()> {
+async fn agent_follows_membership_changes_across_restarts() -> Result<()> {
     let mut cluster = Cluster::start_with(1, 1, &["--agent-ping-timeout=500ms"]).await?;
     let mut framework = Framework::subscribe(cluster.target(), "moving").await?;
     framework.launch("t", "sleep 1000").await?;

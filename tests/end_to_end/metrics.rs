@@ -1,4 +1,4 @@
-//! Exporters of Mesos find what they read, and it is what has happened.
+//! Tests that the metrics read by Mesos exporters exist and are correct.
 
 use std::collections::BTreeMap;
 
@@ -72,7 +72,7 @@ async fn the_master_counts_how_tasks_and_operations_end() -> Result<()> {
 }
 
 #[tokio::test]
-async fn refusals_are_counted_while_they_hold() -> Result<()> {
+async fn active_offer_filters_are_counted() -> Result<()> {
     let cluster = Cluster::start(1, 1).await?;
     let master = cluster.masters[0].address();
     let mut framework = Framework::subscribe(cluster.target(), "choosy").await?;
@@ -96,7 +96,7 @@ fn series(text: &str) -> BTreeMap<&str, &str> {
 }
 
 #[tokio::test]
-async fn prometheus_tells_roles_apart_whose_names_are_alike() -> Result<()> {
+async fn prometheus_distinguishes_roles_with_similar_names() -> Result<()> {
     let cluster = Cluster::start(1, 1).await?;
     let master = cluster.masters[0].address();
     let info = FrameworkInfo {

@@ -1,4 +1,4 @@
-//! Many connections, and too many.
+//! Tests with many connections, up to and beyond the open file limit.
 
 use anyhow::{Context, Result, ensure};
 use caprock_proto::mesos::v1::TaskState;
@@ -45,7 +45,7 @@ fn limit(process: &mut Process, limit: &str) -> Result<()> {
 }
 
 #[tokio::test]
-async fn the_soft_limit_of_a_service_manager_is_none() -> Result<()> {
+async fn soft_open_file_limit_is_raised_at_startup() -> Result<()> {
     raise_own_limit()?;
     let mut cluster = Cluster::start(1, 1).await?;
     let mut gateway = cluster.start_gateway(&[]).await?;
@@ -77,7 +77,7 @@ async fn the_soft_limit_of_a_service_manager_is_none() -> Result<()> {
 }
 
 #[tokio::test]
-async fn clients_are_told_that_there_is_no_room_and_nobody_else_suffers() -> Result<()> {
+async fn excess_clients_are_rejected_without_affecting_others() -> Result<()> {
     raise_own_limit()?;
     let mut cluster = Cluster::start(3, 1).await?;
     for master in &mut cluster.masters {

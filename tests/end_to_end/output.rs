@@ -1,4 +1,4 @@
-//! What tasks write comes out as it went in, whoever reads it.
+//! Tests that task output is returned unchanged to every kind of reader.
 
 use anyhow::Result;
 use caprock_client::http::Http;
@@ -27,7 +27,7 @@ fn lines() -> (Vec<u8>, String) {
 }
 
 #[tokio::test]
-async fn bytes_come_out_as_they_went_in() -> Result<()> {
+async fn task_output_is_returned_unchanged() -> Result<()> {
     let cluster = Cluster::start(1, 1).await?;
     let (written, shown) = lines();
     let file = cluster.dir.path().join("lines");

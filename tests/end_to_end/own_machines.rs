@@ -1,5 +1,5 @@
-//! Machines with addresses of their own: network namespaces, joined by a bridge. All of it is in
-//! namespaces of the test, so that this machine's network is left alone.
+//! Simulates machines with their own addresses, as network namespaces joined by a bridge.
+//! Everything lives in the test's namespaces, so the host's network is unaffected.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

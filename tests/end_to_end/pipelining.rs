@@ -1,4 +1,4 @@
-//! Calls that a scheduler sends without waiting for their answers.
+//! Tests for pipelined scheduler calls.
 
 use anyhow::Result;
 use caprock_proto::MediaType;
@@ -57,7 +57,7 @@ async fn each_call_has_its_own_answer_and_none_is_accepted_without_a_majority() 
 }
 
 #[tokio::test]
-async fn the_id_of_a_task_is_free_right_behind_the_acknowledgement_of_its_end() -> Result<()> {
+async fn task_id_is_reusable_right_after_a_pipelined_acknowledgement() -> Result<()> {
     let cluster = Cluster::start_with(3, 1, &LASTING_LEADER).await?;
     let leader = cluster.leader().await;
     for member in [leader, (leader + 1) % 3] {

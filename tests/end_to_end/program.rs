@@ -1,4 +1,4 @@
-//! Programs of others that tests run against a cluster.
+//! Runs third-party programs against a cluster.
 
 use std::fs;
 use std::path::{Path, PathBuf};

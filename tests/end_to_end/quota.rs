@@ -1,4 +1,4 @@
-//! Quotas and weights: durable, in force at once, and still so after the leader is killed.
+//! Tests that quotas and weights take effect immediately and survive a leader failure.
 
 use anyhow::{Context, Result};
 use caprock_client::{ClientError, Operator};
@@ -88,7 +88,7 @@ async fn a_limit_holds_before_and_after_the_leader_is_killed() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_guarantee_takes_offers_back_and_is_kept_by_the_next_leader() -> Result<()> {
+async fn guarantee_rescinds_offers_and_survives_a_failover() -> Result<()> {
     let mut cluster = Cluster::start(3, 2).await?;
     let operator = cluster.operator();
     let mut greedy = Framework::subscribe(cluster.target(), "greedy").await?;

@@ -1,4 +1,4 @@
-//! Disks are lost: going on without a quorum, and a new cluster from a snapshot file.
+//! Tests for disaster recovery, from one surviving member and from a snapshot file.
 
 use std::path::Path;
 
@@ -59,7 +59,7 @@ async fn check_dry_run(recover: &[&str]) -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_cluster_goes_on_from_one_survivor() -> Result<()> {
+async fn cluster_is_recovered_from_one_survivor() -> Result<()> {
     // The survivor is to be one that followed.
     let mut cluster = Cluster::start_with(3, 1, &LASTING_LEADER).await?;
     let mut framework = Framework::subscribe(cluster.target(), "survivor").await?;

@@ -1,5 +1,4 @@
-//! What is reserved stays reserved, and what is written to a volume stays there, whoever
-//! dies; and when it is destroyed it is gone.
+//! Tests that reservations and volume data survive any failure, and are gone once destroyed.
 
 use std::path::PathBuf;
 
@@ -96,7 +95,7 @@ async fn the_data_of_a_volume_survives_task_leader_and_agent_and_goes_when_destr
     })
     .await;
 
-    // Everybody who could have forgotten it dies.
+    // Kill every process that could have forgotten it.
     let killed = cluster.kill_leader().await;
     cluster.agents[0].kill();
     cluster.agents[0].start_again()?;
@@ -149,7 +148,7 @@ async fn everything_is_undone(cluster: &Cluster, of: Resource) -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_leader_that_dies_amid_reservations_leaves_master_and_agent_of_one_mind() -> Result<()> {
+async fn master_and_agent_agree_after_a_failover_during_reservations() -> Result<()> {
     let mut cluster = Cluster::start(3, 1).await?;
     let agent_id = agent_of(&cluster)
         .await?
@@ -170,7 +169,7 @@ async fn a_leader_that_dies_amid_reservations_leaves_master_and_agent_of_one_min
             })
             .collect();
         if round > 0 {
-            // Not a wait: in each round the leader dies at another moment of the calls.
+            // This sleep varies the point in the calls at which the leader dies.
             tokio::time::sleep(std::time::Duration::from_millis(3 * round)).await;
         }
         cluster.masters[leader].kill();

@@ -38,9 +38,10 @@ async fn a_single_master_is_killed_and_comes_back() -> Result<()> {
     survives_the_death_of_all(1).await
 }
 
-/// Its stream ends with the master, which must not take that for its departure.
+/// The stream closes with the master, which must not treat that as a disconnection of the
+/// framework.
 #[tokio::test]
-async fn a_framework_that_may_not_be_away_outlives_a_restart_of_its_only_master() -> Result<()> {
+async fn framework_without_failover_timeout_survives_a_restart_of_the_only_master() -> Result<()> {
     let mut cluster = Cluster::start(1, 1).await?;
     let info = FrameworkInfo {
         failover_timeout: None,
@@ -59,7 +60,7 @@ async fn a_framework_that_may_not_be_away_outlives_a_restart_of_its_only_master(
 }
 
 #[tokio::test]
-async fn a_framework_that_stays_away_is_removed_although_masters_changed() -> Result<()> {
+async fn disconnected_framework_is_removed_despite_failovers() -> Result<()> {
     use caprock_proto::mesos::v1::scheduler::{Call, call};
     let flags = ["--framework-reconnect-grace=2secs"];
     let mut cluster = Cluster::start_with(3, 1, &flags).await?;

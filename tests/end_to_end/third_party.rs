@@ -1,4 +1,4 @@
-//! Clients that nobody here wrote.
+//! Tests with unmodified third-party clients.
 
 use std::path::Path;
 use std::process::{Child, Command, Stdio};

@@ -1,5 +1,5 @@
-//! Volumes grow and shrink, and keep their data, whoever dies meanwhile; and who may only read
-//! one cannot write to it.
+//! Tests that volumes keep their data while they are resized across failures, and that read-only
+//! volumes cannot be written.
 
 use anyhow::{Context, Result};
 use caprock_model::{Resources, Scalar};
@@ -101,7 +101,7 @@ async fn wait_for_size(cluster: &Cluster, size: i64) {
 #[tokio::test]
 async fn a_volume_grows_and_shrinks_while_leaders_die_and_keeps_its_data() -> Result<()> {
     let mut cluster = Cluster::start(3, 1).await?;
-    // It has each call carried out once, whoever leads.
+    // The gateway ensures that each call is applied once across failovers.
     let gateway = cluster.start_gateway(&[]).await?;
     let mut framework = Framework::subscribe(gateway.address().parse()?, "resizing").await?;
     let small = volume(64, "v1");
@@ -138,7 +138,7 @@ async fn the_files_of_a_volume_are_read_through_the_sandbox() -> Result<()> {
     let of = volume(64, "v1");
     written(&mut framework, &of).await?;
     let offer = offer_with(&mut framework, "v1").await?;
-    // Links of its own making lead nowhere.
+    // Symlinks that the task creates must not be followed.
     let command = "ln -s /etc out; ln -s ../../../../../../../../../meta up; echo x > data/x; \
         ln -s /etc data/out; touch ready; exec sleep 1000";
     let operations = vec![launch("browsed", command, &offer, of)];
@@ -185,7 +185,7 @@ fn read_only(mut of: Resource) -> Resource {
 }
 
 #[tokio::test]
-async fn who_may_only_read_a_volume_cannot_write_to_it() -> Result<()> {
+async fn read_only_volume_cannot_be_written() -> Result<()> {
     if !rustix::process::geteuid().is_root() {
         // Then volumes are links, as with Mesos' isolator filesystem/posix.
         return Ok(());

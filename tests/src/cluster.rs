@@ -12,7 +12,7 @@ use tempfile::TempDir;
 use crate::process::Process;
 use crate::wait::eventually;
 
-/// Flags for a test whose leader has to stay: a busy machine is not taken for a dead leader.
+/// Flags with long election timeouts, so that a busy machine does not cause a leader change.
 pub const LASTING_LEADER: [&str; 2] = [
     "--election-timeout-min=2secs",
     "--election-timeout-max=4secs",
@@ -44,7 +44,7 @@ impl Cluster {
         Self::start_with(masters, agents, &[]).await
     }
 
-    /// The same, with more flags for the masters.
+    /// Starts a cluster with extra flags for the masters.
     pub async fn start_with(masters: usize, agents: usize, flags: &[&str]) -> Result<Self> {
         let mut cluster = Self::start_masters(test_dir()?, &free_ports(masters)?, flags)?;
         for _ in 0..agents {
@@ -103,7 +103,7 @@ impl Cluster {
         self.start_agent_at(free_ports(1)?[0], flags)
     }
 
-    /// The same at this port: an agent that comes back has to have the old one.
+    /// Starts an agent on this port, because a restarted agent must keep its port.
     pub fn start_agent_at(&mut self, port: u16, flags: &[&str]) -> Result<&mut Process> {
         let name = format!("agent-{}", self.agents.len() + 1);
         let work = self.dir.path().join(&name).display().to_string();
@@ -183,7 +183,7 @@ impl Cluster {
         Ok(self.operator().get(call::Type::GetState).await?)
     }
 
-    /// Place of the leader in `masters`, once there is one that serves.
+    /// Waits for a serving leader and returns its index in `masters`.
     pub async fn leader(&self) -> usize {
         let admin = self.admin();
         eventually("a leader that serves", async || {
@@ -197,7 +197,7 @@ impl Cluster {
         .await
     }
 
-    /// Place of a member that runs and does not lead.
+    /// Returns the index of a running follower.
     pub async fn follower(&self) -> usize {
         let leader = self.leader().await;
         let runs = |place: &usize| *place != leader && self.masters[*place].pid().is_some();
@@ -211,7 +211,8 @@ impl Cluster {
         self.kill_leader_but(None).await
     }
 
-    /// The same, but `home` is spared, as the test speaks through it: if it leads it hands over.
+    /// Kills a leader other than `home`, through which the test is connected. If `home` leads, it
+    /// first transfers leadership.
     pub async fn kill_leader_but(&mut self, home: Option<usize>) -> usize {
         let leader = eventually("another leader", async || {
             let leader = self.leader().await;

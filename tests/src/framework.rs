@@ -16,7 +16,7 @@ use tokio::time::timeout;
 
 use crate::wait::PATIENCE;
 
-/// A scheduler whose events a test takes one by one. It acknowledges every update.
+/// A scheduler whose events the test consumes one at a time. It acknowledges every update.
 #[derive(Debug)]
 pub struct Framework {
     scheduler: Scheduler,
@@ -296,7 +296,7 @@ impl Framework {
             let event = tokio::time::timeout_at(deadline, self.next())
                 .await
                 .context("no answer")??;
-            // Each leader begins with one, and the next has not heard the question.
+            // A heartbeat may come from a new leader, which has not received the request.
             ask = event.r#type() == event::Type::Heartbeat;
         }
     }

@@ -1,5 +1,5 @@
-//! What the end-to-end tests are made of: real processes on this machine, and a framework
-//! that drives them from outside.
+//! The harness for the end-to-end tests: real processes on this machine, and a framework that
+//! drives them from outside.
 //!
 //! ```text
 //!   Cluster ── starts, kills, stops ──► caprock master ×N, caprock agent ×M  (Process)

@@ -1,4 +1,5 @@
-//! One process of the cluster, as tests use it: what cannot fail on this machine is no result.
+//! A cluster process for tests. Operations that should not fail on this machine panic instead of
+//! returning a result.
 
 use std::ops::{Deref, DerefMut};
 use std::path::{Path, PathBuf};
@@ -32,7 +33,8 @@ pub fn binary() -> PathBuf {
         .expect("no caprock binary: run `cargo build --workspace --bins` first")
 }
 
-/// A started process; killed when dropped, and its last words are shown if the test has failed.
+/// A started process. It is killed when dropped, and the end of its log is printed if the test
+/// failed.
 #[derive(Debug)]
 pub struct Process {
     pub port: u16,

@@ -1,4 +1,4 @@
-//! A disk that is slow for one process alone: the kernel holds its writes back (cgroup v1, blkio).
+//! Throttles one process's disk writes through the cgroup v1 blkio controller.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
@@ -14,8 +14,8 @@ pub struct SlowDisk {
 }
 
 impl SlowDisk {
-    /// Lets a process write so many bytes a second on the disk of this directory. None where
-    /// that cannot be had: it takes root and cgroup v1.
+    /// Limits a process's write rate on this directory's disk. Returns `None` without root and
+    /// cgroup v1.
     ///
     /// # Errors
     /// The process cannot be put there.

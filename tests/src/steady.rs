@@ -1,4 +1,4 @@
-//! A framework that puts up with nothing: no broken stream, no refused call, no lost task.
+//! A strict framework that fails on any broken stream, rejected call or lost task.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -100,7 +100,7 @@ impl Steady {
     /// Launches no more, and waits for the end of what was launched; the number of tasks.
     ///
     /// # Errors
-    /// Whatever went wrong since the start.
+    /// Returns any failure since the start.
     pub async fn stop(self) -> Result<usize> {
         self.progress.stop.store(true, Ordering::Relaxed);
         self.running.await?

@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 pub const PATIENCE: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Asks until there is an answer.
+/// Polls until `ask` succeeds.
 ///
 /// # Panics
-/// After [`PATIENCE`], with what was waited for and the last reason why it is not so.
+/// Panics after [`PATIENCE`], with the description and the last error.
 pub async fn eventually<T, E: Debug>(what: &str, mut ask: impl AsyncFnMut() -> Result<T, E>) -> T {
     let started = Instant::now();
     loop {

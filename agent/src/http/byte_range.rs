@@ -1,22 +1,22 @@
-//! The header `Range` (RFC 9110, 14.2): which bytes of a file are wanted.
+//! Parses the `Range` header (RFC 9110, 14.2).
 
 use std::ops::Range;
 
 use http::HeaderMap;
 use http::header::{IF_RANGE, RANGE};
 
-/// What a request asks for.
+/// The part of a file that a request asks for.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Wanted {
     All,
-    /// At least one byte, and none behind the end.
+    /// A non-empty range within the file.
     Part(Range<u64>),
-    /// Only bytes that are not there.
+    /// A range that lies entirely outside the file.
     Nothing,
 }
 
-/// What is wanted of a file of this size. As the RFC allows, several ranges at once are as good as
-/// none, and so is a range for an unchanged file, since files have no tags here.
+/// Returns the requested part of a file of this size. As the RFC allows, multiple ranges are
+/// ignored, and so is a conditional range, because these files have no entity tags.
 pub fn wanted(headers: &HeaderMap, size: u64) -> Wanted {
     let range = headers
         .get(RANGE)
@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ranges() {
+    fn range_headers_are_parsed() {
         let of = |text: &'static str| {
             let headers = HeaderMap::from_iter([(RANGE, HeaderValue::from_static(text))]);
             wanted(&headers, 100)

@@ -8,10 +8,10 @@ use http::StatusCode;
 use super::nested::{not_found, path_of};
 use super::{Context, Refusal, access, files};
 
-/// Control groups are never held to less.
+/// The minimum memory limit of a cgroup.
 const MEMORY_MB_MIN: f64 = 32.0;
 
-/// READ_LOG: of the agent, or the output of a container.
+/// Handles READ_LOG for the agent's log or a container's output.
 pub async fn read_log(
     context: &Context,
     wanted: call::ReadLog,
@@ -55,7 +55,8 @@ pub async fn read_log(
     }
 }
 
-/// UPDATE_CONTAINER_MEMORY_LIMIT. What the master counts for the container stays.
+/// Handles UPDATE_CONTAINER_MEMORY_LIMIT. The master's accounting for the container does not
+/// change.
 pub async fn limit_memory(
     context: &Context,
     wanted: call::UpdateContainerMemoryLimit,
@@ -75,6 +76,11 @@ pub async fn limit_memory(
         .containerizer
         .limit_memory(&id.value.as_str().into(), megabytes)
         .await;
-    limited.map_err(|why| reply::text(StatusCode::CONFLICT, format!("The limit stays: {why}")))?;
+    limited.map_err(|why| {
+        reply::text(
+            StatusCode::CONFLICT,
+            format!("Cannot change the limit: {why}"),
+        )
+    })?;
     Ok(reply::empty(StatusCode::OK))
 }

@@ -1,4 +1,4 @@
-//! What each container uses, for Prometheus.
+//! Per-container usage metrics for Prometheus.
 
 use caprock_agent_core::view::AgentView;
 use caprock_cgroups::Usage;
@@ -23,21 +23,21 @@ static COUNTERS: [Metric; 4] = [
     (
         Family {
             name: "container_cpu_throttled_seconds",
-            help: "Time for which a container had to wait because of its CPU limit",
+            help: "Time for which a container was throttled by its CPU limit",
         },
         |usage| usage.statistics.cpus_throttled_time_secs,
     ),
     (
         Family {
             name: "container_cpu_throttled_periods",
-            help: "Periods of 100 ms in which a container reached its CPU limit",
+            help: "Number of 100 ms periods in which a container was throttled",
         },
         |usage| usage.statistics.cpus_nr_throttled.map(f64::from),
     ),
     (
         Family {
             name: "container_oom_kills",
-            help: "Processes of a container that were killed because memory was short",
+            help: "Number of processes in a container that were OOM-killed",
         },
         |usage| usage.oom_kills.map(|count| count as f64),
     ),
@@ -47,49 +47,49 @@ static GAUGES: [Metric; 7] = [
     (
         Family {
             name: "container_cpus_limit",
-            help: "CPUs that a container may use",
+            help: "CPU limit of a container",
         },
         |usage| usage.statistics.cpus_limit,
     ),
     (
         Family {
             name: "container_memory_bytes",
-            help: "Memory of a container, with the files that it has in the page cache",
+            help: "Memory usage of a container, including its page cache",
         },
         |usage| usage.statistics.mem_total_bytes.map(|bytes| bytes as f64),
     ),
     (
         Family {
             name: "container_memory_rss_bytes",
-            help: "Memory of a container without files: what cannot be taken from it",
+            help: "Anonymous memory of a container, excluding its page cache",
         },
         |usage| usage.statistics.mem_rss_bytes.map(|bytes| bytes as f64),
     ),
     (
         Family {
             name: "container_memory_peak_bytes",
-            help: "Most memory that a container has used at once",
+            help: "Peak memory usage of a container",
         },
         |usage| usage.memory_peak_bytes.map(|bytes| bytes as f64),
     ),
     (
         Family {
             name: "container_memory_limit_bytes",
-            help: "Memory with which a container is killed",
+            help: "Memory limit above which a container is OOM-killed",
         },
         |usage| usage.statistics.mem_limit_bytes.map(|bytes| bytes as f64),
     ),
     (
         Family {
             name: "container_processes",
-            help: "Processes of a container",
+            help: "Number of processes in a container",
         },
         |usage| usage.statistics.processes.map(f64::from),
     ),
     (
         Family {
             name: "container_threads",
-            help: "Threads of a container",
+            help: "Number of threads in a container",
         },
         |usage| usage.statistics.threads.map(f64::from),
     ),

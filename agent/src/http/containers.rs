@@ -1,4 +1,4 @@
-//! `/containers` and `/monitor/statistics`: what runs, and what it uses.
+//! `/containers` and `/monitor/statistics`: the running containers and their usage.
 
 use std::collections::BTreeMap;
 
@@ -70,7 +70,7 @@ pub async fn add_statistics(context: &Context, view: &AgentView, found: &mut Get
     }
 }
 
-/// Adds what was launched through this API.
+/// Adds the containers that were launched through the agent API.
 pub async fn add_nested(context: &Context, wanted: GetContainersCall, found: &mut GetContainers) {
     for (id, processes) in context.containerizer.nested_containers() {
         let shown = match id.len() {
@@ -136,7 +136,7 @@ fn status(executor: &ExecutorView) -> Value {
     status
 }
 
-/// What an executor and its tasks use, beside what they may use.
+/// Measures the usage of an executor and its tasks, and adds their limits.
 pub async fn measure(context: &Context, executor: &ExecutorView) -> Option<Usage> {
     let parts = match executor.kind {
         ExecutorKind::Pods => executor
@@ -151,8 +151,8 @@ pub async fn measure(context: &Context, executor: &ExecutorView) -> Option<Usage
     Some(usage)
 }
 
-/// What was asked for, and the most that may be used: what the kernel allows, or all there is of
-/// what a task wants no limit for (Mesos: `MesosContainerizerProcess::usage`).
+/// Adds the requests and the effective limits. An unlimited resource is reported as the whole
+/// amount available (Mesos: `MesosContainerizerProcess::usage`).
 fn add_limits(statistics: &mut ResourceStatistics, executor: &ExecutorView) {
     let is_unlimited = |name: &str| {
         let mut limits = executor.launched_tasks.iter().map(|task| &task.info.limits);
@@ -187,7 +187,7 @@ async fn measure_parts(
     tokio::task::spawn_blocking(measure).await.ok().flatten()
 }
 
-/// A message in the form of the v1 API inside of an old document.
+/// Converts a v1 API message for embedding in a legacy document.
 pub fn proto_value(message: &impl MesosMessage) -> Value {
     serde_json::from_str(&message.to_json()).unwrap_or_default()
 }

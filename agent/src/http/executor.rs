@@ -18,7 +18,7 @@ use crate::libmesos;
 
 /// Answers one call.
 pub async fn handle(context: &Context, caller: Caller, request: Request<Incoming>) -> Reply {
-    // Drivers have no tokens: who shows one is held to its claims below.
+    // Drivers have no tokens. A caller that presents one is checked against its claims below.
     if caprock_libprocess::is_message(&request) && !matches!(caller, Caller::Executor(_)) {
         let (context, limits) = (context.clone(), context.config.limits.clone());
         let take = |letter| libmesos::take(context, letter);
@@ -65,8 +65,7 @@ async fn respond(
     }
 }
 
-/// An executor may speak for itself only. One that the agent does not know is told so by the
-/// core.
+/// Checks that an executor acts only for itself. The core rejects unknown executors.
 async fn check_claims(
     context: &Context,
     identity: &ExecutorIdentity,

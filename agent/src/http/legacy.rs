@@ -1,4 +1,4 @@
-//! The JSON documents of the time before the v1 API.
+//! The legacy JSON endpoints, which predate the v1 API.
 
 use std::collections::BTreeMap;
 
@@ -34,13 +34,13 @@ pub fn version(headers: &HeaderMap, query: &Query) -> Reply {
     write(headers, query, &Value::Object(version::fields()))
 }
 
-/// `/containerizer/debug`: what the containerizer waits for; nothing can be stuck that is
-/// not already reported as a container that is being launched.
+/// Serves `/containerizer/debug`. It lists no pending operations, because anything that can hang is
+/// already reported as a launching container.
 pub fn containerizer_debug(headers: &HeaderMap, query: &Query) -> Reply {
     write(headers, query, &json!({ "pending": [] }))
 }
 
-/// A JSON document, or a call of the function that the query names.
+/// Writes a JSON document, or JSONP if the query names a callback.
 pub fn write(headers: &HeaderMap, query: &Query, document: &Value) -> Reply {
     reply::json(
         headers,

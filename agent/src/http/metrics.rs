@@ -1,5 +1,5 @@
-//! What is measured: `/metrics/snapshot` as one flat object of numbers under Mesos' names, and
-//! `/metrics` for Prometheus.
+//! The agent's metrics: `/metrics/snapshot` as a flat object with Mesos' names, and `/metrics` for
+//! Prometheus.
 
 use std::collections::BTreeMap;
 
@@ -42,7 +42,7 @@ pub async fn for_prometheus(context: &Context, headers: &HeaderMap) -> Result<Re
     Ok(prometheus::answer(headers, &metrics))
 }
 
-/// Everything that is measured.
+/// Collects all metrics.
 pub fn of(context: &Context, view: &AgentView) -> Values {
     let mut values = Values::default();
     for (name, value) in &view.metrics {

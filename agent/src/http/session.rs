@@ -1,5 +1,5 @@
-//! LAUNCH_NESTED_CONTAINER_SESSION and the calls that go with it: a command beside a running
-//! container, its output as a stream of records, its input as another.
+//! LAUNCH_NESTED_CONTAINER_SESSION and related calls, which run a command next to a running
+//! container and stream its output and input as records.
 
 use std::time::Duration;
 
@@ -57,7 +57,7 @@ pub async fn launch(context: &Context, headers: &HeaderMap, call: &Call) -> Resu
             rows: small(size.rows),
             columns: small(size.columns),
         };
-        // It has just been opened: its queue is empty, or it is over already.
+        // The session was just opened, so its queue is empty unless it has already exited.
         let _ = session.input.try_send(size);
     }
     let (records, reply) = open_records(media);
@@ -80,17 +80,17 @@ pub fn open_records(media: MediaType) -> (Records, Reply) {
 }
 
 impl Records {
-    /// Sends a piece of output; none if nobody reads any more.
+    /// Sends a piece of output. Returns `None` if the client has disconnected.
     pub async fn data(&self, kind: DataType, data: Bytes) -> Option<()> {
         self.send(&data_record(kind, data)).await
     }
 
-    /// Sends a sign of life.
+    /// Sends a heartbeat.
     pub async fn heartbeat(&self) -> Option<()> {
         self.send(&heartbeat_record()).await
     }
 
-    /// Returns when nobody reads any more.
+    /// Waits until the client has disconnected.
     pub async fn closed(&self) {
         self.sender.closed().await;
     }
@@ -125,7 +125,7 @@ pub fn output_media(headers: &HeaderMap) -> Result<MediaType, Refusal> {
 
 async fn forward(mut open: OpenSession, records: Records) {
     let mut heartbeat = tokio::time::interval(HEARTBEAT_INTERVAL);
-    // The first tick is at once.
+    // The first tick completes immediately.
     heartbeat.tick().await;
     loop {
         let sent = tokio::select! {
@@ -205,7 +205,7 @@ pub async fn attach_input(
                         continue;
                     };
                     if session.send(input).await.is_err() {
-                        // The command has ended, or does not read.
+                        // The command has exited or is not reading its input.
                         return Ok(reply::empty(StatusCode::OK));
                     }
                 }

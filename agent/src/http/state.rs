@@ -1,5 +1,5 @@
-//! The document of `/state` (Mesos: src/slave/http.cpp `Http::state`). It keeps the old words,
-//! such as `slave_id`: mesos-dns, exporters and web pages read them.
+//! The `/state` document (Mesos: src/slave/http.cpp `Http::state`). It keeps old field names such
+//! as `slave_id`, which mesos-dns, exporters and web UIs read.
 
 use caprock_agent_core::view::{AgentView, ExecutorKind, ExecutorView, FrameworkView, TaskView};
 use caprock_http::version;
@@ -72,7 +72,8 @@ fn extend(document: &mut Map<String, Value>, fields: Value) {
     }
 }
 
-/// Totals are for all; who has reserved what is told of some roles only.
+/// Builds the resource fields. Totals are visible to all, and reservations only for the permitted
+/// roles.
 fn resource_fields(view: &AgentView, may_see: impl Fn(&str) -> bool) -> Value {
     let total = &view.total;
     let used = view.used.unallocated();
@@ -361,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn infinite_limits_are_words() {
+    fn infinite_limits_are_strings() {
         assert_eq!(number(f64::INFINITY), json!("Infinity"));
         assert_eq!(number(2.0), json!(2.0));
     }

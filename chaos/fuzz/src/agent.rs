@@ -1,5 +1,5 @@
-//! The agent, told anything by masters and executors: it writes before it acts, obeys no lower
-//! epoch and term than it has stored, answers each call once, and starts again from its own
+//! Fuzzes the agent with arbitrary messages from masters and executors. It must checkpoint before
+//! acting, reject epochs and terms below its fence, answer each call once, and restart from its own
 //! records.
 
 use std::collections::BTreeMap;
@@ -50,7 +50,7 @@ fn play(told: &mut Told, input: &[u8]) {
     }
 }
 
-/// An agent that is told anything, and what it promised.
+/// An agent under test, with the state needed to check its guarantees.
 struct Told {
     rig: AgentRig,
     /// The highest epoch and term that it has obeyed.

@@ -1,5 +1,5 @@
-//! The calls of all four APIs, as JSON and as protobuf: what is read is printed and read again
-//! as the same message, in both forms.
+//! Fuzzes the calls of all four APIs as JSON and protobuf. Any message that is decoded must
+//! round-trip in both encodings.
 
 use std::fmt::Debug;
 
@@ -34,11 +34,11 @@ fn check<T: MesosMessage>(media: MediaType, input: &[u8]) {
     let mut bytes = Vec::new();
     encode(MediaType::Protobuf, &message, &mut bytes);
     let again = decode::<T>(MediaType::Protobuf, bytes);
-    // Numbers that are none differ from themselves, but print alike.
+    // Compare debug output, because NaN is not equal to itself.
     assert_eq!(debug(&again), debug(&Ok::<_, ()>(message.clone())));
 
-    // JSON has no form for enum values without a name and for numbers that are none: they
-    // are left out or refused, and what was read once stays.
+    // JSON cannot represent unnamed enum values or NaN. They are omitted or rejected, and the
+    // result must be stable after one round trip.
     let once = message.to_json();
     if let Ok(read) = T::from_json(once.as_bytes()) {
         let twice = read.to_json();

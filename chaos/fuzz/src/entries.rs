@@ -1,5 +1,5 @@
-//! Entries of the log: whatever is decoded is applied or refused, never half; a refused entry
-//! changes nothing, and the state stays sound and can be carried to another member.
+//! Fuzzes log entries. Each is applied or rejected atomically, the invariants hold, and the state
+//! can be restored on another member.
 
 use caprock_proto::caprock::registry::Entry;
 use caprock_registry::{Limits, Outcome, Registry};

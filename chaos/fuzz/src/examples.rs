@@ -1,5 +1,5 @@
-//! Tasks and calls that a small agent can really carry out, in the words of the API. The
-//! examples of `caprock-proto` show every field and therefore ask for more than it has.
+//! Tasks and calls that a small agent can actually run. The examples in `caprock-proto` set every
+//! field and so request too many resources.
 
 use caprock_proto::MesosMessage;
 use caprock_proto::mesos::v1::scheduler::Call;

@@ -1,5 +1,5 @@
-//! The leader, told anything: calls of schedulers and operators and messages of agents, in any
-//! order. It answers each request once, and it and the registry stay sound.
+//! Fuzzes the leader with scheduler calls, operator calls and agent messages in any order. It must
+//! answer each request once and keep its own and the registry's invariants.
 
 use std::collections::BTreeMap;
 
@@ -17,8 +17,8 @@ use prost::Message;
 
 use crate::{calls, examples, pieces};
 
-/// Each piece is one input; its kind says which, and [`TRUE_IDS`] that the ids in it are made
-/// to fit, without which hardly anything would get far.
+/// Runs each piece as one input. Its kind selects the input type, and [`TRUE_IDS`] substitutes
+/// valid IDs, without which few inputs would get far.
 pub fn run(input: &[u8]) {
     play(input);
 }
@@ -60,7 +60,8 @@ fn play(input: &[u8]) -> Told {
     told
 }
 
-/// A leader that is told anything by one agent and at most one scheduler, and what it promised.
+/// A leader under test with one agent and at most one scheduler, and the state needed to check its
+/// guarantees.
 struct Told {
     rig: LeaderRig,
     log: Vec<Entry>,
@@ -74,7 +75,7 @@ struct Told {
 impl Told {
     fn new() -> Self {
         let mut rig = LeaderRig::new();
-        // A fuzzer is to get through many inputs.
+        // Skip the slow check to keep the fuzzer's throughput high.
         rig.is_allocator_checked = false;
         let mut told = Self {
             rig,

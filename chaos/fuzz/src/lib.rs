@@ -1,6 +1,5 @@
-//! What a fuzzer does with each decoder that faces the network, and with the state machines
-//! behind them: arbitrary bytes in, and whatever comes of it must keep the promises that the
-//! target names. A broken promise is a panic.
+//! Fuzz targets for every network-facing decoder and for the state machines behind them. Each
+//! target takes arbitrary bytes and panics if one of its guarantees is violated.
 //!
 //! ```text
 //!   fuzz/ (cargo-fuzz, coverage-guided) ──┐
@@ -25,7 +24,7 @@ pub mod snapshots;
 pub mod texts;
 pub mod zookeeper;
 
-/// One thing to throw bytes at.
+/// A fuzz target.
 #[derive(Clone, Copy, Debug)]
 pub struct Target {
     /// Also the name of its file below `fuzz/fuzz_targets`.
@@ -36,7 +35,7 @@ pub struct Target {
     pub seeds: fn() -> Vec<Vec<u8>>,
 }
 
-/// All of them.
+/// All fuzz targets.
 pub const TARGETS: [Target; 10] = [
     Target {
         name: "recordio",

@@ -21,7 +21,7 @@ const NAMES: [&str; 7] = [
 
 static LIMITS: LazyLock<Limits> = LazyLock::new(Limits::default);
 
-/// Each input is taken for a message of every name.
+/// Tries the input as a message of every type.
 pub fn run(input: &[u8]) {
     for name in NAMES {
         let message = Message {

@@ -1,10 +1,10 @@
-//! Several messages in one input: each is a byte for its kind, its length in two bytes, and
-//! itself. What is cut short at the end is a shorter piece, so that no input is useless.
+//! Splits one input into several messages, each with a one-byte kind, a two-byte length and a body.
+//! A truncated final message becomes a shorter piece, so that every input is usable.
 
 /// One message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Piece<'a> {
-    /// Whatever the target makes of it.
+    /// A tag that the target interprets.
     pub kind: u8,
     pub bytes: &'a [u8],
 }
@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_joined_is_cut_again() {
+    fn joined_pieces_are_split_again() {
         let input = join([(7, &b"seven"[..]), (0, &b""[..]), (255, &b"x"[..])]);
         let kinds: Vec<_> = cut(&input).map(|piece| (piece.kind, piece.bytes)).collect();
         assert_eq!(kinds, [(7, &b"seven"[..]), (0, b""), (255, b"x")]);

@@ -1,5 +1,5 @@
-//! RecordIO: however a stream is cut, the same records come out of it or the same error; what
-//! comes out is what went in; and an announced length buys no memory.
+//! Fuzzes RecordIO. Any chunking of a stream yields the same records or error, records round-trip,
+//! and a declared length does not cause an allocation.
 
 use bytes::Bytes;
 use caprock_proto::recordio::{self, Decoder, RecordIoError};

@@ -1,6 +1,6 @@
-//! Snapshots: what is damaged is refused, and what is accepted is the same state on every
-//! member. The digest at the end would refuse nearly every mutation at once, so the target
-//! also tries the input with its end made to fit.
+//! Fuzzes snapshots. Corrupt ones are rejected, and accepted ones give the same state on every
+//! member. The digest would reject nearly every mutation, so the target also tries the input with a
+//! recomputed trailer.
 
 use bytes::Bytes;
 use caprock_proto::caprock::registry::snapshot_chunk::Chunk;

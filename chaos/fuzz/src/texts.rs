@@ -1,5 +1,5 @@
-//! The small languages of flags, files and queries: resources, attributes, quantities,
-//! durations, roles and ids. What is read and written again is read as the same.
+//! Fuzzes the text formats of flags, files and queries: resources, attributes, quantities,
+//! durations, roles and IDs. Parsed values must round-trip.
 
 use caprock_model::{Quantities, Resources, attribute, role, time, validate};
 
@@ -9,7 +9,7 @@ pub fn run(input: &[u8]) {
         return;
     };
     resources(text);
-    // These have nothing to compare with: they end, and do not panic.
+    // These have no round trip, so only check that they terminate without a panic.
     let _ = attribute::parse(text);
     let _ = Quantities::parse(text);
     let _ = role::validate(text);

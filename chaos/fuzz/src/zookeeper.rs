@@ -1,5 +1,5 @@
-//! Messages of ZooKeeper's clients: whatever they say is read or refused, and each answer has the
-//! length that it announces.
+//! Fuzzes ZooKeeper client messages. Each is parsed or rejected, and every response has its
+//! declared length.
 
 use caprock_zookeeper::answer::Folder;
 use caprock_zookeeper::request::{Connect, Request};

@@ -1,5 +1,5 @@
-//! Each fuzz target on its seeds and on mutations of them: what a fuzzer does, without the
-//! coverage, in every run of the tests. CAPROCK_FUZZ_CASES makes it longer.
+//! Runs each fuzz target on its seeds and on random mutations of them, without coverage guidance,
+//! in every test run. CAPROCK_FUZZ_CASES sets the number of cases.
 
 use caprock_fuzz::{TARGETS, Target};
 use proptest::prelude::*;
@@ -41,7 +41,7 @@ fn mutation() -> impl Strategy<Value = Mutation> {
 }
 
 fn mutate(input: &mut Vec<u8>, seeds: &[Vec<u8>], mutation: &Mutation) {
-    // One more than there is: things are also added at the end.
+    // Allow one position past the end, so that bytes can also be appended.
     let place = |index: &Index, input: &Vec<u8>| index.index(input.len() + 1);
     match mutation {
         Mutation::Flip(at, mask) => {
@@ -124,7 +124,7 @@ macro_rules! hammered {
 
         /// A target that is not named here would never run.
         #[test]
-        fn all_targets_are_hammered() {
+        fn every_target_is_tested() {
             let named = [$(stringify!($name)),*];
             let all: Vec<_> = TARGETS.iter().map(|target| target.name).collect();
             assert_eq!(named.as_slice(), all.as_slice());

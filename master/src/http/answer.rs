@@ -16,7 +16,10 @@ pub fn reply(from_leader: LeaderReply) -> Reply {
         LeaderReply::NotImplemented => reply::status_line(StatusCode::NOT_IMPLEMENTED),
         LeaderReply::Unavailable(text) => reply::text(StatusCode::SERVICE_UNAVAILABLE, text),
         LeaderReply::Stream(session) | LeaderReply::Refused(session, _) => {
-            tracing::error!(?session, "a stream was answered to a call that has none");
+            tracing::error!(
+                ?session,
+                "unexpected stream in response to a non-streaming call"
+            );
             reply::status_line(StatusCode::INTERNAL_SERVER_ERROR)
         }
     }

@@ -16,7 +16,7 @@ use crate::driver::NO_LEADER;
 use crate::gateway::{FORWARDED_BY, NOT_LEADER};
 use crate::hostname;
 
-/// Mesos' text of a leader that does not serve yet (Mesos: src/master/http.cpp).
+/// Mesos' text for a leader that is not serving yet (Mesos: src/master/http.cpp).
 const NOT_RECOVERED: &str = "Master has not finished recovery";
 /// How long a request waits for a leader without its lease to get it back.
 const LEASE_WAIT: Duration = Duration::from_millis(500);
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_leader_it_is_503() {
+    fn redirect_without_a_leader_returns_503() {
         for leadership in [Leadership::Unknown, Leadership::Preparing] {
             let reply = redirect(&leadership, Some("/state"));
             assert_eq!(reply.status(), StatusCode::SERVICE_UNAVAILABLE);

@@ -1,5 +1,5 @@
-//! Answers that show the state of the cluster: written on a thread of their own from one snapshot,
-//! so that neither the driver nor the log waits for them.
+//! Builds responses that show the cluster state. They are written from one snapshot on a separate
+//! thread, so they block neither the driver nor the log.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -11,7 +11,7 @@ use super::server::mark_state;
 use crate::context::Master;
 use crate::reads::{Question, Snapshot};
 
-/// Answers with what `write` makes of a snapshot, or with its refusal.
+/// Responds with the result of `write` for a snapshot, or with its error.
 pub async fn answer<W>(
     master: &Arc<Master>,
     question: Question,

@@ -1,5 +1,5 @@
-//! Masters in this process, each on its own runtime so that one can be lost at once, and a
-//! small HTTP client that shows what is on the wire.
+//! In-process masters, each on its own runtime so that it can be stopped abruptly, and a minimal
+//! HTTP client that exposes the wire format.
 #![allow(dead_code, reason = "each test file uses a part of it")]
 #![allow(
     clippy::unwrap_used,
@@ -53,8 +53,8 @@ impl Cluster {
                     BTreeMap::new()
                 },
                 follower_mode: FollowerMode::Gateway,
-                // A busy machine may hold up the leader for two seconds, and who leads is to change
-                // only when a test makes it change.
+                // A busy machine may stall the leader for two seconds, and leadership should change
+                // only when a test changes it.
                 election_timeout_min_ms: 1_500,
                 election_timeout_max_ms: 2_500,
                 ..MasterConfig::default()
@@ -69,7 +69,7 @@ impl Cluster {
         }
     }
 
-    /// The master that says it is elected; the one given does not count.
+    /// Waits for a master other than `but` to report that it is elected.
     pub async fn leader(&self, but: Option<u64>) -> &Master {
         let deadline = Instant::now() + PATIENCE;
         loop {

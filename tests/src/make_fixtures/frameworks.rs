@@ -19,11 +19,11 @@ use caprock_tests::process::Signal;
 use caprock_tests::{Cluster, Framework, eventually};
 
 const SLEEP: &str = "sleep 100000";
-/// Goes on after SIGTERM.
+/// A command that ignores SIGTERM.
 const STUBBORN: &str = "trap '' TERM; while :; do sleep 1; done";
-/// Nobody waits for the end of a grace period.
+/// A grace period that never expires during a test.
 const GRACE_NS: i64 = 360_000_000_000_000;
-/// Fixtures are opened years later.
+/// A failover timeout long enough for fixtures to be opened years later.
 const FAILOVER_S: f64 = 3e9;
 
 /// The frameworks that are left.

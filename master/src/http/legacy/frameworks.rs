@@ -26,7 +26,7 @@ fn framework_id(framework: &Framework) -> &str {
     framework.id.as_str()
 }
 
-/// What the summary shows.
+/// Writes the fields shown in the summary.
 pub fn fields(o: &mut Object<'_>, snapshot: &Snapshot, framework: &Framework) {
     let info = &framework.info;
     let connected = snapshot.is_connected(framework);
@@ -51,7 +51,7 @@ pub fn fields(o: &mut Object<'_>, snapshot: &Snapshot, framework: &Framework) {
     o.field("recovered", is_recovered(framework));
 }
 
-/// All that there is to show.
+/// Writes all fields.
 pub fn full(o: &mut Object<'_>, snapshot: &Snapshot, framework: &Framework) {
     let info = &framework.info;
     fields(o, snapshot, framework);

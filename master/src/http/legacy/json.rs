@@ -1,4 +1,4 @@
-//! Writes JSON straight into bytes: answers of many megabytes are no trees of values first.
+//! Writes JSON directly to bytes, so that large responses are not first built as trees of values.
 
 use serde::Serialize;
 
@@ -43,7 +43,7 @@ impl Object<'_> {
         value(self.out, &of);
     }
 
-    /// The same, if there is something to write.
+    /// Writes a field if it has a value.
     pub fn optional(&mut self, name: &str, of: Option<impl Serialize>) {
         if let Some(of) = of {
             self.field(name, of);

@@ -1,5 +1,5 @@
-//! `/maintenance/schedule`, `/maintenance/status`, `/machine/down` and `/machine/up`, the
-//! forms older than the v1 calls (Mesos: src/master/http.cpp `maintenanceSchedule` ff.).
+//! The legacy endpoints `/maintenance/schedule`, `/maintenance/status`, `/machine/down` and
+//! `/machine/up` (Mesos: `maintenanceSchedule` and related functions in src/master/http.cpp).
 
 use bytes::Bytes;
 use caprock_http::{Reply, reply};

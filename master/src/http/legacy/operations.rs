@@ -1,5 +1,5 @@
-//! `/reserve`, `/unreserve`, `/create-volumes` and `/destroy-volumes`: forms older than the
-//! v1 calls (Mesos: src/master/http.cpp `reserve`, `createVolumes` and their likes).
+//! The legacy endpoints `/reserve`, `/unreserve`, `/create-volumes` and `/destroy-volumes` (Mesos:
+//! `reserve`, `createVolumes` and related functions in src/master/http.cpp).
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! `/quota` and `/weights`, the forms older than the v1 calls (Mesos:
-//! src/master/quota_handler.cpp, src/master/weights_handler.cpp).
+//! The legacy endpoints `/quota` and `/weights` (Mesos: src/master/quota_handler.cpp,
+//! src/master/weights_handler.cpp).
 
 use bytes::Bytes;
 use caprock_http::{Reply, path, reply};

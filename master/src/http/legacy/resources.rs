@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::json::Object;
 
-/// These appear even when there is nothing of them.
+/// The resources that are listed even when their amount is zero.
 const ALWAYS: [&str; 4] = ["cpus", "gpus", "mem", "disk"];
 
 /// Writes the fields of a resources object.
@@ -60,7 +60,7 @@ fn set(resources: &Resources, name: &str) -> String {
     format!("{{{}}}", items.join(", "))
 }
 
-/// Amounts by name; what there is nothing of is left out.
+/// Returns the non-zero amounts by name.
 pub fn quantities(quantities: &Quantities) -> Value {
     let fields = quantities
         .iter()
@@ -75,7 +75,7 @@ pub fn messages<M: MesosMessage>(list: &[M]) -> Value {
 
 /// One message in its own JSON form.
 pub fn message<M: MesosMessage>(message: &M) -> Value {
-    // An infinite double has no JSON form; nothing else is refused.
+    // Only an infinite double can fail, because it has no JSON form.
     serde_json::from_str(&message.to_json()).unwrap_or(Value::Null)
 }
 
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn scalars_ranges_and_sets() {
+    fn scalars_ranges_and_sets_are_written() {
         let resources =
             Resources::parse("cpus:2;mem:512;ports:[1-2,5-9];disks:{a,b}", "*").unwrap();
         let expected = serde_json::json!({
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_four_zeros() {
+    fn empty_resources_are_written_as_four_zeros() {
         assert_eq!(written(&Resources::default())["gpus"], 0.0);
         assert_eq!(quantities(&Quantities::default()), serde_json::json!({}));
     }

@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn attributes_of_all_types() {
+    fn attributes_of_all_types_are_written() {
         let parsed =
             caprock_model::attribute::parse("rack:a;zone:7;free:[1-2,4-4];disks:{x,y}").unwrap();
         let expected =

@@ -1,4 +1,4 @@
-//! `/state`: the master and everything it knows.
+//! `/state`: the full state of the master.
 
 use caprock_http::version;
 

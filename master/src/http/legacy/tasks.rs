@@ -11,7 +11,7 @@ use super::json::{self, Object};
 use super::{Parameters, resources};
 use crate::reads::{Snapshot, completed_tasks, live_tasks, shown_state, unreachable_tasks};
 
-/// Tasks on one page, if the request does not say.
+/// The default page size.
 const LIMIT: usize = 100;
 
 /// One page of all tasks in the order of their first statuses.
@@ -34,7 +34,7 @@ pub fn page(snapshot: &Snapshot, parameters: &Parameters) -> Result<Vec<u8>, Str
         .filter(|task| wanted("framework_id", task.framework_id.as_str()))
         .filter(|task| wanted("task_id", task.id.as_str()))
         .collect();
-    // Tasks without a status are the oldest. The ids keep pages apart where times are equal.
+    // Tasks without a status sort first. IDs break ties so that pages do not overlap.
     let place = |task: &Arc<Task>| {
         let first_seconds = task.statuses.first().and_then(|status| status.timestamp);
         let first_us = (first_seconds.unwrap_or(0.0) * 1e6) as i64;

@@ -37,7 +37,7 @@ pub fn may_read(master: &Master, principal: Option<&str>, kind: call::Type) -> b
     master.acls.may_care_for_agents(principal, &call)
 }
 
-/// GET_MAINTENANCE_SCHEDULE; who may see no machine sees an empty one.
+/// Handles GET_MAINTENANCE_SCHEDULE. A principal that may see no machines gets an empty schedule.
 pub(super) fn schedule(context: &Context<'_>) -> Reply {
     let (master, principal) = (context.master, context.principal.as_deref());
     let shown = may_read(master, principal, call::Type::GetMaintenanceSchedule);

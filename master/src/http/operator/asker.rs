@@ -1,4 +1,4 @@
-//! Who sends an operator's call, and under which key.
+//! The sender and idempotency key of an operator call.
 
 use caprock_http::Reply;
 use caprock_proto::mesos::v1::master::Call;
@@ -13,7 +13,7 @@ use crate::gateway::headers::idempotency_key;
 #[derive(Debug, Clone, Copy)]
 pub struct Asker<'a> {
     pub principal: Option<&'a str>,
-    /// The same for every attempt to get the call through.
+    /// The idempotency key, which is the same for all retries of the call.
     pub key: Option<&'a str>,
 }
 
@@ -21,7 +21,7 @@ impl<'a> Asker<'a> {
     /// The sender of a request.
     ///
     /// # Errors
-    /// The answer 400 if its key is none.
+    /// Returns a 400 response if the idempotency key is invalid.
     pub fn new(principal: Option<&'a str>, headers: &'a HeaderMap) -> Result<Self, Box<Reply>> {
         let key = idempotency_key(headers)?;
         Ok(Self { principal, key })

@@ -1,5 +1,5 @@
-//! The operator's events of one applied entry: what is different in the registry after it.
-//! Beyond Mesos, an agent that becomes unreachable is announced as removed.
+//! Derives operator events from the changes made by one applied entry. Unlike in Mesos, an agent
+//! that becomes unreachable is announced as removed.
 
 use std::sync::Arc;
 
@@ -70,7 +70,7 @@ pub(super) fn of(change: &Change, view: &Arc<LeaderView>, shown: Shown) -> Vec<E
     }
 }
 
-/// Whether a reader from whom something is hidden gets an event.
+/// Returns whether a reader with restricted visibility receives an event.
 pub(super) fn is_shown(event: &Event, change: &Change, viewer: &Viewer) -> bool {
     let find = |id: &v1::FrameworkId| {
         let id = FrameworkId::from(id);
@@ -181,7 +181,7 @@ impl Maker<'_> {
         shown.allocated_resources.clear();
         shown.offered_resources.clear();
         shown.offer_constraints = None;
-        // Mesos prints all three times in events, zero for what has not been.
+        // Mesos includes all three times in events, with zero for those that have not occurred.
         let registered = framework.registered_at;
         let reregistered = framework.reregistered_at.unwrap_or(registered);
         shown.reregistered_time = Some(reregistered.to_proto());
@@ -252,12 +252,12 @@ impl Maker<'_> {
             let before = self.change.before.framework(&framework_id);
             let before = before.and_then(|framework| find_task(framework, &task_id));
             let recorded = |task: &Task| task.statuses.iter().any(|s| s.uuid == status.uuid);
-            // Sent again by the agent, or not taken up.
+            // The status is a duplicate from the agent, or was ignored.
             if !recorded(task) || before.is_some_and(|task| recorded(task)) {
                 return None;
             }
             status.data = None;
-            // What the agent knows beyond this status comes with an event of its own.
+            // Any later state that the agent knows gets its own event.
             let state = status.state;
             let mut event = updated(task, Some(status))?;
             if let Some(shown) = &mut event.task_updated {

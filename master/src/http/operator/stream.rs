@@ -1,5 +1,5 @@
-//! SUBSCRIBE: the operator's event stream. It begins with the state at one log index and
-//! goes on with the entries after it, so that nothing is missed and nothing comes twice.
+//! The operator event stream (SUBSCRIBE). It begins with the state at one log index and continues
+//! with the entries after it, so no change is missed or repeated.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,9 +19,9 @@ use crate::change::Change;
 use crate::context::Master;
 use crate::reads::{self, Snapshot};
 
-/// As Mesos' masters have it; not configurable there either.
+/// The heartbeat interval, which is also fixed in Mesos.
 const HEARTBEAT: Duration = Duration::from_secs(15);
-/// Events kept for a reader that is slow before its stream is cut off.
+/// The number of events buffered for a slow reader before its stream is closed.
 const EVENT_BUFFER: usize = 8_192;
 
 /// Opens a stream.
@@ -31,7 +31,7 @@ pub(super) fn open(context: &Context<'_>) -> Reply {
     let dismissed = master.operator_streams.admit(limit);
     let viewer = context.viewer();
     let (sender, opened) = stream::open(context.media.as_str(), backlog::capacity(EVENT_BUFFER));
-    // Before the snapshot is taken, so that no change falls in between.
+    // Subscribe before taking the snapshot, so that no change is missed.
     let changes = master.published.watch_changes();
     let media = context.media;
     tokio::spawn(async move {
@@ -45,7 +45,7 @@ pub(super) fn open(context: &Context<'_>) -> Reply {
             _ = run(&master, &to_reader, changes) => {}
             _ = dismissed => {}
         }
-        tracing::debug!("an operator event stream has ended");
+        tracing::debug!("operator event stream closed");
     });
     opened
 }
@@ -54,7 +54,7 @@ struct ToReader {
     sender: mpsc::Sender<Bytes>,
     backlog: Backlog,
     media: MediaType,
-    /// Who reads, if something is hidden from them.
+    /// The reader, if ACLs hide anything from it.
     viewer: Option<Viewer>,
 }
 
@@ -70,7 +70,7 @@ impl ToReader {
             Ok(()) => Some(()),
             Err(TrySendError::Closed(_)) => None,
             Err(TrySendError::Full(_)) => {
-                tracing::warn!("an operator does not read its events: the stream is cut off");
+                tracing::warn!("operator is not reading its events; closing the stream");
                 None
             }
         }
@@ -115,7 +115,7 @@ async fn run(
                     }
                 }
                 Err(RecvError::Lagged(missed)) => {
-                    tracing::warn!(missed, "an operator event stream lags: it is cut off");
+                    tracing::warn!(missed, "operator event stream is lagging; closing it");
                     return None;
                 }
                 Err(RecvError::Closed) => return None,

@@ -18,7 +18,7 @@ impl Subscribers {
         open.retain(|place| !place.is_closed());
         open.push_back(place);
         while open.len() > limit.max(1) {
-            tracing::info!("an operator event stream ends for a newer one");
+            tracing::info!("closing the oldest operator event stream to admit a new one");
             open.pop_front();
         }
         dismissed
@@ -32,12 +32,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_oldest_goes_first() {
+    fn oldest_stream_is_closed_first() {
         let subscribers = Subscribers::default();
         let mut first = subscribers.admit(2);
         let second = subscribers.admit(2);
         assert_eq!(first.try_recv(), Err(TryRecvError::Empty));
-        // One that has left makes room.
+        // A closed stream frees its slot.
         drop(second);
         let mut third = subscribers.admit(2);
         assert_eq!(first.try_recv(), Err(TryRecvError::Empty));

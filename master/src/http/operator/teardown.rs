@@ -25,7 +25,7 @@ pub async fn teardown(master: &Master, asker: Asker<'_>, framework_id: &str) -> 
     let owner = {
         let registry = master.published.registry();
         let Some(framework) = registry.framework(&FrameworkId::from(framework_id)) else {
-            // Perhaps by this very call, whose answer was lost.
+            // An earlier attempt of this call may have removed it and lost the response.
             let done = |key| was_carried_out(&registry, asker.principal, key);
             return match asker.key.is_some_and(done) {
                 true => reply::empty(StatusCode::OK),

@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_part_that_the_type_names_is_needed() {
+    fn each_call_type_requires_its_payload() {
         assert_eq!(super::call(&Call::default()), Err(missing("type")));
         let of = |kind: call::Type| Call {
             r#type: Some(kind as i32),
