@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_given_is_not_detected() {
+    fn configured_resources_are_not_detected() {
         let total = resources(Some("cpus:4;ports:[1-2]"), "*", Path::new("/"), 0).unwrap();
         assert_eq!(total.cpus().to_f64(), 4.0);
         assert_eq!(total.ports().iter().collect::<Vec<_>>(), [(1, 2)]);

@@ -30,7 +30,7 @@ pub struct Port {
     pub limits: Limits,
     pub http: Server,
     pub grpc: Routes,
-    /// The threads of the log, if it has its own.
+    /// The dedicated Raft threads, if there are any.
     pub raft_threads: Option<Handle>,
 }
 

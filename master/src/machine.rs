@@ -42,8 +42,8 @@ impl RegistryMachine {
         })
     }
 
-    /// Applies entries and publishes the result. From the first one on that may take long, the
-    /// thread of the log is left to its heartbeats.
+    /// Applies entries and publishes the result. From the first potentially slow entry on, the work
+    /// moves off the Raft thread so that heartbeats continue.
     fn apply_all(
         &mut self,
         batch: &[Committed],

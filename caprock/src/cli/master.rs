@@ -19,7 +19,7 @@ pub struct MasterFlags {
     pub config: Option<PathBuf>,
     #[command(flatten)]
     pub log: crate::logging::LogFlags,
-    /// How schedulers authenticate: only basic is there
+    /// Authentication method for HTTP schedulers; only basic is supported
     #[arg(long, value_parser = ["basic"], help_heading = "Authentication")]
     pub http_framework_authenticators: Option<String>,
 }

@@ -75,7 +75,7 @@ pub struct Caller {
     pub resumes: bool,
     /// For a SUBSCRIBE that asks for missed events: what the scheduler believes.
     pub view: Option<Arc<SchedulerView>>,
-    /// Offers of former leaders that the call names, as a gateway has seen them.
+    /// The offers from previous leaders that the call refers to, as recorded by a gateway.
     pub former_offers: Vec<Offer>,
     /// The reason why the ACLs deny a SUBSCRIBE.
     pub denied_subscription: Option<String>,

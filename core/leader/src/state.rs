@@ -65,7 +65,7 @@ pub(crate) struct LeaderState {
     pub drains: Drains,
     /// See [`LeaderView::silent_agents`].
     pub silent_agents: rpds::RedBlackTreeMapSync<caprock_model::AgentId, Millis>,
-    /// What frameworks know of the maintenance schedule.
+    /// The maintenance windows as last reported to frameworks.
     pub windows: Windows,
     pub inverse: InverseOffers,
     pub removal_limit: RemovalLimit,

@@ -26,7 +26,7 @@ pub struct LeaderView {
     pub connected_agents: RedBlackTreeMapSync<AgentId, ()>,
     /// Agents that have missed a ping, with the time of the first one that they missed.
     pub silent_agents: RedBlackTreeMapSync<AgentId, Millis>,
-    /// When each agent attached last in this leadership, also if its session has ended since.
+    /// When each agent last attached in this term, even if its session has since closed.
     pub attached_at: RedBlackTreeMapSync<AgentId, Millis>,
     /// Outstanding inverse offers.
     pub inverse_offers: RedBlackTreeMapSync<OfferId, Arc<InverseOffer>>,

@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn the_tree() {
+    fn roles_form_a_tree() {
         assert!(is_strict_subrole("a/b", "a"));
         assert!(is_strict_subrole("a/b/c", "a"));
         assert!(!is_strict_subrole("a", "a"));

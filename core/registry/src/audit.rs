@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn one_kind_does_not_push_out_another_and_snapshots_keep_both() {
+    fn audit_kinds_are_bounded_separately_and_survive_snapshots() {
         let mut registry = Registry::new(Limits::default());
         registry.apply(1, &audited("quota")).unwrap();
         for index in (2..).take(RECORDS_MAX + 3) {

@@ -29,7 +29,7 @@ pub struct Framework {
     pub first_key: Arc<str>,
     /// The scheduler instances that subscribed most recently, the current one last.
     pub scheduler_ids: Arc<[String]>,
-    /// Roles that want no offers.
+    /// The roles for which offers are suppressed.
     pub suppressed: BTreeSet<Role>,
     pub constraints: Option<Arc<OfferConstraints>>,
     /// False while the framework is disconnected or known only from agent reports.
@@ -144,7 +144,7 @@ impl Framework {
         self.scheduler_ids = ids[ids.len().saturating_sub(SCHEDULERS_MAX)..].into();
     }
 
-    /// A live or terminal unacknowledged task.
+    /// Returns an active or unacknowledged terminal task.
     pub fn task(&self, id: &TaskId) -> Option<&Arc<Task>> {
         self.tasks.get(id)
     }

@@ -36,7 +36,7 @@ impl RemovedAgents {
         self.by_id.get(id).map(|(_, removed)| removed)
     }
 
-    /// In the order of their removal.
+    /// Iterates over the agents in order of removal.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = (&AgentId, &RemovedAgent)> {
         self.order
             .values()

@@ -72,7 +72,7 @@ impl Requester {
         self
     }
 
-    /// Answers a request of this sender.
+    /// Runs a request's handler with this requester as the current one.
     pub fn scope<F: Future>(self, answer: F) -> impl Future<Output = F::Output> {
         CURRENT.scope(Arc::new(self), answer)
     }

@@ -231,7 +231,7 @@ impl LeaderState {
         peer.attaching = Some(session);
         peer.attachments += 1;
         peer.news.collect(known, &comparison.command);
-        // Offers may hold what is used by tasks that are added to the log now.
+        // Outstanding offers may contain resources that the newly adopted tasks use.
         self.offer_handler().rescind_of_agent_with_grace(cx, agent);
         let has_other_attributes = known.is_some_and(|known| differ_in_attributes(known, &attach));
         let pending = Box::new(PendingAttach {

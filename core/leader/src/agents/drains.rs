@@ -1,6 +1,6 @@
-//! Drains of agents: DRAINING until the agent has no task and no operation, then DRAINED,
-//! then gone if that was wanted (Mesos: Master::checkAndTransitionDrainingAgent). The log has
-//! all of it, so that the next leader goes on where this one stops.
+//! Agent draining. An agent is DRAINING until it has no tasks or operations, then DRAINED, and then
+//! marked gone if the operator requested it (Mesos: Master::checkAndTransitionDrainingAgent). All
+//! drain state is in the log, so the next leader can resume a drain.
 //!
 //! While an agent runs instances of `caprock job` services, the order to kill its tasks is
 //! postponed, so that the job runner can start replacements first.
@@ -24,7 +24,7 @@ const SERVICE_MOVE_TIMEOUT: DurationMs = DurationMs::from_secs(5 * 60);
 const JOBS_FRAMEWORK: &str = "caprock-jobs-";
 const SERVICE_LABEL: &str = "caprock_job_version";
 
-/// Agents whose drain has something to wait for.
+/// The agents whose drains are in progress.
 #[derive(Debug, Default)]
 pub(crate) struct Drains {
     watched: BTreeSet<AgentId>,
@@ -109,7 +109,8 @@ impl LeaderState {
         self.drains.postponed.remove(id);
     }
 
-    /// Only attached agents are drained: others may run tasks that the log does not know.
+    /// Completes a drain. The agent must be attached, because otherwise it may be running tasks
+    /// that are not in the log.
     fn finish_drain(&mut self, cx: &mut StepContext<'_>, agent: &Agent) {
         let id = &agent.id;
         let empty = agent.tasks.is_empty() && agent.operations.is_empty();

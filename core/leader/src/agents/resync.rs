@@ -146,7 +146,7 @@ impl LeaderState {
         self.advance_drains(cx);
     }
 
-    /// Tells a framework that a task is back which was lost with its agent.
+    /// Notifies a framework that a task has returned with its unreachable agent.
     pub(crate) fn tell_return(&mut self, cx: &mut StepContext<'_>, task: &Task) {
         let status = MasterStatus {
             task: &task.id,

@@ -318,7 +318,7 @@ pub(crate) fn url_of(agent: &Agent) -> v1::Url {
     }
 }
 
-/// Host and port of `host:port`; IPv6 hosts are in brackets.
+/// Splits `host:port` into host and port. IPv6 hosts are enclosed in brackets.
 fn split_address(address: &str) -> (&str, Option<i32>) {
     match address.rsplit_once(':') {
         Some((host, port)) => (host.trim_matches(['[', ']']), port.parse().ok()),
