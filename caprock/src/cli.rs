@@ -103,7 +103,7 @@ pub enum Command {
     Login(LoginFlags),
     /// Save the masters and the login of clusters under names, and switch between them
     Context(ContextFlags),
-    /// Make tokens with which processes join the cluster
+    /// Manage the tokens that processes use to join the cluster
     Token(TokenFlags),
     /// List and revoke certificates, and rotate the certificate authority (CA)
     Cert(CertFlags),
@@ -141,7 +141,7 @@ pub enum Command {
     Unreserve(operate::UnreserveFlags),
     /// List, create and destroy persistent volumes
     Volume(operate::VolumeFlags),
-    /// Run a command where a task runs: in its container, with its files and its network
+    /// Run a command inside the container of a running task
     ///
     /// For example: caprock exec -it web /bin/sh
     Exec(ExecFlags),

@@ -73,7 +73,8 @@ fn with_environment(command: clap::Command) -> clap::Command {
             None | Some("port") => argument,
             // Scripts would never return.
             Some("watch") => argument,
-            // Here they are a number and a switch; the variables are for the processes.
+            // For `dev` these are a count and a switch. The variables are meant for the other
+            // commands.
             Some("masters" | "tls") if is_dev => argument,
             Some(name) => {
                 let variable = variable(name);

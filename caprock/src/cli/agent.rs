@@ -13,7 +13,7 @@ use super::AddressFlags;
 pub struct AgentFlags {
     #[command(subcommand)]
     pub command: Option<super::operate::AgentCommand>,
-    /// All masters of the quorum; the agent finds the leader among them
+    /// Addresses of all masters in the quorum; the agent discovers the leader among them
     #[arg(
         long,
         alias = "master",
