@@ -2,7 +2,9 @@
 #   docker load -i target/packages/caprock-0.1.0-image.tar    # script/package image
 #   docker compose -f packaging/compose.yaml up -d
 #   docker compose -f packaging/compose.yaml exec agent caprock run --name hello --command 'echo hi'
-# The page of the cluster is http://localhost:5050; schedulers on this machine use localhost:5060.
+# The web UI is at https://localhost:5050, and schedulers connect to https://localhost:5060. Both
+# require the user name and password that this command prints:
+#   docker compose -f packaging/compose.yaml exec master-1 cat /run/secrets/credentials
 
 x-cluster: &cluster
   image: caprock:0.1.0
@@ -10,37 +12,95 @@ x-cluster: &cluster
   environment: &environment
     CAPROCK_QUORUM: 1=master-1:5050,2=master-2:5050,3=master-3:5050
     CAPROCK_MASTERS: master-1:5050,master-2:5050,master-3:5050
+    CAPROCK_TLS: require
+
+x-master: &master
+  <<: *cluster
+  environment:
+    <<: *environment
+    CAPROCK_JOIN_TOKEN_FILE: /run/secrets/token
+    CAPROCK_CREDENTIALS: /run/secrets/credentials
+  depends_on:
+    create-secrets: {condition: service_completed_successfully}
+
+x-setup: &setup
+  <<: *cluster
+  restart: "no"
+  user: "0:0"
+  entrypoint: [/bin/sh, -ec]
 
 services:
+  # Creates the token with which the masters form the cluster, and a password.
+  create-secrets:
+    <<: *setup
+    command:
+      - |
+        cd /run/secrets
+        [ ! -s token ] || exit 0
+        umask 077
+        { printf 'admin '; head -c 24 /dev/urandom | base64 | tr +/ _-; } >credentials
+        caprock token create --new-cluster --ttl 1days >token
+        chown 5050 credentials token
+    volumes: ["secrets:/run/secrets"]
+
   master-1:
-    <<: *cluster
+    <<: *master
     command: [master, --id=1]
-    volumes: ["master-1:/var/lib/caprock"]
-    ports: ["5050:5050"]
+    volumes: ["master-1:/var/lib/caprock", "secrets:/run/secrets:ro"]
+    ports: ["127.0.0.1:5050:5050"]
   master-2:
-    <<: *cluster
+    <<: *master
     command: [master, --id=2]
-    volumes: ["master-2:/var/lib/caprock"]
+    volumes: ["master-2:/var/lib/caprock", "secrets:/run/secrets:ro"]
   master-3:
-    <<: *cluster
+    <<: *master
     command: [master, --id=3]
-    volumes: ["master-3:/var/lib/caprock"]
+    volumes: ["master-3:/var/lib/caprock", "secrets:/run/secrets:ro"]
+
+  # Logs in with the certificate of a master and creates join tokens for the agent and the gateway.
+  create-tokens:
+    <<: *setup
+    environment:
+      <<: *environment
+      CAPROCK_IDENTITY: /run/tokens/operator
+    command:
+      - |
+        cd /run/tokens
+        umask 077
+        timeout 120 sh -c \
+          'until caprock login --name admin --data-dir /var/lib/caprock/caprock-master; do sleep 1; done'
+        caprock token create --role agent >agent
+        caprock token create --role gateway >gateway
+        chown 5050 gateway
+    volumes: ["master-1:/var/lib/caprock:ro", "tokens:/run/tokens"]
+    depends_on: [master-1, master-2, master-3]
 
   agent:
     <<: *cluster
-    command: [agent, --hostname=agent]
-    volumes: ["agent:/var/lib/caprock"]
+    environment:
+      <<: *environment
+      # The login for commands that `docker compose exec` runs in this container.
+      CAPROCK_IDENTITY: /run/tokens/operator
+    command: [agent, --hostname=agent, --join-token-file=/run/tokens/agent]
+    volumes: ["agent:/var/lib/caprock", "tokens:/run/tokens:ro"]
+    depends_on: &after-tokens
+      create-tokens: {condition: service_completed_successfully}
     # Tasks run as their users, and tasks that are containers need mounts.
     user: "0:0"
     privileged: true
 
   gateway:
     <<: *cluster
-    command: [gateway]
-    ports: ["5060:5060"]
+    command: [gateway, --join-token-file=/run/tokens/gateway]
+    volumes: ["gateway:/var/lib/caprock", "tokens:/run/tokens:ro"]
+    depends_on: *after-tokens
+    ports: ["127.0.0.1:5060:5060"]
 
 volumes:
+  secrets:
+  tokens:
   master-1:
   master-2:
   master-3:
   agent:
+  gateway:

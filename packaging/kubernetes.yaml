@@ -1,7 +1,7 @@
 # Three masters, and an agent on every node, for Kubernetes 1.31 or later.
-#   kubectl apply -f packaging/kubernetes.yaml
-# First push the image to a registry of yours (docs/installing.md) and name it here, twice.
-# Schedulers and tools in this cluster connect to caprock.caprock.svc:5050.
+#   packaging/kubernetes-install    # applies this file and creates the two Secrets that it needs
+# First push the image to your registry (docs/installing.md) and set its name in both pod templates.
+# Schedulers and tools in this cluster connect to https://caprock.caprock.svc:5050.
 apiVersion: v1
 kind: Namespace
 metadata:
@@ -86,7 +86,12 @@ spec:
       containers:
         - name: master
           image: caprock:0.1.0
-          args: [master, --data-dir=/var/lib/caprock/master]
+          args:
+            - master
+            - --data-dir=/var/lib/caprock/master
+            - --tls=require
+            - --join-token-file=/etc/caprock/token
+            - --credentials=/etc/caprock/credentials
           env:
             - name: CAPROCK_ID
               valueFrom:
@@ -98,17 +103,18 @@ spec:
                 3=caprock-master-3.caprock-masters.caprock.svc:5050
           ports:
             - {name: http, containerPort: 5050}
-          # Each tells of this master alone: without a leader, calls wait for the next one here.
           startupProbe:
-            httpGet: {path: /health, port: http}
+            httpGet: {path: /health, port: http, scheme: HTTPS}
             periodSeconds: 2
             failureThreshold: 150
+          # A rolling update continues only when the new pod has caught up with the leader.
           readinessProbe:
-            httpGet: {path: /health, port: http}
+            httpGet: {path: /ready, port: http, scheme: HTTPS}
             periodSeconds: 5
             timeoutSeconds: 3
+          # Not /ready: restarting a master does not help while the cluster has no leader.
           livenessProbe:
-            httpGet: {path: /health, port: http}
+            httpGet: {path: /health, port: http, scheme: HTTPS}
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
@@ -121,7 +127,10 @@ spec:
           volumeMounts:
             - {name: data, mountPath: /var/lib/caprock}
             - {name: tmp, mountPath: /tmp}
+            - {name: secrets, mountPath: /etc/caprock, readOnly: true}
       volumes:
+        - name: secrets
+          secret: {secretName: caprock-masters, defaultMode: 0440}
         - name: tmp
           emptyDir: {}
   # Kept when the set is deleted: a member cannot come back without its data.
@@ -155,7 +164,11 @@ spec:
       containers:
         - name: agent
           image: caprock:0.1.0
-          args: [agent, --work-dir=/var/lib/caprock/agent]
+          args:
+            - agent
+            - --work-dir=/var/lib/caprock/agent
+            - --tls=require
+            - --join-token-file=/etc/caprock/token
           env:
             - name: CAPROCK_MASTERS
               value: >-
@@ -174,7 +187,7 @@ spec:
           ports:
             - {name: http, containerPort: 5051}
           readinessProbe:
-            httpGet: {path: /health, port: http}
+            httpGet: {path: /health, port: http, scheme: HTTPS}
             periodSeconds: 5
           resources:
             requests: {cpu: "1", memory: 1280Mi}
@@ -184,6 +197,9 @@ spec:
             privileged: true
           volumeMounts:
             - {name: work, mountPath: /var/lib/caprock}
+            - {name: secrets, mountPath: /etc/caprock, readOnly: true}
       volumes:
+        - name: secrets
+          secret: {secretName: caprock-agents, defaultMode: 0400}
         - name: work
           hostPath: {path: /var/lib/caprock, type: DirectoryOrCreate}

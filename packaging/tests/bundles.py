@@ -3,7 +3,8 @@
 bundles.py FILE IMAGE_BUNDLE OUT PREFIX ADDRESS...
 
 IMAGE_BUNDLE is what `umoci unpack` has made of the image. Each service has the network namespace
-PREFIX-N and the address of its place in the file. Prints their names.
+PREFIX-N and the address of its place in the file. Prints their names, each followed by
+"once" or "daemon". Volumes are directories in OUT/volumes.
 """
 
 from __future__ import annotations
@@ -32,8 +33,9 @@ def make_privileged(config: dict[str, Any]) -> None:
     config["linux"]["resources"]["devices"] = [{"allow": True, "access": "rwm"}]
 
 
-def bind(config: dict[str, Any], source: pathlib.Path, target: str) -> None:
-    mount = {"destination": target, "type": "bind", "source": str(source), "options": ["bind"]}
+def bind(config: dict[str, Any], source: pathlib.Path, target: str, mode: str = "rw") -> None:
+    options = ["bind", mode]
+    mount = {"destination": target, "type": "bind", "source": str(source), "options": options}
     config["mounts"].append(mount)
 
 
@@ -42,30 +44,37 @@ def bundle(image: dict[str, Any], service: services.Service, dir: pathlib.Path) 
     process = config["process"]
     # `umoci unpack` has appended the image's own command.
     program = process["args"][: process["args"].index("/usr/bin/caprock") + 1]
-    process["args"] = program + service.arguments
+    process["args"] = (service.entrypoint or program) + service.arguments
     process["env"] += [f"{name}={value}" for name, value in service.environment.items()]
     process["terminal"] = False
     process["capabilities"] = {}
     if service.user is not None:
         process["user"] = {"uid": service.user, "gid": service.user}
+    if service.user == 0:
+        # These are among the default capabilities of a container engine.
+        names = ["CAP_CHOWN", "CAP_DAC_OVERRIDE", "CAP_FOWNER"]
+        process["capabilities"] = dict.fromkeys(("bounding", "effective", "permitted"), names)
     if service.privileged:
         make_privileged(config)
 
     # All services share the files of the image. What they write goes to folders of their own.
     config["root"]["readonly"] = True
-    volumes = {"/tmp": "tmp", "/run": "run", **service.volumes}
+    volumes = {"/tmp": f"{service.name}-tmp", "/run": f"{service.name}-run", **service.volumes}
     config["mounts"] = [mount for mount in config["mounts"] if mount["destination"] not in volumes]
     for target, name in volumes.items():
         source = dir / name
-        source.mkdir()
-        os.chown(source, process["user"]["uid"], process["user"]["gid"])
-        bind(config, source, target)
+        if not source.exists():
+            source.mkdir(parents=True)
+            os.chown(source, process["user"]["uid"], process["user"]["gid"])
+        bind(config, source, target, "ro" if target in service.read_only else "rw")
     return config
 
 
 def main(path: str, unpacked: str, out: str, prefix: str, *addresses: str) -> None:
     found = services.read(pathlib.Path(path), list(addresses))
     image = json.loads(pathlib.Path(unpacked, "config.json").read_text())
+    # An engine creates missing mount points before it makes the root filesystem read-only.
+    pathlib.Path(unpacked, "rootfs/etc/caprock").mkdir(exist_ok=True)
     hosts = pathlib.Path(out, "hosts")
     with hosts.open("w") as file:
         for address, service in zip(addresses, found):
@@ -73,7 +82,7 @@ def main(path: str, unpacked: str, out: str, prefix: str, *addresses: str) -> No
     for number, service in enumerate(found, 1):
         dir = pathlib.Path(out, service.name)
         dir.mkdir()
-        config = bundle(image, service, dir)
+        config = bundle(image, service, pathlib.Path(out, "volumes"))
         config["hostname"] = service.name
         config["root"]["path"] = str(pathlib.Path(unpacked, "rootfs").resolve())
         bind(config, hosts, "/etc/hosts")
@@ -82,7 +91,7 @@ def main(path: str, unpacked: str, out: str, prefix: str, *addresses: str) -> No
                 namespace["path"] = f"/run/netns/{prefix}-{number}"
         config["linux"]["cgroupsPath"] = f"/{prefix}/{service.name}"
         (dir / "config.json").write_text(json.dumps(config))
-        print(service.name)
+        print(service.name, "once" if service.entrypoint else "daemon")
 
 
 if __name__ == "__main__":

@@ -34,9 +34,19 @@ def main(caprock: str) -> None:
     known = {
         "CAPROCK_" + flag[2:].replace("-", "_").upper() for flag in set().union(*flags.values())
     }
+    known.add("CAPROCK_IDENTITY")
+    for service in yaml.safe_load(COMPOSE.read_text())["services"].values():
+        for port in service.get("ports", []):
+            if not port.startswith("127.0.0.1:"):
+                sys.exit(f"{COMPOSE}: port {port} is published on all interfaces")
     for path in (COMPOSE, KUBERNETES):
         for service in services.read(path, ["10.77.0.1"] * 9):
+            if service.entrypoint:
+                continue
             command, *arguments = service.arguments
+            tls = service.environment.get("CAPROCK_TLS")
+            if tls != "require" and "--tls=require" not in arguments:
+                sys.exit(f"{path}: {service.name} does not require TLS")
             for argument in arguments:
                 if argument.split("=")[0] not in flags[command]:
                     sys.exit(f"{path}: caprock {command} has no flag {argument}")

@@ -20,8 +20,11 @@ class Service:
     # None: as the image says.
     user: int | None
     privileged: bool
-    # Targets of volumes with their names.
+    # Mount points with the names of their volumes, which services can share.
     volumes: dict[str, str]
+    read_only: set[str]
+    # Replaces the entrypoint of the image. Such a service runs once, before the following ones.
+    entrypoint: list[str] | None = None
 
 
 def read(path: pathlib.Path, addresses: list[str]) -> list[Service]:
@@ -42,7 +45,9 @@ def of_compose(services: dict[str, Any]) -> Iterator[Service]:
             environment=service["environment"],
             user=int(user.split(":")[0]) if user else None,
             privileged=service.get("privileged", False),
-            volumes={target: source for source, target in volumes},
+            volumes={target: source for source, target, *_ in volumes},
+            read_only={target for _, target, *options in volumes if "ro" in options},
+            entrypoint=service.get("entrypoint"),
         )
 
 
@@ -66,6 +71,8 @@ def of_kubernetes(resources: list[Any], addresses: Iterator[str]) -> Iterator[Se
 def of_pod(name: str, aliases: list[str], pod: dict[str, Any], fields: dict[str, str]) -> Service:
     (container,) = pod["containers"]
     security = {**pod.get("securityContext", {}), **container["securityContext"]}
+    secrets = {it["name"]: it["secret"]["secretName"] for it in pod["volumes"] if "secret" in it}
+    mounts = container["volumeMounts"]
     return Service(
         name=name,
         aliases=aliases,
@@ -77,5 +84,6 @@ def of_pod(name: str, aliases: list[str], pod: dict[str, Any], fields: dict[str,
         },
         user=security["runAsUser"],
         privileged=security.get("privileged", False),
-        volumes={mount["mountPath"]: mount["name"] for mount in container["volumeMounts"]},
+        volumes={it["mountPath"]: secrets.get(it["name"], f"{name}-{it['name']}") for it in mounts},
+        read_only={it["mountPath"] for it in mounts if it.get("readOnly")},
     )
