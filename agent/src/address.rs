@@ -80,3 +80,34 @@ async fn source_ip(listen: IpAddr, masters: &[String]) -> Option<IpAddr> {
 fn is_local(ip: IpAddr) -> bool {
     UdpSocket::bind((ip, 0)).is_ok()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ANY: IpAddr = IpAddr::V4(Ipv4Addr::UNSPECIFIED);
+    /// An address without a port fails to resolve without a DNS query.
+    const UNRESOLVED: &str = "unresolved";
+
+    #[tokio::test]
+    async fn source_address_comes_from_the_first_master_that_resolves() {
+        let masters = [UNRESOLVED.to_owned(), "https://127.0.0.1:9".to_owned()];
+        assert_eq!(source_ip(ANY, &masters).await, Some(LOOPBACK));
+        assert_eq!(source_ip(ANY, &masters[..1]).await, None);
+    }
+
+    #[tokio::test]
+    async fn agent_waits_for_a_master_to_resolve_unless_it_has_a_previous_address() {
+        let dir = tempfile::tempdir().unwrap();
+        let store = CheckpointStore::open(dir.path()).unwrap();
+        let config = AgentConfig {
+            listen: SocketAddr::new(ANY, 5051),
+            masters: vec![UNRESOLVED.to_owned()],
+            ..AgentConfig::default()
+        };
+        let waiting = tokio::time::timeout(RETRY_INTERVAL, advertised(&config, &store));
+        assert!(waiting.await.is_err());
+        store.note_ip(IpAddr::from([127, 0, 0, 9])).unwrap();
+        assert_eq!(advertised(&config, &store).await.unwrap(), "127.0.0.9:5051");
+    }
+}

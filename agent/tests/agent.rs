@@ -422,6 +422,17 @@ async fn the_endpoints_of_tools() {
         )));
         read["data"] == "out\n"
     });
+    for (query, offset) in [
+        ("offset=100", 100),
+        ("offset=1&length=0", 1),
+        ("offset=-1", 4),
+    ] {
+        let read = get_json(&url(&format!(
+            "/files/read?path={directory}/stdout&{query}"
+        )));
+        assert_eq!(read["offset"], offset, "{query}");
+        assert_eq!(read["data"], "", "{query}");
+    }
     let listed = get_json(&url(
         "/files/browse?path=/frameworks/F0/executors/t1/runs/latest",
     ));

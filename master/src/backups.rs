@@ -245,3 +245,60 @@ async fn save_if_due(
     tokio::task::spawn_blocking(move || series.prune(retain, &path)).await??;
     Ok(Duration::ZERO)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn names(dir: &Path) -> Vec<String> {
+        let entries = fs::read_dir(dir).unwrap().map(Result::unwrap);
+        let mut names: Vec<_> = entries
+            .map(|entry| entry.file_name().into_string().unwrap())
+            .collect();
+        names.sort();
+        names
+    }
+
+    #[test]
+    fn retention_deletes_only_the_oldest_files_of_this_member() {
+        let dir = tempfile::tempdir().unwrap();
+        let kept = [
+            "caprock-abcdefgh-m1-19700101T000300Z.snapshot",
+            "caprock-abcdefgh-m1-19700101T000400Z.snapshot",
+            "caprock-abcdefgh-m1-before-upgrade.snapshot",
+            "caprock-abcdefgh-m11-19700101T000100Z.snapshot",
+            "caprock-other000-m1-19700101T000100Z.snapshot",
+        ];
+        let oldest = "caprock-abcdefgh-m1-19700101T000200Z.snapshot";
+        for name in kept.into_iter().chain([oldest]) {
+            fs::write(dir.path().join(name), "").unwrap();
+        }
+        let series = Series::new(dir.path(), "abcdefgh-1234", 1);
+        series.prune(2, &dir.path().join(kept[1])).unwrap();
+        assert_eq!(names(dir.path()), kept);
+
+        // After the clock was set back, the new file is not the last in order.
+        assert_eq!(series.newest(200).unwrap(), Some(180));
+        series.prune(1, &dir.path().join(kept[0])).unwrap();
+        assert_eq!(series.list().unwrap(), [(180, dir.path().join(kept[0]))]);
+    }
+
+    #[test]
+    fn file_that_fails_verification_is_not_left_behind() {
+        let dir = tempfile::tempdir().unwrap();
+        let series = Series::new(dir.path(), "c", 1);
+        fs::write(dir.path().join(".caprock-c-m1-partial"), "from a crash").unwrap();
+        let written = series.write(DateTime::UNIX_EPOCH, &[Bytes::from_static(b"garbage")]);
+        assert!(
+            matches!(written, Err(BackupError::Verify(_))),
+            "{written:?}"
+        );
+        assert!(names(dir.path()).is_empty());
+    }
+
+    #[test]
+    fn interval_is_at_least_one_second() {
+        assert_eq!(interval("1secs"), Ok(1_000));
+        assert!(interval("999ms").is_err());
+    }
+}

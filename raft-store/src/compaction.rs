@@ -125,3 +125,30 @@ async fn reclaim_space(db: Weak<Db>, purged: u64) {
         tracing::warn!(%error, "cannot free the disk space of purged log entries");
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn purge_keeps_the_newest_bytes_and_stays_within_the_snapshot() {
+        let sizes = LogSizes::new(6_400);
+        for index in 1..=100 {
+            sizes.note_applied(index, 100);
+        }
+        assert_eq!(sizes.bytes_after(0), 10_000);
+        assert_eq!(sizes.purge_point(0, 3_000), None);
+        assert_eq!(sizes.purge_point(50, 3_000), Some(50));
+        assert_eq!(sizes.bytes_after(50), 5_000);
+        assert_eq!(sizes.purge_point(100, 3_000), Some(70));
+        assert_eq!(sizes.purge_point(100, 3_000), None);
+        assert_eq!(sizes.bytes_after(100), 0);
+    }
+
+    #[test]
+    fn entry_larger_than_the_budget_is_purged() {
+        let sizes = LogSizes::new(6_400);
+        sizes.note_applied(7, 1_000_000);
+        assert_eq!(sizes.purge_point(7, 3_200), Some(7));
+    }
+}

@@ -370,6 +370,19 @@ mod tests {
     }
 
     #[test]
+    fn new_existing_and_copied_directories_are_private() {
+        let dir = tempfile::tempdir().unwrap();
+        let mode = |path: &Path| path.metadata().unwrap().permissions().mode() & 0o777;
+        let (path, copy) = (path_in(dir.path()), dir.path().join("copy"));
+        drop(Db::open(dir.path()).unwrap());
+        assert_eq!(mode(&path), 0o700);
+        std::fs::set_permissions(&path, Permissions::from_mode(0o755)).unwrap();
+        let (db, _closed) = Db::open(dir.path()).unwrap();
+        db.copy_to(&copy).unwrap();
+        assert_eq!((mode(&path), mode(&copy)), (0o700, 0o700));
+    }
+
+    #[test]
     fn a_directory_in_use_is_refused() {
         let dir = tempfile::tempdir().unwrap();
         let (open, _closed) = Db::open(dir.path()).unwrap();

@@ -135,3 +135,38 @@ fn tolerance(voters: &[BTreeSet<MemberId>], healthy: &BTreeSet<MemberId>) -> u32
     let spare = voters.iter().map(spare).min().unwrap_or(0);
     u32::try_from(spare).unwrap_or(u32::MAX)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tolerance_counts_healthy_voters_above_each_majority() {
+        let up_to = |last: MemberId| (1..=last).collect::<BTreeSet<_>>();
+        assert_eq!(tolerance(&[up_to(1)], &up_to(1)), 0);
+        assert_eq!(tolerance(&[up_to(3)], &up_to(3)), 1);
+        assert_eq!(tolerance(&[up_to(3)], &BTreeSet::from([1, 2, 4])), 0);
+        assert_eq!(tolerance(&[up_to(4)], &up_to(4)), 1);
+        assert_eq!(tolerance(&[up_to(5)], &up_to(5)), 2);
+        assert_eq!(tolerance(&[up_to(3), up_to(4)], &up_to(3)), 0);
+    }
+
+    #[test]
+    fn busy_follower_is_current_and_stuck_follower_is_not() {
+        let (catch_up, start) = (CatchUp::default(), Instant::now());
+        let at = |seconds: u64| start + Duration::from_secs(seconds);
+        assert!(!catch_up.is_current(at(0), STALENESS_MAX));
+        for second in 1..=10 {
+            catch_up.note_committed(second * 100, at(second));
+            catch_up.note_applied(LogIndex(second * 100 - 5));
+        }
+        assert!(catch_up.is_current(at(10), STALENESS_MAX));
+        for second in 11..=13 {
+            catch_up.note_committed(1_000, at(second));
+            catch_up.note_applied(LogIndex(995));
+        }
+        assert!(!catch_up.is_current(at(13), STALENESS_MAX));
+        catch_up.note_applied(LogIndex(1_000));
+        assert!(catch_up.is_current(at(13), STALENESS_MAX));
+    }
+}

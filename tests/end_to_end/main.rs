@@ -27,6 +27,7 @@ mod failover;
 mod fixtures;
 mod full_disk;
 mod gateway;
+mod health;
 mod hold;
 mod http;
 mod identities;

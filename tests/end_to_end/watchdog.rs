@@ -52,6 +52,16 @@ async fn a_killed_leader_is_reported_under_tls_also_by_its_second_watchdog() -> 
     };
     both_say(&cluster, "following").await;
 
+    // systemd sends SIGTERM to the remaining processes of a unit whose main process has exited.
+    eventually("the watchdog's signal handler", async || {
+        let status = std::fs::read_to_string(format!("/proc/{second}/status"))?;
+        let mask = status.lines().find_map(|line| line.strip_prefix("SigCgt:"));
+        let mask = u64::from_str_radix(mask.context("no SigCgt")?.trim(), 16)?;
+        anyhow::ensure!(mask & (1 << 14) != 0, "SIGTERM is not caught");
+        Ok(())
+    })
+    .await;
+    signal_process(second, Signal::TERM)?;
     cluster.masters[leader].kill();
     both_say(&cluster, TOLD).await;
     assert_ne!(new_watchdog(&cluster, &[first, second]).await.0, leader);

@@ -215,6 +215,40 @@ fn a_silent_agent_is_unreachable_and_returns_with_its_tasks() {
 }
 
 #[test]
+fn agent_keeps_its_tasks_at_a_new_address_once_the_old_connection_has_closed() {
+    let info = FrameworkInfo {
+        checkpoint: Some(true),
+        ..framework_info(&[])
+    };
+    let (mut harness, old, scheduler) = running(info);
+    let moved = Attach {
+        address: "elsewhere:5051".to_owned(),
+        ..report(&harness, &scheduler, TaskState::TaskRunning)
+    };
+    let address = |harness: &Harness| {
+        let agent = harness.registry.agent(&harness.only_agent());
+        agent.unwrap().address.to_string()
+    };
+    let new = harness.connect(moved.clone());
+    let is_told_to_retry = |message: &from_master::Message| match message {
+        from_master::Message::Refused(refused) => !refused.shutdown,
+        _ => false,
+    };
+    assert!(harness.messages(new).iter().any(is_told_to_retry));
+    assert_eq!(address(&harness), "a:5051");
+
+    harness.step(Input::AgentDisconnected(old));
+    harness.hear(new, from_agent::Message::Attach(moved));
+    harness.pass(10);
+    assert_eq!(address(&harness), "elsewhere:5051");
+    assert!(harness.statuses(scheduler.session).is_empty());
+    let task = harness
+        .registry
+        .task(&scheduler.id.as_str().into(), &"t".into());
+    assert_eq!(task.unwrap().state, TaskState::TaskRunning);
+}
+
+#[test]
 fn unregistered_agent_is_reported_to_all_frameworks() {
     let (mut harness, agent, scheduler) = running(framework_info(&[]));
     harness.hear(

@@ -2,6 +2,7 @@
 
 mod addresses;
 mod cluster;
+mod compaction;
 mod crash;
 mod damage;
 mod formation;
@@ -11,5 +12,6 @@ mod leadership;
 mod partition;
 mod recovery;
 mod revisions;
+mod rollback;
 mod single;
 mod suite;

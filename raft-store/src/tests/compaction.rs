@@ -1,0 +1,82 @@
+//! The log is bounded by size.
+
+use std::path::Path;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::db::path_in;
+use crate::testing::{DEADLINE, free_address, options, single};
+use crate::{ApplyError, Committed, FrozenState, Options, StateMachine, Store};
+
+/// A state machine whose state stays empty, however large its commands are.
+struct Forgetful;
+
+impl StateMachine for Forgetful {
+    type Outcome = ();
+
+    fn apply(&mut self, batch: &[Committed]) -> Result<Vec<()>, ApplyError> {
+        Ok(vec![(); batch.len()])
+    }
+
+    fn freeze(&self) -> Box<dyn FrozenState> {
+        Box::new(Self)
+    }
+
+    fn restore(
+        &mut self,
+        _: &mut dyn Iterator<Item = anyhow::Result<Bytes>>,
+    ) -> anyhow::Result<()> {
+        Ok(())
+    }
+}
+
+impl FrozenState for Forgetful {
+    fn write(
+        self: Box<Self>,
+        sink: &mut dyn FnMut(Bytes) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        sink(Bytes::from_static(b"empty"))
+    }
+}
+
+fn size_of_files(dir: &Path) -> u64 {
+    let files = std::fs::read_dir(path_in(dir)).unwrap();
+    let sizes = files.filter_map(|file| Some(file.ok()?.metadata().ok()?.len()));
+    sizes.sum()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn large_entries_are_purged_and_their_disk_space_is_freed() {
+    let dir = tempfile::tempdir().unwrap();
+    let options = Options {
+        snapshot_every_bytes: 1_000_000,
+        propose_timeout_ms: 30_000,
+        ..options(1, &free_address().await, dir.path())
+    };
+    let store = Store::open(options.clone(), Forgetful).await.unwrap();
+    let mut status = store.watch();
+    status.wait_for(|it| it.is_ready_to_lead).await.unwrap();
+    for _ in 0..40 {
+        // Random bytes cannot be compressed.
+        let command: Vec<u8> = (0..12_500)
+            .flat_map(|_| uuid::Uuid::new_v4().into_bytes())
+            .collect();
+        store.propose(command.into()).await.unwrap();
+    }
+    let deadline = tokio::time::Instant::now() + DEADLINE;
+    while size_of_files(dir.path()) > 3_000_000 {
+        let size = size_of_files(dir.path());
+        assert!(
+            tokio::time::Instant::now() < deadline,
+            "{size} bytes remain"
+        );
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    let applied = store.status().applied_index;
+    store.shutdown().await;
+
+    let member = single(options).await;
+    assert!(member.store.status().applied_index >= applied);
+    member.stop().await;
+}

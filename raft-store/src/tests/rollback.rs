@@ -1,0 +1,106 @@
+//! A member whose disk was rolled back to an older copy is refused and reported.
+
+use std::time::Duration;
+
+use tempfile::TempDir;
+
+use crate::db::path_in;
+use crate::testing::{Cluster, DEADLINE, Member, refusal};
+use crate::{MemberId, NotReady, OpenError};
+
+async fn until(what: &str, condition: impl Fn() -> bool) {
+    let deadline = tokio::time::Instant::now() + DEADLINE;
+    while !condition() {
+        assert!(tokio::time::Instant::now() < deadline, "timed out: {what}");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}
+
+/// Copies the directory of a member, lets the member acknowledge more entries, and returns the copy
+/// once every member has a record of those entries.
+async fn outdated_copy(cluster: &mut Cluster, id: MemberId) -> TempDir {
+    cluster.propose("before the copy").await;
+    cluster.all_end_with("before the copy").await;
+    cluster.stop(id).await;
+    let copy = tempfile::tempdir().unwrap();
+    std::fs::create_dir(path_in(copy.path())).unwrap();
+    for file in std::fs::read_dir(path_in(cluster.dirs[&id].path())).unwrap() {
+        let file = file.unwrap();
+        std::fs::copy(file.path(), path_in(copy.path()).join(file.file_name())).unwrap();
+    }
+    cluster.start(id).await;
+    cluster.propose("after the copy").await;
+    cluster.all_end_with("after the copy").await;
+    let applied = cluster.members[&id].store.status().applied_index.0;
+    for member in cluster.members.values() {
+        let rollback = &member.store.node().rollback;
+        until("the record", || rollback.lacks_entries(id, applied - 1)).await;
+    }
+    copy
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rolled_back_member_is_refused_permanently_and_its_current_disk_is_accepted() {
+    let mut cluster = Cluster::started(3, |_| ()).await;
+    let id = cluster.leader().await % 3 + 1;
+    let copy = outdated_copy(&mut cluster, id).await;
+    cluster.stop(id).await;
+    let mut options = cluster.options(id);
+    options.data_dir = copy.path().to_owned();
+    let error = refusal(&options).await;
+    assert!(matches!(error, OpenError::RolledBack { .. }), "{error}");
+
+    // The mark in the directory suffices when no other member is running.
+    cluster.stop_all().await;
+    let error = Member::start(options).await.err().unwrap();
+    assert!(matches!(error, OpenError::RolledBack { .. }), "{error}");
+
+    for id in 1..=3 {
+        cluster.start(id).await;
+    }
+    cluster.propose("last").await;
+    cluster.all_end_with("last").await;
+    cluster.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rolled_back_member_does_not_form_a_quorum_with_the_last_follower() {
+    let mut cluster = Cluster::started(3, |_| ()).await;
+    let id = cluster.leader().await;
+    let copy = outdated_copy(&mut cluster, id).await;
+    let leader = cluster.leader().await;
+    let survivor = (1..=3).find(|it| *it != id && *it != leader).unwrap();
+    for stopped in (1..=3).filter(|it| *it != survivor) {
+        cluster.stop(stopped).await;
+    }
+    let mut options = cluster.options(id);
+    options.data_dir = copy.path().to_owned();
+    let error = refusal(&options).await;
+    assert!(matches!(error, OpenError::RolledBack { .. }), "{error}");
+    let store = &cluster.members[&survivor].store;
+    let no_leader = || store.readiness() == Err(NotReady::NoLeader);
+    until("the loss of the leader", no_leader).await;
+    cluster.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn running_member_stops_when_a_message_shows_that_it_lost_entries() {
+    let mut cluster = Cluster::started(3, |_| ()).await;
+    cluster.propose("a").await;
+    cluster.all_end_with("a").await;
+    let id = cluster.leader().await % 3 + 1;
+    // This is the record after a VM was reverted to a snapshot that includes its memory.
+    let record = [(id, 1_000_000)].into();
+    for (_, other) in cluster.members.iter().filter(|(other, _)| **other != id) {
+        let status = other.store.status();
+        let rollback = &other.store.node().rollback;
+        rollback.merge(&status.cluster_id, status.epoch, &record);
+    }
+    let failed = |status: &crate::Status| status.failure.is_some();
+    let status = cluster.members[&id].wait("the failure", failed).await;
+    assert!(status.failure.unwrap().contains("rolled back"));
+    cluster.stop(id).await;
+    let store = &cluster.members[&cluster.leader().await].store;
+    until("no tolerance", || store.failure_tolerance() == Some(0)).await;
+    cluster.stop_all().await;
+}
