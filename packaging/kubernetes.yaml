@@ -85,7 +85,7 @@ spec:
             matchLabels: {app: caprock-master}
       containers:
         - name: master
-          image: caprock:0.1.0
+          image: caprock:0.3.0
           args:
             - master
             - --data-dir=/var/lib/caprock/master
@@ -163,7 +163,7 @@ spec:
       dnsPolicy: ClusterFirstWithHostNet
       containers:
         - name: agent
-          image: caprock:0.1.0
+          image: caprock:0.3.0
           args:
             - agent
             - --work-dir=/var/lib/caprock/agent
