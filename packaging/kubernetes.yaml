@@ -1,6 +1,6 @@
 # Three masters, and an agent on every node, for Kubernetes 1.31 or later.
 #   packaging/kubernetes-install    # applies this file and creates the two Secrets that it needs
-# First push the image to your registry (docs/installing.md) and set its name in both pod templates.
+# First push the image to your registry (docs/operating/installing.md) and set its name in both pod templates.
 # Schedulers and tools in this cluster connect to https://caprock.caprock.svc:5050.
 apiVersion: v1
 kind: Namespace

@@ -80,6 +80,11 @@ fn links_between_pages_resolve() {
 fn pages_named_in_help_texts_and_comments_exist() {
     let mut missing = Vec::new();
     for (file, text) in files() {
+        // Comments also cite the manual of Mesos.
+        let mut parts = text.split("(Mesos:");
+        let first = parts.next();
+        let rest = parts.filter_map(|part| Some(part.split_once(')')?.1));
+        let text: String = first.into_iter().chain(rest).collect();
         let words = text.split(|c: char| !c.is_ascii_alphanumeric() && !"/._-".contains(c));
         let pages = words.map(|word| word.trim_end_matches('.'));
         for page in pages.filter(|word| word.starts_with("docs/") && word.ends_with(".md")) {

@@ -176,10 +176,10 @@ fn only_the_store_names_openraft() {
     );
 }
 
-/// The rows of the two tables of docs/specification.md: the promises, and how each was seen to
-/// fail.
+/// The rows of the two tables of docs/reference/specification.md: the promises, and how each was
+/// seen to fail.
 fn specification() -> (Vec<String>, Vec<String>) {
-    let path = root().join("docs/specification.md");
+    let path = root().join("docs/reference/specification.md");
     let text = std::fs::read_to_string(path).expect("the specification");
     let title = "## How each was seen to fail";
     let (promises, failures) = text.split_once(title).expect("both tables");

@@ -1,4 +1,4 @@
-//! `docs/flags.md` is generated from `--help`.
+//! `docs/reference/flags.md` is generated from `--help`.
 
 use std::fmt::Write;
 use std::path::Path;
@@ -10,10 +10,10 @@ use crate::cli::Cli;
 const HEAD: &str = "\
 # Commands and flags
 
-This page is generated from `caprock COMMAND --help`. Each flag except `--port` is also an environment
-variable (`--data-dir` is `CAPROCK_DATA_DIR`) and, for `master`, `agent` and `gateway`, a key in the
-TOML file that `--config` names. A flag overrides the environment, which overrides the file. An empty
-value counts as unset. Flags may be spelled as in Mesos (`--work_dir`).
+This page is generated from `caprock COMMAND --help`. Each flag except `--port` is also an
+environment variable (`--data-dir` is `CAPROCK_DATA_DIR`) and, for `master`, `agent` and `gateway`,
+a key in the TOML file that `--config` names. A flag overrides the environment, which overrides the
+file. An empty value counts as unset. Flags may be spelled as in Mesos (`--work_dir`).
 ";
 
 fn reference() -> String {
@@ -74,7 +74,7 @@ fn meaning(argument: &Arg) -> String {
 
 #[test]
 fn flag_reference_matches_help() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/flags.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/flags.md");
     let reference = reference();
     if std::env::var_os("CAPROCK_WRITE_DOCS").is_some() {
         std::fs::write(&path, &reference).expect("docs/ can be written");
@@ -82,7 +82,7 @@ fn flag_reference_matches_help() {
     let page = std::fs::read_to_string(&path).unwrap_or_default();
     assert!(
         page == reference,
-        "docs/flags.md is out of date; regenerate it with \
+        "docs/reference/flags.md is out of date; regenerate it with \
          CAPROCK_WRITE_DOCS=1 cargo test -p caprock reference"
     );
 }

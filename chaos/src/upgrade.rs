@@ -1,5 +1,6 @@
-//! A rolling upgrade under load, as `docs/deploying.md` tells it: every process is stopped and
-//! started again as another version. While the versions are mixed, leaders of both are killed.
+//! A rolling upgrade under load, as `docs/operating/deploying.md` tells it: every process is
+//! stopped and started again as another version. While the versions are mixed, leaders of both are
+//! killed.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -1,4 +1,4 @@
-"""The programs of docs/python.md run as they are written, but for addresses and users."""
+"""The programs of docs/guides/python.md run as they are written, but for addresses and users."""
 
 from __future__ import annotations
 

@@ -273,7 +273,7 @@ async fn the_next_leader_revokes_a_member_that_was_removed() -> Result<()> {
     Ok(())
 }
 
-/// The steps of docs/security.md.
+/// The steps of docs/operating/security.md.
 #[tokio::test]
 async fn a_released_cluster_moves_to_tls_while_a_task_runs() -> Result<()> {
     let release = fixtures::release("a58e68a");

@@ -1,5 +1,5 @@
 //! All master disks of a `--tls require` cluster are lost while a service runs. The tests execute
-//! the commands in docs/backup.md, so the page cannot drift from the product.
+//! the commands in docs/operating/backup.md, so the page cannot drift from the product.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use crate::site::Site;
 
-const MANUAL: &str = include_str!("../../docs/backup.md");
+const MANUAL: &str = include_str!("../../docs/operating/backup.md");
 const RESTORE: &str = "m4$ caprock snapshot restore /backup/nightly --data-dir \
                        /var/lib/caprock/master";
 

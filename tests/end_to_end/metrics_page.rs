@@ -1,4 +1,4 @@
-//! The lists of docs/metrics.md are what a master and an agent publish.
+//! The lists of docs/reference/metrics.md are what a master and an agent publish.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -88,17 +88,17 @@ async fn the_page_of_metrics_is_complete() -> Result<()> {
     list(&mut text, "All metrics of an agent", &names(&agent).await?)?;
     text.push_str(END);
 
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/metrics.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/metrics.md");
     let page = std::fs::read_to_string(&path)?;
     let (by_hand, written) = page
         .split_once(MARK)
-        .context("docs/metrics.md has no mark")?;
+        .context("docs/reference/metrics.md has no mark")?;
     if std::env::var_os("CAPROCK_WRITE_DOCS").is_some() {
         std::fs::write(&path, format!("{by_hand}{MARK}{text}"))?;
     } else {
         assert!(
             written == text,
-            "docs/metrics.md is out of date; its last line writes it again"
+            "docs/reference/metrics.md is out of date; its last line writes it again"
         );
     }
     Ok(())

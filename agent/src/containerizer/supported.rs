@@ -1,5 +1,5 @@
 //! What a description of a container needs. Who asks for what this agent cannot give is refused,
-//! instead of running without it: see the tables in docs/agent.md.
+//! instead of running without it: see the tables in docs/guides/containers.md.
 
 use std::collections::BTreeMap;
 use std::path::Path;

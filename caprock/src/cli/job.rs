@@ -266,7 +266,7 @@ In a file the fields have the names of the flags, with underscores:
   retries: 3
   after: [download]
 Write several jobs as a list, or separate them with '---'. They are accepted or rejected together.
-docs/jobs.md describes every field.";
+docs/guides/jobs.md describes every field.";
 
 #[derive(Debug, Args)]
 pub struct LogsFlags {

@@ -51,7 +51,7 @@ impl Flags {
         if self.tls != Mode::Require {
             tracing::warn!(
                 "whoever reaches this port may act as a master, agent or gateway: `caprock token \
-                 create` and `--tls require` close it, see docs/security.md"
+                 create` and `--tls require` close it, see docs/operating/security.md"
             );
         }
         let files = Files {

@@ -140,7 +140,7 @@ fn without_leader(rows: &[MemberRow]) -> String {
     let text = match rows.iter().any(|row| row.term.is_some()) {
         true => {
             "no member leads: a majority of the members must be running and able to reach each \
-             other; see docs/troubleshooting.md"
+             other; see docs/operating/troubleshooting.md"
         }
         false => "cannot reach any master: check --masters, the network, and that the masters run",
     };

@@ -167,10 +167,13 @@ fn no_option_is_ignored() {
 
 #[test]
 fn the_documentation_has_the_same_table() {
-    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/agent.md");
+    let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/guides/containers.md");
     let page = std::fs::read_to_string(page).unwrap();
     let table = table();
-    assert!(page.contains(&table), "docs/agent.md is to have:\n{table}");
+    assert!(
+        page.contains(&table),
+        "docs/guides/containers.md is to have:\n{table}"
+    );
 }
 
 #[test]

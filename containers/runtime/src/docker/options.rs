@@ -1,4 +1,5 @@
-//! Every option of `docker run`, and what becomes of it here. docs/agent.md has the same table.
+//! Every option of `docker run`, and what becomes of it here. docs/guides/containers.md has the
+//! same table.
 
 use Handling::{Done, Network, OnlyOff, Refused, Volume};
 

@@ -1,6 +1,6 @@
 //! Compares the policies of the queue over a recorded workload:
 //! `cargo bench -p caprock-jobs --bench policies`. With `CAPROCK_WRITE_DOCS=1` it draws
-//! `docs/policies.svg`.
+//! `docs/images/policies.svg`.
 
 mod chart;
 
@@ -72,7 +72,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         );
     }
     if std::env::var_os("CAPROCK_WRITE_DOCS").is_some() {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/policies.svg");
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/images/policies.svg");
         std::fs::write(path, chart::svg(&lines))?;
     }
     Ok(())
