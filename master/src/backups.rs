@@ -14,6 +14,7 @@ use std::time::{Duration, SystemTime};
 use bytes::Bytes;
 use caprock_http::metrics::Values;
 use caprock_http::version::CAPROCK_VERSION;
+use caprock_identity::IdentityError;
 use caprock_raft_store::{FileError, ProposeError, SnapshotFile};
 use chrono::{DateTime, NaiveDateTime, Utc};
 use clap::Args;
@@ -21,6 +22,7 @@ use futures::TryStreamExt;
 
 use crate::config::milliseconds;
 use crate::context::Master;
+use crate::identities::restore::{key_file_of, save_key};
 
 /// The longest time between two checks of the schedule, and before a retry.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
@@ -61,6 +63,8 @@ enum BackupError {
     Io(#[from] io::Error),
     #[error("the written file failed verification: {0}")]
     Verify(#[from] FileError),
+    #[error("the snapshot was written without the CA's key: {0}")]
+    Key(#[from] IdentityError),
     #[error("the write was interrupted: {0}")]
     Interrupted(#[from] tokio::task::JoinError),
 }
@@ -158,9 +162,10 @@ impl Series {
         let files = self.list()?;
         let excess = files.len().saturating_sub(retain as usize);
         let older = files.iter().filter(|(_, path)| path != written);
-        older
-            .take(excess)
-            .try_for_each(|(_, path)| remove_if_present(path))
+        older.take(excess).try_for_each(|(_, path)| {
+            remove_if_present(path)?;
+            remove_if_present(&key_file_of(path))
+        })
     }
 }
 
@@ -242,7 +247,17 @@ async fn save_if_due(
     last_success.store(now.timestamp(), Ordering::Relaxed);
     tracing::info!(path = %path.display(), "scheduled snapshot written");
     let retain = master.config.backups.snapshot_retain;
-    tokio::task::spawn_blocking(move || series.prune(retain, &path)).await??;
+    let registry = master.published.registry_to_keep();
+    let ca = registry.identities().authorities().last();
+    let key = ca.map(|ca| master.identities.key_for_backup(&ca.sealed_key));
+    let finish = move || -> Result<(), BackupError> {
+        series.prune(retain, &path)?;
+        if let Some(key) = key.transpose()?.flatten() {
+            save_key(key, &key_file_of(&path))?;
+        }
+        Ok(())
+    };
+    tokio::task::spawn_blocking(finish).await??;
     Ok(Duration::ZERO)
 }
 

@@ -167,7 +167,12 @@ async fn scheduled_snapshots_are_private_valid_and_pruned_and_failures_are_count
     };
     eventually("four snapshots, of which two remain", async || {
         ensure!(master.log().matches("scheduled snapshot written").count() >= 4);
-        ensure!(snapshots()?.len() == 2);
+        let files = snapshots()?;
+        ensure!(files.len() == 2);
+        for file in files {
+            ensure!(mode(&file.with_added_extension("key"))? == 0o600);
+        }
+        ensure!(std::fs::read_dir(&backups)?.count() == 4, "old keys remain");
         Ok(())
     })
     .await;
