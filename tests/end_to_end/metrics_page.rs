@@ -1,4 +1,4 @@
-//! The lists of docs/reference/metrics.md are what a master and an agent publish.
+//! docs/reference/metrics.md explains every metric that a master and an agent publish.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -56,12 +56,26 @@ fn general(name: &str) -> String {
     name
 }
 
-fn list(text: &mut String, title: &str, names: &BTreeSet<String>) -> std::fmt::Result {
-    writeln!(text, "\n## {title}\n\n```")?;
-    for name in names {
-        writeln!(text, "{name}")?;
-    }
-    writeln!(text, "```")
+/// Returns whether a name matches a pattern in which `*` stands for any text.
+fn matches(pattern: &str, name: &str) -> bool {
+    let Some((start, pattern)) = pattern.split_once('*') else {
+        return pattern == name;
+    };
+    let mut rests = name.strip_prefix(start).into_iter().flat_map(|rest| {
+        let starts = rest.char_indices().map(|(at, _)| at);
+        starts.chain([rest.len()]).map(move |at| &rest[at..])
+    });
+    rests.any(|rest| matches(pattern, rest))
+}
+
+/// Returns the names and patterns in the first column of the page's tables.
+fn documented(page: &str) -> Vec<&str> {
+    let cells = page
+        .lines()
+        .filter_map(|row| row.strip_prefix('|')?.split('|').next());
+    cells
+        .flat_map(|cell| cell.split('`').skip(1).step_by(2))
+        .collect()
 }
 
 #[tokio::test]
@@ -84,8 +98,7 @@ async fn the_page_of_metrics_is_complete() -> Result<()> {
     let own = framework.id().value;
     let masters = names(&master).await?.into_iter();
     let masters = masters.map(|name| general(&name.replace(&own, "ID")));
-    list(&mut text, "All metrics of a master", &masters.collect())?;
-    list(&mut text, "All metrics of an agent", &names(&agent).await?)?;
+    let mut undocumented: Vec<String> = masters.chain(names(&agent).await?).collect();
     text.push_str(END);
 
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/metrics.md");
@@ -101,5 +114,11 @@ async fn the_page_of_metrics_is_complete() -> Result<()> {
             "docs/reference/metrics.md is out of date; its last line writes it again"
         );
     }
+    let patterns = documented(by_hand);
+    undocumented.retain(|name| !patterns.iter().any(|pattern| matches(pattern, name)));
+    assert!(
+        undocumented.is_empty(),
+        "these metrics need a row: {undocumented:#?}"
+    );
     Ok(())
 }
