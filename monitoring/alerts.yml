@@ -192,4 +192,4 @@ groups:
           description: >-
             Its log says why it is not renewed. One of your own PKI has to be replaced in the files
             of --tls-cert and --tls-key.
-          runbook_url: https://github.com/caprock/caprock/blob/main/docs/operating/security.md#certificates-that-end-or-are-lost-or-stolen
+          runbook_url: https://github.com/caprock/caprock/blob/main/docs/operating/security.md#expired-lost-and-stolen-certificates

@@ -1,4 +1,4 @@
-//! A rolling upgrade under load, as `docs/operating/deploying.md` tells it: every process is
+//! A rolling upgrade under load, as `docs/operating/upgrading.md` tells it: every process is
 //! stopped and started again as another version. While the versions are mixed, leaders of both are
 //! killed.
 
