@@ -115,3 +115,55 @@ fn encode(change: Change) -> Vec<u8> {
     let change = Some(change);
     ViewChange { change }.encode_length_delimited_to_vec()
 }
+
+#[cfg(test)]
+mod tests {
+    use caprock_proto::caprock::gateway::KnownTask;
+    use caprock_proto::mesos::v1::TaskState;
+    use caprock_proto::mesos::v1::scheduler::event;
+
+    use super::*;
+
+    fn launch(stored: &mut StoredView, id: &str) {
+        let task = KnownTask {
+            in_flight: true,
+            ..KnownTask::default()
+        };
+        stored.begin(SchedulerView {
+            tasks: [(id.to_owned(), task)].into(),
+            ..SchedulerView::default()
+        });
+    }
+
+    #[test]
+    fn view_survives_compaction_and_a_truncated_record() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("driver.view");
+        let mut stored = StoredView::load(path.clone());
+        launch(&mut stored, "first");
+        let id = "x".repeat(1_000);
+        for _ in 0..500 {
+            launch(&mut stored, &id);
+            let status = TaskStatus {
+                task_id: id.as_str().into(),
+                state: TaskState::TaskFinished as i32,
+                ..TaskStatus::default()
+            };
+            stored.note_delivered(Event {
+                update: Some(event::Update { status }),
+                ..Event::default()
+            });
+        }
+        launch(&mut stored, "last");
+        let mut bytes = fs::read(&path).unwrap();
+        assert!(bytes.len() < 2 * SLACK_BYTES, "{} bytes", bytes.len());
+        bytes.extend([100, 1, 2]);
+        fs::write(&path, bytes).unwrap();
+
+        launch(&mut StoredView::load(path.clone()), "next");
+        let loaded = StoredView::load(path);
+        let tasks = &loaded.view.as_proto().tasks;
+        assert_eq!(Vec::from_iter(tasks.keys()), ["first", "last", "next"]);
+        assert!(tasks.values().all(|task| !task.in_flight));
+    }
+}
