@@ -92,6 +92,7 @@ spec:
             - --tls=require
             - --join-token-file=/etc/caprock/token
             - --credentials=/etc/caprock/credentials
+            - --tls-extra-names=caprock.caprock.svc
           env:
             - name: CAPROCK_ID
               valueFrom:
