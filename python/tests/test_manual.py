@@ -13,7 +13,7 @@ from cluster import Cluster
 
 from caprock import Operator
 
-MANUAL = Path(__file__).parents[2] / "docs" / "python.md"
+MANUAL = Path(__file__).parents[2] / "docs" / "guides" / "python.md"
 
 
 def program(beginning: str, **replacements: str) -> list[str]:
