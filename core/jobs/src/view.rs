@@ -386,11 +386,13 @@ fn rollout(job: &Job) -> Rollout {
         run.failures >= FAILURES_MAX && !run.live.as_ref().is_some_and(Live::is_healthy)
     };
     let is_replacing = job.fallback.is_some() || runs().any(|run| run.tasks().count() > 1);
+    // A service with `every_agent` has no runs until it is evaluated for the first time.
+    let is_evaluated = job.progress.wake_at.is_none();
     let state = if job.phase == Phase::Blocked || job.pending.is_some() {
         RolloutState::Blocked
     } else if job.phase != Phase::Active || !job.update_failed.is_empty() {
         RolloutState::Failed
-    } else if ready == desired && !is_replacing {
+    } else if ready == desired && is_evaluated && !is_replacing {
         RolloutState::Complete
     } else if job.progress.stalled || runs().any(keeps_failing) {
         RolloutState::Failed

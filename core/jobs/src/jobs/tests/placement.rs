@@ -7,7 +7,7 @@ use super::world::{World, host};
 use crate::Spec;
 use crate::cluster::HostState;
 use crate::spec::{Port, Span};
-use crate::view::State;
+use crate::view::{RolloutState, State};
 
 fn racks(world: &mut World, racks: &[&str]) {
     for (host, rack) in world.agents.values_mut().zip(racks) {
@@ -166,6 +166,8 @@ fn every_agent_service_follows_the_agents() {
         (spec.every_agent, spec.constraints) = (true, vec!["rack != r2".into()]);
     };
     let id = world.submit("logs", "ok 900", change);
+    let rollout = world.detail(id).rollout.unwrap();
+    assert_eq!(rollout.state, RolloutState::Progressing);
     world.run(3);
     assert_eq!(world.places("logs"), ["a1", "a2"]);
     world.agents.insert("a4".into(), host(2));
