@@ -1,5 +1,4 @@
-//! Whether a job can be what it is asked to be. Each problem names its field, so that tools can
-//! point at the line.
+//! Validation of job specifications. Each problem names its field, so that tools can show the line.
 
 use std::collections::BTreeSet;
 
@@ -10,10 +9,10 @@ use crate::cron::Timetable;
 use crate::spec::{Health, Service, Span, Spec};
 use crate::task::port_variable;
 
-/// Tasks of one job at most.
+/// Maximum number of tasks of one job.
 pub const COUNT_MAX: u32 = 10_000;
 const NAME_MAX: usize = 64;
-/// Of the command, the environment and so on together: all members keep it in memory.
+/// Maximum size of a specification as JSON. Every master keeps it in memory.
 const SPEC_BYTES_MAX: usize = 256 * 1024;
 const PORTS_MAX: u32 = 100;
 
@@ -43,13 +42,10 @@ pub fn check(spec: &Spec) -> Result<(), Problem> {
         return problem("args", text);
     }
     if spec.command.trim().is_empty() && !uses_entrypoint {
-        return problem("command", "it is empty: write what a shell is to run");
+        return problem("command", "it is empty: write a shell command");
     }
     if spec.user.is_empty() {
-        return problem(
-            "user",
-            "it is missing: name the user who runs it on the agents",
-        );
+        return problem("user", "it is missing: name the user that runs the tasks");
     }
     check_resources(spec)?;
     check_named_ports(spec)?;
@@ -67,7 +63,7 @@ pub fn check(spec: &Spec) -> Result<(), Problem> {
     ];
     for (field, length) in lengths {
         if length.is_some_and(|length| length.0 <= DurationMs::ZERO) {
-            return problem(field, "it is zero: leave it out if there is none");
+            return problem(field, "it must be positive: omit it to use the default");
         }
     }
     check_schedule(spec)?;
@@ -75,8 +71,8 @@ pub fn check(spec: &Spec) -> Result<(), Problem> {
     let size = serde_json::to_string(spec).map_or(0, |text| text.len());
     if size > SPEC_BYTES_MAX {
         let text = format!(
-            "the job has {size} bytes, more than {SPEC_BYTES_MAX}: put what is large into a file \
-             that 'fetch' names"
+            "the job has {size} bytes, more than {SPEC_BYTES_MAX}: move large values to a file \
+             and list it in 'fetch'"
         );
         return problem("command", text);
     }
@@ -87,7 +83,7 @@ fn check_name(name: &str) -> Result<(), Problem> {
     let fits = |c: char| c.is_alphanumeric() || matches!(c, '-' | '_');
     if name.is_empty() || name.len() > NAME_MAX || !name.chars().all(fits) {
         let text = format!(
-            "'{name}' is no name: take 1 to {NAME_MAX} letters, digits, '-' and '_', such as \
+            "invalid name '{name}': use 1 to {NAME_MAX} letters, digits, '-' and '_', such as \
              'nightly-report'"
         );
         return problem("name", text);
@@ -95,7 +91,7 @@ fn check_name(name: &str) -> Result<(), Problem> {
     if name.chars().all(|c| c.is_ascii_digit()) {
         return problem(
             "name",
-            format!("'{name}' could be the number of a job: add a letter"),
+            format!("'{name}' could be mistaken for a job ID: add a letter"),
         );
     }
     Ok(())
@@ -111,13 +107,13 @@ fn check_resources(spec: &Spec) -> Result<(), Problem> {
         if !amount.is_finite() || amount < least || amount > 1e12 {
             return problem(
                 field,
-                format!("{amount} is too little or too much: take {least} or more"),
+                format!("{amount} is out of range: use {least} or more, up to 10^12"),
             );
         }
     }
     let ports = spec.port_count();
     if ports > PORTS_MAX.into() {
-        return problem("ports", format!("{ports} are more than {PORTS_MAX}"));
+        return problem("ports", format!("{ports} exceeds the limit of {PORTS_MAX}"));
     }
     Ok(())
 }
@@ -175,10 +171,10 @@ fn check_placement(spec: &Spec) -> Result<(), Problem> {
 fn check_environment(spec: &Spec) -> Result<(), Problem> {
     let bad = |name: &&String| name.is_empty() || name.contains(['=', '\0']);
     if let Some(name) = spec.env.keys().find(bad) {
-        return problem("env", format!("'{name}' is no name of a variable"));
+        return problem("env", format!("invalid variable name '{name}'"));
     }
     match spec.env.iter().find(|(_, value)| value.contains('\0')) {
-        Some((name, _)) => problem("env", format!("the value of '{name}' has a zero byte")),
+        Some((name, _)) => problem("env", format!("the value of '{name}' contains a NUL byte")),
         None => Ok(()),
     }
 }
@@ -186,23 +182,26 @@ fn check_environment(spec: &Spec) -> Result<(), Problem> {
 fn check_schedule(spec: &Spec) -> Result<(), Problem> {
     let Some(schedule) = &spec.schedule else {
         if spec.time_zone.is_some() {
-            return problem("time_zone", "there is no 'schedule' that it could be for");
+            return problem(
+                "time_zone",
+                "there is no 'schedule': add one, or remove this",
+            );
         }
         if spec.overlap {
-            return problem("overlap", "there is no 'schedule' that it could be for");
+            return problem("overlap", "there is no 'schedule': add one, or remove this");
         }
         return Ok(());
     };
     if spec.service.is_some() {
         return problem(
             "schedule",
-            "a service runs all the time: leave one of the two out",
+            "a service cannot have a schedule: remove 'service' or 'schedule'",
         );
     }
     if !spec.after.is_empty() {
         return problem(
             "after",
-            "a job with a 'schedule' starts at its times: leave one out",
+            "a schedule cannot have dependencies: remove 'after' or 'schedule'",
         );
     }
     match Timetable::parse(schedule, spec.time_zone.as_deref()) {
@@ -217,17 +216,14 @@ fn check_service(spec: &Spec) -> Result<(), Problem> {
         return Ok(());
     };
     if spec.time_limit.is_some() {
-        return problem("time_limit", "a service never ends: leave it out");
+        return problem("time_limit", "it does not apply to services: remove it");
     }
     if spec.retries > 0 {
-        let text = "a service is started again as often as it takes: leave it out";
+        let text = "a service is always restarted: remove it";
         return problem("retries", text);
     }
     if service.parallel == 0 {
-        return problem(
-            "service.parallel",
-            "an update has to replace one instance at least",
-        );
+        return problem("service.parallel", "it must be at least 1");
     }
     let minimum = service
         .min_healthy_time
@@ -251,7 +247,10 @@ fn check_service(spec: &Spec) -> Result<(), Problem> {
 fn check_health(spec: &Spec, health: &Health) -> Result<(), Problem> {
     let kinds = [health.http.is_some(), health.tcp, health.command.is_some()];
     if kinds.iter().filter(|given| **given).count() != 1 {
-        return problem("service.health", "give one of 'http', 'tcp' and 'command'");
+        return problem(
+            "service.health",
+            "set exactly one of 'http', 'tcp' and 'command'",
+        );
     }
     if let Some(name) = &health.port
         && !spec.named_ports.contains_key(name)
@@ -261,7 +260,7 @@ fn check_health(spec: &Spec, health: &Health) -> Result<(), Problem> {
     }
     if health.command.is_none() && spec.port_count() == 0 {
         let text =
-            "there is no port to ask: set 'ports' to 1, and let the service listen on $PORT0";
+            "there is no port to check: set 'ports' to 1, and let the service listen on $PORT0";
         return problem("service.health", text);
     }
     if health
@@ -269,13 +268,16 @@ fn check_health(spec: &Spec, health: &Health) -> Result<(), Problem> {
         .as_ref()
         .is_some_and(|path| !path.starts_with('/'))
     {
-        return problem("service.health.http", "a path begins with '/'");
+        return problem("service.health.http", "the path must start with '/'");
     }
     if health.failures == 0 {
-        return problem("service.health.failures", "it has to be 1 at least");
+        return problem("service.health.failures", "it must be at least 1");
     }
     match health.interval.min(health.timeout) {
-        Span(DurationMs::ZERO) => problem("service.health.interval", "it is zero"),
+        Span(DurationMs::ZERO) => problem(
+            "service.health.interval",
+            "interval and timeout must be positive",
+        ),
         _ => Ok(()),
     }
 }
@@ -296,26 +298,23 @@ mod tests {
     }
 
     #[test]
-    fn problems_name_the_field_and_the_cure() {
+    fn problems_name_the_field_and_the_remedy() {
         let cases: [(Change, &str); 12] = [
             (
                 |spec| spec.name = "a b".to_owned(),
-                "name: 'a b' is no name: take 1 to 64",
+                "name: invalid name 'a b': use 1 to 64",
             ),
             (
                 |spec| spec.name = "17".to_owned(),
-                "name: '17' could be the number",
+                "name: '17' could be mistaken",
             ),
             (
                 |spec| spec.command = " ".to_owned(),
                 "command: it is empty: write",
             ),
             (|spec| spec.user.clear(), "user: it is missing"),
-            (
-                |spec| spec.cpus = f64::NAN,
-                "cpus: NaN is too little or too much",
-            ),
-            (|spec| spec.mem = Megabytes(0.0), "mem: 0 is too little"),
+            (|spec| spec.cpus = f64::NAN, "cpus: NaN is out of range"),
+            (|spec| spec.mem = Megabytes(0.0), "mem: 0 is out of range"),
             (|spec| spec.count = 0, "count: 0 is not between 1 and 10000"),
             (
                 |spec| spec.time_zone = Some("UTC".to_owned()),
@@ -340,14 +339,14 @@ mod tests {
                     });
                     spec.retries = 1;
                 },
-                "retries: a service is started again",
+                "retries: a service is always restarted",
             ),
             (
                 |spec| {
                     let health = r#"{"health":{"http":"/"}}"#;
                     spec.service = Some(serde_json::from_str(health).unwrap());
                 },
-                "service.health: there is no port to ask: set 'ports'",
+                "service.health: there is no port to check: set 'ports'",
             ),
         ];
         for (change, expected) in cases {

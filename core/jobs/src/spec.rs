@@ -1,4 +1,4 @@
-//! What a user asks for: the fields of a job's file. [`crate::check`] says what they may hold.
+//! The fields of a job file. [`crate::check`] validates them.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ pub use crate::options::{Fetch, Port};
 /// A job as it is submitted.
 #[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
 pub struct Spec {
-    /// By which it can be called instead of by its number.
+    /// Can be used instead of the job's ID.
     pub name: String,
     /// A shell command. If it is empty, the entrypoint of the image runs.
     #[serde(default, deserialize_with = "fields::command")]
@@ -19,7 +19,7 @@ pub struct Spec {
     /// Name of a container image, as `docker pull` takes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image: Option<String>,
-    /// Who runs it on the agents.
+    /// The user that runs the tasks.
     #[serde(default, deserialize_with = "fields::text")]
     pub user: String,
     #[serde(default = "default_cpus", deserialize_with = "fields::cpus")]
@@ -34,14 +34,14 @@ pub struct Spec {
         deserialize_with = "number"
     )]
     pub gpus: u32,
-    /// Ports of the agent that it gets, as `$PORT0`, `$PORT1`.
+    /// The number of ports per task, available as `$PORT0`, `$PORT1`.
     #[serde(
         default,
         skip_serializing_if = "is_default",
         deserialize_with = "number"
     )]
     pub ports: u32,
-    /// How many tasks: an array, or the instances of a service.
+    /// The number of tasks of an array, or of instances of a service.
     #[serde(default = "one", deserialize_with = "number")]
     pub count: u32,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -54,46 +54,46 @@ pub struct Spec {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[serde(deserialize_with = "fields::environment")]
     pub labels: BTreeMap<String, String>,
-    /// Higher ones are first.
+    /// Higher values go first.
     #[serde(
         default,
         skip_serializing_if = "is_default",
         deserialize_with = "number"
     )]
     pub priority: i32,
-    /// How often a task that failed is tried again.
+    /// The number of retries for a failed task.
     #[serde(
         default,
         skip_serializing_if = "is_default",
         deserialize_with = "number"
     )]
     pub retries: u32,
-    /// How long it waits before that; twice as long each time.
+    /// The delay before the first retry. It doubles with each failure.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backoff: Option<Span>,
-    /// A task that runs longer has failed.
+    /// The maximum run time of a task.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time_limit: Option<Span>,
-    /// How long it is expected to take, for the order of the queue.
+    /// The expected run time of a task, used to order the queue.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub duration: Option<Span>,
-    /// A task on an agent that was not heard of for so long is started elsewhere.
+    /// A task is started elsewhere after this long without contact with its agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lost_after: Option<Span>,
-    /// Jobs that have to succeed before it starts; `NAME:any` has only to end.
+    /// Jobs that must succeed first. `NAME:any` only has to finish.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[serde(deserialize_with = "fields::one_or_many")]
     pub after: Vec<String>,
-    /// Starts it again and again, at the times of this line of a crontab.
+    /// A cron expression.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedule: Option<String>,
-    /// Of the schedule; UTC if it is not given.
+    /// The time zone of the schedule. The default is UTC.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time_zone: Option<String>,
-    /// Whether the schedule starts it while the one before still runs.
+    /// Whether a scheduled run may start before the previous one has finished.
     #[serde(default, skip_serializing_if = "is_default")]
     pub overlap: bool,
-    /// It never ends: its tasks are replaced when they do.
+    /// Makes the job a service, whose tasks are replaced when they exit.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[serde(deserialize_with = "fields::section")]
     pub service: Option<Service>,
@@ -129,17 +129,17 @@ pub struct Spec {
     pub every_agent: bool,
 }
 
-/// What a service has beside a batch job.
+/// The settings of a service.
 #[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
 pub struct Service {
-    /// Without it an instance is well as long as it runs.
+    /// Without a check, a running instance is healthy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health: Option<Health>,
     /// How many instances an update replaces at a time.
     #[serde(default = "one", deserialize_with = "number")]
     pub parallel: u32,
-    /// An update ends an old instance before it starts the new one, instead of after that is
-    /// healthy: it needs no room for both, and has a gap.
+    /// An update stops an old instance before it starts the new one. This needs no spare capacity,
+    /// but reduces availability.
     #[serde(default, skip_serializing_if = "is_default")]
     pub stop_first: bool,
     /// How long a new instance has to stay healthy before it replaces an old one.
@@ -150,26 +150,26 @@ pub struct Service {
     pub progress_deadline: Option<Span>,
 }
 
-/// How an agent finds out whether an instance is well. One of `http`, `tcp` and `command`.
+/// A health check. It has exactly one of `http`, `tcp` and `command`.
 #[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
 pub struct Health {
-    /// Path that has to answer with 2xx or 3xx, on the first port.
+    /// A path that must respond with 2xx or 3xx.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub http: Option<String>,
-    /// The first port has to take connections.
+    /// The port must accept connections.
     #[serde(default, skip_serializing_if = "is_default")]
     pub tcp: bool,
-    /// Has to exit with 0.
+    /// A command that must exit with 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub command: Option<String>,
     #[serde(default = "default_interval")]
     pub interval: Span,
     #[serde(default = "default_timeout")]
     pub timeout: Span,
-    /// Failures do not count for so long after the start, until it was well once.
+    /// Failures are ignored for this long after the start, or until the first success.
     #[serde(default = "default_grace")]
     pub grace: Span,
-    /// After so many failures in a row the instance is replaced.
+    /// The number of consecutive failures after which the instance is replaced.
     #[serde(default = "default_failures", deserialize_with = "number")]
     pub failures: u32,
     /// The named port to check instead of the first port.
@@ -212,7 +212,7 @@ impl Default for Health {
 }
 
 impl Spec {
-    /// A job that runs this command, with all else as it is by default.
+    /// A job that runs this command with default settings.
     pub fn new(name: &str, command: &str) -> Self {
         Self {
             name: name.to_owned(),
@@ -303,12 +303,10 @@ impl Spec {
     }
 }
 
-/// Reads a job of a user, and the fields in it that no job has.
-///
-/// The log is read without this check: a newer version may have written more fields.
+/// Deserializes a job and returns it with the paths of its unknown fields.
 ///
 /// # Errors
-/// A field is missing, or holds something else than it should.
+/// A field is missing or has the wrong type.
 pub fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<(Spec, Vec<String>), D::Error> {
     let mut unknown = Vec::new();
     let spec: Spec =
@@ -364,7 +362,7 @@ const HEALTH_FIELDS: [&str; 8] = [
     "http", "tcp", "command", "interval", "timeout", "grace", "failures", "port",
 ];
 
-/// What the user may have meant by a field that no job has.
+/// Describes an unknown field and suggests the closest known one.
 pub fn say_unknown(path: &str) -> String {
     let (parent, name) = path.rsplit_once('.').unwrap_or(("", path));
     // serde_ignored marks optional fields by a question mark.
@@ -380,7 +378,7 @@ pub fn say_unknown(path: &str) -> String {
     }
 }
 
-/// How many letters have to be put in, left out or replaced to make one word of the other.
+/// The Levenshtein distance.
 fn distance(one: &str, other: &str) -> usize {
     let other: Vec<char> = other.chars().collect();
     let mut row: Vec<usize> = (0..=other.len()).collect();
@@ -437,7 +435,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_given_is_as_for_a_job_made_here() {
+    fn parser_and_constructor_have_the_same_defaults() {
         let (spec, unknown) = from_json(r#"{"name":"a","command":"true"}"#).unwrap();
         assert_eq!(spec, Spec::new("a", "true"));
         assert!(unknown.is_empty());
@@ -499,7 +497,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_fields_are_found_with_what_was_meant() {
+    fn unknown_fields_get_a_suggestion() {
         let (_, unknown) = from_json(
             r#"{"name":"a","command":"true","memory":5,"cpu":1,
                 "service":{"health":{"htpp":"/"}}}"#,

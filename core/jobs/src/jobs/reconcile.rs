@@ -86,12 +86,6 @@ impl Jobs {
         self.review_agents(now);
     }
 
-    /// The previous name of [`Jobs::reconcile`].
-    #[doc(hidden)]
-    pub fn look(&mut self, now: Millis, tasks: Vec<KnownTask>) {
-        self.reconcile(now, tasks);
-    }
-
     fn adopt(&mut self, now: Millis, place: &Place, task: &KnownTask) {
         if faults::is(Fault::LaunchAgain) {
             return;
