@@ -132,9 +132,11 @@ async fn workload(operator: &Operator, checks: &mut Vec<Check>) {
         Err(error) => checks.push(check("agents", Err(error.into()))),
     }
     checks.push(check("jobs", jobs(operator).await));
+    checks.push(check("backup", backup(operator).await));
 }
 
-async fn agents(operator: &Operator, agents: &[AgentState]) -> anyhow::Result<Finding> {
+/// Fetches the leader's metrics and returns a lookup in which a missing metric is 0.
+async fn metrics(operator: &Operator) -> anyhow::Result<impl Fn(&str) -> usize + use<>> {
     let call = Call {
         r#type: Some(call::Type::GetMetrics.into()),
         get_metrics: Some(call::GetMetrics::default()),
@@ -142,10 +144,30 @@ async fn agents(operator: &Operator, agents: &[AgentState]) -> anyhow::Result<Fi
     };
     let metrics = operator.call(call).await?.get_metrics;
     let metrics = metrics.unwrap_or_default().metrics;
-    let metric = |name: &str| {
+    Ok(move |name: &str| {
         let metric = metrics.iter().find(|metric| metric.name == name);
         metric.map_or(0, |metric| metric.value() as usize)
+    })
+}
+
+async fn backup(operator: &Operator) -> anyhow::Result<Finding> {
+    let metric = metrics(operator).await?;
+    let [last_ms, interval_ms] = ["last_success_secs", "interval_secs"]
+        .map(|name| metric(&format!("caprock/snapshots/{name}")) as i64 * 1000);
+    Ok(judge_backup(last_ms, interval_ms, output::now_ms()))
+}
+
+fn judge_backup(last_ms: i64, interval_ms: i64, now_ms: i64) -> Finding {
+    let detail = match (interval_ms, last_ms) {
+        (0, _) => return (Health::Ok, "the leader has no --snapshot-dir".to_owned()),
+        (_, 0) => "no scheduled snapshot has been written".to_owned(),
+        _ => format!("last scheduled snapshot {}", output::utc(last_ms)),
     };
+    (warn_if(now_ms - last_ms > 2 * interval_ms), detail)
+}
+
+async fn agents(operator: &Operator, agents: &[AgentState]) -> anyhow::Result<Finding> {
+    let metric = metrics(operator).await?;
     let mut counts = BTreeMap::from([("active", 0)]);
     for agent in agents {
         *counts.entry(state(agent)).or_default() += 1;
@@ -243,6 +265,13 @@ fn judge_certificates(all: &[CertificateRecord], now_ms: i64) -> Finding {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn backup_is_overdue_after_two_intervals() {
+        let health = |last_ms, interval_ms| judge_backup(last_ms, interval_ms, 1_000).0;
+        assert_eq!([health(0, 0), health(800, 100)], [Health::Ok; 2]);
+        assert_eq!([health(0, 100), health(799, 100)], [Health::Warning; 2]);
+    }
 
     #[test]
     fn only_a_certificate_without_a_successor_is_overdue() {
