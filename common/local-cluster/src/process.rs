@@ -197,7 +197,7 @@ mod tests {
             }
             std::thread::sleep(Duration::from_millis(2));
         };
-        assert_eq!(error, "shell ended with exit status: 3: last");
+        assert_eq!(error, "shell exited with exit status: 3: last");
         assert!(process.signal(Signal::TERM).is_err());
         process.start_again().unwrap();
         assert!(process.pid().is_some());
