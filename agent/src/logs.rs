@@ -242,3 +242,100 @@ pub fn locate(
     }
     Ok(found)
 }
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::{FileExt, symlink};
+
+    use super::*;
+
+    fn writer(directory: &Path, max_files: u32) -> Writer {
+        let mut options = File::options();
+        let file = options
+            .append(true)
+            .create(true)
+            .open(directory.join("stdout"));
+        let rotation = Rotation {
+            max_bytes: 1024,
+            max_files,
+        };
+        Writer::new(directory, "stdout", file.unwrap(), Some(rotation)).unwrap()
+    }
+
+    /// Reads to the end of the stream, and returns the offset of the first byte that is left.
+    fn read_from(directory: &Path, mut offset: u64) -> (u64, Vec<u8>) {
+        let (mut first, mut data) = (None, Vec::new());
+        loop {
+            let open = |name: &str| File::open(directory.join(name));
+            let segment = locate(open, "stdout", offset).unwrap();
+            offset = offset.max(segment.start);
+            let first = *first.get_or_insert(offset);
+            if offset >= segment.end {
+                return (first, data);
+            }
+            let mut chunk = vec![0; usize::try_from(segment.end - offset).unwrap()];
+            segment
+                .file
+                .read_exact_at(&mut chunk, offset - segment.start)
+                .unwrap();
+            data.extend(chunk);
+            offset = segment.end;
+        }
+    }
+
+    #[test]
+    fn readers_continue_across_rotations_and_skip_deleted_files() {
+        for max_files in [1, 2, 4] {
+            let directory = tempfile::tempdir().unwrap();
+            let directory = directory.path();
+            let lines: String = (0..2000).map(|number| format!("line {number}\n")).collect();
+            let mut writer = writer(directory, max_files);
+            let mut followed = Vec::new();
+            for chunk in lines.as_bytes().chunks(700) {
+                writer.append(chunk).unwrap();
+                followed.extend(read_from(directory, followed.len() as u64).1);
+            }
+            assert!(max_files == 1 || followed == lines.as_bytes());
+            let (first, kept) = read_from(directory, 0);
+            assert!(kept == lines.as_bytes()[usize::try_from(first).unwrap()..]);
+            let size = |number| fs::metadata(directory.join(file_name("stdout", number)));
+            let sizes: Vec<u64> = (0..max_files).map(|n| size(n).unwrap().len()).collect();
+            assert!(sizes.iter().all(|size| *size <= 1024) && size(max_files).is_err());
+            assert_eq!(sizes.iter().sum::<u64>(), kept.len() as u64);
+        }
+    }
+
+    #[test]
+    fn rotation_survives_deleted_files_and_follows_no_links() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = |name: &str| directory.path().join(name);
+        let mut writer = writer(directory.path(), 2);
+        fs::write(path("other"), "kept").unwrap();
+        for name in [
+            ".stdout.next",
+            ".stdout.index",
+            ".stdout.index.next",
+            "stdout.1",
+        ] {
+            symlink(path("other"), path(name)).unwrap();
+        }
+        fs::remove_file(path("stdout")).unwrap();
+        writer.append(&[b'x'; 1500]).unwrap();
+        assert_eq!(fs::read(path("stdout")).unwrap().len(), 476);
+        assert_eq!(fs::read_to_string(path("other")).unwrap(), "kept");
+    }
+
+    #[test]
+    fn only_new_work_directories_rotate_by_default() {
+        let work = tempfile::tempdir().unwrap();
+        let size = |flag, is_new| {
+            let rotation = Rotation::of_agent(flag, 5, work.path(), is_new).unwrap();
+            rotation.map(|rotation| rotation.max_bytes)
+        };
+        assert_eq!(size(None, false), None);
+        assert_eq!(size(Some(4096), false), Some(4096));
+        assert_eq!(size(None, true), Some(DEFAULT_MAX_BYTES));
+        assert_eq!(size(None, false), Some(DEFAULT_MAX_BYTES));
+        assert_eq!(size(Some(0), false), None);
+    }
+}

@@ -133,6 +133,27 @@ mod tests {
     }
 
     #[test]
+    fn numeric_users_have_one_spelling() {
+        let ids = |user| numeric(user).map(|account| (account.uid, account.gid));
+        assert_eq!(ids("1500"), Some((1500, 0)));
+        assert_eq!(ids("1500:20"), Some((1500, 20)));
+        for invalid in [
+            "0",
+            "0:5",
+            "00",
+            "+7",
+            "07",
+            "-1",
+            "4294967295",
+            "7:",
+            "web",
+            "",
+        ] {
+            assert_eq!(ids(invalid), None, "{invalid}");
+        }
+    }
+
+    #[test]
     fn unknown_users_are_named() {
         let text = lookup("no-such-user-here").unwrap_err().to_string();
         assert!(text.contains("'no-such-user-here'"), "{text}");

@@ -220,3 +220,25 @@ fn used_bytes(roots: impl Iterator<Item = PathBuf>) -> u64 {
     }
     total
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn links_and_holes_use_no_additional_space() {
+        let (root, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let path = |name: &str| root.path().join(name);
+        fs::create_dir(path("inner")).unwrap();
+        fs::write(path("inner/file"), vec![1; 1 << 20]).unwrap();
+        fs::write(other.path().join("file"), vec![1; 1 << 20]).unwrap();
+        fs::hard_link(path("inner/file"), path("link")).unwrap();
+        std::os::unix::fs::symlink(other.path(), path("outside")).unwrap();
+        fs::File::create(path("sparse"))
+            .unwrap()
+            .set_len(1 << 30)
+            .unwrap();
+        let used = used_bytes([path(""), path("missing")].into_iter());
+        assert!((1 << 20..3 << 19).contains(&used), "{used}");
+    }
+}

@@ -139,3 +139,65 @@ pub fn fetch(
         .map(drop)
         .map_err(|error| super::cannot("write", target, &error))
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn concurrent_fetchers_share_one_download_after_a_failed_one() {
+        let work = tempfile::tempdir().unwrap();
+        let cache = Cache::open(work.path(), 100).unwrap().unwrap();
+        let directory = cache.directory_of(None).unwrap();
+        let broken = |path: &Path| {
+            fs::write(path, "half of the file").unwrap();
+            Err("connection reset".to_string())
+        };
+        fetch(&directory, "u", &work.path().join("failed"), broken).unwrap_err();
+        let downloads = AtomicUsize::new(0);
+        let download = |path: &Path| {
+            downloads.fetch_add(1, Ordering::SeqCst);
+            // Eviction must leave a download in progress alone.
+            cache.evict().unwrap();
+            fs::write(path, "data").map_err(|error| error.to_string())
+        };
+        std::thread::scope(|scope| {
+            for number in 0..8 {
+                let (directory, target) = (&directory, work.path().join(number.to_string()));
+                scope.spawn(move || {
+                    fetch(directory, "u", &target, download).unwrap();
+                    assert_eq!(fs::read_to_string(target).unwrap(), "data");
+                });
+            }
+        });
+        assert_eq!(downloads.load(Ordering::SeqCst), 1);
+    }
+
+    #[test]
+    fn least_recently_used_and_oversized_entries_are_evicted() {
+        let work = tempfile::tempdir().unwrap();
+        let cache = Cache::open(work.path(), 100).unwrap().unwrap();
+        let directory = cache.directory_of(None).unwrap();
+        let files = [
+            ("old", 10),
+            ("middle", 60),
+            ("new", 40),
+            ("huge", 101),
+            ("x.part", 1),
+        ];
+        for (age, (name, size)) in (0..).zip(files) {
+            let file = File::create(directory.join(name)).unwrap();
+            file.set_len(size).unwrap();
+            file.set_modified(SystemTime::UNIX_EPOCH + Duration::from_secs(age))
+                .unwrap();
+        }
+        cache.evict().unwrap();
+        let kept = files.map(|(name, _)| directory.join(name).exists());
+        assert_eq!(kept, [false, true, true, false, false]);
+        Cache::open(work.path(), 100).unwrap();
+        assert_eq!(fs::read_dir(directory).unwrap().count(), 0);
+    }
+}

@@ -635,4 +635,56 @@ mod tests {
             assert!(error.contains(why), "{error}");
         }
     }
+
+    #[test]
+    fn sandbox_paths_resolve_through_other_volumes() {
+        let fixture = Fixture::new();
+        let (work, sandbox) = (fixture.path("work"), fixture.path("sandbox"));
+        let place = Place {
+            work_dir: &work,
+            sandbox: &sandbox,
+            parent: None,
+            private: &fixture.path("private"),
+            account: None,
+            host_paths: &HostPaths::Any,
+            makes_host_folders: true,
+            images: &BTreeMap::new(),
+        };
+        let mut persistent = VolumeMount {
+            volume: caprock_agent_core::Volume {
+                role: "eng".into(),
+                id: "v1".into(),
+                disk: VolumeDisk::WorkDir,
+            },
+            container_path: "data".into(),
+            read_only: false,
+            shared: false,
+        };
+        crate::volumes::make(&work, std::slice::from_ref(&persistent.volume)).unwrap();
+        let data = work.join("volumes/roles/eng/v1").canonicalize().unwrap();
+        let host = work.canonicalize().unwrap().join("host");
+        let json = serde_json::json!({"type": "MESOS", "volumes": [
+            {"mode": "RW", "container_path": "/a", "host_path": "data"},
+            {"mode": "RW", "container_path": "/b", "host_path": "./data/wal/"},
+            {"mode": "RW", "container_path": "/c", "source": {"type": "SANDBOX_PATH",
+                "sandbox_path": {"type": "SELF", "path": "data"}}},
+            {"mode": "RW", "container_path": "/d", "host_path": "logs"},
+            {"mode": "RW", "container_path": "logs", "host_path": host},
+            {"mode": "RW", "container_path": "/e", "host_path": "database"},
+        ]});
+        let info = ContainerInfo::from_json(json.to_string().as_bytes()).unwrap();
+        let mounts = place
+            .mounts(&info.volumes, std::slice::from_ref(&persistent))
+            .unwrap();
+        let sources: Vec<&PathBuf> = mounts.iter().map(|mount| &mount.source).collect();
+        let (wal, other) = (
+            data.join("wal"),
+            sandbox.canonicalize().unwrap().join("database"),
+        );
+        assert_eq!(sources, [&data, &data, &wal, &data, &host, &host, &other]);
+        assert!(wal.is_dir());
+        persistent.read_only = true;
+        let mounts = place.mounts(&info.volumes, &[persistent]).unwrap();
+        assert!(mounts[..4].iter().all(|mount| mount.read_only));
+    }
 }

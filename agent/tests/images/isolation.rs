@@ -175,6 +175,9 @@ async fn pod_tasks_share_namespaces_with_each_other_but_not_the_agent() {
             let own = fs::read_link(Path::new("/proc/self/ns").join(kind)).unwrap();
             assert!(!first.contains(own.to_str().unwrap()), "{first}");
         }
+        until("the pod's init process is gone", || {
+            super::groups(world.work.path()).is_empty()
+        });
     }
 }
 

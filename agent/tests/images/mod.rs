@@ -1,5 +1,6 @@
 //! Containers with an image. Only root can have them.
 
+mod differential;
 mod inside;
 mod isolation;
 mod real_images;
