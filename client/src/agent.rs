@@ -12,6 +12,7 @@ use prost::Message;
 use serde::de::DeserializeOwned;
 
 use crate::http::{ANSWER_TIMEOUT, Http, body_of, expect_status, in_time, next_piece};
+use crate::sandbox::LogChunk;
 use crate::session::Session;
 use crate::{ClientError, Masters, sandbox};
 
@@ -52,11 +53,11 @@ impl Agent {
         }
     }
 
-    /// Reads the next bytes of a file from `offset` on; none at its end.
+    /// Reads the next bytes of a log from `offset` on, across rotations; none at its end.
     ///
     /// # Errors
     /// The agent cannot be reached, access is denied, or there is no such file.
-    pub async fn read(&mut self, path: &str, offset: u64) -> Result<Bytes, ClientError> {
+    pub async fn read(&mut self, path: &str, offset: u64) -> Result<LogChunk, ClientError> {
         let had_route = self.route.is_some();
         match self.read_once(path, offset).await {
             // The master that was used so far may have stopped.
@@ -65,22 +66,21 @@ impl Agent {
         }
     }
 
-    async fn read_once(&mut self, path: &str, offset: u64) -> Result<Bytes, ClientError> {
+    async fn read_once(&mut self, path: &str, offset: u64) -> Result<LogChunk, ClientError> {
         let route = self.route().await?;
-        let read = sandbox::read_bytes(&self.http, &route, path, offset).await;
+        let read = sandbox::read_log(&self.http, &route, path, offset).await;
         if read.as_ref().is_err_and(is_route_broken) {
             self.route = None;
         }
         read
     }
 
-    /// The size of a file in bytes.
+    /// The number of bytes that have been written to a log, including its rotated files.
     ///
     /// # Errors
     /// As for [`Self::read`].
     pub async fn size(&mut self, path: &str) -> Result<u64, ClientError> {
-        let end: sandbox::Piece = self.get_json(&with_path("/files/read", path)).await?;
-        Ok(end.offset)
+        Ok(self.read(path, u64::MAX / 2).await?.offset)
     }
 
     /// The entries of a directory, as `/files/browse` lists them.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
-use http::header::RANGE;
+use http::header::{CONTENT_LENGTH, CONTENT_RANGE, RANGE};
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use hyper::body::Incoming;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
@@ -65,12 +65,44 @@ pub async fn read_bytes(
     offset: u64,
 ) -> Result<Bytes, ClientError> {
     let query = format!("/files/download?path={}", utf8_percent_encode(path, PATH));
-    let last = offset + PIECE_MAX_BYTES as u64 - 1;
+    Ok(read_range(http, agent, &query, offset).await?.data)
+}
+
+/// Bytes of a log, with their position in everything that the task has written to it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LogChunk {
+    /// Later than requested if rotation has deleted those bytes. Without data, the end of the log.
+    pub offset: u64,
+    pub data: Bytes,
+}
+
+/// Reads the next bytes of `stdout` or `stderr` from `offset` on, across log rotations.
+///
+/// # Errors
+/// The agent does not answer, or knows no such file.
+pub async fn read_log(
+    http: &Http,
+    agent: &str,
+    path: &str,
+    offset: u64,
+) -> Result<LogChunk, ClientError> {
+    let path = utf8_percent_encode(path, PATH);
+    let query = format!("/files/download?path={path}&rotated=true");
+    read_range(http, agent, &query, offset).await
+}
+
+async fn read_range(
+    http: &Http,
+    agent: &str,
+    query: &str,
+    offset: u64,
+) -> Result<LogChunk, ClientError> {
+    let last = offset.saturating_add(PIECE_MAX_BYTES as u64 - 1);
     let range = HeaderValue::from_str(&format!("bytes={offset}-{last}"));
     let range = range.expect("numbers are visible ASCII");
     let headers = HeaderMap::from_iter([(RANGE, range)]);
     in_time(agent, DEADLINE, async {
-        let sent = http.send(Method::GET, agent, &query, headers, Bytes::new());
+        let sent = http.send(Method::GET, agent, query, headers, Bytes::new());
         let (address, response) = sent.await?;
         let expected = [
             StatusCode::PARTIAL_CONTENT,
@@ -78,12 +110,24 @@ pub async fn read_bytes(
             StatusCode::OK,
         ];
         let response = expect_status(&address, response, &expected).await?;
-        match response.status() {
-            StatusCode::RANGE_NOT_SATISFIABLE => Ok(Bytes::new()),
-            // An agent that knows no ranges sends the whole file.
-            StatusCode::OK => piece_of(&address, response, offset).await,
-            _ => piece_of(&address, response, 0).await,
-        }
+        // The first number of `bytes FIRST-LAST/SIZE`, `bytes */SIZE` or a length.
+        let number_in = |name| {
+            let text = response.headers().get(name)?.to_str().ok()?;
+            text.split([' ', '-', '/'])
+                .find_map(|word| word.parse::<u64>().ok())
+        };
+        let (position, length) = (number_in(CONTENT_RANGE), number_in(CONTENT_LENGTH));
+        let (start, data) = match response.status() {
+            StatusCode::RANGE_NOT_SATISFIABLE => (position, Bytes::new()),
+            // An agent that does not support ranges sends the whole file.
+            StatusCode::OK if length.is_some_and(|length| length <= offset) => {
+                (length, Bytes::new())
+            }
+            StatusCode::OK => (None, piece_of(&address, response, offset).await?),
+            _ => (position, piece_of(&address, response, 0).await?),
+        };
+        let offset = start.unwrap_or(offset);
+        Ok(LogChunk { offset, data })
     })
     .await
 }

@@ -39,6 +39,7 @@ mod launch;
 mod leader_health;
 mod libmesos;
 mod limits;
+mod log_rotation;
 mod logging;
 mod membership;
 mod metrics;

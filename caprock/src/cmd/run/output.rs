@@ -56,11 +56,13 @@ impl Output {
     /// The agent does not answer, or the sandbox is gone.
     pub async fn read_next(&mut self) -> Result<Option<Piece>, ClientError> {
         for tail in &mut self.tails {
-            let data = self.agent.read(&tail.path, tail.offset).await?;
+            let chunk = self.agent.read(&tail.path, tail.offset).await?;
+            let data = chunk.data;
             if data.is_empty() {
                 continue;
             }
-            tail.offset += data.len() as u64;
+            warn_if_skipped(tail.offset, chunk.offset);
+            tail.offset = chunk.offset + data.len() as u64;
             return Ok(Some(Piece {
                 to_stderr: tail.to_stderr,
                 data: match &self.prefix {
@@ -93,6 +95,14 @@ impl Output {
             data: tail.whole_lines(prefix, b"\n"),
         });
         ended.collect()
+    }
+}
+
+/// Tells the user about output that log rotation deleted before it was read.
+pub fn warn_if_skipped(requested: u64, received: u64) {
+    if received > requested {
+        let bytes = received - requested;
+        eprintln!("caprock: {bytes} bytes of output were deleted by log rotation");
     }
 }
 

@@ -3,13 +3,14 @@
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
+use caprock_client::sandbox::LogChunk;
 use caprock_client::{Agent, ClientError};
 use caprock_model::task::is_terminal;
 use caprock_proto::mesos::v1::TaskState;
 
 use super::Found;
 use crate::cli::operate::TaskLogsFlags;
-use crate::cmd::run::output::is_not_found;
+use crate::cmd::run::output::{is_not_found, warn_if_skipped};
 use crate::output;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -17,7 +18,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const STATE_INTERVAL: Duration = Duration::from_secs(2);
 /// How long `--follow` waits for an agent that restarts, or for a new leader.
 const OUTAGE_MAX: Duration = Duration::from_secs(60);
-/// `--tail` searches backwards in blocks of this size, which one read returns completely.
+/// `--tail` searches backwards in blocks of this size.
 const BLOCK_BYTES: u64 = 256 * 1024;
 
 pub async fn run(flags: &TaskLogsFlags) -> anyhow::Result<ExitCode> {
@@ -43,8 +44,12 @@ pub async fn run(flags: &TaskLogsFlags) -> anyhow::Result<ExitCode> {
     let mut failing_since = None;
     while !output::is_closed() {
         match found.agent.read(&path, offset).await {
-            Ok(data) if !data.is_empty() => {
-                offset += data.len() as u64;
+            Ok(LogChunk {
+                offset: start,
+                data,
+            }) if !data.is_empty() => {
+                warn_if_skipped(offset, start);
+                offset = start + data.len() as u64;
                 failing_since = None;
                 output::write_out(&data)?;
                 continue;
@@ -85,12 +90,23 @@ async fn start_of_tail(agent: &mut Agent, path: &str, lines: usize) -> Result<u6
     // A newline at the very end does not start another line.
     let mut end = size.saturating_sub(1);
     let mut missing = lines;
-    while end > 0 {
-        let start = end.saturating_sub(BLOCK_BYTES);
-        let block = agent.read(path, start).await?;
-        let newlines = block.iter().enumerate().filter(|(_, byte)| **byte == b'\n');
-        let offsets = newlines.map(|(index, _)| start + index as u64);
-        for offset in offsets.rev().filter(|offset| *offset < end) {
+    let oldest = agent.read(path, 0).await?.offset;
+    while end > oldest {
+        let start = end.saturating_sub(BLOCK_BYTES).max(oldest);
+        // A block may span several rotated files.
+        let (mut offsets, mut next) = (Vec::new(), start);
+        while next < end {
+            let chunk = agent.read(path, next).await?;
+            if chunk.data.is_empty() {
+                break;
+            }
+            let newlines = (chunk.offset..)
+                .zip(&chunk.data)
+                .filter(|(_, byte)| **byte == b'\n');
+            offsets.extend(newlines.map(|(offset, _)| offset));
+            next = chunk.offset + chunk.data.len() as u64;
+        }
+        for offset in offsets.into_iter().rev().filter(|offset| *offset < end) {
             missing -= 1;
             if missing == 0 {
                 return Ok(offset + 1);
@@ -98,5 +114,5 @@ async fn start_of_tail(agent: &mut Agent, path: &str, lines: usize) -> Result<u6
         }
         end = start;
     }
-    Ok(0)
+    Ok(oldest)
 }
