@@ -13,31 +13,31 @@
 //! come `nested` and `session`, which users of the agent's API launch.
 
 pub mod account;
+pub mod cgroups;
+mod cleanup;
 pub mod collector;
 mod container_config;
 mod counts;
 mod disk;
 pub mod engine;
 pub mod environment;
+pub mod exec;
 mod exits;
 mod fetch;
 mod gpus;
-pub mod groups;
 mod home;
 mod image_collector;
-pub mod inside;
 pub mod isolation;
 mod launch;
 pub mod limits;
 mod namespaces;
 pub mod nested;
-mod own_root;
 mod pod;
 mod prepare;
 mod recover;
 mod registry_login;
-mod remains;
 mod rlimit;
+mod rootfs;
 pub mod run_dir;
 pub mod sandbox;
 pub mod session;

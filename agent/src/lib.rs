@@ -46,6 +46,6 @@ mod volumes;
 pub use self::http::table::api_reference;
 pub use caprock_agent_core::config::{ReconfigurationPolicy, Recover};
 pub use config::AgentConfig;
-pub use containerizer::groups::can_limit_containers;
+pub use containerizer::cgroups::can_limit_containers;
 pub use node::run;
 pub use signals::Signals;

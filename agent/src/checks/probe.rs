@@ -16,7 +16,7 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 
-use crate::containerizer::inside::CheckInside;
+use crate::containerizer::exec::CheckInside;
 use crate::containerizer::{Containerizer, kill_session};
 
 /// Runs a program with the soft limit of open files that tasks have; the agent's own is higher.

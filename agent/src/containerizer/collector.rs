@@ -15,8 +15,8 @@ use caprock_model::{ContainerId, DurationMs, Millis};
 use tokio::sync::mpsc;
 
 use super::Settings;
+use super::cgroups::Groups;
 use super::counts::Counts;
-use super::groups::Groups;
 use super::run_dir::RunDir;
 use crate::disk_reserve;
 

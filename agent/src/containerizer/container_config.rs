@@ -10,11 +10,11 @@ use caprock_proto::mesos::v1::container_info::Type;
 use caprock_proto::mesos::v1::{CommandInfo, ContainerInfo};
 
 use super::account::{self, Account};
-use super::inside::Inside;
+use super::exec::Inside;
 use super::pod::Pod;
 use super::run_dir::RunDir;
 use super::sandbox::Sandbox;
-use super::{Containerizer, environment, groups, supported};
+use super::{Containerizer, cgroups, environment, supported};
 use crate::volumes;
 
 /// What is to be launched, and where.
@@ -40,7 +40,7 @@ pub(super) struct ContainerConfig {
     /// Volumes, networks, images and limits of the system.
     pub info: ContainerInfo,
     /// None: it stays in that of the agent.
-    pub group: Option<groups::Wanted>,
+    pub group: Option<cgroups::Wanted>,
     /// In order; later entries override earlier ones.
     pub environment: Vec<(String, String)>,
     /// None: as the agent's own user.

@@ -16,8 +16,8 @@ use tokio::sync::watch;
 
 use super::Containerizer;
 use super::container_config::ContainerConfig;
-use super::own_root::Provided;
 use super::prepare::Prepared;
+use super::rootfs::Provided;
 use super::run_dir::{Processes, RunDir};
 use super::signal;
 

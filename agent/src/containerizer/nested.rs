@@ -16,11 +16,11 @@ use tokio::process::Child;
 use tokio::sync::watch as channel;
 
 use super::container_config::{ContainerConfig, no_sandbox, plain};
-use super::inside::Inside;
+use super::exec::Inside;
 use super::run_dir::{Found, GroupRecord, LaunchInfo, Processes, RunDir};
 use super::sandbox::Sandbox;
 use super::watch::Watch;
-use super::{ContainerPath, Containerizer, Exit, environment, groups, signal, supported};
+use super::{ContainerPath, Containerizer, Exit, cgroups, environment, signal, supported};
 
 const STILL_RUNS: &str = "The container has not terminated yet";
 
@@ -238,14 +238,14 @@ impl Containerizer {
     }
 
     /// In the group of the container above, which has the limits.
-    fn group_of_nested(&self, own: &str, parent: Option<&LaunchInfo>) -> Option<groups::Wanted> {
+    fn group_of_nested(&self, own: &str, parent: Option<&LaunchInfo>) -> Option<cgroups::Wanted> {
         let groups = self.settings().tools.groups.as_ref().ok()?;
         let container = ContainerId::from(own);
         let path = match parent {
             Some(parent) => parent.group.as_ref()?.container.join(own),
             None => groups.path_of(&container),
         };
-        Some(groups::Wanted {
+        Some(cgroups::Wanted {
             container,
             record: GroupRecord {
                 path,

@@ -14,7 +14,7 @@ use super::container_config::{no_group, no_sandbox, no_volumes, plain};
 use super::namespaces::Sharing;
 use super::run_dir::{GroupPaths, GroupRecord, LaunchInfo, RunDir};
 use super::sandbox::Sandbox;
-use super::{Containerizer, environment, groups, supported};
+use super::{Containerizer, cgroups, environment, supported};
 use crate::volumes;
 
 /// The pod that a container belongs to.
@@ -49,7 +49,7 @@ impl Containerizer {
         spec: &LaunchSpec,
         pod: Option<&LaunchInfo>,
         has_root: bool,
-    ) -> Result<Option<groups::Wanted>, String> {
+    ) -> Result<Option<cgroups::Wanted>, String> {
         let Ok(groups) = &self.settings().tools.groups else {
             return supported::limits(&spec.resources.limits).map(|()| None);
         };
@@ -65,7 +65,7 @@ impl Containerizer {
                 (group.container.join(spec.container.as_str()), !shares)
             }
         };
-        Ok(Some(groups::Wanted {
+        Ok(Some(cgroups::Wanted {
             container: spec.container.clone(),
             record: GroupRecord {
                 path,
@@ -138,7 +138,7 @@ impl Containerizer {
                     .as_ref()
                     .is_some_and(|mesos| mesos.image.is_some())
         });
-        let wanted = groups::Wanted {
+        let wanted = cgroups::Wanted {
             container: pod.clone(),
             record: GroupRecord {
                 path,

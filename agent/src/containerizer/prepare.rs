@@ -7,9 +7,9 @@ use std::path::PathBuf;
 use caprock_proto::mesos::v1::container_info::Type;
 
 use super::container_config::{ContainerConfig, no_group, no_sandbox};
-use super::own_root::{OwnRoot, Provided};
+use super::rootfs::{OwnRoot, Provided};
 use super::run_dir::{GroupPaths, LaunchInfo, RunDir};
-use super::{Containerizer, environment, groups, launch, rlimit, supported};
+use super::{Containerizer, cgroups, environment, launch, rlimit, supported};
 use crate::fetcher::Item;
 use crate::volumes;
 
@@ -18,7 +18,7 @@ use crate::volumes;
 pub(super) struct Prepared {
     pub run: RunDir,
     pub launch_info: LaunchInfo,
-    pub group: Option<groups::Wanted>,
+    pub group: Option<cgroups::Wanted>,
     /// None for a container that runs beside the agent, in the files of the host.
     pub root: Option<OwnRoot>,
     pub items: Vec<Item>,
@@ -112,7 +112,7 @@ impl Containerizer {
         &self,
         run: &RunDir,
         mut launch_info: LaunchInfo,
-        group: Option<groups::Wanted>,
+        group: Option<cgroups::Wanted>,
         root: Option<(OwnRoot, &Provided)>,
     ) -> Result<PathBuf, String> {
         if let (Some(wanted), Ok(groups)) = (group, &self.settings().tools.groups) {

@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::account::Account;
 use super::engine::Handed;
-use super::inside::Inside;
+use super::exec::Inside;
 use super::rlimit::ResourceLimit;
 use super::sandbox::unique_sibling;
 use crate::logs::Rotation;

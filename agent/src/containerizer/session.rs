@@ -18,7 +18,7 @@ use rustix::process::Signal;
 use tokio::process::{Child, Command};
 use tokio::sync::{mpsc, watch};
 
-use super::inside::Inside;
+use super::exec::Inside;
 use super::nested::is_below;
 use super::run_dir::{LaunchInfo, RunDir};
 use super::{ContainerPath, Containerizer, Exit, environment, launch, signal, supported};

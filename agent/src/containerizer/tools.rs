@@ -11,10 +11,10 @@ use caprock_model::Resources;
 use caprock_networks::{Networks, Settings as NetworkSettings};
 use caprock_runtime::{Defaults, Runtime};
 
+use super::cgroups::Groups;
 use super::disk;
 use super::engine::Engine;
 use super::gpus::Gpus;
-use super::groups::Groups;
 use super::limits::Policy;
 use crate::config::{AgentConfig, Containers, Launcher};
 use crate::fetcher::cache::Cache;

@@ -9,7 +9,7 @@ use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process, setrlimit};
 
 use super::group::Group;
 use super::wait_for;
-use crate::containerizer::inside::Inside;
+use crate::containerizer::exec::Inside;
 use crate::containerizer::run_dir::GroupPaths;
 
 /// What shells add to the number of a signal.

@@ -13,7 +13,7 @@
 //!                 (logins, tls)      (folder, archive)     (compression, unpack)
 //! ```
 //!
-//! Reading order: `wanted`, `name`, `source`; `shared`, `pull`, `manifest`; `registry` with
+//! Reading order: `request`, `name`, `source`; `shared`, `pull`, `manifest`; `registry` with
 //! `logins` and `tls`; `folder` and `archive`; `unpack`, `store`.
 //!
 //! [`Images::collect`] leaves an [`Image`] alone that somebody holds. Keep it until a file says
@@ -30,6 +30,7 @@ mod name;
 mod progress;
 mod pull;
 mod registry;
+mod request;
 mod shared;
 mod source;
 mod store;
@@ -37,7 +38,6 @@ mod store;
 pub mod testing;
 mod tls;
 mod unpack;
-mod wanted;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -49,9 +49,9 @@ use oci_spec::image::Config;
 
 pub use metrics::Metrics;
 pub use name::Name;
+pub use request::Wanted;
 pub use source::{DefaultRegistry, Source};
 pub use store::Collected;
-pub use wanted::Wanted;
 
 use metrics::Counters;
 use pull::Puller;

@@ -12,8 +12,8 @@ use serde_json::{Map, Value, json};
 use crate::configuration::{Configuration, has_capability, type_of};
 use crate::plugin::{Order, Plugins};
 use crate::ports::PortMapping;
+use crate::request::Joined;
 use crate::result::Outcome;
-use crate::wanted::Joined;
 
 /// What Mesos tells plugins stands below this name.
 const MESOS: &str = "org.apache.mesos";

@@ -10,7 +10,7 @@ use ipnet::Ipv4Net;
 use serde_json::json;
 
 use crate::configuration::{Configuration, object, port_mapper};
-use crate::wanted::BRIDGE;
+use crate::request::BRIDGE;
 
 /// Subnets to choose from: private ones that other programs do not begin with.
 const SUBNETS: [&str; 8] = [

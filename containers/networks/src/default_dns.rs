@@ -6,8 +6,8 @@ use std::str::FromStr;
 
 use serde::Deserialize;
 
+use crate::request::BRIDGE;
 use crate::result::Outcome;
-use crate::wanted::BRIDGE;
 
 /// Name servers by networks.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

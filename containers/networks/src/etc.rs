@@ -9,8 +9,8 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use crate::options::{Dns, HOST_NAME_MAX_BYTES};
+use crate::request::Wanted;
 use crate::result::Outcome;
-use crate::wanted::Wanted;
 
 pub(crate) const HOSTS: &str = "hosts";
 pub(crate) const RESOLV_CONF: &str = "resolv.conf";
@@ -231,7 +231,7 @@ fn with_names(text: &str, names: &[(IpAddr, Vec<String>)]) -> String {
 mod tests {
     use super::*;
     use crate::options::ExtraHost;
-    use crate::wanted::{Joined, Network};
+    use crate::request::{Joined, Network};
 
     fn host() -> Host {
         Host {

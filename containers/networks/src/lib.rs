@@ -2,7 +2,7 @@
 //! the CNI plugins of the system make. It starts no container and knows no runtime.
 //!
 //! ```text
-//!  ContainerInfo ─ wanted (with options, ports) ─┐
+//!  ContainerInfo ─ request (with options, ports) ┐
 //!  files of operators ─ configuration ─┐         ▼
 //!  BRIDGE ─ bridge ────────────────────┴─► attachment ─► plugin ─► result
 //!                                                │ kept in record
@@ -26,8 +26,8 @@ mod options;
 mod plugin;
 mod ports;
 mod record;
+mod request;
 mod result;
-mod wanted;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::OsString;
@@ -52,8 +52,8 @@ pub use options::{Dns, ExtraHost};
 use plugin::Plugins;
 pub use ports::{PortMapping, Protocol};
 use record::{Record, id_for_plugins};
-use wanted::DEFAULT;
-pub use wanted::{BRIDGE, Joined, Network, Wanted};
+use request::DEFAULT;
+pub use request::{BRIDGE, Joined, Network, Wanted};
 
 /// Folders in which packages install plugins.
 pub const PLUGIN_DIRS: [&str; 3] = ["/usr/lib/cni", "/opt/cni/bin", "/usr/libexec/cni"];
