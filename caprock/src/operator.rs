@@ -71,7 +71,7 @@ fn own() -> anyhow::Result<Option<Own>> {
     if is_anonymous() || Connection::current().context.is_some() {
         return Ok(None);
     }
-    let master = caprock_master::identities::folder_in(MASTER.as_ref());
+    let master = caprock_master::pki::folder_in(MASTER.as_ref());
     match master.load() {
         Ok(own) => Ok(own.filter(|own| own.is_valid(SystemTime::now()))),
         // It belongs to another user.

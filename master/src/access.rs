@@ -174,7 +174,7 @@ pub fn check_agent(master: &Master, peer: Option<&Peer>, id: &str) -> Result<(),
     let known = registry.agent(&AgentId::from(id));
     let host = known.map(|agent| agent.info.hostname.to_ascii_lowercase());
     // The cluster's own CA certifies the host name that an agent asks for, which proves nothing.
-    let is_external = !crate::identities::is_own(master, identity);
+    let is_external = !crate::pki::is_own(master, identity);
     if is_external && host.is_some_and(|host| certificate.hosts.contains(&host)) {
         return Ok(());
     }

@@ -22,7 +22,7 @@ use futures::TryStreamExt;
 
 use crate::config::milliseconds;
 use crate::context::Master;
-use crate::identities::restore::{key_file_of, save_key};
+use crate::pki::restore::{key_file_of, save_key};
 
 /// The longest time between two checks of the schedule, and before a retry.
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);

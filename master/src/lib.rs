@@ -16,7 +16,7 @@
 //! loop); `machine` and `published` (the state, and what readers see of it); `leader_health` (a
 //! leader that is too slow hands over) and [`watchdog`] (one that has died); `http` (every
 //! endpoint); [`gateway`] (members that do not lead); `grpc`; `jobs` (behind `caprock job`);
-//! [`identities`] (certificates of the cluster); [`audit`]; `reads` and `metrics` (what is
+//! [`pki`] (certificates of the cluster); [`audit`]; `reads` and `metrics` (what is
 //! shown); [`offline`] (snapshot files, and members that are stopped).
 
 mod access;
@@ -33,7 +33,6 @@ pub mod gateway;
 mod grpc;
 mod hostname;
 mod http;
-pub mod identities;
 pub mod identity;
 mod jobs;
 mod leader_health;
@@ -42,6 +41,7 @@ mod machine;
 mod metrics;
 pub mod node;
 pub mod offline;
+pub mod pki;
 mod published;
 mod raft_threads;
 mod reads;

@@ -30,13 +30,13 @@ use crate::gateway::libmesos::{self, Drivers};
 use crate::gateway::{Gateway, GatewaySettings, LeaderAddress};
 use crate::grpc::{AdminService, AgentService, IdentityService};
 use crate::http::{Server, Subscribers};
-use crate::identities::{self, Identities};
 use crate::identity::Identity;
 use crate::jobs::{self, JobsHandle};
 use crate::leader_health::{self, Limits};
 use crate::listen::Port;
 use crate::machine::{RegistryMachine, RegistryStore};
 use crate::metrics::Traffic;
+use crate::pki::{self, Identities};
 use crate::published::{Published, Shown};
 use crate::raft_threads::RaftThreads;
 use crate::reads::Answers;
@@ -166,7 +166,7 @@ async fn run_while_there_is_room(
     let backups = tokio::spawn(backups::run(Arc::clone(&master)));
     let driver = tokio::spawn(driver.run());
     let jobs = tokio::spawn(jobs::run(Arc::clone(&master), job_requests));
-    let certificates = tokio::spawn(identities::keep(Arc::clone(&master)));
+    let certificates = tokio::spawn(pki::keep(Arc::clone(&master)));
     let watchdog = tokio::spawn(watchdog::keep(
         master.config.watchdog_program.clone(),
         master.store.clone(),

@@ -17,8 +17,8 @@ use caprock_raft_store::{LogIndex, StateMachine};
 use caprock_registry::Registry;
 use prost::Message;
 
-use crate::identities::restore::{self as ca, Ca, Keys};
 use crate::machine::RegistryMachine;
+use crate::pki::restore::{self as ca, Ca, Keys};
 use crate::published::{Published, Shown};
 
 /// What is counted, in the order in which it is shown.

@@ -90,7 +90,7 @@ async fn as_master(flags: &LoginFlags, name: Option<String>) -> anyhow::Result<O
         .data_dir
         .as_deref()
         .unwrap_or(operator::MASTER.as_ref());
-    let folder: Folder = caprock_master::identities::folder_in(data_dir);
+    let folder: Folder = caprock_master::pki::folder_in(data_dir);
     let own = folder.load()?.with_context(|| {
         format!(
             "there is nothing to log in with: give a token of `caprock token create --role \

@@ -29,7 +29,7 @@ use super::libmesos::{self, Drivers};
 use super::{Gateway, GatewaySettings, LeaderAddress};
 use crate::http::route::{self, Endpoint};
 use crate::zookeeper::ZooKeeperFlags;
-use crate::{access, agent_proxy, identities};
+use crate::{access, agent_proxy, pki};
 
 /// Wait before a master that cannot be reached is asked again.
 const RETRY: Duration = Duration::from_millis(200);
@@ -200,12 +200,12 @@ async fn run_until(config: GatewayConfig, shutdown: BoxFuture<'_, ()>) -> anyhow
 /// How the gateway proves who it is.
 fn own_identity(config: &GatewayConfig) -> anyhow::Result<Start> {
     Ok(Start {
-        folder: identities::folder_in(&config.data_dir),
+        folder: pki::folder_in(&config.data_dir),
         token: config.join.token()?,
         applicant: Applicant {
             role: Role::Gateway,
             id: None,
-            names: identities::names_of(&config.listen.to_string(), None),
+            names: pki::names_of(&config.listen.to_string(), None),
         },
         masters: MasterList::new(config.masters.clone()),
         is_certified: config.tls.tls_cert.is_some(),

@@ -27,8 +27,8 @@ use tokio_stream::wrappers::WatchStream;
 use tonic::{Request, Response, Status};
 
 use crate::context::Master;
-use crate::identities::issue::{Wanted, bundle, check_leads, issue, propose, refused};
-use crate::identities::{self, admission, names};
+use crate::pki::issue::{Wanted, bundle, check_leads, issue, propose, refused};
+use crate::pki::{self, admission, names};
 
 /// How long a token may be used at most.
 const TOKEN_LIFETIME_MAX: DurationMs = DurationMs::from_secs(366 * 24 * 60 * 60);
@@ -156,7 +156,7 @@ impl identities_server::Identities for IdentityService {
             Some(record) if record.revoked_ms.is_none() => {}
             // Masters sign their first certificates themselves.
             None if role == Role::Master => {}
-            None if identities::is_own(master, identity) => {
+            None if pki::is_own(master, identity) => {
                 admission::adopt(master, identity, certificate).await?;
             }
             _ => {

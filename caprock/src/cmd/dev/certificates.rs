@@ -29,7 +29,7 @@ pub fn flags(dir: &Path, token: &str) -> [String; 2] {
 
 /// Where the first master keeps its certificate.
 pub fn of_master(dir: &Path) -> Folder {
-    caprock_master::identities::folder_in(&dir.join("master-1"))
+    caprock_master::pki::folder_in(&dir.join("master-1"))
 }
 
 /// Makes the token that the masters form the cluster with, unless there is one.
