@@ -1,4 +1,4 @@
-//! The gRPC service for certificates, join tokens and CAs. `crate::identities` makes the decisions.
+//! The gRPC service for certificates, join tokens and CAs. `crate::pki` makes the decisions.
 
 use std::pin::Pin;
 use std::sync::Arc;
