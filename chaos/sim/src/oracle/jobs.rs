@@ -206,10 +206,10 @@ impl World {
         if !stored.iter().eq(history.accepted.keys()) {
             return Err(format!("the runner has the jobs {stored:?}: {history:?}"));
         }
-        // Reservations of other frameworks can leave the jobs without capacity.
+        // Reservations and drained agents can leave the jobs without capacity.
         let has_capacity = leader.registry.agents().any(|agent| {
             let free = agent.total.available_to("jobs").quantities();
-            agent.is_reachable() && free.get("cpus") >= Scalar::from_f64(0.3)
+            agent.may_be_offered() && free.get("cpus") >= Scalar::from_f64(0.3)
         });
         for (id, spec) in &history.accepted {
             let job = jobs
