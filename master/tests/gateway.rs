@@ -17,6 +17,13 @@ use tokio::sync::{mpsc, watch};
 const PATIENCE: Duration = Duration::from_secs(30);
 const SUBSCRIBED: &str = r#"{"type":"SUBSCRIBED","subscribed":{"framework_id":{"value":"f"}}}"#;
 
+fn has_whole_body(request: &str) -> bool {
+    request.split_once("\r\n\r\n").is_some_and(|(head, body)| {
+        let length = |line: &str| line.strip_prefix("content-length: ")?.parse().ok();
+        head.lines().find_map(length) == Some(body.chars().count())
+    })
+}
+
 /// Runs a fake leader that reports each request and closes each connection after sending the next
 /// record.
 async fn leader(records: &'static [&'static str], asked: mpsc::UnboundedSender<String>) -> String {
@@ -26,10 +33,12 @@ async fn leader(records: &'static [&'static str], asked: mpsc::UnboundedSender<S
         for (number, record) in records.iter().enumerate() {
             let (mut client, _) = listener.accept().await.unwrap();
             let mut request = String::new();
-            while !request.ends_with('}') {
+            while !has_whole_body(&request) {
                 let mut piece = [0; 4096];
                 let length = client.read(&mut piece).await.unwrap();
-                request.push_str(std::str::from_utf8(&piece[..length]).unwrap());
+                assert!(length > 0, "the request ends early: {request}");
+                // The body is protobuf, so each byte becomes one character.
+                request.extend(piece[..length].iter().map(|byte| char::from(*byte)));
             }
             asked.send(request).unwrap();
             let framed = format!("{}\n{record}", record.len());

@@ -33,7 +33,7 @@ async fn request_limits_apply_one_above_the_maximum() -> Result<()> {
             "{bytes} bytes"
         );
     }
-    for (depth, expected) in [(128, 200), (129, 400)] {
+    for (depth, expected) in [(127, 200), (128, 400)] {
         let body = nested_call(depth);
         assert_eq!(
             status_of(&address, "/api/v1", &body).await?,

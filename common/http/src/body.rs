@@ -87,7 +87,8 @@ where
     if matches!(start, Some(b'{' | b'[')) {
         let is_large = threads::is_large(buffer.bytes.len());
         let tree = threads::compute(is_large, || footprint::of_json(&buffer.bytes));
-        let deepest = usize::from(limits.max_json_depth);
+        // The flag still accepts 128, which is one more than serde_json parses.
+        let deepest = usize::from(limits.max_json_depth).min(127);
         if tree.depth > deepest && accept::content_type(headers) != Some(accept::PROTOBUF) {
             let text =
                 format!("Failed to parse body into JSON: deeper than {deepest} (--max-json-depth)");

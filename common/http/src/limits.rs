@@ -27,8 +27,8 @@ pub struct Limits {
     #[arg(long, default_value = "1GB", value_parser = size)]
     #[arg(value_name = "SIZE", help_heading = "Limits")]
     pub max_request_memory: usize,
-    /// Deepest nesting of JSON in a request, 128 at most
-    #[arg(long, default_value_t = 128, value_parser = clap::value_parser!(u8).range(1..=128))]
+    /// Maximum nesting depth of JSON in a request; the parser supports up to 127
+    #[arg(long, default_value_t = 127, value_parser = clap::value_parser!(u8).range(1..=128))]
     #[arg(value_name = "N", help_heading = "Limits")]
     pub max_json_depth: u8,
     /// Connections of clients from one IP address; members, agents and executors do not count

@@ -63,7 +63,7 @@ fn filter(query: &str) -> Result<impl Fn(&AuditRecord) -> bool, String> {
         let bad = |example: &str| format!("'{value}' is no value of '{name}', such as {example}");
         match name.as_str() {
             "since" => {
-                since_ms = (clock::wall() - parse_duration(&value).map_err(|_| bad("1h"))?).0
+                since_ms = (clock::wall() - parse_duration(&value).map_err(|_| bad("1h"))?).0;
             }
             "after" => after = value.parse().map_err(|_| bad("1234"))?,
             "what" => what = Some(Kind::from_str(&value, true).map_err(|_| bad("quota"))?),

@@ -171,7 +171,7 @@ pub async fn run(master: Arc<Master>, requests: Requests) {
             let mut session = Session::new(&master, (term, serial), mode, after.as_ref()).await?;
             session.run(&mut leadership, &mut requests).await
         });
-        let ended = ended.await;
+        let ended = Box::pin(ended).await;
         load.set((0, 0));
         load.disabled.store(false, Ordering::Relaxed);
         if let Err(error) = ended {

@@ -52,7 +52,7 @@ fn full_queue_still_accepts_updates_and_skips_scheduled_runs() {
     let refusal = world.submit_all(vec![spec("more", "ok 1")]);
     assert!(matches!(refusal, Err(Refusal::Full { runs: 100_000, .. })));
     let cron = world.submit("cron", "ok 1", |spec| {
-        spec.schedule = Some("* * * * *".into())
+        spec.schedule = Some("* * * * *".into());
     });
     assert!(world.act(cron, Action::Run).is_err());
     world.act(web, Action::Scale(9_999)).unwrap();

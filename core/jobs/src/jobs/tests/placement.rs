@@ -104,7 +104,7 @@ fn large_job_is_not_starved_but_does_not_block_services() {
     let mut world = World::new(&[4]);
     world.submit("first", "ok 20", |spec| spec.cpus = 2.0);
     let large = world.submit("large", "ok 1", |spec| {
-        (spec.cpus, spec.priority) = (3.0, 0)
+        (spec.cpus, spec.priority) = (3.0, 0);
     });
     world.submit("small", "ok 1", |_| {});
     world.run(3);
@@ -215,7 +215,7 @@ fn named_ports_keep_their_order_after_a_failover() {
 fn max_running_limits_an_array_and_blocks_nothing() {
     let mut world = World::new(&[8]);
     let id = world.submit("array", "ok 4", |spec| {
-        (spec.count, spec.max_running) = (7, 2)
+        (spec.count, spec.max_running) = (7, 2);
     });
     world.submit("other", "ok 1", |_| {});
     world.run(2);
