@@ -61,6 +61,21 @@ async fn a_cluster_of_a_released_version_goes_on() -> Result<()> {
     Ok(())
 }
 
+/// Removes from a release's report what did not come from the stored directory.
+fn keep_stored_parts(report: &mut Value, member: &Value) -> Result<()> {
+    let audit = report["audit"].as_array_mut().context("no audit trail")?;
+    audit.retain(|record| record["index"].as_u64() <= member["last_index"].as_u64());
+    for job in report["jobs"].as_array_mut().context("no jobs")? {
+        let runs = job["runs"].as_array_mut().context("no runs")?;
+        // The state of a live task depends on whether its agent is connected.
+        let live = runs.iter_mut().filter(|run| run["state"] == "running");
+        for run in live.filter_map(Value::as_object_mut) {
+            run.retain(|field, _| field != "state" && field != "healthy");
+        }
+    }
+    Ok(())
+}
+
 #[tokio::test]
 async fn jobs_certificates_and_audit_trail_of_a_release_survive_an_upgrade() -> Result<()> {
     // The first release had none of them.
@@ -78,7 +93,10 @@ async fn jobs_certificates_and_audit_trail_of_a_release_survive_an_upgrade() -> 
         compare(release, "the snapshot", &expected["snapshot"], &snapshot)?;
 
         let mut cluster = secure::start_master(dir, free_ports(1)?[0])?;
-        let (old, mut new) = (&expected["report"], secure::report(&cluster).await?);
+        let (mut old, mut new) = (expected["report"].clone(), secure::report(&cluster).await?);
+        let before = old["jobs"][7]["runs"].as_array().context("no service")?;
+        let before: Vec<Value> = before.iter().map(|run| run["id"].clone()).collect();
+        keep_stored_parts(&mut old, &member)?;
         // The running master may already have appended to these lists.
         for list in ["audit", "certificates"] {
             let old = old[list].as_array().context(list)?;
@@ -88,10 +106,9 @@ async fn jobs_certificates_and_audit_trail_of_a_release_survive_an_upgrade() -> 
             };
             new[list].as_array_mut().context(list)?.retain(is_kept);
         }
-        compare(release, "the report", old, &new)?;
+        compare(release, "the report", &old, &new)?;
 
         // The agent's certificate and the CA still work, and so do the jobs.
-        let before = secure::running_tasks(&cluster, "web", 2, &[]).await;
         cluster.start_agent_at(secure::AGENT_PORT, &["--tls=require"])?;
         secure::running_tasks(&cluster, "web", 2, &before).await;
         let token = secure::run(&cluster, &["token", "create", "--role=agent"]).await;
