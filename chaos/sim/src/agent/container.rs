@@ -127,9 +127,7 @@ impl World {
         }
         container.state = State::Ended(status);
         if let Some(task) = container.task.clone().filter(|_| status == 0) {
-            self.oracles
-                .jobs
-                .note_success(&task, &self.agents[agent].id);
+            self.oracles.jobs.note_success(&task);
         }
         self.note(|| format!("agent {agent}: container {id} ends with {status}"));
         let input = Input::ContainerExited {

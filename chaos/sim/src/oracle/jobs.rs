@@ -29,6 +29,8 @@ pub struct JobHistory {
     /// The agent on which each slot succeeded without having been signalled.
     undisturbed: BTreeMap<Slot, String>,
     signalled: BTreeSet<String>,
+    /// The ID that the agent of each task had when the task started.
+    agents: BTreeMap<String, String>,
     /// The tasks that the runner has asked to kill.
     killed: BTreeSet<String>,
 }
@@ -48,11 +50,13 @@ impl JobHistory {
     }
 
     /// Records that the process of a task exited with status 0.
-    pub fn note_success(&mut self, task: &str, agent: &str) {
+    pub fn note_success(&mut self, task: &str) {
         if let Some((name, slot)) = parse(task) {
             self.succeeded.insert((name.to_owned(), slot.1));
-            if !self.signalled.contains(task) {
-                self.undisturbed.insert(slot, agent.to_owned());
+            if let Some(agent) = self.agents.get(task)
+                && !self.signalled.contains(task)
+            {
+                self.undisturbed.insert(slot, agent.clone());
             }
         }
     }
@@ -92,10 +96,12 @@ impl World {
     }
 
     /// Judges the start of a job's task.
-    pub fn judge_job_start(&mut self, task: &str) {
+    pub fn judge_job_start(&mut self, task: &str, agent: &str) {
         let Some((name, slot)) = parse(task) else {
             return;
         };
+        let agents = &mut self.oracles.jobs.agents;
+        agents.insert(task.to_owned(), agent.to_owned());
         let history = &self.oracles.jobs;
         let dependencies = self
             .planned_job(name)
