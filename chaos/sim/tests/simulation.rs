@@ -71,6 +71,11 @@ fn an_agent_cannot_know_a_term_whose_record_is_destroyed() {
     run(731_250_030_015);
 }
 
+#[test]
+fn operation_on_a_disconnected_agent_is_reported_as_failed() {
+    run(514);
+}
+
 fn story(seed: u64) -> Vec<String> {
     let (_, trace) = run_traced(Case::of(seed), Trace::keep());
     trace.lines().to_vec()

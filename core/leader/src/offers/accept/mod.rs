@@ -97,6 +97,8 @@ impl OfferHandler<'_> {
             self.discard_named(cx, &framework, &ids);
             let rejected = drop_all(cx, &framework, &todo.operations, reason, message);
             pending_accept.rejected.extend(rejected);
+            let failed = operations::fail_all(&todo.operations, message);
+            pending_accept.failed.extend(failed);
             return self.finish_accept(cx, admitted.request, pending_accept);
         };
         pending_accept
