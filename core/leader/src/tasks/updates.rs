@@ -192,7 +192,11 @@ impl TaskHandler<'_> {
                 self.allocation.mark_dirty(cx, &agent);
             }
         }
-        if let Some(status) = record.status {
+        // The removal of an agent reports its tasks as terminal. An update that was logged
+        // concurrently must not follow that report and make the task look alive again.
+        let agent = cx.registry.agent(&AgentId::from(record.agent_id.as_str()));
+        let is_current = |status: &TaskStatus| agent.is_some() || is_terminal(status.state());
+        if let Some(status) = record.status.filter(is_current) {
             count_end(cx, &framework, &status);
             self.sessions.send(cx, &framework, event::update(status));
         }
