@@ -76,6 +76,17 @@ fn operation_on_a_disconnected_agent_is_reported_as_failed() {
     run(514);
 }
 
+#[test]
+fn late_update_of_a_removed_agent_does_not_revive_its_task() {
+    run(1_798_263_000_000_000_735);
+    run(1_798_263_000_000_000_993);
+}
+
+#[test]
+fn job_runner_repeats_a_failed_revive() {
+    run(1_798_263_000_000_000_564);
+}
+
 fn story(seed: u64) -> Vec<String> {
     let (_, trace) = run_traced(Case::of(seed), Trace::keep());
     trace.lines().to_vec()

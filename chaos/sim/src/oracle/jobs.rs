@@ -187,7 +187,14 @@ impl World {
             self.now + 5 * self.case.pace.quiet(),
         );
         self.user.needs_offers = true;
+        let mut reconnect_at = Some(self.now + 2 * self.case.pace.quiet());
         while self.violation.is_none() {
+            // An offer whose DECLINE was lost is only released when its stream closes.
+            if reconnect_at.take_if(|at| *at <= self.now).is_some() {
+                for number in self.case.frameworks.clone() {
+                    self.hang_up(number);
+                }
+            }
             self.run_until(self.now + step);
             match self.check_jobs() {
                 Ok(()) => break,

@@ -52,6 +52,8 @@ impl KnownTask {
 impl Jobs {
     /// Adopts the given tasks and treats all others as lost. No launch may be in flight.
     pub fn reconcile(&mut self, now: Millis, tasks: Vec<KnownTask>) {
+        // An earlier REVIVE may have failed, which would leave waiting runs without offers.
+        self.revive = true;
         let mut seen = BTreeSet::new();
         let mut terminal: BTreeMap<(JobId, Index), (Place, KnownTask)> = BTreeMap::new();
         let mut placed: Vec<(Place, KnownTask)> = tasks
