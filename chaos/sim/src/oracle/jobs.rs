@@ -47,6 +47,10 @@ impl JobHistory {
     /// Records that a task was sent a signal: its agent may report it as killed however it exits.
     pub fn note_signal(&mut self, task: &str) {
         self.signalled.insert(task.to_owned());
+        // A paused agent may send the signal before it learns that the process has exited.
+        if let Some((_, slot)) = parse(task) {
+            self.undisturbed.remove(&slot);
+        }
     }
 
     /// Records that the process of a task exited with status 0.
