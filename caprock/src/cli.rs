@@ -12,6 +12,7 @@ mod master;
 pub mod operate;
 mod own_id;
 mod quorum;
+mod service;
 mod snapshot;
 
 use std::net::{IpAddr, SocketAddr};
@@ -33,6 +34,7 @@ pub use identity::{
 pub use job::{JobCommand, JobFlags, JobTarget, LogsFlags, Policy, SubmitFlags};
 pub use master::MasterFlags;
 pub use quorum::{AddFlags, QuorumCommand, QuorumFlags, RecoverFlags};
+pub use service::{ServiceCommand, ServiceFlags};
 pub use snapshot::{RestoreFlags, SaveFlags, SnapshotCommand, SnapshotFlags};
 
 use crate::output::Format;
@@ -94,6 +96,8 @@ pub enum Command {
     /// Jobs are scheduled by a built-in framework that runs in the leading master. Its queue is
     /// stored in the replicated log, so a new leader resumes it after a failover.
     Job(JobFlags),
+    /// Find the healthy instances of a service by name
+    Service(ServiceFlags),
     /// Inspect the master quorum, change its members and transfer leadership
     Quorum(QuorumFlags),
     /// Obtain an operator certificate, which later commands use automatically

@@ -27,6 +27,7 @@ pub mod quota;
 pub mod reservation;
 pub mod roles;
 pub mod run;
+pub mod service;
 pub mod simulate;
 pub mod snapshot;
 pub mod status;

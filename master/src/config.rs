@@ -13,6 +13,7 @@ use caprock_proto::mesos::v1::DomainInfo;
 use clap::{ArgAction, Args, FromArgMatches};
 
 pub use crate::backups::BackupFlags;
+pub use crate::discovery::dns::DnsFlags;
 pub use crate::zookeeper::ZooKeeperFlags;
 
 /// The ID of a quorum member.
@@ -336,6 +337,8 @@ pub struct MasterConfig {
     pub backups: BackupFlags,
     #[command(flatten)]
     pub zookeeper: ZooKeeperFlags,
+    #[command(flatten)]
+    pub dns: DnsFlags,
 }
 
 impl Default for MasterConfig {
@@ -563,6 +566,7 @@ impl MasterConfig {
         ];
         flags
             .into_iter()
+            .chain(self.dns.values())
             .filter_map(|(name, value)| Some((name, value?)))
     }
 }

@@ -14,6 +14,7 @@ use crate::acl::Acls;
 use crate::auth::Authenticator;
 use crate::backups::Backups;
 use crate::config::MasterConfig;
+use crate::discovery::Discovery;
 use crate::driver::DriverHandle;
 use crate::gateway::Gateway;
 use crate::http::Subscribers;
@@ -44,6 +45,7 @@ pub struct Master {
     pub agent_proxy: crate::agent_proxy::Relay,
     pub identities: Identities,
     pub jobs: JobsHandle,
+    pub discovery: Discovery,
     pub health: Arc<Health>,
     pub backups: Backups,
     pub logging_level: LoggingLevel,

@@ -28,6 +28,7 @@ mod backups;
 mod change;
 pub mod config;
 mod context;
+mod discovery;
 mod driver;
 pub mod gateway;
 mod grpc;

@@ -25,6 +25,7 @@ use crate::auth::Authenticator;
 use crate::backups::{self, Backups};
 use crate::config::MasterConfig;
 use crate::context::Master;
+use crate::discovery::{self, Discovery};
 use crate::driver::{Driver, DriverHandle, DriverSettings};
 use crate::gateway::libmesos::{self, Drivers};
 use crate::gateway::{Gateway, GatewaySettings, LeaderAddress};
@@ -126,6 +127,7 @@ async fn run_while_there_is_room(
     let listener = server::bind(config.listen)
         .with_context(|| format!("cannot listen on {}", config.listen))?;
     config.listen = listener.local_addr()?;
+    let dns = discovery::dns::Sockets::bind(&config.dns).await?;
     authenticator.warn_if_open(config);
     let tls = config.tls.start()?;
     let identities = Identities::start(config, tls.clone()).await?;
@@ -166,6 +168,8 @@ async fn run_while_there_is_room(
     let backups = tokio::spawn(backups::run(Arc::clone(&master)));
     let driver = tokio::spawn(driver.run());
     let jobs = tokio::spawn(jobs::run(Arc::clone(&master), job_requests));
+    let mut discovery = dns.serve(&master);
+    discovery.spawn(discovery::run(Arc::clone(&master)));
     let certificates = tokio::spawn(pki::keep(Arc::clone(&master)));
     let watchdog = tokio::spawn(watchdog::keep(
         master.config.watchdog_program.clone(),
@@ -215,6 +219,7 @@ async fn run_while_there_is_room(
     driver.await.context("the driver failed")?;
     watchdog.abort();
     jobs.abort();
+    discovery.shutdown().await;
     drop(driver_sessions);
     drop(stopping);
     serving.await.context("the server failed")?;
@@ -274,6 +279,7 @@ async fn assemble(
         agent_proxy,
         identities,
         jobs,
+        discovery: Discovery::default(),
         health: Arc::default(),
         backups: Backups::default(),
         logging_level: LoggingLevel::default(),

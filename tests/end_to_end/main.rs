@@ -20,6 +20,7 @@ mod clusterd;
 mod command;
 mod containers;
 mod disaster_drill;
+mod discovery;
 mod endpoints;
 mod every_command;
 mod explain;

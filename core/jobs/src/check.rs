@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use caprock_leader::STOP_DELAY_MAX;
 use caprock_model::DurationMs;
 
 use crate::constraint::Constraint;
@@ -237,6 +238,10 @@ fn check_service(spec: &Spec) -> Result<(), Problem> {
             deadline.0, minimum.0
         );
         return problem("service.progress_deadline", text);
+    }
+    if let Some(delay) = service.stop_delay.filter(|delay| delay.0 > STOP_DELAY_MAX) {
+        let text = format!("{} exceeds the limit of {STOP_DELAY_MAX}", delay.0);
+        return problem("service.stop_delay", text);
     }
     match &service.health {
         Some(health) => check_health(spec, health),

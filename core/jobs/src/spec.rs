@@ -148,6 +148,9 @@ pub struct Service {
     /// An update is rolled back if no further instance becomes ready for this long.
     #[serde(default, skip_serializing_if = "is_default")]
     pub progress_deadline: Option<Span>,
+    /// How long an instance keeps running after it has left service discovery.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub stop_delay: Option<Span>,
 }
 
 /// A health check. It has exactly one of `http`, `tcp` and `command`.
@@ -182,6 +185,8 @@ impl Service {
     pub const MIN_HEALTHY_TIME: Span = Span::secs(10);
     /// The default of `progress_deadline`.
     pub const PROGRESS_DEADLINE: Span = Span::secs(10 * 60);
+    /// The default of `stop_delay` for a service with ports. It exceeds the default TTL in DNS.
+    pub const STOP_DELAY: Span = Span::secs(2);
 }
 
 impl Default for Service {
@@ -192,6 +197,7 @@ impl Default for Service {
             stop_first: false,
             min_healthy_time: None,
             progress_deadline: None,
+            stop_delay: None,
         }
     }
 }
@@ -255,6 +261,12 @@ impl Spec {
         u64::from(self.ports) + self.named_ports.len() as u64
     }
 
+    /// The time from leaving service discovery to being stopped.
+    pub(crate) fn stop_delay(&self) -> Option<Span> {
+        let default = (self.port_count() > 0).then_some(Service::STOP_DELAY);
+        self.service.as_ref()?.stop_delay.or(default)
+    }
+
     pub(crate) fn with_count(&self, count: u32) -> Self {
         Self {
             count,
@@ -276,7 +288,9 @@ impl Spec {
             service: other.service.clone(),
             ..self.clone()
         };
-        adjusted == *other && health(self) == health(other)
+        adjusted == *other
+            && health(self) == health(other)
+            && self.stop_delay() == other.stop_delay()
     }
 
     /// A field in use that schema 1 of the job records lacks, so an older leader would ignore it.
@@ -295,6 +309,7 @@ impl Spec {
             ("every_agent", self.every_agent),
             ("min_healthy_time", service.min_healthy_time.is_some()),
             ("progress_deadline", service.progress_deadline.is_some()),
+            ("stop_delay", service.stop_delay.is_some()),
         ];
         fields
             .into_iter()
@@ -351,12 +366,13 @@ const FIELDS: [&str; 32] = [
     "one_per_agent",
     "every_agent",
 ];
-const SERVICE_FIELDS: [&str; 5] = [
+const SERVICE_FIELDS: [&str; 6] = [
     "health",
     "parallel",
     "stop_first",
     "min_healthy_time",
     "progress_deadline",
+    "stop_delay",
 ];
 const HEALTH_FIELDS: [&str; 8] = [
     "http", "tcp", "command", "interval", "timeout", "grace", "failures", "port",
@@ -475,6 +491,7 @@ mod tests {
             stop_first: true,
             min_healthy_time: Some(Span::secs(1)),
             progress_deadline: Some(Span::secs(1)),
+            stop_delay: Some(Span::secs(1)),
         });
         let json = serde_json::to_value(&spec).unwrap();
         let names = |value: &serde_json::Value| -> Vec<String> {

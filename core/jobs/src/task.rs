@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use caprock_leader::STOP_DELAY_LABEL;
 use caprock_model::task::container_of;
 use caprock_model::{AgentId, Amount, Millis, Name, Quantities, Ranges, Resources, Scalar};
 use caprock_proto::mesos::v1::health_check::{self, HttpCheckInfo, TcpCheckInfo};
@@ -189,6 +190,11 @@ pub(crate) fn info(job: &Job, place: &Place, agent: &AgentId, resources: &Resour
     let mut labels: Vec<Label> = labels.map(label).collect();
     if job.is_service() {
         labels.push(label((&VERSION.to_owned(), &job.version.to_string())));
+    }
+    if let Some(delay) = spec.stop_delay() {
+        labels.retain(|label| label.key != STOP_DELAY_LABEL);
+        let delay = format!("{}ms", delay.0.0);
+        labels.push(label((&STOP_DELAY_LABEL.to_owned(), &delay)));
     }
     let health = spec
         .service

@@ -55,6 +55,8 @@ pub enum TimerKey {
     FlushUpdates,
     /// Remove expired filters.
     ExpireFilters,
+    /// Order the kill of a task, given by framework ID and task ID, after its stop delay.
+    StopTask(String, String),
 }
 
 /// The sender of a scheduler call, as determined by the HTTP layer.

@@ -68,6 +68,7 @@ pub use input::{
     RequestId, SessionId, Term, TimerKey,
 };
 pub use operator::caller::was_carried_out;
+pub use tasks::stop_delay::{STOP_DELAY_LABEL, STOP_DELAY_MAX};
 pub use view::{
     FrameworkTaskEnds, LeaderView, Metrics, OperationEnds, Refusals, TaskEnd, TaskEnds,
 };
@@ -252,6 +253,9 @@ impl LeaderState {
             TimerKey::GiveUpAgent => self.give_up_next(cx),
             TimerKey::FlushUpdates => self.task_handler().flush_timer(cx),
             TimerKey::ExpireFilters => self.offer_handler().expire_filters(cx),
+            TimerKey::StopTask(framework, task) => {
+                tasks::stop_delay::expired(cx, &self.agents, &framework.into(), &task.into());
+            }
         }
     }
 }

@@ -185,6 +185,7 @@ impl Registry {
 
     /// Adds an active or unacknowledged terminal task on a reachable agent.
     pub(crate) fn add_task(&mut self, task: Arc<Task>) {
+        self.journal.note_task(&task.framework_id, &task.id);
         if !task.has_ended() {
             self.charge(&task.agent_id, &task.framework_id, &task.resources);
         }
@@ -209,6 +210,7 @@ impl Registry {
         let framework = self.framework_mut(framework_id)?;
         let task = framework.tasks.get(task_id)?.clone();
         framework.tasks.remove_mut(task_id);
+        self.journal.note_task(framework_id, task_id);
         if !listed && let Some(agent) = self.agent_mut(&task.agent_id) {
             agent
                 .tasks

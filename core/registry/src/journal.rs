@@ -2,8 +2,9 @@
 //! incrementally. It is not part of the replicated state, so snapshots and digests exclude it.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use caprock_model::{AgentId, FrameworkId};
+use caprock_model::{AgentId, FrameworkId, TaskId};
 
 use crate::Registry;
 
@@ -34,7 +35,10 @@ pub struct Changes {
 pub(crate) struct Journal {
     agents: Pages<AgentId>,
     frameworks: Pages<FrameworkId>,
+    tasks: Pages<(FrameworkId, TaskId)>,
     rules: u64,
+    /// Shared by clones. A restored registry has another one, and its numbers start again.
+    origin: Arc<()>,
 }
 
 impl Journal {
@@ -42,7 +46,9 @@ impl Journal {
         Self {
             agents: Pages::new(),
             frameworks: Pages::new(),
+            tasks: Pages::new(),
             rules: 1,
+            origin: Arc::default(),
         }
     }
 
@@ -52,6 +58,10 @@ impl Journal {
 
     pub fn note_framework(&mut self, id: &FrameworkId) {
         self.frameworks.push(id);
+    }
+
+    pub fn note_task(&mut self, framework: &FrameworkId, task: &TaskId) {
+        self.tasks.push(&(framework.clone(), task.clone()));
     }
 
     pub fn note_rules(&mut self) {
@@ -77,6 +87,16 @@ impl Registry {
             frameworks: self.journal.frameworks.since(mark.frameworks)?,
             rules: self.journal.rules != mark.rules,
         })
+    }
+
+    /// Returns the active tasks that were added, changed or removed since `earlier`, or `None` if
+    /// the changes have been evicted or `earlier` is not an earlier clone of this registry.
+    pub fn task_changes_since(&self, earlier: &Self) -> Option<BTreeSet<(FrameworkId, TaskId)>> {
+        let (now, then) = (&self.journal, &earlier.journal);
+        match Arc::ptr_eq(&now.origin, &then.origin) {
+            true => now.tasks.since(then.tasks.next),
+            false => None,
+        }
     }
 }
 

@@ -331,6 +331,25 @@ proptest! {
     }
 
     #[test]
+    fn journal_names_every_changed_task(entries in entries()) {
+        let mut registry = Registry::new(LIMITS);
+        for (at, entry) in (1..).zip(&entries) {
+            let before = registry.clone();
+            registry.apply(at, entry).unwrap();
+            let noted = registry.task_changes_since(&before).unwrap();
+            let frameworks = before.frameworks().chain(registry.frameworks());
+            for task in frameworks.flat_map(|framework| framework.tasks.values()) {
+                let key = (task.framework_id.clone(), task.id.clone());
+                let find = |side: &Registry| side.task(&key.0, &key.1).map(std::sync::Arc::as_ptr);
+                let is_same = find(&before) == find(&registry);
+                prop_assert!(is_same || noted.contains(&key), "{:?} after {:?}", key, entry);
+            }
+        }
+        let restored = Registry::restore_with(LIMITS, registry.chunks()).unwrap();
+        prop_assert_eq!(restored.task_changes_since(&Registry::new(LIMITS)), None);
+    }
+
+    #[test]
     fn two_members_agree(entries in entries()) {
         let mut first = Registry::new(LIMITS);
         let mut second = Registry::new(LIMITS);

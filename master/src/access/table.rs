@@ -57,6 +57,9 @@ pub const ROUTES: &[Route] = &[
     local(GET, "/files/read", E::FilesRead, ReadOnly, Open, "404: a master serves no files"),
     local(GET, "/files/debug", E::FilesDebug, ReadOnly, Path, "Empty list of served files"),
 
+    local(GET, "/services", E::Services, Query, Filter(&[ViewFrameworks, ViewTasks]),
+        "Services, or the instances of the service that follows in the path"),
+
     local(GET, "/agents/{agent_id}/health", E::AgentProxy, ReadOnly, Open,
         "Proxied: 200 if this master reaches the agent"),
     local(GET, "/agents/{agent_id}/files/browse", E::AgentProxy, ReadOnly, SANDBOX,

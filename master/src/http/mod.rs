@@ -17,3 +17,4 @@ mod state_read;
 pub use operator::subscribers::Subscribers;
 pub use scheduler::STREAM_ID;
 pub use server::Server;
+pub(crate) use server::mark_state;

@@ -50,6 +50,7 @@ pub enum Endpoint {
     Simulate,
     Jobs,
     JobQueue,
+    Services,
     Audit,
     AgentProxy,
 }

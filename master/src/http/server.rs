@@ -132,6 +132,7 @@ impl Server {
             Endpoint::AgentProxy => {
                 crate::agent_proxy::handle(master, principal.as_deref(), parts, body).await
             }
+            Endpoint::Services => crate::discovery::http::handle(master, principal, parts).await,
             Endpoint::Audit => audit::http::handle(master, principal.as_deref(), parts),
             endpoint @ (Endpoint::Explain | Endpoint::Simulate) => {
                 let body = body::read(&parts.headers, body, limits).await?;
@@ -155,7 +156,7 @@ fn wants_local_copy(parts: &Parts) -> bool {
 }
 
 /// Headers that say which state an answer shows.
-pub(super) fn mark_state(reply: &mut Reply, applied_index: u64, age_ms: u64) {
+pub(crate) fn mark_state(reply: &mut Reply, applied_index: u64, age_ms: u64) {
     let headers: &mut HeaderMap = reply.headers_mut();
     headers.insert("caprock-applied-index", HeaderValue::from(applied_index));
     headers.insert("caprock-age-ms", HeaderValue::from(age_ms));

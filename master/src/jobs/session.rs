@@ -263,7 +263,8 @@ impl<'a> Session<'a> {
             return Ok(());
         };
         let (driver, term) = (&self.master.driver, self.term);
-        let calls = effects.calls.into_iter().map(|call| {
+        let calls = effects.calls.into_iter().map(|mut call| {
+            crate::discovery::environment::add_to_launches(self.master, &mut call);
             let caller = Caller {
                 stream_id: Some(stream_id.clone()),
                 term: Some(term),

@@ -119,6 +119,9 @@ fn service(case: &Case, rng: &mut Rng) -> Spec {
         parallel: 1 + u32::from(rng.chance(25)),
         min_healthy_time: Some(Span(DurationMs(rng.between(1, 40) * case.pace.tick()))),
         progress_deadline: Some(Span(DurationMs(300 * case.pace.tick()))),
+        stop_delay: Some(Span(DurationMs(
+            i64::from(spec.count - 1) * 5 * case.pace.tick(),
+        ))),
         ..Service::default()
     });
     spec

@@ -121,6 +121,8 @@ struct ServiceRecord {
     min_healthy_time: Option<Duration>,
     #[serde(default, skip_serializing_if = "is_default")]
     progress_deadline: Option<Duration>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    stop_delay: Option<Duration>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -247,6 +249,7 @@ fn store_service(service: Service) -> ServiceRecord {
         stop_first: service.stop_first,
         min_healthy_time: service.min_healthy_time.map(store),
         progress_deadline: service.progress_deadline.map(store),
+        stop_delay: service.stop_delay.map(store),
     }
 }
 
@@ -266,5 +269,6 @@ fn load_service(record: ServiceRecord) -> Service {
         stop_first: record.stop_first,
         min_healthy_time: record.min_healthy_time.map(load),
         progress_deadline: record.progress_deadline.map(load),
+        stop_delay: record.stop_delay.map(load),
     }
 }

@@ -26,6 +26,7 @@ use crate::orders::{self, tasks::TaskOrders};
 use crate::state::LeaderState;
 use crate::tasks::executors::UNKNOWN_STATUS;
 use crate::tasks::status::MasterStatus;
+use crate::tasks::stop_delay;
 
 /// The age limit for resending a launch.
 #[derive(Clone, Copy)]
@@ -203,7 +204,7 @@ impl LeaderState {
             };
             if !not_there.contains(&(framework_id, task_id)) {
                 if task.kill.is_some() && !is_terminal(task.latest_state) {
-                    orders::kill(cx, &self.agents, task);
+                    stop_delay::order_kill(cx, &self.agents, task);
                 }
             } else if awaits_launch(task, limit) {
                 missed.launch(framework, task);

@@ -11,9 +11,8 @@ use caprock_proto::mesos::v1::scheduler::call::{Kill, reconcile};
 use crate::call::Admitted;
 use crate::context::StepContext;
 use crate::input::RequestId;
-use crate::orders;
 use crate::proposals::{Pending, Verdict};
-use crate::tasks::TaskHandler;
+use crate::tasks::{TaskHandler, stop_delay};
 
 /// A kill on its way through the log.
 #[derive(Debug)]
@@ -78,7 +77,7 @@ impl TaskHandler<'_> {
                     return;
                 };
                 if task.kill.is_some() {
-                    orders::kill(cx, self.agents, task);
+                    stop_delay::order_kill(cx, self.agents, task);
                 }
             }
             Verdict::Rejected(_) => {

@@ -7,6 +7,7 @@ mod message;
 mod reconcile;
 mod shutdown;
 pub(crate) mod status;
+pub(crate) mod stop_delay;
 pub(crate) mod updates;
 
 use crate::agents::Agents;

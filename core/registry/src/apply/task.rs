@@ -61,6 +61,7 @@ fn record_update(registry: &mut Registry, update: &RecordedUpdate) -> Result<(),
             .tasks
             .insert_mut(before.id.clone(), Arc::new(after));
     }
+    registry.journal.note_task(&framework_id, &before.id);
     if frees {
         registry.release(&before.agent_id, &framework_id, &before.resources);
     }
@@ -134,6 +135,7 @@ fn edit(
     task_id: &TaskId,
     edit: impl FnOnce(&mut Task),
 ) {
+    registry.journal.note_task(framework_id, task_id);
     let framework = registry.framework_mut(framework_id);
     if let Some(task) = framework.and_then(|framework| framework.tasks.get_mut(task_id)) {
         edit(Arc::make_mut(task));

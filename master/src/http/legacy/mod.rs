@@ -92,6 +92,7 @@ pub async fn handle(
         | Endpoint::Explain
         | Endpoint::Simulate
         | Endpoint::Audit
+        | Endpoint::Services
         | Endpoint::AgentProxy
         | Endpoint::Jobs
         | Endpoint::JobQueue => reply::status_line(StatusCode::NOT_FOUND),

@@ -1,0 +1,183 @@
+//! What one task contributes to discovery: its name, address, ports and health.
+
+use std::collections::BTreeMap;
+
+use caprock_proto::mesos::v1::{NetworkInfo, TaskInfo, TaskState};
+use caprock_registry::{Agent, Framework, Task};
+
+use crate::name::{self, Key};
+use crate::view::{Instance, Port, State};
+
+/// The job runner sets this label on the instances of services.
+const SERVICE_LABEL: &str = "caprock_job_version";
+/// A task opts out of discovery by setting this label to `false`.
+const DISCOVERY_LABEL: &str = "caprock_discovery";
+/// Networks whose addresses are only valid on their agent.
+const LOCAL_NETWORKS: [&str; 4] = ["bridge", "default", "host", "mesos-bridge"];
+/// A task can hold all the ports of its agent.
+const PORTS_MAX: usize = 100;
+
+/// A task in the catalog.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Entry {
+    /// The name of a job, or `TASK.FRAMEWORK`.
+    pub service: String,
+    pub instance: Instance,
+    /// The user that runs the task, for ACLs.
+    pub user: String,
+    /// The user of its framework, for ACLs. Jobs have none: `view_tasks` alone guards them.
+    pub framework_user: Option<String>,
+    pub(crate) key: Key,
+    /// `instance.address`, followed by the other addresses of its container.
+    pub(crate) addresses: Vec<String>,
+    pub(crate) agent_address: String,
+    pub(crate) agent_ports: Vec<u16>,
+}
+
+impl Entry {
+    /// Returns none for a task that is terminal, is a batch job, or has opted out.
+    pub(crate) fn of(framework: &Framework, task: &Task, agent: &Agent) -> Option<Self> {
+        if task.has_ended() {
+            return None;
+        }
+        let info = task.info.without_resources();
+        let labels = info.labels.iter().flat_map(|labels| &labels.labels);
+        let labels = labels.map(|label| (label.key.clone(), label.value().to_owned()));
+        let labels: BTreeMap<String, String> = labels.collect();
+        let is_job = name::is_job_runner(framework);
+        let opts_out = labels.get(DISCOVERY_LABEL).is_some_and(|it| it == "false");
+        if opts_out || (is_job && !labels.contains_key(SERVICE_LABEL)) {
+            return None;
+        }
+        let published = info.discovery.as_ref().and_then(|it| it.name.as_deref());
+        let task_name = published.filter(|name| !name.is_empty());
+        let task_name = task_name.unwrap_or(&info.name);
+        if task_name.is_empty() {
+            return None;
+        }
+        let mut key = name::framework_key(framework);
+        key.push(name::label(task_name));
+
+        let agent_address = name::split_address(&agent.address).0.to_owned();
+        let ranges = task.resources.ports();
+        let numbers = ranges.iter().flat_map(|(begin, end)| begin..=end);
+        let numbers = numbers.take(PORTS_MAX).filter_map(|n| n.try_into().ok());
+        let agent_ports: Vec<u16> = numbers.collect();
+        let mappings = port_mappings(&info, task);
+        let mut addresses = match mappings.is_empty() {
+            true => container_addresses(task),
+            false => Vec::new(),
+        };
+        if addresses.is_empty() {
+            addresses.push(agent_address.clone());
+        }
+        Some(Self {
+            service: match is_job {
+                true => task_name.to_owned(),
+                false => name::text_of(&key),
+            },
+            instance: Instance {
+                task_id: task.id.to_string(),
+                framework: framework.info.name.clone(),
+                agent_id: agent.id.to_string(),
+                hostname: agent.info.hostname.clone(),
+                address: addresses[0].clone(),
+                ports: ports(&info, &agent_ports, &mappings),
+                state: state(task, &info),
+                labels,
+            },
+            user: user(&info).unwrap_or(&framework.info.user).to_owned(),
+            framework_user: (!is_job).then(|| framework.info.user.clone()),
+            key,
+            addresses,
+            agent_address,
+            agent_ports,
+        })
+    }
+
+    /// Whether clients should use it.
+    pub fn is_healthy(&self) -> bool {
+        self.instance.state == State::Healthy
+    }
+}
+
+fn user(info: &TaskInfo) -> Option<&str> {
+    let of_executor = info.executor.as_ref().and_then(|it| it.command.as_ref());
+    let mut commands = info.command.iter().chain(of_executor);
+    commands.find_map(|command| command.user.as_deref())
+}
+
+fn state(task: &Task, info: &TaskInfo) -> State {
+    if task.kill.is_some() || task.latest_state == TaskState::TaskKilling {
+        return State::Stopping;
+    }
+    let mut statuses = task.statuses.iter();
+    let running = statuses.rfind(|status| status.state() == TaskState::TaskRunning);
+    match running.map(|status| status.healthy) {
+        Some(Some(false)) => State::Unhealthy,
+        Some(Some(true)) => State::Healthy,
+        Some(None) if info.health_check.is_none() => State::Healthy,
+        Some(None) | None => State::Starting,
+    }
+}
+
+/// The networks in the latest status that names any.
+fn networks(task: &Task) -> &[NetworkInfo] {
+    let statuses = task.statuses.iter().rev();
+    let containers = statuses.filter_map(|status| status.container_status.as_ref());
+    let mut networks = containers.map(|container| &container.network_infos[..]);
+    networks.find(|all| !all.is_empty()).unwrap_or_default()
+}
+
+/// The task's addresses on networks that other hosts can reach.
+fn container_addresses(task: &Task) -> Vec<String> {
+    let is_routed = |it: &&NetworkInfo| it.name.is_some() && !LOCAL_NETWORKS.contains(&it.name());
+    let networks = networks(task).iter().filter(is_routed);
+    let addresses = networks.flat_map(|network| &network.ip_addresses);
+    addresses.filter_map(|it| it.ip_address.clone()).collect()
+}
+
+/// Pairs of a container port and a host port. The status comes first, because it has the ports
+/// that the agent chose for a host port of 0.
+fn port_mappings(info: &TaskInfo, task: &Task) -> Vec<(u32, u32)> {
+    let container = info.container.as_ref();
+    let requested = container.into_iter().flat_map(|it| &it.network_infos);
+    let of_networks = networks(task).iter().chain(requested);
+    let of_networks = of_networks.flat_map(|network| &network.port_mappings);
+    let of_docker = container.and_then(|container| container.docker.as_ref());
+    let of_docker = of_docker.into_iter().flat_map(|it| &it.port_mappings);
+    of_networks
+        .map(|mapping| (mapping.container_port, mapping.host_port))
+        .chain(of_docker.map(|mapping| (mapping.container_port, mapping.host_port)))
+        .collect()
+}
+
+/// The ports of the task's `DiscoveryInfo`, or else those of its resources.
+fn ports(info: &TaskInfo, agent_ports: &[u16], mappings: &[(u32, u32)]) -> Vec<Port> {
+    let published = info.discovery.as_ref().and_then(|it| it.ports.as_ref());
+    let published = published.map_or(&[][..], |ports| &ports.ports);
+    if published.is_empty() {
+        let unnamed = |number: &u16| Port {
+            name: None,
+            number: *number,
+            protocol: None,
+        };
+        return agent_ports.iter().map(unnamed).collect();
+    }
+    let on_agent = |number: u32| {
+        if mappings.is_empty() || agent_ports.iter().any(|port| u32::from(*port) == number) {
+            return Some(number);
+        }
+        let mapping = mappings.iter().find(|(inside, _)| *inside == number);
+        mapping.map(|(_, outside)| *outside)
+    };
+    let ports = published.iter().take(PORTS_MAX).filter_map(|port| {
+        let number = u16::try_from(on_agent(port.number)?).ok();
+        Some(Port {
+            name: port.name.clone().filter(|name| !name.is_empty()),
+            number: number.filter(|number| *number != 0)?,
+            protocol: port.protocol.clone().filter(|name| !name.is_empty()),
+        })
+    });
+    ports.collect()
+}

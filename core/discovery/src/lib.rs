@@ -1,0 +1,27 @@
+//! Service discovery: which tasks have a name, where they listen, and whether they are healthy.
+//!
+//! Everything is derived from the registry, so every master can answer without a leader. The
+//! sockets are in `master/src/discovery`.
+//!
+//! ```text
+//!   registry ──► Catalog ──┬──► view: JSON, text, Prometheus
+//!     (changed tasks)      └──► zone ──► dns: packets
+//! ```
+//!
+//! Reading order: `name` (how tasks are named), `instance` (what a task contributes), `catalog`
+//! (the index), [`view`] (HTTP responses), `zone` (DNS names), [`dns`] (DNS messages).
+
+mod catalog;
+pub mod dns;
+mod instance;
+mod name;
+pub mod view;
+mod zone;
+
+pub use catalog::Catalog;
+pub use instance::Entry;
+pub use name::split_address;
+pub use zone::Cluster;
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,79 @@
+//! Names of tasks and frameworks, by the rules of Mesos-DNS (records/labels/labels.go).
+
+use caprock_registry::Framework;
+
+/// The name of the job runner's framework.
+pub(crate) const JOBS: &str = "jobs";
+const JOBS_ID_PREFIX: &str = "caprock-jobs-";
+const LABEL_MAX: usize = 63;
+
+/// The labels of a name from right to left, so that the names below it follow it in a sorted map.
+pub(crate) type Key = Vec<String>;
+
+/// Converts a name to a DNS label. A name with no ASCII letter or digit stays as it is, so that it
+/// can still be looked up over HTTP.
+pub(crate) fn label(name: &str) -> String {
+    let converted = name.chars().filter_map(|c| match c {
+        '-' | '.' | '_' => Some('-'),
+        _ => c.is_ascii_alphanumeric().then(|| c.to_ascii_lowercase()),
+    });
+    let converted: String = converted.collect();
+    let converted = converted.trim_start_matches('-');
+    match converted[..converted.len().min(LABEL_MAX)].trim_end_matches('-') {
+        "" => name.replace('.', "-"),
+        label => label.to_owned(),
+    }
+}
+
+pub(crate) fn is_job_runner(framework: &Framework) -> bool {
+    framework.id.starts_with(JOBS_ID_PREFIX)
+}
+
+/// The key of a framework. Dots in its name separate labels.
+pub(crate) fn framework_key(framework: &Framework) -> Key {
+    let key = key_of(&framework.info.name);
+    match &key[..] {
+        [] => vec!["unnamed".to_owned()],
+        // Its tasks would otherwise receive the traffic of services with the same names.
+        [only] if only == JOBS && !is_job_runner(framework) => vec!["jobs-framework".to_owned()],
+        _ => key,
+    }
+}
+
+/// The key of a name such as `search.marathon`.
+pub(crate) fn key_of(name: &str) -> Key {
+    let parts = name.rsplit('.').filter(|part| !part.is_empty());
+    parts.map(label).collect()
+}
+
+/// The name that a key stands for.
+pub(crate) fn text_of(key: &Key) -> String {
+    let labels: Vec<&str> = key.iter().rev().map(String::as_str).collect();
+    labels.join(".")
+}
+
+/// Splits `host:port`, and removes the brackets of an IPv6 address.
+pub fn split_address(address: &str) -> (&str, Option<u16>) {
+    let (host, port) = address.rsplit_once(':').unwrap_or((address, ""));
+    (host.trim_matches(['[', ']']), port.parse().ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_become_labels() {
+        for (name, expected) in [
+            ("Web", "web"),
+            ("api.v2_beta", "api-v2-beta"),
+            ("_my app!_", "myapp"),
+            ("0mq", "0mq"),
+            ("größe", "gre"),
+            ("日本", "日本"),
+        ] {
+            assert_eq!(label(name), expected);
+        }
+        assert_eq!(label(&format!("{}-b", "a".repeat(62))), "a".repeat(62));
+    }
+}

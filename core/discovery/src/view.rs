@@ -1,0 +1,155 @@
+//! The responses of `/services`.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::Entry;
+
+/// Whether clients should use an instance.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum State {
+    /// It is not running yet, or has not passed its first health check.
+    Starting,
+    Healthy,
+    Unhealthy,
+    /// Its kill was requested.
+    Stopping,
+}
+
+impl State {
+    /// The name in JSON.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Starting => "starting",
+            Self::Healthy => "healthy",
+            Self::Unhealthy => "unhealthy",
+            Self::Stopping => "stopping",
+        }
+    }
+}
+
+/// A port at the address of an instance.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Port {
+    pub name: Option<String>,
+    pub number: u16,
+    /// Such as `tcp`; none if the task does not declare it.
+    pub protocol: Option<String>,
+}
+
+/// One task of a service.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Instance {
+    pub task_id: String,
+    /// The name of its framework.
+    pub framework: String,
+    pub agent_id: String,
+    /// The host name of its agent.
+    pub hostname: String,
+    /// The IP address or host name to connect to.
+    pub address: String,
+    pub ports: Vec<Port>,
+    pub state: State,
+    pub labels: BTreeMap<String, String>,
+}
+
+impl Instance {
+    /// The port with this name, or the first one.
+    pub fn port(&self, name: Option<&str>) -> Option<&Port> {
+        let mut ports = self.ports.iter();
+        ports.find(|port| name.is_none() || port.name.as_deref() == name)
+    }
+
+    /// `address:port` for the port with this name or the first one, or only the address if no port
+    /// is asked for and it has none.
+    pub fn endpoint(&self, port: Option<&str>) -> Option<String> {
+        let address = &self.address;
+        match self.port(port).map(|port| port.number) {
+            Some(number) if address.contains(':') => Some(format!("[{address}]:{number}")),
+            Some(number) => Some(format!("{address}:{number}")),
+            None => port.is_none().then(|| address.clone()),
+        }
+    }
+}
+
+/// `GET /services/NAME`
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Service {
+    pub name: String,
+    pub instances: Vec<Instance>,
+}
+
+/// A line of `GET /services`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Summary {
+    pub name: String,
+    pub framework: String,
+    /// The name in DNS, without the domain.
+    pub dns_name: String,
+    pub healthy: usize,
+    pub total: usize,
+}
+
+/// `GET /services`
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Services {
+    pub services: Vec<Summary>,
+}
+
+impl Services {
+    /// Counts the instances of each service.
+    pub fn of<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> Self {
+        let mut services: BTreeMap<&str, Summary> = BTreeMap::new();
+        for entry in entries {
+            let summary = services.entry(&entry.service).or_insert_with(|| Summary {
+                name: entry.service.clone(),
+                framework: entry.instance.framework.clone(),
+                dns_name: crate::name::text_of(&entry.key),
+                healthy: 0,
+                total: 0,
+            });
+            summary.healthy += usize::from(entry.is_healthy());
+            summary.total += 1;
+        }
+        let services = services.into_values().collect();
+        Self { services }
+    }
+}
+
+/// A target group in the format of Prometheus' `http_sd_configs`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct TargetGroup {
+    pub targets: [String; 1],
+    pub labels: BTreeMap<String, String>,
+}
+
+impl TargetGroup {
+    /// Describes the port with this name, or the first one. Returns none if there is no such port.
+    pub fn of(entry: &Entry, port: Option<&str>) -> Option<Self> {
+        let instance = &entry.instance;
+        let port_name = instance.port(port)?.name.as_deref().unwrap_or_default();
+        let own = [
+            ("service", entry.service.as_str()),
+            ("framework", &instance.framework),
+            ("task_id", &instance.task_id),
+            ("agent_id", &instance.agent_id),
+            ("hostname", &instance.hostname),
+            ("state", instance.state.as_str()),
+            ("port_name", port_name),
+        ];
+        let own = own.map(|(name, value)| (name.to_owned(), value));
+        let of_task = instance.labels.iter().map(|(name, value)| {
+            // One invalid label name makes Prometheus reject the whole response.
+            let name = name.replace(|c: char| !c.is_ascii_alphanumeric(), "_");
+            (format!("label_{name}"), value.as_str())
+        });
+        let labels = own.into_iter().chain(of_task);
+        let labels = labels.map(|(name, value)| (format!("__meta_caprock_{name}"), value.into()));
+        Some(Self {
+            targets: [instance.endpoint(port)?],
+            labels: labels.collect(),
+        })
+    }
+}

@@ -1,0 +1,182 @@
+//! What each name in the cluster's domain stands for. The names are those of Mesos-DNS
+//! (records/generator.go), except for the targets of SRV records.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use crate::name::{self, Key};
+use crate::view::Port;
+use crate::{Catalog, Entry};
+
+/// Maximum number of records in an answer. So many SRV records fit into one TCP message.
+pub(crate) const RECORDS_MAX: usize = 500;
+/// The label below which every IP address has a name. A name that encodes its address still
+/// resolves when a client has cached the SRV record of an instance that has left since.
+pub(crate) const ADDRESSES: &str = "addr";
+/// The name of the name servers.
+pub(crate) const SERVER: &str = "ns1";
+/// Mesos-DNS' label for the addresses and ports of agents.
+const AGENTS: &str = "slave";
+
+/// What a master knows about the cluster.
+#[derive(Clone, Copy, Debug)]
+pub struct Cluster<'a> {
+    pub catalog: &'a Catalog,
+    /// The `host:port` of each master.
+    pub masters: &'a [String],
+    /// The `host:port` of the leader, if there is one.
+    pub leader: Option<&'a str>,
+}
+
+/// The data of a name that exists. Hosts are IP addresses or host names.
+#[derive(Debug, Default)]
+pub(crate) struct Node {
+    /// For A and AAAA records.
+    pub hosts: Vec<String>,
+    /// For SRV records.
+    pub endpoints: Vec<(String, u16)>,
+}
+
+impl Node {
+    fn with_hosts<'a>(hosts: impl IntoIterator<Item = &'a str>) -> Self {
+        Self {
+            hosts: hosts.into_iter().map(str::to_owned).collect(),
+            endpoints: Vec::new(),
+        }
+    }
+
+    fn with_hosts_of<'a>(addresses: impl IntoIterator<Item = &'a str>) -> Self {
+        Self::with_hosts(addresses.into_iter().map(|it| name::split_address(it).0))
+    }
+
+    fn with_endpoints<'a>(addresses: impl IntoIterator<Item = &'a str>) -> Self {
+        let addresses = addresses.into_iter().map(name::split_address);
+        let endpoints = addresses.filter_map(|(host, port)| Some((host.to_owned(), port?)));
+        Self {
+            hosts: Vec::new(),
+            endpoints: endpoints.collect(),
+        }
+    }
+}
+
+impl Cluster<'_> {
+    /// Looks up lowercase labels that are relative to the domain. A name that only has names below
+    /// it exists too, because resolvers take NXDOMAIN to cover the whole subtree (RFC 8020).
+    pub(crate) fn lookup(&self, labels: &[&str]) -> Option<Node> {
+        self.infrastructure(labels).or_else(|| match labels {
+            [rest @ .., AGENTS] => self.tasks(rest, true),
+            _ => self.tasks(labels, false),
+        })
+    }
+
+    fn infrastructure(&self, labels: &[&str]) -> Option<Node> {
+        let mut masters = self.masters.iter().map(String::as_str);
+        let agents = || {
+            let agents = self.catalog.registry().agents();
+            let reachable = agents.filter(|agent| agent.is_reachable());
+            reachable.take(RECORDS_MAX).map(|agent| &*agent.address)
+        };
+        Some(match *labels {
+            [] | [ADDRESSES | "_tcp" | "_udp"] => Node::default(),
+            ["leader"] => Node::with_hosts_of(self.leader),
+            ["master" | SERVER] => Node::with_hosts_of(masters),
+            [AGENTS] => Node::with_hosts_of(agents()),
+            ["_leader", "_tcp" | "_udp"] => Node::with_endpoints(self.leader),
+            ["_master", "_tcp" | "_udp"] => Node::with_endpoints(masters),
+            ["_slave", "_tcp"] => Node::with_endpoints(agents()),
+            [address, ADDRESSES] => Node::with_hosts([&*parse_address(address)?.to_string()]),
+            [master] => {
+                let position = master.strip_prefix("master")?.parse().ok()?;
+                Node::with_hosts_of([masters.nth(position)?])
+            }
+            _ => return None,
+        })
+    }
+
+    /// `TASK.FRAMEWORK`, `_TASK._PROTOCOL.FRAMEWORK` or `_PORT._TASK._PROTOCOL.FRAMEWORK`.
+    fn tasks(&self, labels: &[&str], on_agents: bool) -> Option<Node> {
+        let prefixed = labels.iter().map_while(|label| label.strip_prefix('_'));
+        let prefixed: Vec<&str> = prefixed.collect();
+        let mut key = key_of(&labels[prefixed.len()..]);
+        let (port, task, protocol) = match prefixed[..] {
+            [] => return self.hosts(key, on_agents),
+            ["tcp" | "udp"] => return self.catalog.has_names_from(&key).then(Node::default),
+            [task, protocol] => (None, task, protocol),
+            [port, task, protocol] => (Some(port.replace('_', "-")), task, protocol),
+            _ => return None,
+        };
+        key.extend(key_of(&[task]));
+        let mut node = None;
+        for entry in self.catalog.at(key) {
+            let found = endpoints(entry, on_agents, port.as_deref(), protocol);
+            if !found.is_empty() {
+                let node: &mut Node = node.get_or_insert_default();
+                node.endpoints
+                    .extend(found.into_iter().filter(|_| entry.is_healthy()));
+            }
+        }
+        node
+    }
+
+    fn hosts(&self, key: Key, on_agents: bool) -> Option<Node> {
+        if !self.catalog.has_names_from(&key) {
+            return None;
+        }
+        let healthy = self.catalog.at(key.clone()).filter(|it| it.is_healthy());
+        let hosts = healthy.flat_map(|entry| match on_agents {
+            true => std::slice::from_ref(&entry.agent_address),
+            false => &entry.addresses[..],
+        });
+        let schedulers = self.catalog.schedulers_at(key).filter(|_| !on_agents);
+        Some(Node::with_hosts(
+            hosts.map(String::as_str).chain(schedulers),
+        ))
+    }
+}
+
+/// Users also write the underscores of a job's name, which its label has as hyphens.
+fn key_of(labels: &[&str]) -> Key {
+    labels.iter().rev().map(|it| it.replace('_', "-")).collect()
+}
+
+fn endpoints(
+    entry: &Entry,
+    on_agents: bool,
+    port_name: Option<&str>,
+    protocol: &str,
+) -> Vec<(String, u16)> {
+    let is_generic = matches!(protocol, "tcp" | "udp");
+    if on_agents {
+        let ports = entry.agent_ports.iter();
+        let ports = ports.filter(|_| is_generic && port_name.is_none());
+        return ports.map(|n| (entry.agent_address.clone(), *n)).collect();
+    }
+    let matches = |port: &&Port| {
+        // Marathon writes `tcp,udp` for a port with both.
+        let speaks = |all: &str| all.split(',').any(|one| name::label(one) == protocol);
+        let label = port.name.as_deref().map(name::label);
+        port.protocol.as_deref().map_or(is_generic, speaks)
+            && (port_name.is_none() || label.as_deref() == port_name)
+    };
+    let instance = &entry.instance;
+    let ports = instance.ports.iter().filter(matches);
+    ports
+        .map(|it| (instance.address.clone(), it.number))
+        .collect()
+}
+
+/// The label of an address below [`ADDRESSES`]: `10-0-0-1`, or 32 hexadecimal digits.
+pub(crate) fn address_label(address: IpAddr) -> String {
+    match address {
+        IpAddr::V4(address) => address.to_string().replace('.', "-"),
+        IpAddr::V6(address) => format!("{:032x}", address.to_bits()),
+    }
+}
+
+fn parse_address(label: &str) -> Option<IpAddr> {
+    if label.len() == 32 {
+        let bits = u128::from_str_radix(label, 16).ok()?;
+        return Some(Ipv6Addr::from_bits(bits).into());
+    }
+    let address: Ipv4Addr = label.replace('-', ".").parse().ok()?;
+    Some(address.into())
+}

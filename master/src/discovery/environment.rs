@@ -1,0 +1,36 @@
+//! Tells the tasks of jobs where to look up services.
+
+use caprock_proto::mesos::v1::environment::Variable;
+use caprock_proto::mesos::v1::scheduler::Call;
+use caprock_tls::Mode;
+
+use crate::context::Master;
+
+/// Holds the URL of `/services` on each master, separated by spaces.
+const VARIABLE: &str = "CAPROCK_DISCOVERY";
+
+/// Sets the variable in the tasks that a call launches, unless their job sets it.
+pub fn add_to_launches(master: &Master, call: &mut Call) {
+    let Some(accept) = &mut call.accept else {
+        return;
+    };
+    let scheme = match master.tls.mode() {
+        Mode::Require => "https",
+        Mode::Off | Mode::Allow => "http",
+    };
+    let addresses = master.store.member_addresses().borrow().clone();
+    let url = |address: &String| format!("{scheme}://{address}/services");
+    let urls = addresses.iter().map(url).collect::<Vec<_>>().join(" ");
+    let launches = accept.operations.iter_mut().flat_map(|it| &mut it.launch);
+    let tasks = launches.flat_map(|launch| &mut launch.task_infos);
+    for command in tasks.flat_map(|task| &mut task.command) {
+        let variables = &mut command.environment.get_or_insert_default().variables;
+        if variables.iter().all(|variable| variable.name != VARIABLE) {
+            variables.push(Variable {
+                name: VARIABLE.to_owned(),
+                value: Some(urls.clone()),
+                ..Variable::default()
+            });
+        }
+    }
+}

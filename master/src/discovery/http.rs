@@ -1,0 +1,131 @@
+//! `GET /services` and `GET /services/NAME`.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use caprock_discovery::view::{Service, Services, TargetGroup};
+use caprock_discovery::{Catalog, Entry};
+use caprock_http::{Reply, query, reply};
+use http::request::Parts;
+use http::{HeaderMap, StatusCode};
+use percent_encoding::percent_decode_str;
+use serde::Serialize;
+
+use crate::acl::Acls;
+use crate::context::Master;
+
+const NOT_READY: &str = "This master has not caught up with the cluster yet: ask another master\n";
+const PARAMETERS: [&str; 3] = ["all", "format", "port"];
+
+/// Answers from this member's own state.
+pub async fn handle(master: &Master, principal: Option<String>, parts: &Parts) -> Reply {
+    let Some(catalog) = master.discovery.catalog(master).await else {
+        return reply::text(StatusCode::SERVICE_UNAVAILABLE, NOT_READY);
+    };
+    let path = percent_decode_str(parts.uri.path()).decode_utf8_lossy();
+    let name = path.split_once("services").map_or("", |(_, name)| name);
+    let request = Request {
+        name: name.trim_matches('/').to_owned(),
+        parameters: query::parse(parts.uri.query().unwrap_or_default()),
+        headers: parts.headers.clone(),
+        acls: Arc::clone(&master.acls),
+        principal,
+    };
+    let applied = catalog.registry().applied();
+    match tokio::task::spawn_blocking(move || request.answer(&catalog)).await {
+        Ok(mut answer) => {
+            crate::http::mark_state(&mut answer, applied, master.published.age_ms());
+            answer
+        }
+        Err(error) => {
+            tracing::error!(%error, "cannot list services");
+            reply::status_line(StatusCode::INTERNAL_SERVER_ERROR)
+        }
+    }
+}
+
+struct Request {
+    /// Empty for all services.
+    name: String,
+    parameters: BTreeMap<String, String>,
+    headers: HeaderMap,
+    acls: Arc<Acls>,
+    principal: Option<String>,
+}
+
+impl Request {
+    fn answer(&self, catalog: &Catalog) -> Reply {
+        let mut names = self.parameters.keys();
+        if let Some(unknown) = names.find(|name| !PARAMETERS.contains(&name.as_str())) {
+            let known = PARAMETERS.join(", ");
+            return reply::bad_request(format!("Unknown parameter '{unknown}': use {known}\n"));
+        }
+        let name = self.name.as_str();
+        let mut entries: Vec<&Entry> = match name {
+            "" => catalog.entries().collect(),
+            _ => catalog.service(name).collect(),
+        };
+        entries.retain(|entry| self.may_see(entry));
+        let all = self.parameters.get("all").is_some_and(|it| it != "false");
+        let selected = entries.iter().copied().filter(|it| all || it.is_healthy());
+        let port = self.parameters.get("port").map(String::as_str);
+        match (self.parameters.get("format").map(String::as_str), name) {
+            // After an error Prometheus would keep the targets of a service that is gone.
+            (Some("prometheus"), _) => {
+                let groups = selected.filter_map(|entry| TargetGroup::of(entry, port));
+                self.json(&groups.collect::<Vec<_>>())
+            }
+            (None | Some("json"), "") => self.json(&Services::of(entries.iter().copied())),
+            (Some("text"), "") => {
+                reply::bad_request("format=text needs a service, as in /services/web\n")
+            }
+            (None | Some("json" | "text"), _) if entries.is_empty() => not_found(format!(
+                "No service named '{name}' has tasks: see 'caprock service list'\n"
+            )),
+            (None | Some("json"), _) => {
+                let instances = selected.map(|entry| &entry.instance);
+                let instances = instances.filter(|it| port.is_none() || it.port(port).is_some());
+                self.json(&Service {
+                    name: name.to_owned(),
+                    instances: instances.cloned().collect(),
+                })
+            }
+            (Some("text"), _) => {
+                let endpoints = selected.filter_map(|entry| entry.instance.endpoint(port));
+                self.text(endpoints.map(|endpoint| endpoint + "\n").collect(), port)
+            }
+            (Some(other), _) => reply::bad_request(format!(
+                "Unknown format '{other}': use json, text or prometheus\n"
+            )),
+        }
+    }
+
+    fn may_see(&self, entry: &Entry) -> bool {
+        let (acls, principal) = (&self.acls.common, self.principal.as_deref());
+        let framework_user = entry.framework_user.as_deref();
+        acls.may_view_task(principal, &entry.user)
+            && framework_user.is_none_or(|user| acls.may_view_framework(principal, user))
+    }
+
+    /// An empty list is an error, so that a script does not continue without an address.
+    fn text(&self, lines: String, port: Option<&str>) -> Reply {
+        if !lines.is_empty() {
+            return reply::text(StatusCode::OK, lines);
+        }
+        let name = &self.name;
+        let with_port = port.map(|port| format!(" with a port named '{port}'"));
+        let with_port = with_port.unwrap_or_default();
+        not_found(format!(
+            "Service '{name}' has no healthy instance{with_port}: see 'caprock service show {name}'\n"
+        ))
+    }
+
+    fn json(&self, value: &impl Serialize) -> Reply {
+        let text = serde_json::to_string(value).expect("all keys are strings");
+        reply::json(&self.headers, None, text)
+    }
+}
+
+fn not_found(text: String) -> Reply {
+    reply::text(StatusCode::NOT_FOUND, text)
+}
