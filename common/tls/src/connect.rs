@@ -20,7 +20,7 @@ use tower::Service;
 
 use crate::explain;
 use crate::handle::{Mode, Settings, Tls};
-use crate::stream::Stream;
+use crate::stream::{ClientGuard, Stream};
 use crate::trust::{Expected, Side};
 
 /// How long a connection may take by default, and the handshake again.
@@ -136,8 +136,10 @@ impl Connector {
         language: Language,
         tcp: TcpStream,
     ) -> io::Result<Stream> {
-        let trust = Arc::clone(&self.tls.settings().trust);
-        let config = self.config(address, language).map_err(io::Error::other)?;
+        let settings = self.tls.settings();
+        let trust = &settings.trust;
+        let config = self.config(&settings, address, language);
+        let config = config.map_err(io::Error::other)?;
         let host = to.host().unwrap_or_default();
         let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());
         let name = name.map_err(io::Error::other)?;
@@ -149,7 +151,9 @@ impl Connector {
             was_verified.then(|| trust.remember(Side::Server, chain, &first))
         });
         let shared = Arc::clone(&self.tls.shared);
-        Ok(Stream::called(stream, address.to_owned(), shared, chain))
+        let needs_certificate = shared.mode == Mode::Require && !settings.has_certificate();
+        let guard = chain.map(|chain| ClientGuard::new(&shared, chain, needs_certificate));
+        Ok(Stream::called(stream, address.to_owned(), shared, guard))
     }
 
     fn language(&self, to: &Uri, address: &str) -> io::Result<Language> {
@@ -175,15 +179,15 @@ impl Connector {
     /// The settings for one server, which hold its sessions.
     fn config(
         &self,
+        settings: &Arc<Settings>,
         address: &str,
         language: Language,
     ) -> Result<Arc<ClientConfig>, rustls::Error> {
-        let settings = self.tls.settings();
         let mut servers = self.servers();
         let current = servers.settings.as_ref();
-        if !current.is_some_and(|current| Arc::ptr_eq(current, &settings)) {
+        if !current.is_some_and(|current| Arc::ptr_eq(current, settings)) {
             servers.sessions.clear();
-            servers.settings = Some(Arc::clone(&settings));
+            servers.settings = Some(Arc::clone(settings));
         }
         // For one address the language never changes but with the mode.
         if let Some(config) = servers.sessions.get(address) {

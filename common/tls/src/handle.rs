@@ -274,6 +274,10 @@ impl Settings {
         })
     }
 
+    pub(crate) fn has_certificate(&self) -> bool {
+        self.own.is_some()
+    }
+
     /// The settings for connections to one server.
     pub(crate) fn client(&self, expected: Expected, anybody: bool) -> Result<ClientConfig, Error> {
         let provider = Arc::new(ring::default_provider());

@@ -34,22 +34,41 @@ struct Encrypted {
     /// good enough.
     called: Option<(String, Arc<Shared>)>,
     /// Present on the client side of a connection to an authenticated server.
-    server: Option<ServerGuard>,
+    guard: Option<ClientGuard>,
 }
 
-/// Fails all further I/O once the server's certificate is revoked or its CA is retired.
+/// Fails all further I/O of a client once its handshake is out of date, so that it reconnects.
 #[derive(Debug)]
-struct ServerGuard {
+pub(crate) struct ClientGuard {
+    /// The server's certificate may be revoked, or its CA retired.
     chain: VerifiedChain,
+    /// The client had no certificate yet. The server would refuse its requests for as long as the
+    /// connection lives, which for Raft is indefinitely.
+    needs_certificate: bool,
     settings: watch::Receiver<Arc<Settings>>,
     reason_to_close: Option<&'static str>,
 }
 
-impl ServerGuard {
+impl ClientGuard {
+    pub(crate) fn new(shared: &Shared, chain: VerifiedChain, needs_certificate: bool) -> Self {
+        let mut settings = shared.now.subscribe();
+        // The settings may have changed during the handshake.
+        settings.mark_changed();
+        Self {
+            chain,
+            needs_certificate,
+            settings,
+            reason_to_close: None,
+        }
+    }
+
     fn check(&mut self) -> io::Result<()> {
         if self.reason_to_close.is_none() && self.settings.has_changed().unwrap_or(false) {
-            let trust = Arc::clone(&self.settings.borrow_and_update().trust);
-            self.reason_to_close = trust.reason_to_close(&self.chain);
+            let settings = Arc::clone(&self.settings.borrow_and_update());
+            self.reason_to_close = match self.needs_certificate && settings.has_certificate() {
+                true => Some("reconnecting with the new certificate"),
+                false => settings.trust.reason_to_close(&self.chain),
+            };
         }
         match self.reason_to_close {
             Some(reason) => Err(io::Error::new(io::ErrorKind::ConnectionAborted, reason)),
@@ -68,7 +87,7 @@ impl Stream {
         Self(Kind::Tls(Box::new(Encrypted {
             stream,
             called: None,
-            server: None,
+            guard: None,
         })))
     }
 
@@ -76,24 +95,14 @@ impl Stream {
         stream: tokio_rustls::client::TlsStream<TcpStream>,
         address: String,
         shared: Arc<Shared>,
-        chain: Option<VerifiedChain>,
+        guard: Option<ClientGuard>,
     ) -> Self {
-        let server = chain.map(|chain| {
-            let mut settings = shared.now.subscribe();
-            // Trust may have changed during the handshake.
-            settings.mark_changed();
-            ServerGuard {
-                chain,
-                settings,
-                reason_to_close: None,
-            }
-        });
         let stream = stream.into();
         let called = Some((address, shared));
         Self(Kind::Tls(Box::new(Encrypted {
             stream,
             called,
-            server,
+            guard,
         })))
     }
 
@@ -127,10 +136,10 @@ impl Stream {
 }
 
 impl Encrypted {
-    /// The stream, if the server is still trusted.
+    /// The stream, unless the client must reconnect.
     fn checked(&mut self) -> io::Result<Pin<&mut TlsStream<TcpStream>>> {
-        if let Some(server) = &mut self.server {
-            server.check()?;
+        if let Some(guard) = &mut self.guard {
+            guard.check()?;
         }
         Ok(Pin::new(&mut self.stream))
     }

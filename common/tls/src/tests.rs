@@ -393,6 +393,25 @@ async fn a_client_stops_reading_from_a_revoked_server_or_a_retired_ca() {
 }
 
 #[tokio::test]
+async fn an_anonymous_client_reconnects_once_it_has_the_required_certificate() {
+    let authority = Authority::new();
+    for (mode, stays_open) in [(Mode::Require, false), (Mode::Allow, true)] {
+        let server = Server::new(authority.tls(mode, MASTER)).await;
+        let anonymous = Material {
+            own: None,
+            ..authority.material(MASTER)
+        };
+        let member = tls(mode, anonymous);
+        let (mut client, _accepted, peer) = server.link(&member).await.unwrap();
+        assert!(peer.certificate.is_none());
+        member.replace(authority.material(MASTER)).unwrap();
+        assert_eq!(client.write_all(b"vote").await.is_ok(), stays_open);
+        let (.., peer) = server.link(&member).await.unwrap();
+        assert!(peer.certificate.is_some());
+    }
+}
+
+#[tokio::test]
 async fn a_key_of_somebody_else_changes_nothing() {
     let authority = Authority::new();
     let tls = authority.tls(Mode::Require, MASTER);
