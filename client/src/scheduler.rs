@@ -4,7 +4,7 @@ use bytes::Bytes;
 use caprock_proto::MediaType;
 use caprock_proto::caprock::gateway::{SchedulerView, TrackedSubscribe};
 use caprock_proto::media::TRACKED_SUBSCRIBE;
-use caprock_proto::mesos::v1::scheduler::{Call, Event, call};
+use caprock_proto::mesos::v1::scheduler::{Call, Event, OfferConstraints, call};
 use caprock_proto::mesos::v1::{
     AgentId, Credential, FrameworkId, FrameworkInfo, OfferId, TaskStatus,
 };
@@ -26,6 +26,7 @@ pub struct Scheduler {
     masters: Masters,
     info: FrameworkInfo,
     suppressed_roles: Vec<String>,
+    offer_constraints: Option<OfferConstraints>,
     stream: Option<Stream>,
     /// Of the first SUBSCRIBE: when it is repeated, it makes no second framework.
     first_key: HeaderValue,
@@ -64,6 +65,7 @@ impl Scheduler {
             masters,
             info,
             suppressed_roles: Vec::new(),
+            offer_constraints: None,
             stream: None,
             first_key: new_key(),
             resumptions: 0,
@@ -100,6 +102,16 @@ impl Scheduler {
     /// Roles that want no offers from the next subscription on.
     pub fn set_suppressed_roles(&mut self, roles: Vec<String>) {
         self.suppressed_roles = roles;
+    }
+
+    /// Sets the offer constraints for the next subscription.
+    pub fn set_offer_constraints(&mut self, constraints: Option<OfferConstraints>) {
+        self.offer_constraints = constraints;
+    }
+
+    /// Replaces the `FrameworkInfo` for the next subscription, as needed after UPDATE_FRAMEWORK.
+    pub fn set_framework_info(&mut self, info: FrameworkInfo) {
+        self.info = info;
     }
 
     /// Opens the event stream at the first master that takes it.
@@ -148,7 +160,7 @@ impl Scheduler {
             subscribe: Some(call::Subscribe {
                 framework_info: self.info.clone(),
                 suppressed_roles: self.suppressed_roles.clone(),
-                ..Default::default()
+                offer_constraints: self.offer_constraints.clone(),
             }),
             ..Default::default()
         };

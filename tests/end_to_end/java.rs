@@ -7,13 +7,14 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 use caprock_proto::mesos::v1::FrameworkInfo;
+use caprock_tests::cluster::{free_ports, test_dir};
 use caprock_tests::process::binary;
 use caprock_tests::wire::get;
 use caprock_tests::{Cluster, Framework, eventually, framework};
 use serde_json::Value;
 
 use crate::missed_events::mark_gone;
-use crate::program::{Program, clients, given};
+use crate::program::{Program, clients, given, zookeeper};
 
 fn library() -> Result<PathBuf> {
     let library = binary().with_file_name("libcaprock_mesos.so");
@@ -41,7 +42,7 @@ fn compile(jar: &Path, dir: &Path, classes: &[&str]) -> Result<String> {
     Ok(format!("{}:{}", jar.display(), dir.display()))
 }
 
-/// Waits for a callback of `Interrupted`, and returns the rest of its line.
+/// Waits for a line that a test program prints after `> `, and returns the rest of it.
 async fn callback(program: &Program, start: &str) -> String {
     eventually(start, async || {
         let output = program.output();
@@ -107,7 +108,7 @@ async fn a_java_framework_can_use_every_method() -> Result<()> {
     let Some(jar) = given("CAPROCK_TEST_MESOS_JAR") else {
         return Ok(());
     };
-    let dir = caprock_tests::cluster::test_dir()?;
+    let dir = test_dir()?;
     let path = compile(&jar, dir.path(), &["EveryMethod", "EveryExecutor"])?;
 
     let credentials = dir.path().join("credentials");
@@ -159,6 +160,96 @@ async fn a_java_framework_can_use_every_method() -> Result<()> {
     input.write_all(b"\n")?;
     let output = program.finished().await?;
     assert!(output.contains("thrown on purpose"), "{output}");
+    Ok(())
+}
+
+fn continue_program(program: &mut Program) -> Result<()> {
+    let input = program.child.stdin.as_mut().context("a pipe")?;
+    Ok(input.write_all(b"\n")?)
+}
+
+#[tokio::test]
+async fn zookeeper_state_reads_libmesos_data_and_survives_a_server_restart() -> Result<()> {
+    let Some(jar) = given("CAPROCK_TEST_MESOS_JAR") else {
+        return Ok(());
+    };
+    let (dir, port) = (test_dir()?, free_ports(1)?[0]);
+    let jars = format!("{}:/usr/share/java/zookeeper.jar", jar.display());
+    let path = compile(jars.as_ref(), dir.path(), &["StoredState"])?;
+    let server = zookeeper(dir.path(), port)?;
+    let mut command = Command::new("java");
+    command.args([
+        "-ea",
+        "-cp",
+        &path,
+        "StoredState",
+        &format!("127.0.0.1:{port}"),
+    ]);
+    let mut program = start(&mut command, dir.path().join("java.log"))?;
+    callback(&program, "stop the server").await;
+    drop(server);
+    continue_program(&mut program)?;
+    callback(&program, "start the server").await;
+    let _server = zookeeper(dir.path(), port)?;
+    program.finished().await?;
+    Ok(())
+}
+
+#[tokio::test]
+async fn v1_classes_subscribe_again_after_the_leader_dies() -> Result<()> {
+    let Some(jar) = given("CAPROCK_TEST_MESOS_JAR") else {
+        return Ok(());
+    };
+    let mut cluster = Cluster::start(3, 1).await?;
+    let dir = cluster.dir.path().to_owned();
+    let path = compile(&jar, &dir, &["VersionOne"])?;
+    for class in ["V0Mesos", "V1Mesos"] {
+        let leader = cluster.leader().await;
+        let addresses = format!(
+            "{},{}",
+            cluster.masters[leader].address(),
+            cluster.addresses()
+        );
+        let mut command = Command::new("java");
+        command.args(["-cp", &path, "VersionOne", class, &addresses]);
+        let mut program = start(&mut command, dir.join(format!("{class}.log")))?;
+        let id = callback(&program, "subscribed 1").await;
+        callback(&program, "TASK_RUNNING").await;
+        cluster.masters[leader].kill();
+        assert_eq!(callback(&program, "subscribed 2").await, id);
+        cluster.masters[leader].start_again()?;
+        cluster.wait_until_caught_up(leader).await;
+        continue_program(&mut program)?;
+        let output = program.finished().await?;
+        assert!(output.contains("> disconnected"), "{output}");
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn framework_updates_and_suppressed_roles_survive_a_reconnect() -> Result<()> {
+    let Some(jar) = given("CAPROCK_TEST_MESOS_JAR") else {
+        return Ok(());
+    };
+    let cluster = Cluster::start(1, 1).await?;
+    let dir = cluster.dir.path();
+    let classes = ["newer/MesosSchedulerDriver", "newer/Protos", "Updating"];
+    compile(&jar, dir, &classes)?;
+    // The newer driver must hide the one in the jar.
+    let path = format!("{}:{}", dir.display(), jar.display());
+    let mut gateway = cluster.start_gateway(&[]).await?;
+    let mut command = Command::new("java");
+    command.args(["-cp", &path, "Updating", &gateway.address()]);
+    let mut program = start(&mut command, dir.join("java.log"))?;
+    // The offers stay outstanding, so the first one shows which role was not suppressed.
+    assert_eq!(callback(&program, "offer 1").await, "second");
+    assert_eq!(callback(&program, "offer 2").await, "third");
+    gateway.kill();
+    gateway.start_again()?;
+    assert_eq!(callback(&program, "offer 3").await, "third");
+    continue_program(&mut program)?;
+    let error = callback(&program, "error").await;
+    assert!(error.contains("updateFramework was refused"), "{error}");
     Ok(())
 }
 

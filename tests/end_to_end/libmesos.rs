@@ -9,7 +9,7 @@ use caprock_tests::cluster::{LASTING_LEADER, free_ports};
 use caprock_tests::{Cluster, eventually, wire};
 use serde_json::Value;
 
-use crate::program::{Program, clients, given};
+use crate::program::{Program, clients, given, zookeeper};
 
 fn libmesos() -> Option<PathBuf> {
     given("CAPROCK_TEST_LIBMESOS")
@@ -225,23 +225,7 @@ async fn the_leader_is_announced_in_a_real_zookeeper() -> Result<()> {
         return Ok(());
     };
     let (dir, port) = (tempfile::tempdir()?, free_ports(1)?[0]);
-    let config = dir.path().join("zoo.cfg");
-    let settings = "clientPortAddress=127.0.0.1\nadmin.enableServer=false\ntickTime=2000";
-    std::fs::write(
-        &config,
-        format!(
-            "dataDir={}\nclientPort={port}\n{settings}",
-            dir.path().display()
-        ),
-    )?;
-    let mut java = Command::new("java");
-    java.args([
-        "-cp",
-        "/usr/share/java/zookeeper.jar",
-        "org.apache.zookeeper.server.ZooKeeperServerMain",
-    ])
-    .arg(config);
-    let _zookeeper = Program::start(&mut java, dir.path().join("log"))?;
+    let _zookeeper = zookeeper(dir.path(), port)?;
     let url = format!("zk://127.0.0.1:{port}/mesos");
     let announce = format!("--zk-announce={url}");
     let mut cluster =

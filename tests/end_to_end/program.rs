@@ -62,3 +62,21 @@ impl Drop for Program {
 pub fn clients() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("clients")
 }
+
+/// Starts Debian's ZooKeeper with its data in this directory.
+pub fn zookeeper(dir: &Path, port: u16) -> Result<Program> {
+    let config = dir.join("zoo.cfg");
+    let settings = "clientPortAddress=127.0.0.1\nadmin.enableServer=false\ntickTime=2000";
+    fs::write(
+        &config,
+        format!("dataDir={}\nclientPort={port}\n{settings}", dir.display()),
+    )?;
+    let mut java = Command::new("java");
+    java.args([
+        "-cp",
+        "/usr/share/java/zookeeper.jar",
+        "org.apache.zookeeper.server.ZooKeeperServerMain",
+    ])
+    .arg(config);
+    Program::start(&mut java, dir.join("zookeeper.log"))
+}

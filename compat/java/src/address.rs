@@ -9,7 +9,22 @@ use caprock_zookeeper::ZkUrl;
 pub enum Address {
     Masters(Masters),
     /// They are announced there, and may be others each time.
-    ZooKeeper(ZkUrl),
+    ZooKeeper(ZkUrl, Masters),
+}
+
+impl Address {
+    /// Returns the masters for a new client. For ZooKeeper these are its own servers, which are
+    /// placeholders until the first lookup.
+    pub fn first_masters(&self) -> Masters {
+        let (Self::Masters(masters) | Self::ZooKeeper(_, masters)) = self;
+        masters.clone()
+    }
+}
+
+/// Parses a list of `HOST:PORT`.
+pub fn to_masters(addresses: &[String]) -> Result<Masters, String> {
+    let masters = addresses.join(",").parse();
+    masters.map_err(|error: caprock_client::ClientError| error.to_string())
 }
 
 /// Reads what was given to the driver.
@@ -29,7 +44,9 @@ pub fn parse(text: &str) -> Result<Address, String> {
 fn named(text: &str) -> Result<Address, String> {
     let text = text.strip_prefix("mesos://").unwrap_or(text);
     if text.starts_with("zk://") {
-        return text.parse().map(Address::ZooKeeper);
+        let url: ZkUrl = text.parse()?;
+        let servers = to_masters(&url.servers)?;
+        return Ok(Address::ZooKeeper(url, servers));
     }
     // As libmesos prints addresses: master@10.0.0.1:5050.
     let hosts: Vec<&str> = text
@@ -64,7 +81,7 @@ mod tests {
         std::fs::remove_file(&file).unwrap();
         assert!(parse(&in_file).unwrap_err().contains("No such file"));
         for text in ["zk://a:2181,b:2181/mesos", "mesos://zk://a/mesos"] {
-            assert!(matches!(parse(text), Ok(Address::ZooKeeper(_))), "{text}");
+            assert!(matches!(parse(text), Ok(Address::ZooKeeper(..))), "{text}");
         }
     }
 

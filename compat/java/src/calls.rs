@@ -65,14 +65,14 @@ pub async fn send_all(
             Request::Call(call) => {
                 let launches = scheduler_view::launches(&call, None);
                 shared.view().begin(&launches);
-                send(*call, &mut link).await;
+                send(shared, *call, &mut link).await;
                 // The framework does not see the response, so it expects updates in any case.
                 shared.view().confirm(&launches);
             }
             Request::Stop { teardown } => {
                 // Without a subscription there is nothing that could be torn down.
                 if teardown && link.borrow().number > 0 {
-                    send(of_type(call::Type::Teardown), &mut link).await;
+                    send(shared, of_type(call::Type::Teardown), &mut link).await;
                 }
                 return;
             }
@@ -80,7 +80,7 @@ pub async fn send_all(
     }
 }
 
-async fn send(call: Call, link: &mut watch::Receiver<Link>) {
+async fn send(shared: &Shared, call: Call, link: &mut watch::Receiver<Link>) {
     let key = CallKey::new();
     let mut stale = 0;
     loop {
@@ -106,6 +106,9 @@ async fn send(call: Call, link: &mut watch::Receiver<Link>) {
             stale = current.number;
         } else if error.is_retryable() && call.message.is_none() {
             tokio::time::sleep(PAUSE).await;
+        } else if call.update_framework.is_some() {
+            // As in libmesos, because the driver could not subscribe with these settings either.
+            return shared.fail(format!("updateFramework was refused: {error}"));
         } else {
             // Messages may get lost, but must not be doubled.
             tracing::warn!(

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 use std::thread;
 
 use caprock_model::scheduler_view::TrackedView;
-use caprock_proto::mesos::v1::scheduler::{Call, call};
+use caprock_proto::mesos::v1::scheduler::{Call, OfferConstraints, call};
 use caprock_proto::mesos::v1::{
     Credential, Filters, FrameworkId, FrameworkInfo, OfferId, TaskStatus, offer,
 };
@@ -22,6 +22,7 @@ use crate::{address, calls, session};
 #[derive(Debug, Clone)]
 pub struct Config {
     pub framework: FrameworkInfo,
+    pub suppressed_roles: Vec<String>,
     pub master: String,
     pub implicit_acknowledgements: bool,
     pub credential: Option<Credential>,
@@ -66,18 +67,25 @@ pub struct Offers {
     pub suppressed: BTreeSet<String>,
     /// Once the master has given it.
     pub framework_id: Option<FrameworkId>,
+    /// The `FrameworkInfo` of the last `updateFramework`.
+    pub updated: Option<FrameworkInfo>,
+    pub constraints: Option<OfferConstraints>,
 }
 
 impl Driver {
     /// A driver that is not started.
     pub fn new(config: Config) -> Self {
         let (sender, receiver) = unbounded_channel();
+        let offers = Offers {
+            suppressed: config.suppressed_roles.iter().cloned().collect(),
+            ..Offers::default()
+        };
         Driver {
             config,
             shared: Arc::new(Shared {
                 life: Life::default(),
                 requests: sender,
-                offers: Mutex::default(),
+                offers: Mutex::new(offers),
                 view: Mutex::default(),
                 retired: Notify::new(),
             }),
@@ -116,7 +124,7 @@ impl Driver {
             .spawn(move || call_framework(&shared, &callbacks, &framework, acknowledges))
             .map_err(failed)?;
         let address = address::parse(&self.config.master)?;
-        let session = Session::new(&self.config, address, &self.shared)?;
+        let session = Session::new(&self.config, address, &self.shared);
         let session = thread::Builder::new()
             .name("caprock-driver".to_owned())
             .spawn(move || session.run(requests));
@@ -192,27 +200,56 @@ impl Driver {
         }
     }
 
-    /// No offers for these roles, or for all, until they are wanted again.
-    pub fn suppress(&self, roles: Vec<String>) -> Status {
-        let suppressed = if roles.is_empty() {
-            session::roles(&self.config.framework)
-        } else {
-            roles.iter().cloned().collect()
-        };
-        self.shared.offers().suppressed.extend(suppressed);
+    /// Stops offers for these roles, or for all. An empty list does nothing, as in libmesos.
+    pub fn suppress(&self, roles: Option<Vec<String>>) -> Status {
+        if roles.as_ref().is_some_and(Vec::is_empty) {
+            return self.shared.life.status();
+        }
+        let mut offers = self.shared.offers();
+        let all = session::roles(offers.updated.as_ref().unwrap_or(&self.config.framework));
+        let suppressed = roles.clone().unwrap_or_else(|| Vec::from_iter(all));
+        offers.suppressed.extend(suppressed);
+        let roles = roles.unwrap_or_default();
         self.call(Call {
             suppress: Some(call::Suppress { roles }),
             ..calls::of_type(call::Type::Suppress)
         })
     }
 
-    /// Offers for these roles, or for all, whatever was declined.
-    pub fn revive(&self, roles: Vec<String>) -> Status {
+    /// Resumes offers and clears filters for these roles, or for all. An empty list does nothing.
+    pub fn revive(&self, roles: Option<Vec<String>>) -> Status {
+        if roles.as_ref().is_some_and(Vec::is_empty) {
+            return self.shared.life.status();
+        }
+        let roles = roles.unwrap_or_default();
         let wanted = |role: &String| roles.is_empty() || roles.contains(role);
         self.shared.offers().suppressed.retain(|role| !wanted(role));
         self.call(Call {
             revive: Some(call::Revive { roles }),
             ..calls::of_type(call::Type::Revive)
+        })
+    }
+
+    /// Changes the framework, also for later subscriptions. A wrong ID aborts the driver.
+    pub fn update(&self, update: call::UpdateFramework) -> Status {
+        let status = self.shared.life.status();
+        if status != Status::Running {
+            return status;
+        }
+        let mut offers = self.shared.offers();
+        let id = offers.framework_id.as_ref();
+        let id = id.or(self.config.framework.id.as_ref());
+        if id.is_none() || id != update.framework_info.id.as_ref() {
+            let message = "updateFramework needs the ID that the framework was registered with";
+            self.shared.fail(message.to_owned());
+            return status;
+        }
+        offers.updated = Some(update.framework_info.clone());
+        offers.suppressed = update.suppressed_roles.iter().cloned().collect();
+        offers.constraints.clone_from(&update.offer_constraints);
+        self.call(Call {
+            update_framework: Some(update),
+            ..calls::of_type(call::Type::UpdateFramework)
         })
     }
 

@@ -9,6 +9,8 @@ mod executor;
 mod handles;
 mod messages;
 mod scheduler;
+mod state;
+mod v1;
 
 use std::ffi::c_void;
 use std::io::IsTerminal;

@@ -11,7 +11,8 @@
 //! ```
 //!
 //! Reading order: [`address`], [`life`], [`driver`], [`callback`], [`session`], [`calls`];
-//! [`executor`] (the driver of executors); and at the border to Java [`jvm`], the only place in
+//! [`executor`] (the executor driver), [`v1`] (`V1Mesos`), [`state`] (`ZooKeeperState`);
+//! and at the border to Java [`jvm`], the only place in
 //! the project with `unsafe` code.
 
 mod address;
@@ -22,3 +23,5 @@ mod executor;
 mod jvm;
 mod life;
 mod session;
+mod state;
+mod v1;

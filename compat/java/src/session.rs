@@ -6,17 +6,16 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use caprock_client::{ClientError, EventStream, Masters, Scheduler};
+use caprock_client::{ClientError, EventStream, Scheduler};
 use caprock_model::scheduler_view::{MOVED, is_baseline};
 use caprock_proto::caprock::gateway::SchedulerView;
 use caprock_proto::mesos::v1::scheduler::{Event, event};
 use caprock_proto::mesos::v1::{FrameworkInfo, Offer};
-use caprock_zookeeper::ZkUrl;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::address::Address;
+use crate::address::{Address, to_masters};
 use crate::callback::Callback;
 use crate::calls::{self, Link};
 use crate::driver::{Config, Request, Shared};
@@ -27,15 +26,14 @@ use crate::life::{End, Status};
 const UNNOTICED: Duration = Duration::from_secs(10);
 
 /// Between attempts to subscribe; each one asks all masters.
-const PAUSE_MIN: Duration = Duration::from_millis(50);
-const PAUSE_MAX: Duration = Duration::from_secs(2);
+pub const PAUSE_MIN: Duration = Duration::from_millis(50);
+pub const PAUSE_MAX: Duration = Duration::from_secs(2);
 
 /// A driver that runs.
 #[derive(Debug)]
 pub struct Session {
     scheduler: Scheduler,
-    /// Where to ask for the masters before each attempt.
-    announced: Option<ZkUrl>,
+    address: Address,
     roles: BTreeSet<String>,
     shared: Arc<Shared>,
     link: watch::Sender<Link>,
@@ -52,26 +50,19 @@ enum State {
 }
 
 impl Session {
-    /// # Errors
-    /// An address that nobody can have.
-    pub fn new(config: &Config, at: Address, shared: &Arc<Shared>) -> Result<Self, String> {
-        let (masters, announced) = match at {
-            Address::Masters(masters) => (masters, None),
-            // They are replaced before anybody is asked.
-            Address::ZooKeeper(url) => (to_masters(&url.servers)?, Some(url)),
-        };
-        let mut scheduler = Scheduler::new(masters, config.framework.clone());
+    pub fn new(config: &Config, address: Address, shared: &Arc<Shared>) -> Self {
+        let mut scheduler = Scheduler::new(address.first_masters(), config.framework.clone());
         if let Some(credential) = &config.credential {
             scheduler.set_credential(credential);
         }
-        Ok(Session {
+        Session {
             scheduler,
-            announced,
+            address,
             roles: roles(&config.framework),
             shared: Arc::clone(shared),
             link: watch::Sender::new(Link::default()),
             state: State::New,
-        })
+        }
     }
 
     /// Until the framework stops it, or an error ends it. Blocks its thread.
@@ -124,14 +115,12 @@ impl Session {
     /// if the driver is stopped for a failover.
     async fn connect(&mut self) -> Option<EventStream<Event>> {
         let told_at = Instant::now() + UNNOTICED;
-        let suppressed = self.shared.offers().suppressed.clone();
-        let suppressed = suppressed.intersection(&self.roles).cloned().collect();
-        self.scheduler.set_suppressed_roles(suppressed);
+        self.apply_settings();
         let shared = Arc::clone(&self.shared);
         let mut state = self.state;
         let view = shared.view().as_proto().clone();
         let resumes = state != State::New;
-        let attempts = subscribe(&mut self.scheduler, self.announced.as_ref(), view, resumes);
+        let attempts = subscribe(&mut self.scheduler, &self.address, view, resumes);
         tokio::pin!(attempts);
         let result = loop {
             tokio::select! {
@@ -157,6 +146,19 @@ impl Session {
                 None
             }
         }
+    }
+
+    /// Makes the next SUBSCRIBE reflect the framework's calls since the last one.
+    fn apply_settings(&mut self) {
+        let offers = self.shared.offers();
+        if let Some(info) = &offers.updated {
+            self.roles = roles(info);
+            self.scheduler.set_framework_info(info.clone());
+        }
+        let suppressed = offers.suppressed.intersection(&self.roles).cloned();
+        self.scheduler.set_suppressed_roles(suppressed.collect());
+        self.scheduler
+            .set_offer_constraints(offers.constraints.clone());
     }
 
     /// Hands events on until the stream ends; says why it did. None after an ERROR event.
@@ -254,13 +256,13 @@ impl Session {
 /// A refusal, which would come again.
 async fn subscribe(
     scheduler: &mut Scheduler,
-    announced: Option<&ZkUrl>,
+    address: &Address,
     view: SchedulerView,
     resumes: bool,
 ) -> Result<(EventStream<Event>, bool), ClientError> {
     let mut pause = PAUSE_MIN;
     loop {
-        let reason = match find(scheduler, announced).await {
+        let reason = match find(scheduler, address).await {
             Ok(()) => match subscribe_once(scheduler, view.clone(), resumes).await {
                 Err(error) if !is_refusal(&error) => error.to_string(),
                 result => return result,
@@ -287,19 +289,16 @@ async fn subscribe_once(
     }
 }
 
-async fn find(scheduler: &mut Scheduler, announced: Option<&ZkUrl>) -> Result<(), String> {
-    if let Some(url) = announced {
+/// Looks up the current masters if the address is a ZooKeeper URL.
+pub async fn find(scheduler: &mut Scheduler, address: &Address) -> Result<(), String> {
+    if let Address::ZooKeeper(url, _) = address {
         scheduler.set_masters(to_masters(&caprock_zookeeper::masters(url).await?)?);
     }
     Ok(())
 }
 
-fn to_masters(addresses: &[String]) -> Result<Masters, String> {
-    let masters = addresses.join(",").parse();
-    masters.map_err(|error: ClientError| error.to_string())
-}
-
-fn is_refusal(error: &ClientError) -> bool {
+/// Whether another attempt to subscribe would fail in the same way.
+pub fn is_refusal(error: &ClientError) -> bool {
     match error {
         ClientError::Status { status, .. } => {
             (400..500).contains(status) && !matches!(status, 408 | 429)

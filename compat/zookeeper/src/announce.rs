@@ -6,9 +6,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use crate::client::{
-    CLOSE, CREATE, Connection, EXISTS, Failure, NO_NODE, NODE_EXISTS, PING, Session, accepted,
-};
+use crate::client::{CLOSE, CREATE, Connection, Failure, PING, Session, accepted, new_node};
 use crate::entry::LABEL;
 use crate::wire::Writer;
 use crate::{Entry, ZkUrl};
@@ -64,35 +62,9 @@ async fn keep(
 
 /// Creates the entry and any missing parent znodes.
 async fn create(connection: &mut Connection, url: &ZkUrl, entry: &Entry) -> Result<(), Failure> {
-    let ends = url.path.match_indices('/').skip(1).map(|(at, _)| at);
-    for end in ends.chain([url.path.len()]) {
-        let folder = &url.path[..end];
-        let asked = Writer::default().buffer(folder.as_bytes()).bool(false);
-        // Check for existence first, which is allowed even without permission to create.
-        if connection.ask(EXISTS, asked).await? == NO_NODE {
-            let code = connection
-                .ask(CREATE, new_node(url, folder, b"", 0))
-                .await?;
-            accepted("creating a parent znode", code, &[NODE_EXISTS])?;
-        }
-    }
+    connection.create_directory(url).await?;
     let path = format!("{}/{LABEL}", url.path);
     let node = new_node(url, &path, entry.json().as_bytes(), EPHEMERAL_SEQUENTIAL);
     let code = connection.ask(CREATE, node).await?;
     accepted("creating the master's znode", code, &[])
-}
-
-fn new_node(url: &ZkUrl, path: &str, data: &[u8], flags: i32) -> Writer {
-    const READ: i32 = 1;
-    const ALL: i32 = 31;
-    let node = Writer::default().buffer(path.as_bytes()).buffer(data);
-    // Anyone can read the entry. With a password, only its owner can change it.
-    let node = match url.credential {
-        Some(_) => {
-            let anyone = node.int(2).int(READ).buffer(b"world").buffer(b"anyone");
-            anyone.int(ALL).buffer(b"auth").buffer(b"")
-        }
-        None => node.int(1).int(ALL).buffer(b"world").buffer(b"anyone"),
-    };
-    node.int(flags)
 }

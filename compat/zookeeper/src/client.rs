@@ -20,14 +20,18 @@ const PAUSE: Duration = Duration::from_secs(1);
 
 /// ZooKeeper's operation codes.
 pub const CREATE: i32 = 1;
-pub const EXISTS: i32 = 3;
+pub const DELETE: i32 = 2;
+const EXISTS: i32 = 3;
 pub const GET_DATA: i32 = 4;
+pub const SET_DATA: i32 = 5;
 pub const GET_CHILDREN: i32 = 8;
+pub const SYNC: i32 = 9;
 pub const PING: i32 = 11;
 pub const CLOSE: i32 = -11;
 const AUTHENTICATE: i32 = 100;
 
 pub const NO_NODE: i32 = -101;
+pub const BAD_VERSION: i32 = -103;
 pub const NODE_EXISTS: i32 = -110;
 
 /// The reason why a request failed.
@@ -42,6 +46,18 @@ pub enum Failure {
     Expired,
     #[error("{what} was refused: {}", reason(*.code))]
     Refused { what: &'static str, code: i32 },
+}
+
+impl Failure {
+    /// Whether a new session may succeed.
+    pub(crate) fn is_transient(&self) -> bool {
+        match self {
+            Self::Connection(_) | Self::Expired => true,
+            // Connection loss, operation timeout, session expired and session moved.
+            Self::Refused { code, .. } => matches!(code, -4 | -7 | -112 | -118),
+            Self::Answer(_) => false,
+        }
+    }
 }
 
 fn reason(code: i32) -> String {
@@ -147,15 +163,46 @@ impl Connection {
         Ok((reader.int()?, reader.0.to_vec()))
     }
 
+    /// Creates the URL's znode and its parents, unless they exist.
+    pub async fn create_directory(&mut self, url: &ZkUrl) -> Result<(), Failure> {
+        let ends = url.path.match_indices('/').skip(1).map(|(at, _)| at);
+        for end in ends.chain([url.path.len()]) {
+            let parent = &url.path[..end];
+            let asked = Writer::default().buffer(parent.as_bytes()).bool(false);
+            // Check for existence first, which is allowed even without permission to create.
+            if self.ask(EXISTS, asked).await? == NO_NODE {
+                let code = self.ask(CREATE, new_node(url, parent, b"", 0)).await?;
+                accepted("creating a parent znode", code, &[NODE_EXISTS])?;
+            }
+        }
+        Ok(())
+    }
+
     /// Sends a message and reads the response. Servers send nothing else to a client without
     /// watches.
     async fn exchange(&mut self, message: Writer) -> Result<Vec<u8>, Failure> {
         let exchange = async {
             self.stream.write_all(&message.framed()).await?;
-            frame::read(&mut self.stream).await
+            frame::read_response(&mut self.stream).await
         };
         Ok(in_time(exchange).await?)
     }
+}
+
+/// Returns the fields of a request that creates a znode.
+pub fn new_node(url: &ZkUrl, path: &str, data: &[u8], flags: i32) -> Writer {
+    const READ: i32 = 1;
+    const ALL: i32 = 31;
+    let node = Writer::default().buffer(path.as_bytes()).buffer(data);
+    // Anyone can read the znode. With a password, only its owner can change it.
+    let node = match url.credential {
+        Some(_) => {
+            let anyone = node.int(2).int(READ).buffer(b"world").buffer(b"anyone");
+            anyone.int(ALL).buffer(b"auth").buffer(b"")
+        }
+        None => node.int(1).int(ALL).buffer(b"world").buffer(b"anyone"),
+    };
+    node.int(flags)
 }
 
 /// Checks that the code is success or one of the errors in `also`.

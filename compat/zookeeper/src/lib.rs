@@ -6,7 +6,8 @@
 //! This is not a general ZooKeeper server, and nothing can be stored in it.
 //!
 //! Reading order: [`entry`], [`wire`] (bytes), `frame`, [`request`], [`answer`] (what each
-//! request gets), [`server`]; [`url`], `client`, [`announce`], [`find`].
+//! request gets), [`server`]; [`url`], `client`, [`announce`], [`find`]. [`state`]
+//! stores the variables of Java frameworks in a real ZooKeeper.
 
 pub mod announce;
 pub mod answer;
@@ -16,6 +17,7 @@ pub mod find;
 mod frame;
 pub mod request;
 pub mod server;
+pub mod state;
 pub mod url;
 pub mod wire;
 

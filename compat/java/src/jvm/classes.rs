@@ -72,10 +72,16 @@ fn message(env: &mut Env<'_>, name: &str) -> Result<Class> {
 }
 
 fn class(env: &mut Env<'_>, name: &str, argument: &str) -> Result<Class> {
-    let full = format!("org/apache/mesos/Protos${name}");
-    let class = env.find_class(JNIString::from(&full))?;
-    Ok(Class {
-        class: env.new_global_ref(&class)?,
-        maker: format!("({argument})L{full};").parse()?,
-    })
+    Class::find(env, &format!("org/apache/mesos/Protos${name}"), argument)
+}
+
+impl Class {
+    /// Looks up a class whose factory method takes one argument with this signature.
+    pub fn find(env: &mut Env<'_>, name: &str, argument: &str) -> Result<Self> {
+        let class = env.find_class(JNIString::from(name))?;
+        Ok(Class {
+            class: env.new_global_ref(&class)?,
+            maker: format!("({argument})L{name};").parse()?,
+        })
+    }
 }

@@ -11,7 +11,7 @@ use super::messages::{read, status, write};
 use crate::executor::{Callback, ExecutorDriver};
 use crate::life::{Failed, Listener};
 
-static DRIVERS: Handles<ExecutorDriver> = Handles::new();
+static DRIVERS: Handles<ExecutorDriver> = Handles::new(jni_str!("__driver"));
 
 macro_rules! native {
     ($implementation:path, $($signature:tt)*) => {

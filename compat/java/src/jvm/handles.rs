@@ -1,4 +1,4 @@
-//! Drivers by the number that their Java objects hold: no pointer ever comes back from Java.
+//! Maps the numbers that Java objects hold to Rust values, so that Java never supplies a pointer.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -6,57 +6,65 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use jni::errors::Result;
 use jni::objects::{JObject, JValue};
 use jni::strings::JNIStr;
-use jni::{Env, jni_sig, jni_str};
+use jni::{Env, jni_sig};
 
 use super::throw;
 
-/// The field with the number.
-const FIELD: &JNIStr = jni_str!("__driver");
-
-/// All drivers of one class.
+/// The values of all objects of one class.
 #[derive(Debug)]
-pub struct Handles<T>(Mutex<(i64, BTreeMap<i64, Arc<T>>)>);
+pub struct Handles<T> {
+    /// The Java field that holds the number.
+    field: &'static JNIStr,
+    values: Mutex<(i64, BTreeMap<i64, Arc<T>>)>,
+}
 
 impl<T> Handles<T> {
-    pub const fn new() -> Self {
-        Handles(Mutex::new((0, BTreeMap::new())))
+    pub const fn new(field: &'static JNIStr) -> Self {
+        let values = Mutex::new((0, BTreeMap::new()));
+        Handles { field, values }
     }
 
     fn lock(&self) -> MutexGuard<'_, (i64, BTreeMap<i64, Arc<T>>)> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.values.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Gives an object its driver.
-    pub fn insert(&self, env: &mut Env<'_>, of: &JObject<'_>, driver: T) -> Result<()> {
-        let number = {
-            let (last, drivers) = &mut *self.lock();
-            *last += 1;
-            drivers.insert(*last, Arc::new(driver));
-            *last
-        };
-        env.set_field(of, FIELD, jni_sig!(long), JValue::Long(number))
+    /// Returns the number of a new value, which the caller stores in its object.
+    pub fn add(&self, value: Arc<T>) -> i64 {
+        let (last, values) = &mut *self.lock();
+        *last += 1;
+        values.insert(*last, value);
+        *last
     }
 
-    /// The driver of an object.
+    /// Attaches a value to an object.
+    pub fn insert(&self, env: &mut Env<'_>, of: &JObject<'_>, value: T) -> Result<()> {
+        let number = self.add(Arc::new(value));
+        env.set_field(of, self.field, jni_sig!(long), JValue::Long(number))
+    }
+
+    /// Returns the value of an object.
     pub fn get(&self, env: &mut Env<'_>, of: &JObject<'_>) -> Result<Arc<T>> {
-        let number = env.get_field(of, FIELD, jni_sig!(long))?.j()?;
-        let driver = self.lock().1.get(&number).cloned();
-        match driver {
-            Some(driver) => Ok(driver),
+        if of.is_null() {
+            return throw(env, "java/lang/NullPointerException", "an argument is null");
+        }
+        let number = env.get_field(of, self.field, jni_sig!(long))?.j()?;
+        let value = self.lock().1.get(&number).cloned();
+        match value {
+            Some(value) => Ok(value),
             None => throw(
                 env,
                 "java/lang/IllegalStateException",
-                "the driver was never initialized, or is finalized",
+                "the object was never initialized, or has been finalized",
             ),
         }
     }
 
-    /// Java has no more use for it.
+    /// Drops the value of an object that Java has finalized.
     pub fn remove(&self, env: &mut Env<'_>, of: &JObject<'_>) -> Result<()> {
-        let number = env.get_field(of, FIELD, jni_sig!(long))?.j()?;
-        let driver = self.lock().1.remove(&number);
-        // Only now, as the lock is free again.
-        drop(driver);
+        let number = env.get_field(of, self.field, jni_sig!(long))?.j()?;
+        let value = self.lock().1.remove(&number);
+        // The value's destructor must run without the lock.
+        drop(value);
         Ok(())
     }
 }

@@ -1,8 +1,9 @@
 //! Messages between Java and Rust, as the bytes of protobuf. Those of Mesos' old API have the same
 //! fields as those of v1.
 
+use caprock_proto::mesos::v1::FrameworkInfo;
 use jni::errors::Result;
-use jni::objects::{JByteArray, JCollection, JObject, JValue};
+use jni::objects::{JByteArray, JCollection, JObject, JString, JValue};
 use jni::{Env, jni_sig, jni_str};
 use prost::Message;
 
@@ -62,6 +63,44 @@ pub fn read_all<M: Message + Default>(
         })?);
     }
     Ok(messages)
+}
+
+/// Reads a collection of strings. Null counts as empty.
+pub fn texts(env: &mut Env<'_>, collection: &JCollection<'_>) -> Result<Vec<String>> {
+    if collection.is_null() {
+        return Ok(Vec::new());
+    }
+    let array = collection.to_array(env)?;
+    let mut texts = Vec::new();
+    for index in 0..array.len(env)? {
+        let text = array.get_element(env, index)?;
+        texts.push(env.cast_local::<JString<'_>>(text)?.try_to_string(env)?);
+    }
+    Ok(texts)
+}
+
+/// Reads a `FrameworkInfo`, and fills in a missing user and host name as libmesos does.
+pub fn read_framework(env: &mut Env<'_>, object: &JObject<'_>) -> Result<FrameworkInfo> {
+    let mut framework: FrameworkInfo = read(env, object)?;
+    if framework.user.is_empty() {
+        framework.user = property(env, "user.name")?;
+    }
+    if framework.hostname().is_empty() {
+        let machine = rustix::system::uname();
+        framework.hostname = Some(machine.nodename().to_string_lossy().into_owned());
+    }
+    Ok(framework)
+}
+
+fn property(env: &mut Env<'_>, name: &str) -> Result<String> {
+    let name = env.new_string(name)?;
+    let signature = jni_sig!((name: java.lang.String) -> java.lang.String);
+    let arguments = [JValue::Object(&name)];
+    let system = jni_str!("java/lang/System");
+    let value = env
+        .call_static_method(system, jni_str!("getProperty"), signature, &arguments)?
+        .l()?;
+    env.cast_local::<JString<'_>>(value)?.try_to_string(env)
 }
 
 /// A Java message of this class.

@@ -3,22 +3,22 @@
 
 use caprock_proto::mesos::v1::scheduler::{Call, call};
 use caprock_proto::mesos::v1::{
-    AgentId, Credential, ExecutorId, Filters, FrameworkInfo, OfferId, TaskId, TaskInfo, TaskStatus,
-    offer, offer::operation,
+    AgentId, Credential, ExecutorId, Filters, OfferId, TaskId, TaskInfo, TaskStatus, offer,
+    offer::operation,
 };
-use jni::errors::Result;
-use jni::objects::{JByteArray, JCollection, JObject, JString, JValue};
+use jni::errors::{Error, Result};
+use jni::objects::{JByteArray, JCollection, JObject, JString};
 use jni::sys::jboolean;
 use jni::{Env, NativeMethod, jni_sig, jni_str, native_method};
 
 use super::callbacks::{Called, JavaScheduler};
 use super::handles::Handles;
-use super::messages::{read, read_all, read_optional, status};
+use super::messages::{read, read_all, read_framework, read_optional, status, texts};
 use super::throw;
 use crate::calls::of_type;
 use crate::driver::{Config, Driver};
 
-static DRIVERS: Handles<Driver> = Handles::new();
+static DRIVERS: Handles<Driver> = Handles::new(jni_str!("__driver"));
 
 macro_rules! native {
     ($implementation:path, $($signature:tt)*) => {
@@ -73,6 +73,15 @@ native!(send_framework_message, send_framework_message(
 ) -> org.apache.mesos.Protos::Status);
 native!(reconcile_tasks,
     reconcile_tasks(statuses: JCollection) -> org.apache.mesos.Protos::Status);
+native!(update_framework, update_framework(
+    framework: org.apache.mesos.Protos::FrameworkInfo,
+    suppressed: JCollection
+) -> org.apache.mesos.Protos::Status);
+native!(update_with_constraints, update_framework_with_constraints(
+    framework: org.apache.mesos.Protos::FrameworkInfo,
+    suppressed: JCollection,
+    constraints: org.apache.mesos.scheduler.Protos::OfferConstraints
+) -> org.apache.mesos.Protos::Status);
 
 /// The constructor's last step.
 fn initialize<'local>(env: &mut Env<'local>, this: JObject<'local>) -> Result<()> {
@@ -81,7 +90,7 @@ fn initialize<'local>(env: &mut Env<'local>, this: JObject<'local>) -> Result<()
     };
     let framework = jni_sig!(org.apache.mesos.Protos::FrameworkInfo);
     let framework = field(env, jni_str!("framework"), framework)?;
-    let mut framework: FrameworkInfo = read(env, &framework)?;
+    let framework = read_framework(env, &framework)?;
     let credential = jni_sig!(org.apache.mesos.Protos::Credential);
     let credential = field(env, jni_str!("credential"), credential)?;
     let credential: Option<Credential> = read_optional(env, &credential)?;
@@ -89,16 +98,10 @@ fn initialize<'local>(env: &mut Env<'local>, this: JObject<'local>) -> Result<()
     let master = env.cast_local::<JString<'_>>(master)?.try_to_string(env)?;
     let acknowledges = jni_str!("implicitAcknowledgements");
     let acknowledges = env.get_field(&this, acknowledges, jni_sig!(boolean))?.z()?;
-    // As libmesos does.
-    if framework.user.is_empty() {
-        framework.user = property(env, "user.name")?;
-    }
-    if framework.hostname().is_empty() {
-        let machine = rustix::system::uname();
-        framework.hostname = Some(machine.nodename().to_string_lossy().into_owned());
-    }
+    let suppressed_roles = suppressed_roles(env, &this)?;
     let driver = Driver::new(Config {
         framework,
+        suppressed_roles,
         master,
         implicit_acknowledgements: acknowledges,
         credential,
@@ -106,15 +109,20 @@ fn initialize<'local>(env: &mut Env<'local>, this: JObject<'local>) -> Result<()
     DRIVERS.insert(env, &this, driver)
 }
 
-fn property(env: &mut Env<'_>, name: &str) -> Result<String> {
-    let name = env.new_string(name)?;
-    let signature = jni_sig!((name: java.lang.String) -> java.lang.String);
-    let arguments = [JValue::Object(&name)];
-    let system = jni_str!("java/lang/System");
-    let value = env
-        .call_static_method(system, jni_str!("getProperty"), signature, &arguments)?
-        .l()?;
-    env.cast_local::<JString<'_>>(value)?.try_to_string(env)
+/// Reads the constructor's suppressed roles, which jars before Mesos 1.9 do not have.
+fn suppressed_roles(env: &mut Env<'_>, this: &JObject<'_>) -> Result<Vec<String>> {
+    let name = jni_str!("suppressedRoles");
+    match env.get_field(this, name, jni_sig!(java.util.Collection)) {
+        Ok(roles) => {
+            let roles = env.cast_local::<JCollection<'_>>(roles.l()?)?;
+            texts(env, &roles)
+        }
+        Err(Error::FieldNotFound { .. }) => {
+            env.exception_clear();
+            Ok(Vec::new())
+        }
+        Err(error) => Err(error),
+    }
 }
 
 fn finalize<'local>(env: &mut Env<'local>, this: JObject<'local>) -> Result<()> {
@@ -259,7 +267,7 @@ fn kill_task<'local>(
 }
 
 fn revive_offers<'local>(env: &mut Env<'local>, this: JObject<'local>) -> Result<JObject<'local>> {
-    let now = DRIVERS.get(env, &this)?.revive(Vec::new());
+    let now = DRIVERS.get(env, &this)?.revive(None);
     status(env, now)
 }
 
@@ -269,7 +277,7 @@ fn revive_roles<'local>(
     roles: JCollection<'local>,
 ) -> Result<JObject<'local>> {
     let roles = texts(env, &roles)?;
-    let now = DRIVERS.get(env, &this)?.revive(roles);
+    let now = DRIVERS.get(env, &this)?.revive(Some(roles));
     status(env, now)
 }
 
@@ -277,7 +285,7 @@ fn suppress_offers<'local>(
     env: &mut Env<'local>,
     this: JObject<'local>,
 ) -> Result<JObject<'local>> {
-    let now = DRIVERS.get(env, &this)?.suppress(Vec::new());
+    let now = DRIVERS.get(env, &this)?.suppress(None);
     status(env, now)
 }
 
@@ -287,18 +295,33 @@ fn suppress_roles<'local>(
     roles: JCollection<'local>,
 ) -> Result<JObject<'local>> {
     let roles = texts(env, &roles)?;
-    let now = DRIVERS.get(env, &this)?.suppress(roles);
+    let now = DRIVERS.get(env, &this)?.suppress(Some(roles));
     status(env, now)
 }
 
-fn texts(env: &mut Env<'_>, collection: &JCollection<'_>) -> Result<Vec<String>> {
-    let array = collection.to_array(env)?;
-    let mut texts = Vec::new();
-    for index in 0..array.len(env)? {
-        let text = array.get_element(env, index)?;
-        texts.push(env.cast_local::<JString<'_>>(text)?.try_to_string(env)?);
-    }
-    Ok(texts)
+fn update_framework<'local>(
+    env: &mut Env<'local>,
+    this: JObject<'local>,
+    framework: JObject<'local>,
+    suppressed: JCollection<'local>,
+) -> Result<JObject<'local>> {
+    update_with_constraints(env, this, framework, suppressed, JObject::null())
+}
+
+fn update_with_constraints<'local>(
+    env: &mut Env<'local>,
+    this: JObject<'local>,
+    framework: JObject<'local>,
+    suppressed: JCollection<'local>,
+    constraints: JObject<'local>,
+) -> Result<JObject<'local>> {
+    let update = call::UpdateFramework {
+        framework_info: read_framework(env, &framework)?,
+        suppressed_roles: texts(env, &suppressed)?,
+        offer_constraints: read_optional(env, &constraints)?,
+    };
+    let now = DRIVERS.get(env, &this)?.update(update);
+    status(env, now)
 }
 
 fn acknowledge_status_update<'local>(

@@ -1,0 +1,87 @@
+//! Runs the operations of one `ZooKeeperState` in order, on a thread of its own.
+
+use std::io;
+use std::sync::{Arc, Condvar, Mutex, PoisonError, mpsc};
+use std::time::Duration;
+
+use caprock_zookeeper::ZkUrl;
+use caprock_zookeeper::state::{State, StateError, Variable};
+
+/// A method of Mesos' `State` interface.
+#[derive(Debug)]
+pub enum Operation {
+    Fetch(String),
+    Store(Arc<Variable>),
+    Expunge(Arc<Variable>),
+    Names,
+}
+
+/// The result of an operation.
+#[derive(Debug)]
+pub enum Outcome {
+    Variable(Option<Variable>),
+    Expunged(bool),
+    Names(Vec<String>),
+    Failed(StateError),
+}
+
+/// The result of an operation that may still be running.
+#[derive(Debug, Default)]
+pub struct Future {
+    outcome: Mutex<Option<Arc<Outcome>>>,
+    completed: Condvar,
+}
+
+impl Future {
+    /// Returns the outcome, or `None` after the timeout.
+    pub fn wait(&self, timeout: Duration) -> Option<Arc<Outcome>> {
+        let outcome = self.outcome.lock().unwrap_or_else(PoisonError::into_inner);
+        let waited = self
+            .completed
+            .wait_timeout_while(outcome, timeout, |it| it.is_none());
+        waited.unwrap_or_else(PoisonError::into_inner).0.clone()
+    }
+
+    fn complete(&self, outcome: Outcome) {
+        *self.outcome.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(outcome));
+        self.completed.notify_all();
+    }
+}
+
+/// The queue of a state's thread, which exits when this is dropped and the queue is empty.
+#[derive(Debug)]
+pub struct Worker(mpsc::Sender<(Operation, Arc<Future>)>);
+
+impl Worker {
+    pub fn start(url: ZkUrl) -> io::Result<Self> {
+        let (sender, operations) = mpsc::channel::<(Operation, Arc<Future>)>();
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .build()?;
+        let thread = std::thread::Builder::new().name("caprock-state".to_owned());
+        thread.spawn(move || {
+            let mut state = State::new(url);
+            for (operation, future) in operations {
+                let outcome = runtime.block_on(run(&mut state, operation));
+                future.complete(outcome.unwrap_or_else(Outcome::Failed));
+            }
+        })?;
+        Ok(Self(sender))
+    }
+
+    /// Queues an operation. Returns `None` if the thread has panicked.
+    pub fn submit(&self, operation: Operation) -> Option<Arc<Future>> {
+        let future = Arc::new(Future::default());
+        self.0.send((operation, Arc::clone(&future))).ok()?;
+        Some(future)
+    }
+}
+
+async fn run(state: &mut State, operation: Operation) -> Result<Outcome, StateError> {
+    Ok(match operation {
+        Operation::Fetch(name) => Outcome::Variable(Some(state.fetch(&name).await?)),
+        Operation::Store(variable) => Outcome::Variable(state.store(&variable).await?),
+        Operation::Expunge(variable) => Outcome::Expunged(state.expunge(&variable).await?),
+        Operation::Names => Outcome::Names(state.names().await?),
+    })
+}
