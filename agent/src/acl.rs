@@ -2,7 +2,7 @@
 //! docs/authorization.md, src/authorizer/local/authorizer.cpp).
 
 use caprock_agent_core::view::{AgentView, ExecutorView, FrameworkView};
-use caprock_http::acl::{Action as List, Common};
+use caprock_auth::acl::{Action as List, Common};
 use serde::Deserialize;
 
 /// The ACLs of an agent. Without any, everything is allowed.

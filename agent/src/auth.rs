@@ -4,11 +4,11 @@
 use std::net::SocketAddr;
 
 use anyhow::{Context, bail};
+use caprock_auth::credentials::{self, Credentials};
+use caprock_auth::policy::{self, Flag, Realm};
+use caprock_auth::token::{Claims, Key};
 use caprock_http::Reply;
-use caprock_http::credentials::{self, Credentials};
-use caprock_http::policy::{self, Flag, Realm};
-use caprock_http::source;
-use caprock_http::token::{Claims, Key};
+use caprock_process::source;
 use caprock_tls::{Mode, Peer};
 use http::{Extensions, HeaderMap};
 

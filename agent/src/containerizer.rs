@@ -55,9 +55,9 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use caprock_agent_core::{ContainerResources, Input, LaunchSpec, Volume, VolumeMount};
-use caprock_http::open_files;
 use caprock_images::Images;
 use caprock_model::{ContainerId, DurationMs};
+use caprock_process::open_files;
 use caprock_runtime::Root;
 use rustix::process::Signal;
 use tokio::sync::watch as channel;

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use caprock_agent_core::recovery::Recovered;
 use caprock_agent_core::{Agent, Effect, Effects, Input, Moment, Signal};
-use caprock_http::clock;
 use caprock_model::Millis;
+use caprock_process::clock;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 

@@ -20,7 +20,7 @@ use std::os::fd::AsFd;
 use std::path::Path;
 use std::process::{ExitCode, Stdio};
 
-use caprock_http::open_files;
+use caprock_process::open_files;
 use caprock_runtime::Bundle;
 use rustix::process::{Pid, Signal, WaitOptions};
 

@@ -27,7 +27,7 @@ fn assert_current(page: &str, generated: &str) {
 
 #[test]
 fn api_page_matches_the_access_tables() {
-    let realms = caprock_http::policy::reference::realms();
+    let realms = caprock_auth::policy::reference::realms();
     let master = caprock_master::api_reference();
     let agent = caprock_agent::api_reference();
     let generated = format!("## Realms\n\n{realms}\n{master}\n{agent}");
@@ -36,14 +36,14 @@ fn api_page_matches_the_access_tables() {
 
 #[test]
 fn acl_page_matches_the_actions() {
-    let generated = format!("## Actions\n\n{}", caprock_http::acl::reference());
+    let generated = format!("## Actions\n\n{}", caprock_auth::acl::reference());
     assert_current("docs/reference/acls.md", &generated);
 }
 
 #[test]
 fn every_action_guards_a_row() {
     let rows = caprock_master::api_reference() + &caprock_agent::api_reference();
-    for action in caprock_http::acl::Action::ALL {
+    for action in caprock_auth::acl::Action::ALL {
         assert!(rows.contains(&format!("`{action}`")), "{action} has no row");
     }
 }
@@ -79,5 +79,5 @@ fn every_grpc_method_is_declared() {
     let mut declared: Vec<&str> = quoted.filter(|it| it.starts_with("/caprock.")).collect();
     defined.sort();
     declared.sort_unstable();
-    assert_eq!(declared, defined, "see master/src/access/table.rs");
+    assert_eq!(declared, defined, "see master/api/src/table.rs");
 }

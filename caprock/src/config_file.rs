@@ -4,7 +4,7 @@
 use std::ffi::OsString;
 
 use anyhow::Context;
-use caprock_http::source;
+use caprock_process::source;
 use clap::{CommandFactory, FromArgMatches};
 
 use crate::cli::Cli;

@@ -65,7 +65,7 @@ impl Connection {
             return Ok(None);
         };
         let secret = match (&self.login.secret_file, std::env::var(SECRET_VARIABLE)) {
-            (Some(file), _) => caprock_http::source::read_file(file)
+            (Some(file), _) => caprock_process::source::read_file(file)
                 .with_context(|| format!("cannot read the password file {}", file.display()))?,
             (None, Ok(secret)) if !secret.is_empty() => secret,
             (None, _) => bail!(

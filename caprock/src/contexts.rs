@@ -83,7 +83,7 @@ impl Contexts {
         let Some(path) = path.filter(|path| path.exists()) else {
             return Ok(Self::default());
         };
-        let text = caprock_http::source::read_file(&path);
+        let text = caprock_process::source::read_file(&path);
         let text = text.with_context(|| format!("cannot read {}", path.display()))?;
         toml::from_str(&text).with_context(|| format!("invalid contexts in {}", path.display()))
     }

@@ -38,7 +38,7 @@ pub fn start(flags: &LogFlags) -> anyhow::Result<()> {
     };
     // Callers of READ_LOG are not at this terminal, so their copy has no colours.
     let kept = fmt::layer()
-        .with_writer(|| caprock_http::own_log::Writer)
+        .with_writer(|| caprock_process::log_tail::Writer)
         .with_ansi(false)
         .with_target(false);
     tracing_subscriber::registry()

@@ -5,13 +5,13 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
-use caprock_http::{Reply, accept, policy, reply};
+use caprock_auth::policy;
+use caprock_http::{Reply, accept, reply};
+use caprock_master_api::route;
+use caprock_master_api::table::ROUTES;
 use http::{Method, Request, StatusCode, Uri};
 
-use super::table::ROUTES;
-use crate::auth;
-use crate::gateway::Gateway;
-use crate::http::route;
+use crate::Gateway;
 
 /// Delay before the leader is asked again whether it requires authentication.
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
@@ -47,7 +47,11 @@ pub async fn warn_if_open(gateway: Gateway, listen: SocketAddr) {
         match answer.status() {
             StatusCode::UNAUTHORIZED => return,
             StatusCode::BAD_REQUEST | StatusCode::UNSUPPORTED_MEDIA_TYPE => {
-                return policy::warn_of_anonymous_commands(listen, true, auth::FIX);
+                return policy::warn_of_anonymous_commands(
+                    listen,
+                    true,
+                    caprock_master_api::AUTHENTICATION_FIX,
+                );
             }
             _ => tokio::time::sleep(PROBE_INTERVAL).await,
         }

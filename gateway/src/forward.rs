@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use caprock_http::open_files::{self, Rank};
+use caprock_master_api::headers::{self, CLIENT, FORWARDED_BY, NOT_LEADER, PRINCIPAL};
+use caprock_process::open_files::{self, Rank};
 use caprock_tls::{Connector, Peer};
 use http::header::{self, HeaderName, HeaderValue};
 use http::request::Parts;
@@ -14,9 +15,7 @@ use hyper_util::client::legacy::{Client, Error};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use tokio::time::Instant;
 
-use super::headers::{CLIENT, FORWARDED_BY, NOT_LEADER, PRINCIPAL};
 use super::leader::LeaderAddress;
-use crate::access;
 
 /// A member on the same network answers a connection attempt within this.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_000);
@@ -151,7 +150,7 @@ impl Forwarder {
             );
         }
         headers.remove(PRINCIPAL);
-        if let Some(principal) = access::certified_principal(parts) {
+        if let Some(principal) = headers::certified_principal(parts) {
             headers.extend(HeaderValue::from_str(&principal).map(|value| (PRINCIPAL, value)));
         }
         match parts.extensions.get::<Multiplexed>() {

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use caprock_http::{Reply, reply};
+use caprock_master_api::headers::{self, IDEMPOTENCY_KEY, STREAM_ID, TERM, VOUCHED_ACCEPT};
 use caprock_model::scheduler_view;
 use caprock_proto::caprock::gateway::{SchedulerView, VouchedAccept};
 use caprock_proto::mesos::v1::Offer;
@@ -23,12 +24,10 @@ use prost::Message;
 use tokio::time::Instant;
 
 use super::forward::{Attempt, Multiplexed, NoAnswer, RETRY};
-use super::headers::{self, IDEMPOTENCY_KEY, TERM, VOUCHED_ACCEPT};
-use super::passed_on::pass_on;
+use super::response::pass_on;
 use super::sessions::{NoUpstream, SharedSession, Upstream};
 use super::subscription::Claim;
 use super::{Gateway, unavailable};
-use crate::http::STREAM_ID;
 
 /// How long a leader that does not know a stream (any more) may need to end it, on a busy machine.
 const STALE_WAIT: Duration = Duration::from_secs(1);

@@ -10,27 +10,33 @@
 //! Reading order: `leader`, `forward`, `passed_on`, `session`, `sessions`, `subscription`, `hold`,
 //! `tracked`, `in_flight`, `standalone`; `libmesos` for schedulers that speak the older protocol.
 
+mod access;
 mod forward;
-pub mod headers;
 mod hold;
 mod in_flight;
 mod leader;
-pub(crate) mod libmesos;
-mod passed_on;
+pub mod libmesos;
+pub mod relay;
+mod response;
 mod session;
 mod sessions;
 mod standalone;
 mod subscription;
-pub(crate) mod tracked;
+pub mod tracked;
+pub mod zookeeper;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use caprock_http::limits::Limits;
-use caprock_http::open_files::{self, Rank};
 use caprock_http::server::Pipeline;
 use caprock_http::{Reply, reply};
+use caprock_master_api::NO_LEADER;
+use caprock_master_api::headers::{
+    self, DRIVER_PROOF, IDEMPOTENCY_KEY, RESUMES, STREAM_ID, TERM, VOUCHED_ACCEPT,
+};
+use caprock_process::open_files::{self, Rank};
 use caprock_proto::MediaType;
 use caprock_proto::media::TRACKED_SUBSCRIBE;
 use caprock_proto::mesos::v1::scheduler::{Call, call};
@@ -40,16 +46,12 @@ use http::request::Parts;
 use http::{HeaderMap, HeaderValue, StatusCode};
 use tokio::time::Instant;
 
-pub use headers::{FORWARDED_BY, NOT_LEADER};
 pub use leader::LeaderAddress;
 pub use standalone::{GatewayConfig, run};
 
-use crate::driver::NO_LEADER;
-use crate::http::STREAM_ID;
 use forward::{Forwarder, NoAnswer, Patience};
-use headers::{DRIVER_PROOF, IDEMPOTENCY_KEY, RESUMES, TERM, VOUCHED_ACCEPT};
 use in_flight::InFlight;
-pub(crate) use passed_on::pass_on;
+use response::pass_on;
 use sessions::GatewaySessions;
 use tracked::Subscribe;
 

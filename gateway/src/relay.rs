@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use caprock_http::open_files::{self, Rank};
 use caprock_http::{Body, Reply, accept, cors, reply, stream};
+use caprock_master_api::headers::{CLIENT, FORWARDED_BY, PRINCIPAL, certified_principal};
+use caprock_process::open_files::{self, Rank};
 use caprock_tls::Connector;
 use http::header::{self, HeaderName};
 use http::request::Parts;
@@ -14,11 +15,21 @@ use hyper::body::Incoming;
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 
-use super::{FORWARDED, error};
-use crate::access;
-use crate::gateway::headers::{CLIENT, FORWARDED_BY, PRINCIPAL};
-use crate::gateway::pass_on;
+use crate::response::pass_on;
 
+/// Marks an error that comes from the proxy and not from the agent.
+const PROXY_ERROR: HeaderName = HeaderName::from_static("caprock-proxy-error");
+/// The request headers that an agent receives.
+pub const FORWARDED: [HeaderName; 6] = [
+    header::ACCEPT,
+    header::CONTENT_TYPE,
+    header::IF_RANGE,
+    header::RANGE,
+    HeaderName::from_static("message-accept"),
+    MESSAGE_CONTENT_TYPE,
+];
+/// The media type of the records in a streamed body.
+pub const MESSAGE_CONTENT_TYPE: HeaderName = HeaderName::from_static("message-content-type");
 /// A master may talk to thousands of agents, so it keeps few idle connections, and briefly.
 const IDLE_CONNECTIONS: usize = 2;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -33,7 +44,7 @@ const RETURNED: [HeaderName; 7] = [
     header::CONTENT_RANGE,
     header::CONTENT_TYPE,
     header::WWW_AUTHENTICATE,
-    super::MESSAGE_CONTENT_TYPE,
+    MESSAGE_CONTENT_TYPE,
 ];
 
 /// Why the next hop did not respond.
@@ -61,7 +72,7 @@ impl Relay {
     }
 
     /// Sends a request once. The timeout ends when the response headers arrive.
-    pub(super) async fn send(
+    pub async fn send(
         &self,
         method: &Method,
         url: &str,
@@ -86,6 +97,14 @@ impl Relay {
     }
 }
 
+/// An error response that is marked as coming from the proxy.
+pub fn error(status: StatusCode, text: String) -> Box<Reply> {
+    let mut reply = reply::text(status, text);
+    let marker = HeaderValue::from_static("1");
+    reply.headers_mut().insert(PROXY_ERROR, marker);
+    Box::new(reply)
+}
+
 fn root_cause(mut error: &dyn std::error::Error) -> String {
     while let Some(source) = error.source() {
         error = source;
@@ -94,7 +113,7 @@ fn root_cause(mut error: &dyn std::error::Error) -> String {
 }
 
 /// The headers with these names.
-pub(super) fn only(headers: &HeaderMap, names: &[HeaderName]) -> HeaderMap {
+pub fn only(headers: &HeaderMap, names: &[HeaderName]) -> HeaderMap {
     let kept = headers.iter().filter(|(name, _)| names.contains(name));
     kept.map(|(name, value)| (name.clone(), value.clone()))
         .collect()
@@ -102,7 +121,7 @@ pub(super) fn only(headers: &HeaderMap, names: &[HeaderName]) -> HeaderMap {
 
 /// An agent's response as the client receives it. Tasks choose the content of their files, so
 /// browsers must not run it with the master's origin.
-pub(super) fn from_agent(mut response: Response<Incoming>) -> Reply {
+pub fn from_agent(mut response: Response<Incoming>) -> Reply {
     let mut headers = only(response.headers(), &RETURNED);
     for (name, value) in [
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
@@ -115,7 +134,7 @@ pub(super) fn from_agent(mut response: Response<Incoming>) -> Reply {
 }
 
 /// The next bytes of a request body; none when it ends or its client disconnects.
-pub(super) async fn next_data<B>(body: &mut B) -> Option<Bytes>
+pub async fn next_data<B>(body: &mut B) -> Option<Bytes>
 where
     B: http_body::Body<Data = Bytes> + Unpin,
 {
@@ -124,7 +143,7 @@ where
 }
 
 /// Calls `send` with a body that consists of `received` and then `rest`, as it arrives.
-pub(super) async fn streaming<B, F: Future>(
+pub async fn streaming<B, F: Future>(
     received: Bytes,
     mut rest: B,
     send: impl FnOnce(Body) -> F,
@@ -152,7 +171,7 @@ where
 
 /// Forwards a request below `/agents` from the gateway `name` to a master. Unlike other requests
 /// it is streamed and never repeated, because a command must not run twice.
-pub async fn through_master(
+pub(crate) async fn through_master(
     relay: &Relay,
     name: &str,
     master: Option<String>,
@@ -174,7 +193,7 @@ pub async fn through_master(
     for (header, value) in [
         (FORWARDED_BY, Some(name.to_owned())),
         (CLIENT, peer.map(|peer| peer.address.to_string())),
-        (PRINCIPAL, access::certified_principal(parts)),
+        (PRINCIPAL, certified_principal(parts)),
     ] {
         let value = value.and_then(|value| HeaderValue::from_str(&value).ok());
         headers.extend(value.map(|value| (header, value)));

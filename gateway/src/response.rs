@@ -6,13 +6,13 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use caprock_http::{Reply, stream};
+use caprock_master_api::headers::TERM;
 use caprock_proto::recordio::Decoder;
 use http::Response;
 use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
 
 use super::forward::remove_hop_by_hop;
-use super::headers::TERM;
 
 /// Records of the leader beyond this size are refused.
 pub const RECORD_BYTES_MAX: usize = 256 << 20;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use caprock_http::{Reply, backlog, stream};
+use caprock_master_api::headers::{self, FRAMEWORK_REMOVED, STREAM_ID, SUBSCRIBE_ERROR, TERM};
 use caprock_model::faults::{self, Fault};
 use caprock_proto::mesos::v1::scheduler::{Event, event};
 use caprock_proto::{MediaType, recordio};
@@ -18,12 +19,10 @@ use tokio::time::{Instant, MissedTickBehavior};
 
 use super::Gateway;
 use super::forward::Answered;
-use super::headers::{self, FRAMEWORK_REMOVED, SUBSCRIBE_ERROR, TERM};
-use super::passed_on::{RECORD_BYTES_MAX, pass_on};
+use super::response::{RECORD_BYTES_MAX, pass_on};
 use super::sessions::{SharedSession, Undelivered, Upstream};
 use super::subscription::{Meaning, Subscription};
 use super::tracked::{self, Opened, Subscribe};
-use crate::http::STREAM_ID;
 
 /// Heartbeats of the gateway's own while nobody leads, as often as Mesos' masters send them.
 const HEARTBEAT: Duration = Duration::from_secs(15);

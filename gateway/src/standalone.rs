@@ -10,11 +10,14 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use caprock_http::cors::Cors;
 use caprock_http::limits::Limits;
-use caprock_http::open_files::{self, Rank};
 use caprock_http::server::{self, AnyBody, any_body};
 use caprock_http::{Reply, body, reply};
+use caprock_identity::folder::folder_in;
 use caprock_identity::keeper::Start;
+use caprock_identity::names::names_of;
 use caprock_identity::{Applicant, JoinFlags, Keeper, MasterList};
+use caprock_master_api::route::{self, Endpoint};
+use caprock_process::open_files::{self, Rank};
 use caprock_proto::caprock::admin::admin_client::AdminClient;
 use caprock_proto::caprock::admin::{LeaderChange, WatchLeaderRequest};
 use caprock_raft_store::{Leader, Leadership};
@@ -26,10 +29,9 @@ use tokio::sync::watch;
 use tonic::transport;
 
 use super::libmesos::{self, Drivers};
+use super::zookeeper::ZooKeeperFlags;
 use super::{Gateway, GatewaySettings, LeaderAddress};
-use crate::http::route::{self, Endpoint};
-use crate::zookeeper::ZooKeeperFlags;
-use crate::{access, agent_proxy, pki};
+use crate::{access, relay};
 
 /// Wait before a master that cannot be reached is asked again.
 const RETRY: Duration = Duration::from_millis(200);
@@ -85,7 +87,7 @@ impl GatewayConfig {
 struct Service {
     gateway: Gateway,
     drivers: Arc<Drivers>,
-    relay: agent_proxy::Relay,
+    relay: relay::Relay,
 }
 
 impl server::Service for Service {
@@ -107,7 +109,7 @@ impl Service {
         if caprock_libprocess::is_message(&request) {
             return self.drivers.handle(request).await;
         }
-        if let Err(rejected) = access::gateway::admit(&request) {
+        if let Err(rejected) = access::admit(&request) {
             return *rejected;
         }
         let (parts, body) = request.into_parts();
@@ -121,7 +123,7 @@ impl Service {
             let deadline = tokio::time::Instant::now() + settings.hold;
             let master = self.gateway.leader.by(deadline).await;
             let name = &settings.name;
-            return agent_proxy::through_master(&self.relay, name, master, &parts, body).await;
+            return relay::through_master(&self.relay, name, master, &parts, body).await;
         }
         let body = match body::read(&parts.headers, body, &self.gateway.settings.limits).await {
             Ok(body) => body,
@@ -172,7 +174,7 @@ async fn run_until(config: GatewayConfig, shutdown: BoxFuture<'_, ()>) -> anyhow
     let link = tls.link(Role::Master).with_timeout(CONNECT_TIMEOUT);
     let (link, masters) = link.with_addresses(&config.masters);
     let leadership = follow(&masters, &link);
-    let relay = agent_proxy::Relay::new(link.clone());
+    let relay = relay::Relay::new(link.clone());
     let gateway = Gateway::new(settings, LeaderAddress::new(leadership.clone()), link);
     // Gateways without certificates may share a directory, as they do by default.
     let folder = config
@@ -182,10 +184,7 @@ async fn run_until(config: GatewayConfig, shutdown: BoxFuture<'_, ()>) -> anyhow
     let (drivers, _sessions) = Drivers::start(gateway.clone(), folder, advertised)?;
     let own = advertised.unwrap_or(listener.local_addr()?);
     let _announcement = config.zookeeper.start(own, false, leadership)?;
-    tokio::spawn(access::gateway::warn_if_open(
-        gateway.clone(),
-        config.listen,
-    ));
+    tokio::spawn(access::warn_if_open(gateway.clone(), config.listen));
     let service = Service {
         gateway,
         drivers,
@@ -200,12 +199,12 @@ async fn run_until(config: GatewayConfig, shutdown: BoxFuture<'_, ()>) -> anyhow
 /// How the gateway proves who it is.
 fn own_identity(config: &GatewayConfig) -> anyhow::Result<Start> {
     Ok(Start {
-        folder: pki::folder_in(&config.data_dir),
+        folder: folder_in(&config.data_dir),
         token: config.join.token()?,
         applicant: Applicant {
             role: Role::Gateway,
             id: None,
-            names: pki::names_of(&config.listen.to_string(), None),
+            names: names_of(&config.listen.to_string(), None),
         },
         masters: MasterList::new(config.masters.clone()),
         is_certified: config.tls.tls_cert.is_some(),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use caprock_http::limits::Limits;
 use caprock_http::{Reply, accept, reply};
+use caprock_master_api::headers::{IDEMPOTENCY_KEY, RESUMES};
 use caprock_proto::MediaType;
 use caprock_proto::caprock::gateway::{SchedulerView, TrackedSubscribe};
 use caprock_proto::media::TRACKED_SUBSCRIBE;
@@ -16,7 +17,6 @@ use prost::Message;
 use tokio::time::Instant;
 
 use super::forward::{self, Answered, NoAnswer, Patience};
-use super::headers::{IDEMPOTENCY_KEY, RESUMES};
 use super::sessions::SharedSession;
 use super::{Gateway, hold};
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use caprock_http::server;
-use caprock_http::version::MESOS_VERSION;
+use caprock_process::version::MESOS_VERSION;
 use caprock_raft_store::Leadership;
 use caprock_zookeeper::{Entry, ZkUrl};
 use clap::Args;
@@ -36,7 +36,7 @@ pub struct ZooKeeperFlags {
 impl ZooKeeperFlags {
     /// Directs frameworks to `address` until the handle is dropped. If its IP is unspecified, the
     /// IP that the framework connected to is used.
-    pub(crate) fn start(
+    pub fn start(
         &self,
         address: SocketAddr,
         is_member: bool,

@@ -3,11 +3,12 @@
 //! `listen` calls [`check_peer`] for HTTP and [`check_grpc`] for gRPC. `http::server` applies the
 //! rule of each route, and [`check_call`] that of each call of the operator API.
 
-pub mod gateway;
-mod reference;
-pub mod table;
-
-use caprock_http::{Reply, accept, policy, reply};
+use caprock_auth::policy;
+use caprock_http::{Reply, accept, reply};
+use caprock_master_api::headers::{
+    DRIVER_PROOF, FORWARDED_BY, PRINCIPAL, RESUMES, TERM, VOUCHED_ACCEPT,
+};
+use caprock_master_api::table;
 use caprock_model::{AgentId, FrameworkId, roles_of};
 use caprock_proto::mesos::v1::scheduler;
 use caprock_tls::{Identity, NotAllowed, Peer, Role};
@@ -16,10 +17,6 @@ use http::{Request, StatusCode};
 use tonic::Status;
 
 use crate::context::Master;
-use crate::gateway::headers::{
-    self, DRIVER_PROOF, FORWARDED_BY, PRINCIPAL, RESUMES, TERM, VOUCHED_ACCEPT,
-};
-pub use reference::api_reference;
 
 /// Headers that only masters and gateways add, to the requests that they forward.
 const BETWEEN_MEMBERS: [http::HeaderName; 5] =
@@ -128,18 +125,6 @@ pub fn check_framework_update(
     }
 }
 
-/// The principal that a certificate proves: that of the sender, or that of the client for which a
-/// master or gateway forwards the request.
-pub fn certified_principal(parts: &Parts) -> Option<String> {
-    let peer = parts.extensions.get::<Peer>()?;
-    let role = peer.identity().map(Identity::role);
-    let forwards = matches!(role, Some(Role::Master | Role::Gateway));
-    match forwards && parts.headers.contains_key(FORWARDED_BY) {
-        true => headers::text(&parts.headers, &PRINCIPAL).map(str::to_owned),
-        false => peer.principal(),
-    }
-}
-
 /// Checks that the ACLs allow an agent to register. Its principal is the ID in its certificate.
 ///
 /// # Errors
@@ -192,6 +177,7 @@ mod tests {
     use std::net::IpAddr;
     use std::time::SystemTime;
 
+    use caprock_master_api::headers::certified_principal;
     use caprock_tls::{Certificate, Mode, Serial};
 
     use super::*;

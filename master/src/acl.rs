@@ -5,7 +5,7 @@ mod agents;
 mod operations;
 mod users;
 
-use caprock_http::acl::{self, Action, BadAcls, Common};
+use caprock_auth::acl::{self, Action, BadAcls, Common};
 use serde::Deserialize;
 
 pub use users::Viewer;

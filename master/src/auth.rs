@@ -2,20 +2,16 @@
 //! docs/authentication.md, src/authentication/http/basic_authenticator_factory.cpp).
 
 use anyhow::Context;
+use caprock_auth::credentials::{self, Credentials};
+use caprock_auth::policy::{self, Flag, Realm};
 use caprock_http::Reply;
-use caprock_http::credentials::{self, Credentials};
-use caprock_http::policy::{self, Flag, Realm};
 use caprock_libprocess::cram_md5;
+use caprock_master_api::headers::DRIVER_PROOF;
 use caprock_tls::Mode;
 use http::request::Parts;
 
 use crate::access;
 use crate::config::MasterConfig;
-use crate::gateway::headers::DRIVER_PROOF;
-
-/// How to close a cluster that runs commands for anonymous callers.
-pub const FIX: &str = "start the masters with --tls require, or with --credentials, \
-                       --authenticate-http-frameworks and --authenticate-http-readwrite";
 
 /// Finds the principal of a request.
 #[derive(Debug, Default)]
@@ -49,7 +45,11 @@ impl Authenticator {
     /// that does not authenticate can claim any principal.
     pub fn warn_if_open(&self, config: &MasterConfig) {
         if !self.requires(Realm::Scheduler) {
-            policy::warn_of_anonymous_commands(config.listen, config.root_submissions, FIX);
+            policy::warn_of_anonymous_commands(
+                config.listen,
+                config.root_submissions,
+                caprock_master_api::AUTHENTICATION_FIX,
+            );
         }
     }
 
@@ -66,7 +66,7 @@ impl Authenticator {
     /// The principal that a password or a certificate proves.
     pub fn identify(&self, parts: &Parts) -> Option<String> {
         let by_password = self.credentials.principal(&parts.headers);
-        by_password.or_else(|| access::certified_principal(parts))
+        by_password.or_else(|| caprock_master_api::headers::certified_principal(parts))
     }
 
     /// The principal of an HTTP request. As in Mesos, there is none if the realm needs none.

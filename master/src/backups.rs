@@ -12,15 +12,14 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use caprock_http::metrics::Values;
-use caprock_http::version::CAPROCK_VERSION;
 use caprock_identity::IdentityError;
+use caprock_process::metrics::Values;
+use caprock_process::version::CAPROCK_VERSION;
 use caprock_raft_store::{FileError, ProposeError, SnapshotFile};
 use chrono::{DateTime, NaiveDateTime, Utc};
-use clap::Args;
 use futures::TryStreamExt;
 
-use crate::config::milliseconds;
+use crate::config::BackupFlags;
 use crate::context::Master;
 use crate::pki::restore::{key_file_of, save_key};
 
@@ -29,29 +28,6 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 const READY_POLL: Duration = Duration::from_millis(500);
 const TIME_FORMAT: &str = "%Y%m%dT%H%M%SZ";
 const EXTENSION: &str = ".snapshot";
-
-/// The flags of scheduled snapshots.
-#[derive(Debug, Clone, Args)]
-pub struct BackupFlags {
-    /// Directory for scheduled snapshots; without it, none are written
-    #[arg(long, value_name = "DIR", help_heading = "Backups")]
-    pub snapshot_dir: Option<PathBuf>,
-    /// Interval between scheduled snapshots
-    #[arg(long = "snapshot-interval", default_value = "1hrs", value_parser = interval)]
-    #[arg(value_name = "DURATION", help_heading = "Backups")]
-    pub snapshot_interval_ms: u64,
-    /// Number of scheduled snapshots that this master keeps
-    #[arg(long, default_value_t = 24, value_name = "N", help_heading = "Backups")]
-    #[arg(value_parser = clap::value_parser!(u32).range(1..))]
-    pub snapshot_retain: u32,
-}
-
-fn interval(text: &str) -> Result<u64, String> {
-    match milliseconds(text)? {
-        0..1_000 => Err("the interval must be at least 1secs".to_owned()),
-        interval_ms => Ok(interval_ms),
-    }
-}
 
 #[derive(Debug, thiserror::Error)]
 enum BackupError {
@@ -309,11 +285,5 @@ mod tests {
             "{written:?}"
         );
         assert!(names(dir.path()).is_empty());
-    }
-
-    #[test]
-    fn interval_is_at_least_one_second() {
-        assert_eq!(interval("1secs"), Ok(1_000));
-        assert!(interval("999ms").is_err());
     }
 }

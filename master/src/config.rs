@@ -1,20 +1,22 @@
 //! Master configuration, with the defaults of Mesos (Mesos: src/master/flags.cpp).
 
+mod backups;
+
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
 pub use caprock_http::cors::Cors;
 pub use caprock_http::limits::Limits;
-use caprock_http::source;
 use caprock_identity::JoinFlags;
+use caprock_process::source;
 use caprock_proto::MesosMessage as _;
 use caprock_proto::mesos::v1::DomainInfo;
 use clap::{ArgAction, Args, FromArgMatches};
 
-pub use crate::backups::BackupFlags;
 pub use crate::discovery::dns::DnsFlags;
-pub use crate::zookeeper::ZooKeeperFlags;
+pub use backups::BackupFlags;
+pub use caprock_gateway::zookeeper::ZooKeeperFlags;
 
 /// The ID of a quorum member.
 pub type MemberId = u64;
@@ -383,7 +385,7 @@ impl MasterConfig {
         if self.listen.ip().is_unspecified() {
             return format!(
                 "{}:{}",
-                crate::hostname::of_this_machine(),
+                caprock_process::hostname::of_this_machine(),
                 self.listen.port()
             );
         }

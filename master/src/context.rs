@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use caprock_gateway::Gateway;
+use caprock_gateway::relay::Relay;
 use caprock_http::logging_level::LoggingLevel;
 use caprock_http::tally::Tally;
 use caprock_model::{FrameworkId, Millis};
@@ -16,7 +18,6 @@ use crate::backups::Backups;
 use crate::config::MasterConfig;
 use crate::discovery::Discovery;
 use crate::driver::DriverHandle;
-use crate::gateway::Gateway;
 use crate::http::Subscribers;
 use crate::identity::Identity;
 use crate::jobs::JobsHandle;
@@ -42,7 +43,7 @@ pub struct Master {
     pub authenticator: Authenticator,
     pub acls: Arc<Acls>,
     pub gateway: Gateway,
-    pub agent_proxy: crate::agent_proxy::Relay,
+    pub agent_proxy: Relay,
     pub identities: Identities,
     pub jobs: JobsHandle,
     pub discovery: Discovery,

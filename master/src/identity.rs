@@ -3,11 +3,11 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs};
 use std::time::Duration;
 
-use caprock_http::version::MESOS_VERSION;
+use caprock_process::hostname;
+use caprock_process::version::MESOS_VERSION;
 use caprock_proto::mesos::v1::{Address, DomainInfo, MasterInfo, master_info};
 
 use crate::config::{MasterConfig, MemberId};
-use crate::hostname;
 
 const RESOLVE_INTERVAL: Duration = Duration::from_secs(1);
 

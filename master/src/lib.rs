@@ -15,7 +15,7 @@
 //! Reading order: [`config`]; `node` (assembles, nothing else) with `raft_threads`; `driver` (the
 //! loop); `machine` and `published` (the state, and what readers see of it); `leader_health` (a
 //! leader that is too slow hands over) and [`watchdog`] (one that has died); `http` (every
-//! endpoint); [`gateway`] (members that do not lead); `grpc`; `jobs` (behind `caprock job`);
+//! endpoint); `grpc`; `jobs` (behind `caprock job`);
 //! [`pki`] (certificates of the cluster); [`audit`]; `reads` and `metrics` (what is
 //! shown); [`offline`] (snapshot files, and members that are stopped).
 
@@ -30,9 +30,7 @@ pub mod config;
 mod context;
 mod discovery;
 mod driver;
-pub mod gateway;
 mod grpc;
-mod hostname;
 mod http;
 pub mod identity;
 mod jobs;
@@ -47,10 +45,10 @@ mod published;
 mod raft_threads;
 mod reads;
 mod requests;
+mod timer;
 pub mod watchdog;
-mod zookeeper;
 
-pub use access::api_reference;
-pub use caprock_http::version::{CAPROCK_VERSION, MESOS_VERSION};
+pub use caprock_master_api::api_reference;
+pub use caprock_process::version::{CAPROCK_VERSION, MESOS_VERSION};
 pub use config::{FollowerMode, MasterConfig, MemberId};
 pub use node::run;

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use caprock_http::accept;
+use caprock_gateway::libmesos::Drivers;
 use caprock_http::limits::Limits;
-use caprock_http::open_files::Rank;
-use caprock_http::reply;
 use caprock_http::server::{AnyBody, Service, any_body};
+use caprock_http::{accept, reply};
+use caprock_process::open_files::Rank;
 use caprock_proto::caprock::raft::raft_server;
 use caprock_tls::{Peer, Role};
 use http::{Request, Response, StatusCode};
@@ -19,7 +19,6 @@ use tower::ServiceExt;
 use crate::access;
 use crate::audit::Requester;
 use crate::context::Master;
-use crate::gateway::libmesos::Drivers;
 use crate::http::Server;
 
 /// The service on a master's port.

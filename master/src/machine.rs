@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use caprock_http::{clock, threads};
+use caprock_process::{clock, threads};
 use caprock_proto::caprock::registry::{CreateCluster, Entry, SnapshotChunk, entry};
 use caprock_raft_store::{ApplyError, Committed, FrozenState, StateMachine, Store};
 use caprock_registry::{FORMAT, Limits, Outcome, Registry};
-use prost::{Message, length_delimiter_len};
+use prost::Message;
 
 use crate::change::Change;
 use crate::published::Published;
@@ -182,15 +182,6 @@ impl FrozenState for FrozenRegistry {
         self.published.set_snapshot_bytes(bytes);
         Ok(())
     }
-}
-
-/// Returns the size that a snapshot of the registry would have.
-pub fn snapshot_bytes(registry: &Registry) -> usize {
-    let length = |chunk: SnapshotChunk| {
-        let length = chunk.encoded_len();
-        length_delimiter_len(length) + length
-    };
-    registry.chunks().map(length).sum()
 }
 
 fn unpack(mut piece: Bytes) -> anyhow::Result<Vec<SnapshotChunk>> {

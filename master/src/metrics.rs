@@ -5,20 +5,18 @@ mod cluster;
 mod frameworks;
 mod operations;
 mod quota;
-mod timer;
 
 use std::time::Duration;
 
-use caprock_http::metrics::prometheus::Kind;
-use caprock_http::metrics::{Family, Values};
-use caprock_http::{clock, host, open_files};
+use caprock_http::prometheus::Kind;
 use caprock_leader::{OperationEnds, TaskEnd};
+use caprock_process::metrics::{Family, Values};
+use caprock_process::{clock, host, open_files};
 
 use crate::context::Master;
 use crate::reads::{Snapshot, role_uses};
 
 pub use frameworks::Traffic;
-pub use timer::Timer;
 
 static TASK_ENDS: Family = Family {
     name: "master_task_ends",

@@ -5,12 +5,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
+use caprock_gateway::libmesos::{self, Drivers};
+use caprock_gateway::relay::Relay;
+use caprock_gateway::{Gateway, GatewaySettings, LeaderAddress};
 use caprock_http::logging_level::LoggingLevel;
+use caprock_http::server;
 use caprock_http::tally::Tally;
-use caprock_http::{clock, open_files, server};
 use caprock_leader::config::{parse_min_allocatable, parse_sorter};
 use caprock_model::faults::{self, Fault};
 use caprock_model::{DurationMs, Role};
+use caprock_process::{clock, open_files};
 use caprock_proto::caprock::admin::admin_server::AdminServer;
 use caprock_proto::caprock::identity::identities_server::IdentitiesServer;
 use caprock_proto::caprock::session::agent_session_server::AgentSessionServer;
@@ -27,8 +31,6 @@ use crate::config::MasterConfig;
 use crate::context::Master;
 use crate::discovery::{self, Discovery};
 use crate::driver::{Driver, DriverHandle, DriverSettings};
-use crate::gateway::libmesos::{self, Drivers};
-use crate::gateway::{Gateway, GatewaySettings, LeaderAddress};
 use crate::grpc::{AdminService, AgentService, IdentityService};
 use crate::http::{Server, Subscribers};
 use crate::identity::Identity;
@@ -262,7 +264,7 @@ async fn assemble(
         )
     });
     let gateway = gateway(&config, &store, &tls);
-    let agent_proxy = crate::agent_proxy::Relay::new(tls.link(Peer::Agent));
+    let agent_proxy = Relay::new(tls.link(Peer::Agent));
     let (jobs, job_requests) = JobsHandle::new();
     let master = Arc::new(Master {
         config,

@@ -5,14 +5,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
 
 use arc_swap::{ArcSwap, Guard};
-use caprock_http::clock;
 use caprock_leader::LeaderView;
+use caprock_process::clock;
+use caprock_proto::caprock::registry::SnapshotChunk;
 use caprock_registry::{Identities, Limits, Registry};
+use prost::{Message, length_delimiter_len};
 use tokio::sync::{broadcast, watch};
 
 use crate::change::Change;
-use crate::machine::snapshot_bytes;
-use crate::metrics::Timer;
+use crate::timer::Timer;
 
 /// An operator stream that lags by more than this many changes is closed.
 const CHANGE_BUFFER: usize = 16_384;
@@ -175,4 +176,13 @@ impl Published {
             .store(open.agent_streams, Ordering::Relaxed);
         self.timers.store(open.timers, Ordering::Relaxed);
     }
+}
+
+/// Returns the size that a snapshot of the registry would have.
+fn snapshot_bytes(registry: &Registry) -> usize {
+    let length = |chunk: SnapshotChunk| {
+        let length = chunk.encoded_len();
+        length_delimiter_len(length) + length
+    };
+    registry.chunks().map(length).sum()
 }

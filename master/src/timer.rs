@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use caprock_http::metrics::Values;
+use caprock_process::metrics::Values;
 
 /// The number of times from which the distribution is computed.
 const KEPT: usize = 1_000;

@@ -141,8 +141,8 @@ async fn standalone_gateway_follows_the_leader() {
         .iter()
         .map(|master| master.address.to_string())
         .collect();
-    let config = caprock_master::gateway::GatewayConfig::new(address, masters);
-    let gateway = tokio::spawn(caprock_master::gateway::run(config, std::future::pending()));
+    let config = caprock_gateway::GatewayConfig::new(address, masters);
+    let gateway = tokio::spawn(caprock_gateway::run(config, std::future::pending()));
     let deadline = std::time::Instant::now() + common::PATIENCE;
     while common::request(address, "GET", "/health", &[], b"")
         .await

@@ -6,8 +6,8 @@ use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 
-use caprock_http::open_files;
 use caprock_model::ContainerId;
+use caprock_process::open_files;
 use caprock_proto::mesos::v1::network_info::Protocol;
 use caprock_proto::mesos::v1::{CheckInfo, CommandInfo, HealthCheck, check_info, health_check};
 use reqwest::StatusCode;

@@ -2,10 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use caprock_http::source;
 use caprock_images::Source;
 use caprock_model::{DurationMs, format_duration, parse_duration};
 use caprock_networks::{DefaultDns, Ipv4Net};
+use caprock_process::source;
 use caprock_runtime::LogOptions;
 use caprock_runtime::docker::bytes;
 use clap::builder::{PossibleValuesParser, TypedValueParser};

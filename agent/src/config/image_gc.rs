@@ -3,9 +3,9 @@
 
 use std::str::FromStr;
 
-use caprock_http::source;
 use caprock_images::Name;
 use caprock_model::DurationMs;
+use caprock_process::source;
 use caprock_proto::MesosMessage;
 use caprock_proto::mesos::v1::Image;
 use serde::Deserialize;

@@ -10,8 +10,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use caprock_http::clock;
 use caprock_model::{ContainerId, DurationMs, Millis};
+use caprock_process::clock;
 use tokio::sync::mpsc;
 
 use super::Settings;

@@ -14,7 +14,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use caprock_agent_core::ContainerResources;
-use caprock_http::source;
+use caprock_process::source;
 use caprock_proto::mesos::v1::container_info::DockerInfo;
 use caprock_proto::mesos::v1::network_info::IpAddress;
 use caprock_proto::mesos::v1::volume::Mode;

@@ -5,7 +5,7 @@
 use std::path::Path;
 
 use caprock_agent_core::LaunchSpec;
-use caprock_http::token::Key;
+use caprock_auth::token::Key;
 use caprock_model::{DurationMs, format_duration};
 use caprock_proto::mesos::v1::environment::variable;
 use caprock_proto::mesos::v1::{CommandInfo, Environment};

@@ -3,8 +3,8 @@
 //! src/slave/containerizer/mesos/isolators/posix.hpp).
 
 use caprock_cgroups::Usage;
-use caprock_http::clock;
 use caprock_model::ContainerId;
+use caprock_process::clock;
 use caprock_proto::mesos::v1::ResourceStatistics;
 
 use super::Containerizer;

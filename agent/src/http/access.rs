@@ -2,7 +2,7 @@
 //! nested in its own. Operators are subject to `--acls` (Mesos: docs/authorization.md).
 
 use caprock_agent_core::view::{AgentView, ExecutorView};
-use caprock_http::policy::{self, Route};
+use caprock_auth::policy::{self, Route};
 use caprock_http::reply;
 use caprock_proto::mesos::v1::agent::Call;
 use caprock_proto::mesos::v1::agent::call::Type;

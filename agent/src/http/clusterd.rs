@@ -1,6 +1,7 @@
 //! The calls that clusterd, a fork of Mesos, has added to the agent's API.
 
-use caprock_http::{Reply, own_log, reply};
+use caprock_http::{Reply, reply};
+use caprock_process::log_tail;
 use caprock_proto::mesos::v1::agent::call::read_log::Source;
 use caprock_proto::mesos::v1::agent::{call, response};
 use http::StatusCode;
@@ -24,7 +25,7 @@ pub async fn read_log(
                     .common
                     .may_read_log(context.principal.as_deref()),
             )?;
-            let (size, data) = own_log::read(wanted.stdout_offset(), wanted.length);
+            let (size, data) = log_tail::read(wanted.stdout_offset(), wanted.length);
             Ok(response::ReadLog {
                 stdout: Some(response::ReadFile { size, data }),
                 stderr: None,

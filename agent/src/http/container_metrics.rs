@@ -2,7 +2,7 @@
 
 use caprock_agent_core::view::AgentView;
 use caprock_cgroups::Usage;
-use caprock_http::metrics::{Family, Values};
+use caprock_process::metrics::{Family, Values};
 
 use super::{Context, containers};
 

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use caprock_agent_core::view::{AgentView, ExecutorKind, ExecutorState, ExecutorView};
 use caprock_cgroups::Usage;
-use caprock_http::{Reply, host, reply};
+use caprock_http::{Reply, reply};
 use caprock_model::ContainerId;
+use caprock_process::host;
 use caprock_proto::MesosMessage;
 use caprock_proto::mesos::v1::agent::call::GetContainers as GetContainersCall;
 use caprock_proto::mesos::v1::agent::response::GetContainers;

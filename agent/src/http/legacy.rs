@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use caprock_http::{Reply, reply, version};
+use caprock_http::{Reply, reply};
+use caprock_process::version;
 use http::HeaderMap;
 use serde_json::{Value, json};
 

@@ -4,11 +4,12 @@
 use std::collections::BTreeMap;
 
 use caprock_agent_core::view::AgentView;
-use caprock_http::metrics::Values;
-use caprock_http::metrics::prometheus::{self, Kind};
-use caprock_http::{Reply, clock, host, open_files, reply};
+use caprock_http::prometheus::{self, Kind};
+use caprock_http::{Reply, reply};
 use caprock_model::parse_duration;
 use caprock_model::resources::usage;
+use caprock_process::metrics::Values;
+use caprock_process::{clock, host, open_files};
 use http::HeaderMap;
 use serde_json::json;
 

@@ -4,7 +4,9 @@
 use std::time::Duration;
 
 use caprock_agent_core::view::AgentView;
-use caprock_http::{Reply, accept, call, policy, reply, version};
+use caprock_auth::policy;
+use caprock_http::{Reply, accept, call, reply};
+use caprock_process::version;
 use caprock_proto::mesos::v1::agent::call::Type;
 use caprock_proto::mesos::v1::agent::response::{self, Type as Answer};
 use caprock_proto::mesos::v1::agent::{Call, Response};

@@ -4,13 +4,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use caprock_auth::policy::{self, Route};
 use caprock_http::limits::Limits;
-use caprock_http::open_files::Rank;
 use caprock_http::path::{self, BadPath};
-use caprock_http::policy::{self, Route};
 use caprock_http::server::{self, AnyBody, any_body};
-use caprock_http::{Reply, host, query, reply};
+use caprock_http::{Reply, query, reply};
 use caprock_model::{DurationError, parse_duration};
+use caprock_process::host;
+use caprock_process::open_files::Rank;
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
 

@@ -2,9 +2,9 @@
 //! as `slave_id`, which mesos-dns, exporters and web UIs read.
 
 use caprock_agent_core::view::{AgentView, ExecutorKind, ExecutorView, FrameworkView, TaskView};
-use caprock_http::version;
 use caprock_model::secrets::redacted;
 use caprock_model::{AgentCapabilities, Amount, Capabilities, Resource, Resources, roles_of};
+use caprock_process::version;
 use caprock_proto::mesos::v1::{Attribute, ContainerStatus, Labels, TaskStatus};
 use serde_json::{Map, Value, json};
 

@@ -4,10 +4,10 @@
 //! `CAPROCK_WRITE_DOCS=1 cargo test -p caprock reference`. The end-to-end test `access_table`
 //! sends every row of that page to real processes; a `PerObject` row needs a sample request there.
 
-use caprock_http::acl::Action::*;
-use caprock_http::policy::Acl::{Filter, Open, Path, PerCall, PerObject, Require};
-use caprock_http::policy::Realm::{Executor, Public, Query, ReadOnly, ReadWrite};
-use caprock_http::policy::{ANY, Acl, Call, GET, POST, Route, call, local, reference};
+use caprock_auth::acl::Action::*;
+use caprock_auth::policy::Acl::{Filter, Open, Path, PerCall, PerObject, Require};
+use caprock_auth::policy::Realm::{Executor, Public, Query, ReadOnly, ReadWrite};
+use caprock_auth::policy::{ANY, Acl, Call, GET, POST, Route, call, local, reference};
 
 use Endpoint as E;
 

@@ -4,8 +4,11 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use caprock_client::Masters;
-use caprock_master::config::{Cors, Limits, ZooKeeperFlags, milliseconds};
-use caprock_master::gateway::GatewayConfig;
+use caprock_gateway::GatewayConfig;
+use caprock_gateway::zookeeper::ZooKeeperFlags;
+use caprock_http::cors::Cors;
+use caprock_http::limits::Limits;
+use caprock_master::config::milliseconds;
 use clap::Args;
 
 #[derive(Debug, Args)]

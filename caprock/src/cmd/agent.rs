@@ -13,7 +13,7 @@ pub fn run(flags: &AgentFlags) -> anyhow::Result<ExitCode> {
     }
     let config = flags.to_config();
     crate::logging::start(&flags.log)?;
-    let runtime = caprock_http::threads::runtime()?;
+    let runtime = caprock_process::threads::runtime()?;
     runtime.block_on(async { caprock_agent::run(config, Signals::listen()?).await })?;
     Ok(ExitCode::SUCCESS)
 }

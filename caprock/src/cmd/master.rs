@@ -9,7 +9,7 @@ use crate::stop::stop_signal;
 pub fn run(flags: &MasterFlags) -> anyhow::Result<ExitCode> {
     let config = flags.to_config()?;
     crate::logging::start(&flags.log)?;
-    let runtime = caprock_http::threads::runtime()?;
+    let runtime = caprock_process::threads::runtime()?;
     runtime.block_on(async { caprock_master::run(config, stop_signal()?).await })?;
     Ok(ExitCode::SUCCESS)
 }

@@ -7,7 +7,7 @@ mod progress;
 use std::process::ExitCode;
 
 use anyhow::Context;
-use caprock_http::open_files;
+use caprock_process::open_files;
 
 use crate::block_on;
 use crate::cli::RunFlags;

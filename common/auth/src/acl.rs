@@ -8,11 +8,11 @@ mod tests;
 
 use std::collections::BTreeMap;
 
+use caprock_process::source;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 
-use crate::source;
 pub use action::Action;
 use roles::Binding;
 pub use roles::reference;

@@ -6,11 +6,11 @@ use std::io;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use caprock_http::{Reply, reply};
+use caprock_process::source;
 use http::header::{AUTHORIZATION, HeaderValue, WWW_AUTHENTICATE};
 use http::{HeaderMap, StatusCode};
 use serde::Deserialize;
-
-use crate::{Reply, reply, source};
 
 /// Principals with their secrets.
 #[derive(Default)]

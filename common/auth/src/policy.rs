@@ -5,11 +5,11 @@ mod exposure;
 mod realm;
 pub mod reference;
 
+use caprock_http::{Reply, reply};
 use caprock_tls::Role;
 use http::{Method, StatusCode};
 
 use crate::acl::{Action, Common};
-use crate::{Reply, reply};
 pub use exposure::warn_of_anonymous_commands;
 pub use realm::{Flag, Realm};
 
@@ -121,7 +121,7 @@ pub const fn grpc(path: &'static str, roles: &'static [Role], realm: Realm, acl:
 
 /// The first row of the longest declared path that a normalized request path starts with.
 pub fn find<'t, E>(routes: &'t [Route<E>], path: &str) -> Option<&'t Route<E>> {
-    crate::path::prefixes(path).find_map(|prefix| {
+    caprock_http::path::prefixes(path).find_map(|prefix| {
         let mut routes = routes.iter();
         routes.find(|route| matches_pattern(route.path, prefix))
     })
@@ -224,9 +224,11 @@ impl Rule {
     /// # Errors
     /// The response 403.
     pub fn check_origin(self, extensions: &http::Extensions) -> Result<(), Box<Reply>> {
-        let is_restricted = extensions.get::<crate::cors::ReadOnlyOrigin>().is_some();
+        let is_restricted = extensions
+            .get::<caprock_http::cors::ReadOnlyOrigin>()
+            .is_some();
         match is_restricted && self.acl != Acl::PerCall && !self.realm.only_reads() {
-            true => Err(Box::new(crate::cors::foreign_origin())),
+            true => Err(Box::new(caprock_http::cors::foreign_origin())),
             false => Ok(()),
         }
     }

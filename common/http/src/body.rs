@@ -5,6 +5,7 @@ use std::io::Read;
 use std::time::Duration;
 
 use bytes::Bytes;
+use caprock_process::threads;
 use caprock_proto::footprint;
 use encoding_rs::{Encoding, UTF_8};
 use http::header::CONTENT_ENCODING;
@@ -12,7 +13,7 @@ use http::{HeaderMap, StatusCode};
 use http_body_util::BodyExt;
 
 use crate::limits::{Limits, Memory};
-use crate::{Reply, accept, reply, threads};
+use crate::{Reply, accept, reply};
 
 /// A client that has sent a part of its body and then nothing for so long has gone.
 const PATIENCE: Duration = Duration::from_secs(60);

@@ -3,11 +3,12 @@
 
 use bytes::Bytes;
 use caprock_model::faults::{self, Fault};
+use caprock_process::threads;
 use caprock_proto::{BadBody, MediaType, MesosMessage, footprint, json};
 use http::{HeaderMap, Method, Request, StatusCode};
 
 use crate::limits::Limits;
-use crate::{Reply, accept, body, reply, threads};
+use crate::{Reply, accept, body, reply};
 
 /// Reads a call whose method may still be wrong.
 ///

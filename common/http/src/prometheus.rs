@@ -7,10 +7,10 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
+use caprock_process::metrics::Values;
 use http::HeaderMap;
 use http::header::ACCEPT;
 
-use super::Values;
 use crate::{Reply, accept, reply};
 
 const PREFIX: &str = "caprock_";
@@ -164,7 +164,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::metrics::Family;
+    use caprock_process::metrics::Family;
 
     static SHARE: Family = Family {
         name: "role_share",

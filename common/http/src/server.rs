@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use caprock_process::open_files::Rank;
 use caprock_tls::{Peer, Tls};
 use http::{Request, Response, StatusCode, Version};
 use http_body_util::BodyExt;
@@ -31,7 +32,6 @@ use tokio_util::task::TaskTracker;
 
 use crate::cors::Cors;
 use crate::limits::Limits;
-use crate::open_files::Rank;
 use crate::tally::{Place, Tally};
 use header_guard::{HeaderGuard, Requests};
 pub use pipeline::Pipeline;
@@ -161,7 +161,10 @@ pub async fn serve<S: Service>(
 fn complain(last: &mut Option<Instant>) {
     if last.is_none_or(|last| last.elapsed() >= COMPLAINT_INTERVAL) {
         *last = Some(Instant::now());
-        tracing::warn!("clients are turned away: {}", crate::open_files::refusal());
+        tracing::warn!(
+            "clients are turned away: {}",
+            caprock_process::open_files::refusal()
+        );
     }
 }
 

@@ -4,7 +4,7 @@ mod wire;
 
 use std::time::Duration;
 
-use caprock_http::open_files;
+use caprock_process::open_files;
 use tokio::net::TcpStream;
 use wire::{get, start};
 

@@ -199,6 +199,11 @@ fn certificates(blocks: Vec<Pem>) -> Vec<CertificateDer<'static>> {
         .collect()
 }
 
+/// Where a process with this data directory stores its certificate.
+pub fn folder_in(data_dir: &Path) -> Folder {
+    Folder::new(data_dir.join("tls"))
+}
+
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::PermissionsExt;

@@ -20,6 +20,7 @@ pub mod flags;
 pub mod folder;
 mod hex;
 pub mod keeper;
+pub mod names;
 pub mod new_cluster;
 pub mod request;
 pub mod token;

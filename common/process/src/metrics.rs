@@ -2,8 +2,6 @@
 //! [`prometheus`]. Mesos' names hold whose a metric is, such as its role; for Prometheus that is a
 //! label.
 
-pub mod prometheus;
-
 use std::collections::BTreeMap;
 
 /// What was measured.
@@ -28,8 +26,8 @@ pub struct Family {
 /// One metric of a family.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Series {
-    family: &'static Family,
-    labels: Vec<(&'static str, String)>,
+    pub family: &'static Family,
+    pub labels: Vec<(&'static str, String)>,
 }
 
 impl Values {

@@ -1,7 +1,7 @@
 //! CRAM-MD5 (RFC 2195). The challenge and the driver's response together form a proof that the
 //! leader verifies, so gateways need no secrets.
 
-use caprock_http::credentials::{Credentials, same};
+use caprock_auth::credentials::{Credentials, same};
 use caprock_proto::mesos::internal::AuthenticationStepMessage;
 use hmac::{Hmac, Mac};
 use md5::Md5;

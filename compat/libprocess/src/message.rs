@@ -2,9 +2,9 @@
 //! read.
 
 use bytes::Bytes;
+use caprock_auth::policy::Call;
 use caprock_http::cors::{ReadOnlyOrigin, foreign_origin};
 use caprock_http::limits::Limits;
-use caprock_http::policy::Call;
 use caprock_http::{Reply, body, call, reply};
 use caprock_proto::{MediaType, MesosMessage};
 use http::header::{HeaderName, USER_AGENT};

@@ -4,7 +4,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use caprock_http::source;
+use caprock_process::source;
 use serde_json::{Map, Value, json};
 
 /// Port mapper of Mesos, which wraps the plugin that does the rest.

@@ -20,6 +20,7 @@ use caprock_http::tally::Tally;
 use caprock_http::{Reply, reply};
 use caprock_libprocess::scheduler::{self, FromScheduler};
 use caprock_libprocess::{Letter, Pid, Records};
+use caprock_master_api::table::MESSAGES;
 use caprock_proto::caprock::drivers::SchedulerRecord;
 use caprock_tls::Peer;
 use http::{Request, StatusCode};
@@ -99,7 +100,7 @@ impl Drivers {
     }
 
     async fn take(self: Arc<Self>, letter: Letter) -> Result<(), Box<Reply>> {
-        letter.admit(crate::access::table::MESSAGES)?;
+        letter.admit(MESSAGES)?;
         let said = scheduler::read(&letter.message, &self.gateway.settings.limits)?;
         let extensions = &letter.parts.extensions;
         let (Some(peer), Some(Dialled(dialled))) = (extensions.get::<Peer>(), extensions.get())

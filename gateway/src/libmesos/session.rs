@@ -6,11 +6,13 @@ use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use caprock_http::{Body, clock, reply};
+use caprock_http::{Body, reply};
 use caprock_leader::{MOVED, driver_key};
 use caprock_libprocess::scheduler::{self, FromScheduler};
 use caprock_libprocess::{Link, is_gone};
+use caprock_master_api::headers;
 use caprock_model::scheduler_view;
+use caprock_process::clock;
 use caprock_proto::caprock::drivers::SchedulerRecord;
 use caprock_proto::mesos::v1::scheduler::{Call, call, event};
 use http::{HeaderValue, StatusCode};
@@ -19,8 +21,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::offers::{self, HeldOffers};
 use super::view::{self, StoredView};
 use super::{Drivers, Inbox, Sender, lock, upstream};
-use crate::gateway::headers;
-use crate::gateway::sessions::SharedSession;
+use crate::sessions::SharedSession;
 
 /// Before something is tried again.
 const PAUSE: Duration = Duration::from_millis(200);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use anyhow::ensure;
 use bytes::Bytes;
 use caprock_http::{Body, Reply, accept, stream};
+use caprock_master_api::headers::{self, DRIVER_PROOF, IDEMPOTENCY_KEY, STREAM_ID};
 use caprock_proto::caprock::drivers::SchedulerRecord;
 use caprock_proto::caprock::gateway::SchedulerView;
 use caprock_proto::mesos::v1::scheduler::{Call, Event};
@@ -16,11 +17,9 @@ use http::{HeaderValue, Method, Request, StatusCode, Uri};
 use http_body_util::BodyExt;
 use prost::Message;
 
-use crate::gateway::headers::{self, DRIVER_PROOF, IDEMPOTENCY_KEY};
-use crate::gateway::sessions::SharedSession;
-use crate::gateway::tracked::Subscribe;
-use crate::gateway::{Gateway, hold};
-use crate::http::STREAM_ID;
+use crate::sessions::SharedSession;
+use crate::tracked::Subscribe;
+use crate::{Gateway, hold};
 
 fn request(record: &SchedulerRecord) -> Parts {
     let (mut parts, ()) = Request::new(()).into_parts();

@@ -1,11 +1,14 @@
 //! Headers between members and gateways, beside those of Mesos.
 
 use caprock_http::{Reply, reply};
-use caprock_leader::SubscribeError;
 use caprock_model::validate;
+use caprock_tls::{Identity, Peer, Role};
 use http::HeaderMap;
 use http::header::{HeaderName, HeaderValue};
+use http::request::Parts;
 
+/// The header that ties calls to a subscription.
+pub const STREAM_ID: HeaderName = HeaderName::from_static("mesos-stream-id");
 /// Names the member that forwarded the request: it is not forwarded a second time.
 pub const FORWARDED_BY: HeaderName = HeaderName::from_static("caprock-forwarded-by");
 /// The principal whose certificate the member or gateway has seen that forwards the request.
@@ -34,15 +37,6 @@ const IDEMPOTENCY_KEY_BYTES_MAX: usize = 128;
 /// Media type of an ACCEPT together with the offers of former leaders that it names
 /// (`caprock.gateway.VouchedAccept`). Only gateways send it.
 pub const VOUCHED_ACCEPT: &str = "application/x-caprock-vouched-accept";
-
-/// The value of [`SUBSCRIBE_ERROR`].
-pub fn subscribe_error_code(error: SubscribeError) -> &'static str {
-    match error {
-        SubscribeError::FrameworkRemoved => FRAMEWORK_REMOVED,
-        SubscribeError::FailedOver => "failed-over",
-        SubscribeError::Invalid => "invalid",
-    }
-}
 
 /// The value of a header, if it is text.
 pub fn text<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a str> {
@@ -77,4 +71,16 @@ pub fn idempotency_key(headers: &HeaderMap) -> Result<Option<&str>, Box<Reply>> 
 pub fn new_key() -> HeaderValue {
     let key = uuid::Uuid::new_v4().to_string();
     HeaderValue::from_str(&key).expect("a UUID is visible ASCII")
+}
+
+/// The principal that a certificate proves: that of the sender, or that of the client for which a
+/// master or gateway forwards the request.
+pub fn certified_principal(parts: &Parts) -> Option<String> {
+    let peer = parts.extensions.get::<Peer>()?;
+    let role = peer.identity().map(Identity::role);
+    let forwards = matches!(role, Some(Role::Master | Role::Gateway));
+    match forwards && parts.headers.contains_key(FORWARDED_BY) {
+        true => text(&parts.headers, &PRINCIPAL).map(str::to_owned),
+        false => peer.principal(),
+    }
 }

@@ -1,8 +1,8 @@
 //! The sections of `docs/reference/api.md` that describe masters and gateways.
 
-use caprock_http::policy::reference;
+use caprock_auth::policy::reference;
 
-use super::table::{CALLS, GATEWAY_ROUTES, GRPC, MESSAGES, ROUTES};
+use crate::table::{CALLS, GATEWAY_ROUTES, GRPC, MESSAGES, ROUTES};
 
 /// Renders the access table as Markdown.
 pub fn api_reference() -> String {

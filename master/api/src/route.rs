@@ -1,11 +1,12 @@
 //! Finds the row of the access table for a request path (Mesos: src/master/master.cpp, the routes
 //! of `Master::initialize`).
 
+use caprock_auth::policy;
 use caprock_http::path::{self, BadPath};
-use caprock_http::{Reply, policy, reply};
+use caprock_http::{Reply, reply};
 use http::StatusCode;
 
-use crate::access::table::ROUTES;
+use crate::table::ROUTES;
 
 /// libprocess' name of the master, which may precede each path.
 const ACTOR: &str = "master";

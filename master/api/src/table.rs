@@ -1,20 +1,21 @@
 //! Everything that a master serves, and who may call it. Anything that is not here is rejected.
 //!
-//! To add a route, add its row and its arm in `http::server`. Then regenerate the reference with
-//! `CAPROCK_WRITE_DOCS=1 cargo test -p caprock reference`. The end-to-end test `access_table`
-//! sends every row of that page to real processes; a `PerObject` row needs a sample request there.
+//! To add a route, add its row and its arm in `master/src/http/server.rs`. Then regenerate the
+//! reference with `CAPROCK_WRITE_DOCS=1 cargo test -p caprock reference`. The end-to-end test
+//! `access_table` sends every row of that page to real processes; a `PerObject` row needs a sample
+//! request there.
 
-use caprock_http::acl::Action::*;
-use caprock_http::policy::Acl::{Filter, Open, Path, PerCall, PerObject, Require};
-use caprock_http::policy::Realm::{
+use caprock_auth::acl::Action::*;
+use caprock_auth::policy::Acl::{Filter, Open, Path, PerCall, PerObject, Require};
+use caprock_auth::policy::Realm::{
     Driver, Identity, Jobs, Public, Query, ReadOnly, ReadWrite, Scheduler,
 };
-use caprock_http::policy::{
+use caprock_auth::policy::{
     ANY, Acl, Call, DELETE, GET, Grpc, POST, PUT, call, grpc, leader, local,
 };
 use caprock_tls::Role;
 
-use crate::http::route::{Endpoint as E, Route};
+use crate::route::{Endpoint as E, Route};
 
 const STATE: Acl = Filter(&[ViewFrameworks, ViewTasks, ViewExecutors]);
 const SANDBOX: Acl = PerObject(&[AccessSandboxes]);

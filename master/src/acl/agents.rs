@@ -1,7 +1,7 @@
 //! Authorizes the registration, draining and maintenance of agents. An entry applies to all agents
 //! or machines, never to single ones.
 
-use caprock_http::acl::Action;
+use caprock_auth::acl::Action;
 use caprock_proto::mesos::v1::master::{Call, call};
 
 use super::Acls;

@@ -1,6 +1,6 @@
 //! Authorizes reservations and persistent volumes.
 
-use caprock_http::acl::Action;
+use caprock_auth::acl::Action;
 use caprock_proto::mesos::v1::Resource;
 use caprock_proto::mesos::v1::offer::Operation;
 use caprock_proto::mesos::v1::offer::operation::Type;

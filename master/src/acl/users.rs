@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use caprock_http::acl::Action;
+use caprock_auth::acl::Action;
 use caprock_model::TaskId;
 use caprock_proto::mesos::v1::offer::Operation;
 use caprock_proto::mesos::v1::{ExecutorInfo, TaskInfo};

@@ -8,15 +8,16 @@
 //! The member that receives a request serves it from its own copy of the registry. Neither the
 //! leader nor its event loop takes part, so a session survives elections.
 //!
-//! Reading order: this file, `permission` (the ACLs), `relay` (the connection).
+//! Reading order: this file, `permission` (the ACLs), `caprock_gateway::relay` (the connection).
 
 mod permission;
-mod relay;
 
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use caprock_gateway::relay::{self, FORWARDED, MESSAGE_CONTENT_TYPE, NoResponse, error};
 use caprock_http::{Reply, accept, call, path, query, reply};
+use caprock_master_api::headers;
 use caprock_model::AgentId;
 use caprock_proto::mesos::v1::agent::Call;
 use caprock_proto::mesos::v1::agent::call::Type;
@@ -30,29 +31,14 @@ use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode
 use serde_json::Value;
 
 use permission::Permission;
-use relay::NoResponse;
-pub use relay::{Relay, through_master};
 
 use crate::context::Master;
-use crate::gateway::headers;
 
-/// Marks an error that comes from the proxy and not from the agent.
-const PROXY_ERROR: HeaderName = HeaderName::from_static("caprock-proxy-error");
 /// The caller's principal, percent-encoded; see `agent/src/http/on_behalf.rs`.
 const ON_BEHALF_OF: HeaderName = HeaderName::from_static("caprock-on-behalf-of");
 /// Agents that predate the proxy do not serve this prefix. Without it they would grant the caller
 /// the rights of the master's certificate.
 const ON_BEHALF: &str = "/on-behalf";
-/// The request headers that an agent receives.
-const FORWARDED: [HeaderName; 6] = [
-    header::ACCEPT,
-    header::CONTENT_TYPE,
-    header::IF_RANGE,
-    header::RANGE,
-    HeaderName::from_static("message-accept"),
-    MESSAGE_CONTENT_TYPE,
-];
-const MESSAGE_CONTENT_TYPE: HeaderName = HeaderName::from_static("message-content-type");
 /// How long an agent may take to start its response, and a client to send its first record.
 const TIMEOUT: Duration = Duration::from_secs(20);
 /// Clients probe `/health` through one master after another, so it has to fail quickly.
@@ -155,13 +141,6 @@ fn address_of(master: &Master, id: &AgentId) -> Result<String, Refusal> {
             Err(error(StatusCode::NOT_FOUND, text))
         }
     }
-}
-
-fn error(status: StatusCode, text: String) -> Refusal {
-    let mut reply = reply::text(status, text);
-    let marker = HeaderValue::from_static("1");
-    reply.headers_mut().insert(PROXY_ERROR, marker);
-    Box::new(reply)
 }
 
 /// One request on its way to an agent.

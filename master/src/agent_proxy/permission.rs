@@ -6,8 +6,8 @@
 
 use std::collections::BTreeSet;
 
-use caprock_http::acl::Action;
-use caprock_http::policy::Denied;
+use caprock_auth::acl::Action;
+use caprock_auth::policy::Denied;
 use caprock_model::{AgentId, ExecutorId, FrameworkId};
 use caprock_proto::mesos::v1::agent::Call;
 use caprock_proto::mesos::v1::agent::call::Type;

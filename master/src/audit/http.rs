@@ -1,7 +1,8 @@
 //! `GET /audit?since=1h&who=alice&what=quota&after=INDEX`: the audit trail, oldest first.
 
-use caprock_http::{Reply, clock, query, reply};
+use caprock_http::{Reply, query, reply};
 use caprock_model::parse_duration;
+use caprock_process::clock;
 use caprock_proto::caprock::registry::AuditRecord;
 use clap::ValueEnum;
 use http::StatusCode;

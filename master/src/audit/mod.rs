@@ -9,14 +9,14 @@ pub(crate) mod http;
 use std::sync::Arc;
 
 use ::http::Request;
-use caprock_http::clock;
+use caprock_master_api::headers::{self, CLIENT, FORWARDED_BY};
+use caprock_process::clock;
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::{AuditRecord, Entry, Origin, RecordUpdates};
 use caprock_tls::Peer;
 use prost::Message;
 
 use crate::context::Master;
-use crate::gateway::headers::{self, CLIENT, FORWARDED_BY};
 use crate::machine::RegistryStore;
 pub use describe::Kind;
 pub use http::Shown;

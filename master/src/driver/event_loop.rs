@@ -4,23 +4,24 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use caprock_http::clock;
 use caprock_leader::{
     AgentSessionId, Caller, Effect, Effects, Input, Leader, LeaderView, LogLevel, Reply, RequestId,
     SessionId, Term, TimerKey,
 };
+use caprock_master_api::NO_LEADER;
 use caprock_model::Millis;
+use caprock_process::clock;
 use caprock_proto::caprock::session;
 use caprock_proto::mesos::v1::scheduler::{self, Event};
 use caprock_raft_store::Leadership;
 use tokio::sync::{mpsc, oneshot, watch};
 
+use super::Command;
 use super::agents::{Agents, Stamp};
 use super::announcements::Announcements;
 use super::proposer::{Ended, LeadershipId, Proposer};
 use super::sessions::{Sessions, Undelivered};
 use super::timers::Timers;
-use super::{Command, NO_LEADER};
 use crate::audit;
 use crate::identity::Identity;
 use crate::machine::RegistryStore;

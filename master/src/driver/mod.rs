@@ -20,6 +20,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use caprock_explain::ClusterView;
 use caprock_http::backlog::Backlog;
 use caprock_leader::{AgentSessionId, Caller, Reply};
+use caprock_master_api::NO_LEADER;
 use caprock_proto::caprock::session::{Hello, from_agent};
 use caprock_proto::mesos::v1::{master, scheduler};
 use futures::future::BoxFuture;
@@ -32,9 +33,6 @@ pub use sessions::{Answer, EventStream};
 
 /// The number of commands that can be queued. Senders wait when the queue is full.
 const COMMAND_QUEUE: usize = 4_096;
-
-/// The text of the 503 response when there is no leader (Mesos: src/master/http.cpp `redirect`).
-pub const NO_LEADER: &str = "No leader elected";
 
 /// What the shell asks of the driver.
 #[derive(Debug)]

@@ -4,8 +4,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use caprock_http::clock;
-use caprock_http::version::CAPROCK_VERSION;
+use caprock_process::clock;
+use caprock_process::version::CAPROCK_VERSION;
 use caprock_proto::caprock::admin::admin_server::Admin;
 use caprock_proto::caprock::admin::{
     AddMemberRequest, DigestRequest, DigestResponse, LeaderChange, Member, MemberRole,

@@ -4,10 +4,10 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use caprock_http::clock;
 use caprock_identity::client::{role_from_proto, role_to_proto};
 use caprock_identity::{JoinToken, sha256};
 use caprock_model::DurationMs;
+use caprock_process::clock;
 use caprock_proto::caprock::identity::identities_server;
 use caprock_proto::caprock::identity::{
     CreateTokenRequest, CreateTokenResponse, Issued, JoinRequest, ListCertificatesRequest,

@@ -10,16 +10,16 @@ use caprock_explain::simulate::Start;
 use caprock_explain::{Answer, ClusterView, Question, explain, explain_task, simulate};
 use caprock_http::{Reply, query, reply};
 use caprock_leader::task_facts;
+use caprock_master_api::NO_LEADER;
+use caprock_master_api::route::Endpoint;
 use caprock_model::{FrameworkId, Role, TaskId};
 use caprock_registry::{Framework, Registry};
 use http::StatusCode;
 use http::request::Parts;
 use serde::{Deserialize, Serialize};
 
-use super::route::Endpoint;
 use crate::acl::{Acls, Viewer};
 use crate::context::Master;
-use crate::driver::NO_LEADER;
 
 /// The body of `POST /simulate`.
 #[derive(Debug, Default, Deserialize)]

@@ -4,17 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use caprock_http::{Reply, reply};
+use caprock_master_api::headers::{FORWARDED_BY, NOT_LEADER};
+use caprock_master_api::{NO_LEADER, route};
+use caprock_process::hostname;
 use caprock_raft_store::Leadership;
 use http::header::{HeaderValue, LOCATION};
 use http::{HeaderMap, StatusCode};
 use tokio::time::Instant;
 
-use super::route;
 use crate::config::FollowerMode;
 use crate::context::Master;
-use crate::driver::NO_LEADER;
-use crate::gateway::{FORWARDED_BY, NOT_LEADER};
-use crate::hostname;
 
 /// Mesos' text for a leader that is not serving yet (Mesos: src/master/http.cpp).
 const NOT_RECOVERED: &str = "Master has not finished recovery";

@@ -1,7 +1,7 @@
 //! The HTTP endpoints of a master.
 //!
-//! Reading order: [`route`] (paths and rules), [`server`] (one request from end to end),
-//! [`scheduler`], [`operator`], [`legacy`], [`explain`].
+//! Reading order: [`server`] (one request from end to end), [`scheduler`], [`operator`],
+//! [`legacy`], [`explain`]. The routes and their rules are in `caprock-master-api`.
 
 mod answer;
 mod event_body;
@@ -9,12 +9,10 @@ mod explain;
 mod leadership;
 mod legacy;
 mod operator;
-pub(crate) mod route;
 mod scheduler;
 mod server;
 mod state_read;
 
 pub use operator::subscribers::Subscribers;
-pub use scheduler::STREAM_ID;
 pub use server::Server;
 pub(crate) use server::mark_state;

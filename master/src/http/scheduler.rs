@@ -4,11 +4,16 @@
 
 use std::sync::Arc;
 
+use caprock_gateway::tracked;
 use caprock_http::limits::Limits;
 use caprock_http::server::Pipeline;
 use caprock_http::tally::Place;
 use caprock_http::{Reply, accept, body, call as request_call, reply};
-use caprock_leader::Caller;
+use caprock_leader::{Caller, SubscribeError};
+use caprock_master_api::headers::{
+    self, FORWARDED_BY, FRAMEWORK_REMOVED, RESUMES, STREAM_ID, SUBSCRIBE_ERROR, TERM,
+    VOUCHED_ACCEPT,
+};
 use caprock_model::{FrameworkId, TaskId, roles_of};
 use caprock_proto::caprock::gateway::VouchedAccept;
 use caprock_proto::media::TRACKED_SUBSCRIBE;
@@ -16,7 +21,7 @@ use caprock_proto::mesos::v1::TaskInfo;
 use caprock_proto::mesos::v1::offer::operation;
 use caprock_proto::mesos::v1::scheduler::{Call, call};
 use caprock_proto::{MediaType, footprint};
-use http::header::{CONTENT_TYPE, HeaderName, HeaderValue};
+use http::header::{CONTENT_TYPE, HeaderValue};
 use http::request::Parts;
 use http::{HeaderMap, StatusCode};
 use prost::Message;
@@ -26,13 +31,6 @@ use super::event_body::EventBody;
 use crate::access;
 use crate::context::Master;
 use crate::driver::{Answer, EventStream};
-use crate::gateway::headers::{
-    RESUMES, SUBSCRIBE_ERROR, TERM, VOUCHED_ACCEPT, subscribe_error_code,
-};
-use crate::gateway::{self, FORWARDED_BY, tracked};
-
-/// The header that ties calls to a subscription.
-pub const STREAM_ID: HeaderName = HeaderName::from_static("mesos-stream-id");
 
 /// Answers one request.
 pub async fn handle<B>(
@@ -105,9 +103,9 @@ fn caller(
     from_body: Caller,
 ) -> Result<Caller, Box<Reply>> {
     let lossy = |value: &HeaderValue| String::from_utf8_lossy(value.as_bytes()).into_owned();
-    let idempotency_key = gateway::headers::idempotency_key(headers)?.map(str::to_owned);
+    let idempotency_key = headers::idempotency_key(headers)?.map(str::to_owned);
     let forwarded = headers.contains_key(FORWARDED_BY);
-    let term = gateway::headers::term(headers).filter(|_| forwarded);
+    let term = headers::term(headers).filter(|_| forwarded);
     Ok(Caller {
         principal,
         stream_id: headers.get(STREAM_ID).map(lossy),
@@ -307,5 +305,14 @@ fn metric_of(kind: call::Type) -> Option<&'static str> {
         | call::Type::UpdateFramework
         | call::Type::AcceptInverseOffers
         | call::Type::DeclineInverseOffers => None,
+    }
+}
+
+/// The value of [`SUBSCRIBE_ERROR`].
+fn subscribe_error_code(error: SubscribeError) -> &'static str {
+    match error {
+        SubscribeError::FrameworkRemoved => FRAMEWORK_REMOVED,
+        SubscribeError::FailedOver => "failed-over",
+        SubscribeError::Invalid => "invalid",
     }
 }

@@ -4,17 +4,18 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use caprock_auth::policy;
 use caprock_http::server::Pipeline;
-use caprock_http::{Reply, body, policy};
+use caprock_http::{Reply, body};
+use caprock_master_api::headers::FORWARDED_BY;
+use caprock_master_api::route::{self, Endpoint, Route};
+use caprock_master_api::table::ROUTES;
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Request};
 
 use super::leadership::{self, Decision};
-use super::route::{self, Endpoint, Route};
 use super::{explain, legacy, operator, scheduler};
-use crate::access::table::ROUTES;
 use crate::context::Master;
-use crate::gateway::FORWARDED_BY;
 use crate::{audit, jobs};
 
 /// Asks a member for its own copy of the state, whether it leads or not: `?local`.

@@ -15,6 +15,8 @@ use bytes::Bytes;
 use caprock_http::{Reply, path, query, reply};
 use caprock_jobs::spec::say_unknown;
 use caprock_jobs::{Action, JobId, Refusal, Rules, Spec, Submission, read};
+use caprock_master_api::headers::idempotency_key;
+use caprock_master_api::route::Endpoint;
 use caprock_registry::JOBS_REVISION;
 use http::request::Parts;
 use http::{Method, StatusCode};
@@ -25,8 +27,6 @@ use serde_json::Value;
 use super::access::{Forbidden, JobAccess};
 use crate::audit::{Kind, Requester};
 use crate::context::Master;
-use crate::gateway::headers::idempotency_key;
-use crate::http::route::Endpoint;
 
 const NOT_READY: &str = "The queue of jobs is not ready: nobody leads, or the leader has just \
                          changed; try again";

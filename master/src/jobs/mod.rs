@@ -20,9 +20,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use caprock_http::metrics::Values;
 use caprock_jobs::Jobs;
 use caprock_model::Millis;
+use caprock_process::metrics::Values;
 use caprock_proto::caprock::registry::AuditRecord;
 use caprock_raft_store::Leadership;
 use futures::FutureExt;

@@ -4,11 +4,11 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use caprock_http::clock;
 use caprock_jobs::registry::{self, AgentTracker};
 use caprock_jobs::{Jobs, Record, RestoreError};
 use caprock_leader::{Caller, Reply, SubscribeError};
 use caprock_model::{FrameworkId, Millis};
+use caprock_process::clock;
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::{AuditRecord, JobRecord, WriteJobs};
 use caprock_proto::mesos::v1::scheduler::{Event, call, event};

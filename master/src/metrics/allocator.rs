@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use caprock_http::metrics::{Family, Values};
 use caprock_model::{Quantities, Resources, Role};
+use caprock_process::metrics::{Family, Values};
 
 use crate::reads::{RoleUse, Snapshot};
 

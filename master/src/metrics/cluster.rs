@@ -1,8 +1,8 @@
 //! Gauges of the cluster, computed from the registry and the leader's view.
 
-use caprock_http::metrics::Values;
 use caprock_model::Resources;
 use caprock_model::resources::usage;
+use caprock_process::metrics::Values;
 use caprock_proto::mesos::v1::TaskState;
 
 use crate::reads::{Snapshot, live_tasks, unreachable_tasks};

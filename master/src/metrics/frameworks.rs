@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
-use caprock_http::metrics::{Family, Values};
 use caprock_model::FrameworkId;
 use caprock_model::task::is_terminal;
+use caprock_process::metrics::{Family, Values};
 use caprock_proto::mesos::v1::TaskState;
 use caprock_proto::mesos::v1::scheduler::{Call, Event};
 use caprock_registry::{Framework, Registry};

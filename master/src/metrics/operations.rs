@@ -1,7 +1,7 @@
 //! Metrics of offer operations, in total and by type (Mesos: src/master/metrics.cpp).
 
-use caprock_http::metrics::Values;
 use caprock_leader::OperationEnds;
+use caprock_process::metrics::Values;
 use caprock_proto::mesos::v1::OperationState;
 use caprock_proto::mesos::v1::offer::operation::Type;
 

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use caprock_http::metrics::{Family, Values};
 use caprock_model::{Name, Quantities, Role, Scalar};
+use caprock_process::metrics::{Family, Values};
 
 use crate::reads::{RoleUse, Snapshot};
 

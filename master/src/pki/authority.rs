@@ -6,9 +6,9 @@ use std::time::SystemTime;
 
 use anyhow::anyhow;
 use bytes::Bytes;
-use caprock_http::clock;
 use caprock_identity::{Authority, IdentityError, sha256};
 use caprock_model::{AgentId, DurationMs, Millis};
+use caprock_process::clock;
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::{
     AuthorityRecord, CertificateRecord, IdentityRole, ReplaceAuthorities,

@@ -3,9 +3,9 @@
 use std::time::SystemTime;
 
 use bytes::Bytes;
-use caprock_http::clock;
 use caprock_identity::client::{LEADER, role_to_proto};
 use caprock_identity::{IdentityError, sha256};
+use caprock_process::clock;
 use caprock_proto::caprock::identity::{Issued, TrustBundle};
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::{CertificateRecord, IssueCertificate};

@@ -27,6 +27,8 @@ use std::time::{Duration, Instant, SystemTime};
 use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
 use caprock_identity::client::Proof;
+pub use caprock_identity::folder::folder_in;
+use caprock_identity::names::names_of;
 use caprock_identity::{
     AnyToken, Applicant, Authority, Folder, JoinToken, Masters, NewCluster, Own, Request, UnlockKey,
 };
@@ -36,10 +38,7 @@ use rustls::pki_types::CertificateDer;
 use crate::config::MasterConfig;
 use crate::context::Master;
 pub use keep::keep;
-pub(crate) use names::names_of;
 
-/// The directory for certificates and keys, below the data directory.
-const FOLDER: &str = "tls";
 /// How long a single-member cluster may take to create its CA.
 const FORMING: Duration = Duration::from_secs(60 * 60);
 /// How long a master that already has a certificate tries an unused join token. The other masters
@@ -238,9 +237,4 @@ pub(crate) fn is_own(master: &Master, identity: &Identity) -> bool {
     let registry = master.published.registry();
     !registry.identities().authorities().is_empty()
         && registry.cluster_id() == Some(identity.cluster())
-}
-
-/// Where a process with this data directory stores its certificate.
-pub fn folder_in(data_dir: &Path) -> Folder {
-    Folder::new(data_dir.join(FOLDER))
 }

@@ -2,10 +2,11 @@
 //! browsers and schedulers check these names.
 
 use std::collections::BTreeSet;
-use std::net::{IpAddr, ToSocketAddrs};
+use std::net::IpAddr;
 
 use anyhow::{Context, ensure};
 use caprock_identity::authority::NAMES_MAX;
+use caprock_identity::names::{host_of, names_of, normalized};
 use caprock_registry::CERTIFIED_NAMES_REVISION;
 use caprock_tls::Role;
 
@@ -14,17 +15,6 @@ use crate::context::Master;
 
 /// Maximum number of names that an agent can request.
 const AGENT_NAMES_MAX: usize = 4;
-
-/// The names at which clients reach the master or gateway with this `host:port`.
-pub(crate) fn names_of(address: &str, hostname: Option<&str>) -> Vec<String> {
-    let machine = crate::hostname::of_this_machine();
-    let given = ["localhost", "127.0.0.1", "::1", host_of(address), &machine];
-    let given = given.into_iter().chain(hostname).map(str::to_owned);
-    let resolved = address.to_socket_addrs().into_iter().flatten();
-    let all = given.chain(resolved.map(|address| address.ip().to_string()));
-    let names: BTreeSet<String> = all.filter_map(|name| normalized(&name)).collect();
-    names.into_iter().collect()
-}
 
 /// The names of this master, including `--tls-extra-names`.
 pub(super) fn of_master(config: &MasterConfig) -> anyhow::Result<BTreeSet<String>> {
@@ -103,27 +93,12 @@ pub(crate) async fn member_hosts(master: &Master) -> BTreeSet<String> {
     hosts
 }
 
-fn host_of(address: &str) -> &str {
-    address.rsplit_once(':').map_or(address, |(host, _)| host)
-}
-
 /// An extra name can also be a wildcard, such as `*.example.com`.
 fn extra_name(name: &str) -> Option<String> {
     match name.trim().strip_prefix("*.") {
         Some(domain) => normalized(domain).map(|domain| format!("*.{domain}")),
         None => normalized(name),
     }
-}
-
-/// The name as it reads back from a certificate; `None` if it is not a host name or an address.
-fn normalized(name: &str) -> Option<String> {
-    let name = name.trim().trim_matches(['[', ']']).trim_end_matches('.');
-    if let Ok(ip) = name.parse::<IpAddr>() {
-        return (!ip.is_unspecified()).then(|| ip.to_string());
-    }
-    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_".contains(c);
-    let is_label = |label: &str| !label.is_empty() && label.chars().all(is_allowed);
-    (name.len() <= 253 && name.split('.').all(is_label)).then(|| name.to_ascii_lowercase())
 }
 
 #[cfg(test)]

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use caprock_http::clock;
 use caprock_identity::{Authority, IdentityError, Own, UnlockKey};
+use caprock_process::clock;
 use caprock_proto::caprock::registry::{AuthorityRecord, IdentityRole};
 use caprock_raft_store::offline::RestoreTarget;
 use caprock_registry::Registry;

@@ -6,9 +6,9 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use anyhow::{anyhow, bail};
-use caprock_http::source;
 use caprock_jobs::spec::say_unknown;
 use caprock_jobs::{Spec, check};
+use caprock_process::source;
 use serde::{Deserialize, Deserializer};
 use serde_saphyr::Spanned;
 

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::{Mutex, Once, PoisonError};
 use std::time::Duration;
 
+use caprock_process::open_files::{self, Rank};
 use http::header::{CONNECTION, HeaderValue};
 use http::{Request, StatusCode, Version};
 use http_body_util::BodyExt;
@@ -13,7 +14,6 @@ use rustix::net::{RecvFlags, SendFlags};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 
-use crate::open_files::{self, Rank};
 use crate::tally::Place;
 use crate::{Reply, accept, reply};
 

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use caprock_http::limits::Limits;
-use caprock_http::open_files::Rank;
 use caprock_http::server::{self, AnyBody, Service, any_body};
 use caprock_http::{reply, stream};
+use caprock_process::open_files::Rank;
 use caprock_tls::{Mode, Tls};
 use http::header::{HeaderValue, WWW_AUTHENTICATE};
 use http::{Request, Response, StatusCode};

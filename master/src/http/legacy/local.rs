@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use caprock_http::metrics::prometheus;
-use caprock_http::{Reply, reply, version};
+use caprock_http::{Reply, prometheus, reply};
 use caprock_model::{DurationError, parse_duration};
+use caprock_process::version;
 use caprock_raft_store::Leadership;
 use http::StatusCode;
 use http::request::Parts;

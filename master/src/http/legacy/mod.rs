@@ -18,14 +18,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use caprock_http::{Reply, accept, host, query, reply};
+use caprock_http::{Reply, accept, query, reply};
+use caprock_master_api::route::Endpoint;
+use caprock_process::host;
 use http::StatusCode;
 use http::request::Parts;
 use serde_json::Value;
 
 use super::operator::asker::Asker;
 use super::operator::teardown::teardown;
-use super::route::Endpoint;
 use super::state_read::answer;
 use crate::context::Master;
 use crate::reads::{Question, Snapshot};

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use caprock_http::{Reply, query, reply};
+use caprock_master_api::route::Endpoint;
 use caprock_proto::mesos::v1::master::{Call, call};
 use caprock_proto::mesos::v1::{AgentId, Resource};
 use caprock_proto::{MediaType, decode};
@@ -13,7 +14,6 @@ use serde_json::Value;
 use crate::context::Master;
 use crate::http::operator::asker::Asker;
 use crate::http::operator::operations::submit;
-use crate::http::route::Endpoint;
 
 pub(super) async fn handle(
     master: &Master,

@@ -1,6 +1,6 @@
 //! `/state`: the full state of the master.
 
-use caprock_http::version;
+use caprock_process::version;
 
 use super::json::{self, Object};
 use super::{frameworks, slaves};

@@ -1,13 +1,13 @@
 //! The sender and idempotency key of an operator call.
 
 use caprock_http::Reply;
+use caprock_master_api::headers::idempotency_key;
 use caprock_proto::mesos::v1::master::Call;
 use futures::future::BoxFuture;
 use http::HeaderMap;
 
 use crate::context::Master;
 use crate::driver::Answer;
-use crate::gateway::headers::idempotency_key;
 
 /// The sender of a call that changes something.
 #[derive(Debug, Clone, Copy)]

@@ -17,6 +17,7 @@ mod validate;
 use std::sync::Arc;
 
 use caprock_http::{Reply, call as request_call, reply};
+use caprock_master_api::headers::idempotency_key;
 use caprock_proto::MediaType;
 use caprock_proto::mesos::v1::master::{Call, Response, call, response};
 use http::request::Parts;
@@ -24,7 +25,6 @@ use http::{HeaderMap, StatusCode};
 
 use crate::acl::Viewer;
 use crate::context::Master;
-use crate::gateway::headers::idempotency_key;
 use crate::{access, reads};
 use asker::Asker;
 

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use caprock_http::{Reply, own_log, reply, version as build};
+use caprock_http::{Reply, reply};
+use caprock_process::{log_tail, version as build};
 use caprock_proto::mesos::v1::master::{call, response};
 use caprock_proto::mesos::v1::{Flag, Metric};
 use http::StatusCode;
@@ -81,7 +82,7 @@ pub(super) fn set_logging_level(
 }
 
 pub(super) fn read_log(context: &Context<'_>, wanted: call::ReadLog) -> Reply {
-    let (size, data) = own_log::read(wanted.offset(), wanted.length);
+    let (size, data) = log_tail::read(wanted.offset(), wanted.length);
     let mut log = of_type(response::Type::ReadLog);
     log.read_log = Some(response::ReadFile { size, data });
     answer(context, &log)

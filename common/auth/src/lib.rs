@@ -1,0 +1,13 @@
+//! Authentication and authorization of requests, shared by masters, agents and gateways.
+//!
+//! ```text
+//!   request ──► policy (the route's rule) ──► credentials, token (who?) ──► acl (allowed?)
+//! ```
+//!
+//! Reading order: [`policy`], [`credentials`], [`token`], [`acl`]. Certificates and their roles are
+//! checked in `caprock-tls`.
+
+pub mod acl;
+pub mod credentials;
+pub mod policy;
+pub mod token;

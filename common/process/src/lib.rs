@@ -1,0 +1,20 @@
+//! Support for a long-running process, shared by masters, agents and gateways.
+//!
+//! | Module | Contents |
+//! |---|---|
+//! | [`clock`] | the steady clock and the wall clock |
+//! | [`threads`] | the async runtime, and CPU-heavy work on it |
+//! | [`open_files`] | the limit of open files, and the reserve for important connections |
+//! | [`source`] | files and inline values that flags name |
+//! | [`host`], [`hostname`] | the load, memory and name of the machine |
+//! | [`metrics`], [`version`], [`log_tail`] | what a process reports about itself |
+
+pub mod clock;
+pub mod host;
+pub mod hostname;
+pub mod log_tail;
+pub mod metrics;
+pub mod open_files;
+pub mod source;
+pub mod threads;
+pub mod version;

@@ -1,0 +1,18 @@
+//! The declaration of a master's API: its routes, their access rules, and the headers of forwarded
+//! requests. Masters serve this API and gateways forward it, so both depend on this crate.
+//!
+//! Reading order: [`table`], [`route`], [`headers`].
+
+pub mod headers;
+mod reference;
+pub mod route;
+pub mod table;
+
+pub use reference::api_reference;
+
+/// The text of the 503 response when there is no leader (Mesos: src/master/http.cpp `redirect`).
+pub const NO_LEADER: &str = "No leader elected";
+
+/// How to close a cluster that runs commands for anonymous callers.
+pub const AUTHENTICATION_FIX: &str = "start the masters with --tls require, or with --credentials, \
+                       --authenticate-http-frameworks and --authenticate-http-readwrite";
