@@ -63,7 +63,10 @@ mod revisions;
 mod rollback;
 mod runtime;
 mod save;
+#[cfg(any(test, feature = "simulation"))]
 pub mod simulation;
+#[cfg(not(any(test, feature = "simulation")))]
+mod simulation;
 mod snapshot;
 mod space;
 mod state;

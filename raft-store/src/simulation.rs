@@ -4,18 +4,15 @@
 use std::cell::Cell;
 use std::fmt;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use caprock_model::SplitMix64;
-use caprock_proto::caprock::raft as pb;
 use futures::future::BoxFuture;
-use prost::Message;
-use rocksdb::IteratorMode;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use crate::db::{Db, LOG};
+use crate::db::Db;
 
 /// The surroundings of a simulated member, given with its options.
 pub trait World: fmt::Debug + Send + Sync + 'static {
@@ -56,6 +53,7 @@ impl Disk {
     }
 
     /// Writes what is not synced, as an operating system may do at any time.
+    #[cfg(any(test, feature = "simulation"))]
     pub fn write_back(&self) -> io::Result<()> {
         match self.0.upgrade() {
             Some(db) => db.rocks().flush_wal(false).map_err(io::Error::other),
@@ -64,7 +62,14 @@ impl Disk {
     }
 
     /// Index and term of each entry of the log on disk; none once the disk is closed.
+    #[cfg(any(test, feature = "simulation"))]
     pub fn log(&self) -> Option<Vec<(u64, u64)>> {
+        use caprock_proto::caprock::raft as pb;
+        use prost::Message;
+        use rocksdb::IteratorMode;
+
+        use crate::db::LOG;
+
         let db = self.0.upgrade()?;
         let entries = db.rocks().iterator_cf(db.family(LOG), IteratorMode::Start);
         let ids = entries.filter_map(|item| pb::Entry::decode(item.ok()?.1.as_ref()).ok()?.id);
@@ -73,7 +78,8 @@ impl Disk {
 }
 
 /// Where a member's database is below its data directory.
-pub fn database_path(data_dir: &Path) -> PathBuf {
+#[cfg(any(test, feature = "simulation"))]
+pub fn database_path(data_dir: &std::path::Path) -> PathBuf {
     crate::db::path_in(data_dir)
 }
 
@@ -83,17 +89,19 @@ thread_local! {
 
 /// Makes this thread a simulated one: the seed decides every random choice of the members on it,
 /// and they do their disk work on it.
+#[cfg(any(test, feature = "simulation"))]
 pub fn enter(seed: u64) {
     RANDOM.set(Some(SplitMix64::new(seed)));
 }
 
 pub(crate) fn is_simulated() -> bool {
-    RANDOM.get().is_some()
+    // Without the feature this is a constant, and the compiler removes the simulated branches.
+    cfg!(any(test, feature = "simulation")) && RANDOM.get().is_some()
 }
 
 /// The next random number of a simulated thread.
 pub(crate) fn random() -> Option<u64> {
-    let mut stream = RANDOM.get()?;
+    let mut stream = RANDOM.get().filter(|_| is_simulated())?;
     let number = stream.next_u64();
     RANDOM.set(Some(stream));
     Some(number)
