@@ -1,6 +1,7 @@
-# Alerts for a Caprock cluster. `critical` is worth waking somebody, `warning` can wait for the
-# morning. Metrics of the cluster are zero on members that do not lead, so sums over all masters are
-# right. The links lead to the paragraph of the manual that begins with these words.
+# Alerts for a Caprock cluster. `critical` alerts should page; `warning` alerts can wait for
+# working hours. Cluster metrics are zero on followers, so sums over all masters are correct.
+# `runbook` names a section of the manual, relative to the root of the repository. To get a link,
+# put the address of your copy before it in the Alertmanager template.
 groups:
   - name: caprock
     rules:
@@ -17,7 +18,7 @@ groups:
           description: >-
             Running tasks go on, but nothing new starts. `caprock quorum status` shows which members
             do not answer: start them again with the same command line, until a majority is up.
-          runbook_url: https://github.com/caprock/caprock/blob/main/docs/operating/troubleshooting.md#:~:text=no%20member%20leads
+          runbook: docs/operating/troubleshooting.md#:~:text=no%20member%20leads
 
       - alert: CaprockMasterDown
         # A master whose disk is full closes its port, so this is how it shows.
@@ -30,7 +31,7 @@ groups:
           description: >-
             Read the last lines of its log. If its disk is full, make room: it takes part again by
             itself. Otherwise start it again with the same command line.
-          runbook_url: https://github.com/caprock/caprock/blob/main/docs/operating/troubleshooting.md#:~:text=the%20disk%20of%20...%20is%20full
+          runbook: docs/operating/troubleshooting.md#:~:text=the%20disk%20of%20...%20is%20full
 
       - alert: CaprockNoFailureTolerance
         # One or two voters never tolerate a failure, so the alert would never clear.
@@ -45,7 +46,7 @@ groups:
           description: >-
             `caprock quorum status` shows which members are down or behind. Start or replace them,
             and do not restart any other master until then.
-          runbook_url: https://github.com/caprock/caprock/blob/main/docs/operating/members.md#health-checks
+          runbook: docs/operating/members.md#health-checks
 
       - alert: CaprockMasterNotReady
         # Without a leader no master is ready, and CaprockNoLeader reports that.
@@ -58,7 +59,7 @@ groups:
           description: >-
             It has no contact with the leader or has not caught up. Its /ready endpoint gives the
             reason. Check that the leader can resolve and reach its address.
-          runbook_url: https://github.com/caprock/caprock/blob/main/docs/operating/members.md#health-checks
+          runbook: docs/operating/members.md#health-checks
 
       - alert: CaprockSnapshotsOverdue
         # The interval is 0 on masters without --snapshot-dir.
@@ -72,7 +73,7 @@ groups:
           description: >-
             Search its log for "scheduled snapshot failed", and check the permissions and free
             space of --snapshot-dir. A master that is not ready writes no snapshots.
-          runbook_url: https://github.com/caprock/caprock/blob/main/docs/operating/backup.md#scheduled-snapshots
+          runbook: docs/operating/backup.md#scheduled-snapshots
 
       - alert: CaprockElectionsInARow
         # One change of leader is routine, and a rolling restart of three masters takes up to three.
@@ -84,7 +85,7 @@ groups:
           description: >-
             Leaders do not last. Look in the logs of the masters for why each of them stepped down:
             a slow disk, a machine that stalls, or a network that loses messages between them.
-          runbook_url: https://github.com/caprock/caprock/blob/main/docs/operating/troubleshooting.md#:~:text=this%20leader's%20disk%20is%20slow
+          runbook: docs/operating/troubleshooting.md#:~:text=this%20leader's%20disk%20is%20slow
 
       - alert: CaprockLeaderDiskSlow
         # The limit is the default of --leader-max-fsync. A leader that exceeds it hands over if
@@ -98,7 +99,7 @@ groups:
           description: >-
             Every launch waits for it. Look for what else writes to that disk, and compare
             caprock_hygiene_fsync_p99_ms of all masters: if all are slow, they share the trouble.
-          runbook_url: https://github.com/caprock/caprock/blob/main/docs/operating/troubleshooting.md#:~:text=this%20leader's%20disk%20is%20slow
+          runbook: docs/operating/troubleshooting.md#:~:text=this%20leader's%20disk%20is%20slow
 
       - alert: CaprockManyAgentsMissing
         expr: sum by (cluster) (caprock_alarm_agents_missing) > 0
@@ -109,7 +110,7 @@ groups:
           description: >-
             Probably the network between masters and agents: none is marked unreachable meanwhile,
             and no task is reported as lost. Repair it; mark agents that are gone for good as gone.
-          runbook_url: https://github.com/caprock/caprock/blob/main/docs/operating/troubleshooting.md#:~:text=ALARM%3A%2012%20of%2040%20agents%20are%20missing
+          runbook: docs/operating/troubleshooting.md#:~:text=ALARM%3A%2012%20of%2040%20agents%20are%20missing
 
       - alert: CaprockAgentMissing
         expr: >-
@@ -123,7 +124,7 @@ groups:
           description: >-
             `caprock agents` shows which. Start them again with the same command line: their tasks
             come back with them. Mark agents that are gone for good as gone.
-          runbook_url: https://github.com/caprock/caprock/blob/main/docs/operating/troubleshooting.md#:~:text=An%20agent%20is%20away
+          runbook: docs/operating/troubleshooting.md#:~:text=An%20agent%20is%20away
 
       - alert: CaprockFrameworkWithoutOffers
         # Connected, wants offers in some role, and has got none for half an hour.
@@ -140,7 +141,7 @@ groups:
           description: >-
             `caprock explain framework {{ $labels.framework_id }}` tells why, and what helps: a
             quota, a full cluster, offers that it holds, or its own refusals.
-          runbook_url: https://github.com/caprock/caprock/blob/main/docs/operating/troubleshooting.md#:~:text=Who%20gets%20what%2C%20and%20why.
+          runbook: docs/operating/troubleshooting.md#:~:text=Who%20gets%20what%2C%20and%20why.
 
       - alert: CaprockJobRunnerDown
         expr: >-
@@ -153,7 +154,7 @@ groups:
           description: >-
             Running tasks continue, but while the runner is down no job starts and no failed
             service instance is replaced. The leader's log has the error.
-          runbook_url: https://github.com/caprock/caprock/blob/main/docs/guides/jobs.md#if-the-job-runner-crashes
+          runbook: docs/guides/jobs.md#if-the-job-runner-crashes
 
       - alert: CaprockSandboxDiskFull
         # How long sandboxes of ended tasks are kept shrinks as the disk fills, and is 0 when less
@@ -167,7 +168,7 @@ groups:
           description: >-
             Sandboxes of ended tasks are already removed at once, so running tasks or something else
             fill it. Find out what, below the agent's --work-dir first, and make room.
-          runbook_url: https://github.com/caprock/caprock/blob/main/docs/operating/troubleshooting.md#:~:text=Tasks%20have%20filled%20the%20disk%20of%20an%20agent.
+          runbook: docs/operating/troubleshooting.md#:~:text=Tasks%20have%20filled%20the%20disk%20of%20an%20agent.
 
       - alert: CaprockOpenFilesNearLimit
         expr: caprock_open_files / caprock_open_files_limit > 0.8
@@ -179,7 +180,7 @@ groups:
           description: >-
             At the limit, clients are refused. Raise the hard limit (`LimitNOFILE=` in a systemd
             unit) and restart the process; look for clients that open connections and keep them.
-          runbook_url: https://github.com/caprock/caprock/blob/main/docs/operating/deploying.md#open-files
+          runbook: docs/operating/deploying.md#open-files
 
       - alert: CaprockCertificateEnds
         # Those of the cluster are renewed 15 days before their end; 0 stands for none.
@@ -192,4 +193,4 @@ groups:
           description: >-
             Its log says why it is not renewed. One of your own PKI has to be replaced in the files
             of --tls-cert and --tls-key.
-          runbook_url: https://github.com/caprock/caprock/blob/main/docs/operating/security.md#expired-lost-and-stolen-certificates
+          runbook: docs/operating/security.md#expired-lost-and-stolen-certificates
