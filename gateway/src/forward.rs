@@ -1,4 +1,4 @@
-//! One request to the leader and back: which headers go along, when to try again.
+//! Forwards one request to the leader: selects its headers, and decides when to retry.
 
 use std::time::Duration;
 
@@ -17,17 +17,16 @@ use tokio::time::Instant;
 
 use super::leader::LeaderAddress;
 
-/// A member on the same network answers a connection attempt within this.
+/// A member on the same network accepts a connection within this time.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_000);
-/// A shared connection that is silent for so long is asked, and given up after as long again.
+/// A multiplexed connection is pinged after this idle time, and closed if the ping takes as long.
 const PING_TIMEOUT: Duration = Duration::from_secs(2);
-/// Connections to one member that are kept for later requests.
+/// The maximum number of idle connections to one member.
 const IDLE_CONNECTIONS: usize = 32;
-/// Wait before asking again while an election goes on.
+/// The delay between attempts during an election.
 pub const RETRY: Duration = Duration::from_millis(25);
 
-/// Headers that concern one connection only (RFC 9110, 7.6.1), and those that the client
-/// sets by itself.
+/// Hop-by-hop headers (RFC 9110, 7.6.1), and those that the HTTP client sets itself.
 const HOP_BY_HOP: [HeaderName; 9] = [
     header::CONNECTION,
     HeaderName::from_static("keep-alive"),
@@ -40,10 +39,10 @@ const HOP_BY_HOP: [HeaderName; 9] = [
     header::EXPECT,
 ];
 
-/// Why there is no answer.
+/// Why the leader did not respond.
 #[derive(Debug, thiserror::Error)]
-pub enum NoAnswer {
-    /// Nobody leads, or nobody that leads could be reached; the request was not looked at.
+pub enum ForwardError {
+    /// No leader is known or reachable. The request was not processed.
     #[error("no leader")]
     NoLeader,
     /// The connection broke after the request was sent.
@@ -51,31 +50,31 @@ pub enum NoAnswer {
     Broken(String),
 }
 
-/// What came of sending a request once.
+/// The result of one attempt.
 #[derive(Debug)]
 pub enum Attempt {
-    Answered(Response<Incoming>),
-    /// The member does not lead, or cannot be reached: the request was not looked at.
-    NotTaken,
+    Responded(Response<Incoming>),
+    /// The member is not the leader or is unreachable. The request was not processed.
+    NotProcessed,
     /// The connection broke after the request was sent.
     Broken(String),
 }
 
-/// How long to try, and whether a request may be sent again that may have been looked at.
+/// How long to retry, and whether a request that may have been processed can be sent again.
 #[derive(Debug, Clone, Copy)]
-pub struct Patience {
+pub struct RetryPolicy {
     pub deadline: Instant,
     pub repeatable: bool,
 }
 
-/// The leader's answer, with its address.
+/// The leader's response and its address.
 #[derive(Debug)]
-pub struct Answered {
+pub struct Responded {
     pub leader: String,
     pub response: Response<Incoming>,
 }
 
-/// Among the extensions of a request that is small, comes in numbers, and may be repeated.
+/// A request extension that selects HTTP/2, for small, frequent and idempotent requests.
 #[derive(Debug, Clone, Copy)]
 pub struct Multiplexed;
 
@@ -83,13 +82,13 @@ pub struct Multiplexed;
 #[derive(Debug, Clone)]
 pub struct Forwarder {
     client: Client<Connector, Full<Bytes>>,
-    /// HTTP/2: requests that are under way together share a connection, and its writes.
+    /// The HTTP/2 client, with which concurrent requests share a connection and its writes.
     multiplexed: Client<Connector, Full<Bytes>>,
     name: HeaderValue,
 }
 
 impl Forwarder {
-    /// A forwarder that signs with this name.
+    /// Creates a forwarder that puts this name in `Caprock-Forwarded-By`.
     pub fn new(name: &str, link: Connector) -> Self {
         let connector = link.with_timeout(CONNECT_TIMEOUT);
         let client = Client::builder(TokioExecutor::new())
@@ -111,16 +110,16 @@ impl Forwarder {
 
     /// Sends a request once.
     pub async fn attempt(&self, to: &str, parts: &Parts, body: Bytes) -> Attempt {
-        // The log needs the last files, more than any client does.
+        // The last file descriptors are reserved for the Raft log.
         if !open_files::has_room_for(Rank::Client) {
-            return Attempt::NotTaken;
+            return Attempt::NotProcessed;
         }
         match self.send(to, parts, body).await {
-            Ok(response) if is_refusal(&response) => Attempt::NotTaken,
-            Ok(response) => Attempt::Answered(response),
+            Ok(response) if is_refusal(&response) => Attempt::NotProcessed,
+            Ok(response) => Attempt::Responded(response),
             Err(error) if error.is_connect() => {
-                tracing::debug!(address = to, %error, "the leader cannot be reached");
-                Attempt::NotTaken
+                tracing::debug!(address = to, %error, "cannot connect to the leader");
+                Attempt::NotProcessed
             }
             Err(error) => Attempt::Broken(describe(&error)),
         }
@@ -139,7 +138,7 @@ impl Forwarder {
         let headers = request.headers_mut();
         headers.clone_from(&parts.headers);
         remove_hop_by_hop(headers);
-        // The body has been read whole and unpacked.
+        // The body has already been read completely and decompressed.
         headers.remove(header::CONTENT_LENGTH);
         headers.remove(header::CONTENT_ENCODING);
         headers.insert(FORWARDED_BY, self.name.clone());
@@ -160,50 +159,50 @@ impl Forwarder {
     }
 }
 
-/// Asks the leader, whoever it becomes until the deadline.
-pub async fn until_answered(
+/// Sends a request to the current leader, following leader changes until the deadline.
+pub async fn send_with_retries(
     forwarder: &Forwarder,
     leader: &LeaderAddress,
-    patience: Patience,
+    retry: RetryPolicy,
     parts: &Parts,
     body: Bytes,
-) -> Result<Answered, NoAnswer> {
-    let Patience {
+) -> Result<Responded, ForwardError> {
+    let RetryPolicy {
         deadline,
         repeatable,
-    } = patience;
+    } = retry;
     loop {
         let mark = leader.mark();
         let Some(address) = leader.by(deadline).await else {
-            return Err(NoAnswer::NoLeader);
+            return Err(ForwardError::NoLeader);
         };
         let attempt = tokio::select! {
             attempt = forwarder.attempt(&address, parts, body.clone()) => attempt,
             () = leader.other_than(&address) => {
-                Attempt::Broken(format!("{address} does not lead any more"))
+                Attempt::Broken(format!("{address} is no longer the leader"))
             }
         };
-        let over = Instant::now() >= deadline;
+        let expired = Instant::now() >= deadline;
         match attempt {
-            Attempt::Answered(response)
-                if !repeatable || over || !is_unavailable(response.status()) =>
+            Attempt::Responded(response)
+                if !repeatable || expired || !is_unavailable(response.status()) =>
             {
-                return Ok(Answered {
+                return Ok(Responded {
                     leader: address,
                     response,
                 });
             }
-            Attempt::Broken(error) if !repeatable || over => {
-                return Err(NoAnswer::Broken(error));
+            Attempt::Broken(error) if !repeatable || expired => {
+                return Err(ForwardError::Broken(error));
             }
-            Attempt::NotTaken if over => return Err(NoAnswer::NoLeader),
-            Attempt::Answered(_) | Attempt::Broken(_) | Attempt::NotTaken => {}
+            Attempt::NotProcessed if expired => return Err(ForwardError::NoLeader),
+            Attempt::Responded(_) | Attempt::Broken(_) | Attempt::NotProcessed => {}
         }
         mark.changed_or(RETRY).await;
     }
 }
 
-/// The leader is one no more, or its log takes nothing now.
+/// Whether the member has lost leadership or cannot commit at the moment.
 pub fn is_unavailable(status: StatusCode) -> bool {
     status == StatusCode::SERVICE_UNAVAILABLE
 }
@@ -217,7 +216,7 @@ fn describe(error: &Error) -> String {
     source.map_or_else(|| error.to_string(), |source| format!("{error}: {source}"))
 }
 
-/// Removes what concerns the connection that a message came on.
+/// Removes the headers that apply only to the connection on which a message arrived.
 pub fn remove_hop_by_hop(headers: &mut HeaderMap) {
     let named: Vec<HeaderName> = headers
         .get_all(header::CONNECTION)
@@ -236,7 +235,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_concerns_the_connection_stays_behind() {
+    fn hop_by_hop_headers_are_removed() {
         let mut headers = HeaderMap::new();
         headers.insert(header::CONNECTION, "close, X-Private".parse().unwrap());
         headers.insert("x-private", "1".parse().unwrap());

@@ -1,10 +1,9 @@
-//! A call of a scheduler on its way to the leader that has the scheduler's stream: held
-//! while there is none, and sent again to the next one when the answer got lost.
+//! Delivers a scheduler's call to the leader that has its stream. The call is held while there is
+//! no leader, and retried at the next one if the response is lost.
 //!
-//! All attempts carry the same key. Calls that change nothing when they are repeated are
-//! simply repeated; an ACCEPT is carried out once, because its key goes into the log with
-//! its launches. A MESSAGE may get lost in Mesos, but is not doubled, so it is not repeated
-//! once it may have been taken.
+//! All attempts carry the same idempotency key. Idempotent calls are simply repeated. An ACCEPT is
+//! applied once, because its key is committed with its launches. Mesos delivers a MESSAGE at most
+//! once, so it is not retried once it may have been processed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,21 +22,21 @@ use hyper::body::Incoming;
 use prost::Message;
 use tokio::time::Instant;
 
-use super::forward::{Attempt, Multiplexed, NoAnswer, RETRY};
+use super::forward::{Attempt, ForwardError, Multiplexed, RETRY};
 use super::response::pass_on;
 use super::sessions::{NoUpstream, SharedSession, Upstream};
 use super::subscription::Claim;
 use super::{Gateway, unavailable};
 
-/// How long a leader that does not know a stream (any more) may need to end it, on a busy machine.
+/// How long a busy leader may take to close a stream that it no longer knows.
 const STALE_WAIT: Duration = Duration::from_secs(1);
 
 /// What to do after an attempt.
 enum Next {
     Answer(Response<Incoming>),
-    /// It may have been carried out, and is not sent again.
-    Taken,
-    Again,
+    /// The call may have been processed and must not be retried.
+    MaybeApplied,
+    Retry,
 }
 
 struct Held<'a> {
@@ -50,12 +49,12 @@ struct Held<'a> {
     claim: Claim,
     /// The tasks and operations that the call creates.
     launches: SchedulerView,
-    /// Some attempt may have been carried out.
-    doubtful: bool,
+    /// Whether an earlier attempt may have been processed.
+    maybe_applied: bool,
 }
 
-/// Brings a call to the leader.
-pub async fn carry(
+/// Delivers a call to the leader and returns its response.
+pub async fn deliver(
     gateway: &Gateway,
     session: &Arc<SharedSession>,
     mut parts: Parts,
@@ -83,12 +82,12 @@ pub async fn carry(
         kind,
         claim,
         launches,
-        doubtful: false,
+        maybe_applied: false,
     };
     held.run().await
 }
 
-/// As `carry`, without waiting: the answer comes out of what is returned.
+/// Like `deliver`, but runs in the background and returns a future of the response.
 pub async fn begin(
     gateway: &Gateway,
     session: &Arc<SharedSession>,
@@ -98,16 +97,16 @@ pub async fn begin(
 ) -> impl Future<Output = Reply> + use<> {
     let mut ticket = session.in_flight.enter(&call).await;
     let (gateway, session) = (gateway.clone(), Arc::clone(session));
-    let carried = tokio::spawn(async move {
+    let delivery = tokio::spawn(async move {
         ticket.turn().await;
-        let answer = carry(&gateway, &session, parts, body, &call).await;
+        let answer = deliver(&gateway, &session, parts, body, &call).await;
         drop(ticket);
         answer
     });
     async {
-        carried
+        delivery
             .await
-            .unwrap_or_else(|error| unavailable(&NoAnswer::Broken(error.to_string())))
+            .unwrap_or_else(|error| unavailable(&ForwardError::Broken(error.to_string())))
     }
 }
 
@@ -117,21 +116,21 @@ impl Held<'_> {
         loop {
             let upstream = match self.session.upstream(deadline).await {
                 Ok(upstream) => upstream,
-                Err(NoUpstream::InTime) => return self.give_up(),
-                Err(NoUpstream::Ended) => return self.after_the_end().await,
+                Err(NoUpstream::TimedOut) => return self.give_up(),
+                Err(NoUpstream::Ended) => return self.after_stream_end().await,
             };
             let attempt = tokio::select! {
                 attempt = self.attempt(&upstream) => attempt,
                 () = self.session.other_than(&upstream) => {
-                    Attempt::Broken(format!("{} does not lead any more", upstream.address))
+                    Attempt::Broken(format!("{} is no longer the leader", upstream.address))
                 }
             };
-            match self.judge(&upstream, attempt).await {
+            match self.next_step(&upstream, attempt).await {
                 Next::Answer(response) => return self.finish(response),
-                Next::Taken => return reply::empty(StatusCode::ACCEPTED),
-                Next::Again if Instant::now() >= deadline => return self.give_up(),
-                Next::Again => {
-                    // Usually the stream is about to be found broken.
+                Next::MaybeApplied => return reply::empty(StatusCode::ACCEPTED),
+                Next::Retry if Instant::now() >= deadline => return self.give_up(),
+                Next::Retry => {
+                    // The stream is usually about to be detected as broken.
                     let changed = self.session.other_than(&upstream);
                     drop(tokio::time::timeout(RETRY, changed).await);
                 }
@@ -162,49 +161,49 @@ impl Held<'_> {
         forwarder.attempt(&upstream.address, &parts, body).await
     }
 
-    async fn judge(&mut self, upstream: &Arc<Upstream>, attempt: Attempt) -> Next {
+    async fn next_step(&mut self, upstream: &Arc<Upstream>, attempt: Attempt) -> Next {
         let response = match attempt {
-            Attempt::Answered(response) => response,
-            Attempt::NotTaken => return Next::Again,
+            Attempt::Responded(response) => response,
+            Attempt::NotProcessed => return Next::Retry,
             Attempt::Broken(error) => {
-                tracing::debug!(%error, kind = ?self.kind, "a call has to be sent again");
-                self.doubtful = true;
+                tracing::debug!(%error, kind = ?self.kind, "forwarding a call failed");
+                self.maybe_applied = true;
                 return match self.kind {
-                    call::Type::Message => Next::Taken,
-                    _ => Next::Again,
+                    call::Type::Message => Next::MaybeApplied,
+                    _ => Next::Retry,
                 };
             }
         };
         match response.status() {
             StatusCode::SERVICE_UNAVAILABLE => {
-                self.doubtful = true;
-                Next::Again
+                self.maybe_applied = true;
+                Next::Retry
             }
-            // The leader may have ended the stream already, which is about to be seen here.
+            // The leader may have closed the stream without this gateway having noticed yet.
             StatusCode::FORBIDDEN | StatusCode::BAD_REQUEST
                 if self.is_stale(upstream, response.status()).await =>
             {
-                Next::Again
+                Next::Retry
             }
             status
                 if status.is_success()
                     && !scheduler_view::is_empty(&self.launches)
                     && !self.session.confirm(upstream, &self.launches) =>
             {
-                self.doubtful = true;
-                Next::Again
+                self.maybe_applied = true;
+                Next::Retry
             }
             _ => Next::Answer(response),
         }
     }
 
     async fn is_stale(&self, upstream: &Arc<Upstream>, status: StatusCode) -> bool {
-        let patience = match status {
+        let wait = match status {
             StatusCode::FORBIDDEN => STALE_WAIT,
             _ => Duration::ZERO,
         };
         let changed = self.session.other_than(upstream);
-        tokio::time::timeout(patience, changed).await.is_ok()
+        tokio::time::timeout(wait, changed).await.is_ok()
     }
 
     fn finish(self, response: Response<Incoming>) -> Reply {
@@ -212,37 +211,38 @@ impl Held<'_> {
             self.session.subscription().note_call(self.call);
         } else {
             self.session.subscription().view.withdraw(&self.launches);
-            self.session.give_back(self.claim);
+            self.session.release_claim(self.claim);
         }
-        honest(pass_on(response), self.doubtful)
+        mask_uncertain_rejection(pass_on(response), self.maybe_applied)
     }
 
     fn give_up(self) -> Reply {
         self.session.subscription().view.withdraw(&self.launches);
-        self.session.give_back(self.claim);
-        unavailable(&NoAnswer::NoLeader)
+        self.session.release_claim(self.claim);
+        unavailable(&ForwardError::NoLeader)
     }
 
-    /// The stream is over: because of this very call, or the leader says what is wrong.
-    async fn after_the_end(self) -> Reply {
-        if self.kind == call::Type::Teardown && self.doubtful {
+    /// Responds after the stream has ended. Either this call ended it, or the leader reports the
+    /// error.
+    async fn after_stream_end(self) -> Reply {
+        if self.kind == call::Type::Teardown && self.maybe_applied {
             return reply::empty(StatusCode::ACCEPTED);
         }
-        honest(
+        mask_uncertain_rejection(
             self.gateway.pass(&self.parts, self.body).await,
-            self.doubtful,
+            self.maybe_applied,
         )
     }
 }
 
-/// A refusal says that nothing was done. That is not known of a call that an earlier attempt
-/// may have brought to the leader.
-fn honest(reply: Reply, doubtful: bool) -> Reply {
-    if !(doubtful && reply.status().is_client_error()) {
+/// Turns a 4xx response into 503 if an earlier attempt may have been processed, because 4xx means
+/// that nothing was done.
+fn mask_uncertain_rejection(reply: Reply, maybe_applied: bool) -> Reply {
+    if !(maybe_applied && reply.status().is_client_error()) {
         return reply;
     }
     let status = reply.status();
-    unavailable(&NoAnswer::Broken(format!(
-        "sent again, it was refused: {status}"
+    unavailable(&ForwardError::Broken(format!(
+        "the retry was rejected with {status}"
     )))
 }

@@ -1,5 +1,5 @@
-//! The calls that a scheduler sends without waiting for answers, on their way to the leader.
-//! Acknowledgements go side by side; ACCEPT and REVIVE keep their order, and hold nothing else up.
+//! Orders a scheduler's pipelined calls on their way to the leader. Acknowledgements are forwarded
+//! concurrently. ACCEPT and REVIVE keep their order, but do not block acknowledgements.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -8,7 +8,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 const CALLS_MAX: usize = 64;
 
-/// Those of one scheduler.
+/// The calls of one scheduler that are in flight.
 #[derive(Debug)]
 pub struct InFlight {
     places: Arc<Semaphore>,
@@ -23,7 +23,7 @@ struct Earlier {
     open: watch::Receiver<()>,
 }
 
-/// The place of a call among the others, until it is dropped.
+/// A call's position in the order. Dropping it lets dependent calls proceed.
 #[derive(Debug)]
 pub struct Ticket {
     after: Vec<watch::Receiver<()>>,
@@ -47,7 +47,7 @@ impl InFlight {
         matches!(call.r#type(), Acknowledge | Accept | Revive)
     }
 
-    /// Waits while there are too many.
+    /// Registers a call, and waits if too many are in flight.
     pub async fn enter(&self, call: &Call) -> Ticket {
         let place = Arc::clone(&self.places).acquire_owned().await;
         let acknowledge = call.acknowledge.as_ref();
@@ -57,7 +57,8 @@ impl InFlight {
         let mut calls = self.calls.lock().unwrap_or_else(PoisonError::into_inner);
         calls.retain(|earlier| earlier.open.has_changed().is_ok());
         let comes_first = |earlier: &&Earlier| match &earlier.acknowledges {
-            // The id of a task is free only when the log has the acknowledgement of its end.
+            // A task ID can be reused only after the acknowledgement of its terminal update is
+            // committed.
             Some(task) => launches(call, task),
             None => acknowledges.is_none(),
         };
@@ -71,13 +72,13 @@ impl InFlight {
         Ticket {
             after,
             _open: sender,
-            _place: place.expect("nobody closes it"),
+            _place: place.expect("the semaphore is never closed"),
         }
     }
 }
 
 impl Ticket {
-    /// Returns when the calls are answered that this one must not overtake.
+    /// Waits for the calls that this one must not overtake.
     pub async fn turn(&mut self) {
         for open in &mut self.after {
             while open.changed().await.is_ok() {}
@@ -140,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_but_an_acknowledgement_overtakes_a_launch() {
+    fn only_acknowledgements_overtake_a_launch() {
         let calls = InFlight::default();
         let launch = enter(&calls, "ACCEPT", "a");
         let mut revive = enter(&calls, "REVIVE", "");

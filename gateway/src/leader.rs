@@ -1,4 +1,4 @@
-//! Where requests are forwarded to.
+//! Tracks the address of the current leader.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use caprock_raft_store::Leadership;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// The leader's host:port as it changes; none during an election.
+/// The leader's `host:port`, which is unknown during an election.
 #[derive(Debug, Clone)]
 pub struct LeaderAddress(watch::Receiver<Leadership>);
 
@@ -15,17 +15,17 @@ fn address(leadership: &Leadership) -> Option<&str> {
 }
 
 impl LeaderAddress {
-    /// The address of whoever leads.
+    /// Follows a stream of leadership changes.
     pub fn new(leadership: watch::Receiver<Leadership>) -> Self {
         Self(leadership)
     }
 
-    /// The leader now.
+    /// Returns the current leader's address.
     pub fn now(&self) -> Option<String> {
         address(&self.0.borrow()).map(str::to_owned)
     }
 
-    /// The leader, waited for until the deadline.
+    /// Waits until a leader is known, or until the deadline.
     pub async fn by(&self, deadline: Instant) -> Option<String> {
         let mut leadership = self.0.clone();
         let known = leadership.wait_for(|now| now.leader().is_some());
@@ -33,17 +33,17 @@ impl LeaderAddress {
         address(&known).map(str::to_owned)
     }
 
-    /// Returns when somebody at another address than this is known to lead.
+    /// Waits until a leader with a different address is known.
     pub async fn other_than(&self, known: &str) {
         let mut leadership = self.0.clone();
         let is_other = |now: &Leadership| address(now).is_some_and(|leader| leader != known);
         if leadership.wait_for(is_other).await.is_err() {
-            // Nobody publishes any more: the process is stopping.
+            // The sender was dropped, so the process is stopping.
             std::future::pending::<()>().await;
         }
     }
 
-    /// Marks this moment, to wait later for a change of leader after it.
+    /// Marks the current state, so that the caller can later wait for a change since then.
     pub fn mark(&self) -> Mark {
         let mut leadership = self.0.clone();
         leadership.mark_unchanged();
@@ -51,17 +51,17 @@ impl LeaderAddress {
     }
 }
 
-/// A marked moment: no change of leader after it is missed.
+/// A point in time after which no leadership change is missed.
 #[derive(Debug)]
 pub struct Mark(watch::Receiver<Leadership>);
 
 impl Mark {
-    /// Returns when something has changed since the mark, or after `patience`.
-    pub async fn changed_or(mut self, patience: Duration) {
+    /// Waits for a change since the mark, or for the timeout.
+    pub async fn changed_or(mut self, timeout: Duration) {
         tokio::select! {
-            // Fails when nobody publishes any more: the process is stopping.
+            // This fails only when the process is stopping.
             Ok(()) = self.0.changed() => {}
-            () = tokio::time::sleep(patience) => {}
+            () = tokio::time::sleep(timeout) => {}
         }
     }
 }

@@ -1,5 +1,6 @@
-//! Requests that came to a member that does not lead: forwarded to the leader, held while
-//! there is none; streams of schedulers outlive the leader that they began with.
+//! The gateway forwards requests to the leader, holds them while there is none, and keeps
+//! schedulers' event streams open across failovers. It runs inside every master, and as the process
+//! `caprock gateway`.
 //!
 //! ```text
 //!   scheduler ──► follower: session ──► leader of term 7 (dies)
@@ -7,8 +8,10 @@
 //!                      └───────────────► leader of term 8: SUBSCRIBE with the same id
 //! ```
 //!
-//! Reading order: `leader`, `forward`, `passed_on`, `session`, `sessions`, `subscription`, `hold`,
-//! `tracked`, `in_flight`, `standalone`; `libmesos` for schedulers that speak the older protocol.
+//! Reading order: `leader`, `forward`, `response`, `session`, `sessions`, `subscription`, `hold`,
+//! [`tracked`], `in_flight`; then `standalone` and `access` for the process. [`libmesos`] serves
+//! schedulers that use the older protocol, [`relay`] streams requests for agents, and [`zookeeper`]
+//! supports discovery through `zk://`.
 
 mod access;
 mod forward;
@@ -49,30 +52,30 @@ use tokio::time::Instant;
 pub use leader::LeaderAddress;
 pub use standalone::{GatewayConfig, run};
 
-use forward::{Forwarder, NoAnswer, Patience};
+use forward::{ForwardError, Forwarder, RetryPolicy};
 use in_flight::InFlight;
 use response::pass_on;
 use sessions::GatewaySessions;
 use tracked::Subscribe;
 
-/// When a client that got no leader should try again.
+/// The `Retry-After` value of a 503 response.
 const RETRY_AFTER_SECONDS: &str = "1";
 
 /// Settings of a gateway.
 #[derive(Debug, Clone)]
 pub struct GatewaySettings {
-    /// Named in the header that stops requests from going round in circles.
+    /// The name in the `Caprock-Forwarded-By` header, which prevents forwarding loops.
     pub name: String,
-    /// How long a request waits for a leader before it is answered 503.
+    /// How long a request waits for a leader before it fails with 503.
     pub hold: Duration,
     /// How long a scheduler's stream waits for the next leader.
     pub stream_wait: Duration,
-    /// Events kept for a scheduler that reads slowly before it is cut off.
+    /// The number of events buffered for a slow scheduler before it is disconnected.
     pub event_buffer: usize,
     pub limits: Limits,
 }
 
-/// Forwards requests to whoever leads.
+/// Forwards requests to the current leader.
 #[derive(Debug, Clone)]
 pub struct Gateway {
     settings: Arc<GatewaySettings>,
@@ -82,7 +85,7 @@ pub struct Gateway {
 }
 
 impl Gateway {
-    /// A gateway that follows this leader.
+    /// Creates a gateway that forwards to the address in `leader`.
     pub fn new(settings: GatewaySettings, leader: LeaderAddress, link: Connector) -> Self {
         Self {
             forwarder: Forwarder::new(&settings.name, link),
@@ -92,31 +95,31 @@ impl Gateway {
         }
     }
 
-    /// Open streams of schedulers.
+    /// Returns the number of open scheduler streams.
     pub fn session_count(&self) -> usize {
         self.sessions.len()
     }
 
-    /// Whether the request belongs to a stream that this gateway holds. That stays so when
-    /// its own member becomes the leader.
+    /// Whether the request belongs to a stream that this gateway holds. The gateway keeps its
+    /// streams when its own member becomes the leader.
     pub fn holds_stream_of(&self, headers: &HeaderMap) -> bool {
         headers::text(headers, &STREAM_ID)
             .is_some_and(|stream_id| self.sessions.contains(stream_id))
     }
 
-    /// Forwards any request but a scheduler's: an operator's call, or a question. All attempts
-    /// carry one key, under which the log carries a change out once.
+    /// Forwards a request that is not a scheduler call. All attempts carry the same idempotency
+    /// key, so a change is applied only once.
     pub async fn forward(&self, mut parts: Parts, body: Bytes) -> Reply {
         earlier_requests(&parts).await;
-        remove_what_members_say(&mut parts.headers);
+        remove_internal_headers(&mut parts.headers);
         let key = parts.headers.entry(IDEMPOTENCY_KEY);
         key.or_insert_with(headers::new_key);
-        let patience = Patience {
+        let retry = RetryPolicy {
             deadline: Instant::now() + self.settings.hold,
             repeatable: true,
         };
         let (forwarder, leader) = (&self.forwarder, &self.leader);
-        match forward::until_answered(forwarder, leader, patience, &parts, body).await {
+        match forward::send_with_retries(forwarder, leader, retry, &parts, body).await {
             Ok(answer) => pass_on(answer.response),
             Err(error) => unavailable(&error),
         }
@@ -124,7 +127,7 @@ impl Gateway {
 
     /// Forwards a scheduler's request: SUBSCRIBE begins a session, other calls belong to one.
     pub async fn forward_scheduler(&self, mut parts: Parts, body: Bytes) -> Reply {
-        remove_what_members_say(&mut parts.headers);
+        remove_internal_headers(&mut parts.headers);
         if headers::text(&parts.headers, &CONTENT_TYPE) == Some(VOUCHED_ACCEPT) {
             return reply::status_line(StatusCode::UNSUPPORTED_MEDIA_TYPE);
         }
@@ -144,7 +147,7 @@ impl Gateway {
             Some(Err(refused)) if refused.status() != StatusCode::BAD_REQUEST => {
                 return *refused;
             }
-            // The leader says what is wrong with it.
+            // The leader produces the error message for a malformed call.
             _ => return self.pass(&parts, body).await,
         };
         let session = headers::text(&parts.headers, &STREAM_ID)
@@ -166,20 +169,20 @@ impl Gateway {
             return self.subscribe(parts, subscribe).await;
         }
         match session {
-            Some(session) => hold::carry(self, &session, parts, body, &call).await,
+            Some(session) => hold::deliver(self, &session, parts, body, &call).await,
             None => self.pass(&parts, body).await,
         }
     }
 
-    /// Forwards a scheduler's call that belongs to no session: only the leader knows what is
-    /// wrong with it. It is not sent again once it may have been taken.
+    /// Forwards a scheduler call that belongs to no session, so that the leader reports the error.
+    /// It is not retried once it may have been processed.
     async fn pass(&self, parts: &Parts, body: Bytes) -> Reply {
-        let patience = Patience {
+        let retry = RetryPolicy {
             deadline: Instant::now() + self.settings.hold,
             repeatable: false,
         };
         let (forwarder, leader) = (&self.forwarder, &self.leader);
-        match forward::until_answered(forwarder, leader, patience, parts, body).await {
+        match forward::send_with_retries(forwarder, leader, retry, parts, body).await {
             Ok(answer) => pass_on(answer.response),
             Err(error) => unavailable(&error),
         }
@@ -197,25 +200,25 @@ impl Gateway {
     }
 }
 
-/// Waits for those of the same connection: on the way to the leader, requests overtake each other.
+/// Waits for earlier requests on the same connection, which this one could otherwise overtake.
 async fn earlier_requests(parts: &Parts) {
     if let Some(pipeline) = parts.extensions.get::<Pipeline>() {
         pipeline.settled().await;
     }
 }
 
-fn remove_what_members_say(headers: &mut HeaderMap) {
+fn remove_internal_headers(headers: &mut HeaderMap) {
     for name in [TERM, RESUMES, DRIVER_PROOF] {
         headers.remove(name);
     }
 }
 
-fn unavailable(error: &NoAnswer) -> Reply {
+fn unavailable(error: &ForwardError) -> Reply {
     let text = match error {
-        NoAnswer::NoLeader if !open_files::has_room_for(Rank::Client) => open_files::refusal(),
-        NoAnswer::NoLeader => NO_LEADER.to_owned(),
-        NoAnswer::Broken(error) => {
-            tracing::info!(%error, "the leader did not answer a forwarded request");
+        ForwardError::NoLeader if !open_files::has_room_for(Rank::Client) => open_files::refusal(),
+        ForwardError::NoLeader => NO_LEADER.to_owned(),
+        ForwardError::Broken(error) => {
+            tracing::info!(%error, "no response from the leader to a forwarded request");
             "The leader did not answer; the request may have been carried out".to_owned()
         }
     };

@@ -1,4 +1,4 @@
-//! The leader's answer on its way to the client.
+//! Streams the leader's response to the client.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -14,17 +14,17 @@ use hyper::body::Incoming;
 
 use super::forward::remove_hop_by_hop;
 
-/// Records of the leader beyond this size are refused.
+/// The maximum size of a record from the leader.
 pub const RECORD_BYTES_MAX: usize = 256 << 20;
 
-/// Hands the answer on as it comes. Only event streams have no length that is known before, and
-/// their records stay whole.
+/// Streams a response as it arrives. A body of unknown length is an event stream, whose records are
+/// kept whole.
 pub fn pass_on(response: Response<Incoming>) -> Reply {
     let (mut parts, body) = response.into_parts();
     remove_hop_by_hop(&mut parts.headers);
     parts.headers.remove(TERM);
     let body = match body.size_hint().exact() {
-        Some(_) => caprock_http::Body::new(Whole(body)),
+        Some(_) => caprock_http::Body::new(FixedLength(body)),
         None => caprock_http::Body::new(Records {
             body,
             decoder: Decoder::new(RECORD_BYTES_MAX),
@@ -33,22 +33,22 @@ pub fn pass_on(response: Response<Incoming>) -> Reply {
     Response::from_parts(parts, body)
 }
 
-/// What is next of the leader's answer; it ends where the leader's broke off.
+/// Polls the next frame of the leader's response. An error ends the body.
 fn poll_data(body: &mut Incoming, context: &mut Context<'_>) -> Poll<Option<Frame<Bytes>>> {
     Poll::Ready(match ready!(Pin::new(body).poll_frame(context)) {
         Some(Ok(frame)) => Some(frame),
         Some(Err(error)) => {
-            tracing::info!(%error, "the leader's answer broke off");
+            tracing::info!(%error, "the leader's response was interrupted");
             None
         }
         None => None,
     })
 }
 
-/// A body whose announced length stays, so that the client sees if something is missing.
-struct Whole(Incoming);
+/// A body that keeps its declared length, so that the client detects truncation.
+struct FixedLength(Incoming);
 
-impl Body for Whole {
+impl Body for FixedLength {
     type Data = Bytes;
     type Error = Infallible;
 
@@ -68,8 +68,8 @@ impl Body for Whole {
     }
 }
 
-/// An event stream. A large record comes in pieces, but leaves as one chunk: there are clients that
-/// take each chunk for a record.
+/// An event stream. A large record arrives in pieces but is sent as one chunk, because some clients
+/// treat each chunk as a record.
 struct Records {
     body: Incoming,
     decoder: Decoder,
@@ -90,7 +90,7 @@ impl Body for Records {
                 }
                 Ok(None) => {}
                 Err(error) => {
-                    tracing::warn!(%error, "the leader's stream is no RecordIO");
+                    tracing::warn!(%error, "invalid RecordIO from the leader");
                     return Poll::Ready(None);
                 }
             }

@@ -18,13 +18,14 @@ use http_body_util::BodyExt;
 use tokio::time::{Instant, MissedTickBehavior};
 
 use super::Gateway;
-use super::forward::Answered;
+use super::forward::Responded;
 use super::response::{RECORD_BYTES_MAX, pass_on};
 use super::sessions::{SharedSession, Undelivered, Upstream};
-use super::subscription::{Meaning, Subscription};
+use super::subscription::{EventKind, Subscription};
 use super::tracked::{self, Opened, Subscribe};
 
-/// Heartbeats of the gateway's own while nobody leads, as often as Mesos' masters send them.
+/// The interval of the gateway's own heartbeats while there is no leader, which is the same as in
+/// Mesos.
 const HEARTBEAT: Duration = Duration::from_secs(15);
 
 struct Session {
@@ -34,7 +35,7 @@ struct Session {
     /// The client tracks a view of its own, and needs the baselines.
     passes_baselines: bool,
     event_media: MediaType,
-    /// The id that the scheduler knows.
+    /// The stream ID that the scheduler knows.
     stream_id: String,
     shared: Arc<SharedSession>,
     /// When the scheduler was sent the last HEARTBEAT.
@@ -44,12 +45,12 @@ struct Session {
 /// How the connection to one leader ended.
 #[derive(Debug, PartialEq, Eq)]
 enum End {
-    /// The leader ended the stream in good order, without an ERROR.
+    /// The leader closed the stream cleanly, without an ERROR.
     Closed,
     /// The leader was lost.
     Lost,
-    /// The scheduler's stream is over.
-    Over,
+    /// The scheduler's stream has ended.
+    Finished,
 }
 
 /// Starts a session with the leader's response to SUBSCRIBE. A response that is not an event stream
@@ -87,7 +88,7 @@ pub fn begin(gateway: &Gateway, parts: Parts, subscribe: Subscribe, opened: Open
     reply
 }
 
-fn stream_of(answer: &Answered) -> Option<(MediaType, Upstream)> {
+fn stream_of(answer: &Responded) -> Option<(MediaType, Upstream)> {
     let found = answer.response.headers();
     let media = MediaType::from_content_type(caprock_http::accept::content_type(found)?)?;
     let upstream = Upstream {
@@ -107,13 +108,13 @@ impl Session {
             }
             let end = self.relay(opened.answer, resumed).await;
             let torn_down = end == End::Closed && self.shared.is_tearing_down();
-            if end == End::Over || torn_down || faults::is(Fault::StreamsEndWithLeaders) {
+            if end == End::Finished || torn_down || faults::is(Fault::StreamsEndWithLeaders) {
                 break;
             }
-            self.shared.away();
+            self.shared.mark_resubscribing();
             tracing::info!(stream = %self.stream_id, ?end, "the leader's stream ended");
-            // Before the next leader makes new offers, and while the scheduler has time:
-            // what it accepts until it reads this is held.
+            // Rescind before the next leader makes new offers. ACCEPT calls that the scheduler
+            // sends before it reads this are held.
             if !self.rescind_offers() {
                 break;
             }
@@ -133,9 +134,9 @@ impl Session {
         sent.all(|sent| self.is_delivered(sent))
     }
 
-    /// Passes on events until the leader or the scheduler ends the stream. `resumed` says
-    /// how the subscription before this one ended.
-    async fn relay(&mut self, answer: Answered, resumed: Option<End>) -> End {
+    /// Forwards events until the leader or the scheduler ends the stream. `resumed` is how the
+    /// previous subscription ended.
+    async fn relay(&mut self, answer: Responded, resumed: Option<End>) -> End {
         let code = headers::text(answer.response.headers(), &SUBSCRIBE_ERROR);
         let code = code.map(str::to_owned);
         let mut body = answer.response.into_body();
@@ -143,7 +144,7 @@ impl Session {
         let mut first = resumed.is_some();
         loop {
             let frame = tokio::select! {
-                () = self.shared.scheduler_left() => return End::Over,
+                () = self.shared.scheduler_left() => return End::Finished,
                 () = self.gateway.leader.other_than(&answer.leader) => return End::Lost,
                 frame = body.frame() => frame,
             };
@@ -157,66 +158,72 @@ impl Session {
                     Ok(Some(record)) => record,
                     Ok(None) => break,
                     Err(error) => {
-                        tracing::warn!(%error, "the leader's stream is no RecordIO");
+                        tracing::warn!(%error, "invalid RecordIO from the leader");
                         return End::Lost;
                     }
                 };
-                let taken = if first {
-                    self.take_first(&record, &resumed, code.as_deref())
+                let continues = if first {
+                    self.forward_first_event(&record, &resumed, code.as_deref())
                 } else {
-                    self.take(&record)
+                    self.forward_event(&record)
                 };
-                if !taken {
-                    return End::Over;
+                if !continues {
+                    return End::Finished;
                 }
                 first = false;
             }
         }
     }
 
-    /// One event on its way; false if it is the last.
-    fn take(&mut self, record: &Bytes) -> bool {
-        let meaning = self.note(record);
-        match meaning {
-            Meaning::Resumed => return true,
-            Meaning::Baseline if !self.passes_baselines => return true,
-            Meaning::Heartbeat => self.heartbeat_at = Instant::now(),
+    /// Forwards one event, and returns false if it is the last.
+    fn forward_event(&mut self, record: &Bytes) -> bool {
+        let kind = self.note(record);
+        match kind {
+            EventKind::Resumed => return true,
+            EventKind::Baseline if !self.passes_baselines => return true,
+            EventKind::Heartbeat => self.heartbeat_at = Instant::now(),
             _ => {}
         }
-        self.send(record) && !matches!(meaning, Meaning::Error | Meaning::Removed)
+        self.send(record) && !matches!(kind, EventKind::Error | EventKind::Removed)
     }
 
-    /// The first event of a resumed subscription.
-    fn take_first(&mut self, record: &Bytes, resumed: &Option<End>, code: Option<&str>) -> bool {
-        let meaning = self.note(record);
+    /// Handles the first event of a resumed subscription.
+    fn forward_first_event(
+        &mut self,
+        record: &Bytes,
+        resumed: &Option<End>,
+        code: Option<&str>,
+    ) -> bool {
+        let kind = self.note(record);
         let is_removed = match code {
             Some(code) => code == FRAMEWORK_REMOVED,
-            // An older leader, which says it in the event only.
-            None => meaning == Meaning::Removed,
+            // Older leaders report the removal only in the event.
+            None => kind == EventKind::Removed,
         };
-        match meaning {
-            Meaning::Resumed => true,
-            // The framework is no more: its stream ended in good order, or it asked for that.
-            Meaning::Error | Meaning::Removed
+        match kind {
+            EventKind::Resumed => true,
+            // The removal is expected: the stream was closed cleanly, or the scheduler sent
+            // TEARDOWN.
+            EventKind::Error | EventKind::Removed
                 if is_removed
                     && (*resumed == Some(End::Closed) || self.shared.is_tearing_down()) =>
             {
                 false
             }
-            Meaning::Error | Meaning::Removed => {
+            EventKind::Error | EventKind::Removed => {
                 self.send(record);
                 false
             }
-            Meaning::Baseline if !self.passes_baselines => true,
+            EventKind::Baseline if !self.passes_baselines => true,
             _ => self.send(record),
         }
     }
 
-    fn note(&self, record: &Bytes) -> Meaning {
+    fn note(&self, record: &Bytes) -> EventKind {
         match caprock_proto::decode::<Event>(self.event_media, record.clone()) {
             Ok(event) => self.shared.subscription().note_event(&event),
-            // An event of a newer leader: the scheduler may know it.
-            Err(_) => Meaning::Ordinary,
+            // This may be an event of a newer version, which the scheduler may understand.
+            Err(_) => EventKind::Ordinary,
         }
     }
 
@@ -229,7 +236,7 @@ impl Session {
             tracing::warn!(
                 stream = %self.stream_id,
                 buffered_events = self.gateway.settings.event_buffer,
-                "a scheduler does not read its events: its stream is cut off"
+                "scheduler is not reading its events; closing its stream"
             );
         }
         sent.is_ok()
@@ -239,7 +246,7 @@ impl Session {
     async fn resubscribe(&mut self) -> Option<Opened> {
         let deadline = Instant::now() + self.gateway.settings.stream_wait;
         let call = self.shared.subscription().resubscribe();
-        let is_begun = self.shared.subscription().is_begun();
+        let is_subscribed = self.shared.subscription().is_subscribed();
         let view = Some(self.shared.subscription().view.as_proto().clone());
         let subscribe = Subscribe {
             call,
@@ -250,13 +257,13 @@ impl Session {
         heartbeat.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             let mark = self.gateway.leader.mark();
-            let asking = self.ask(deadline, &subscribe);
-            tokio::pin!(asking);
+            let attempt = self.try_subscribe(deadline, &subscribe);
+            tokio::pin!(attempt);
             let answered = loop {
                 tokio::select! {
-                    answered = &mut asking => break answered,
+                    answered = &mut attempt => break answered,
                     () = self.shared.scheduler_left() => return None,
-                    _ = heartbeat.tick(), if is_begun => {
+                    _ = heartbeat.tick(), if is_subscribed => {
                         let event = Event {
                             r#type: Some(event::Type::Heartbeat as i32),
                             ..Event::default()
@@ -274,14 +281,18 @@ impl Session {
                     mark.changed_or(Duration::from_millis(50)).await;
                 }
                 Err(Refused::TryAgain) => {
-                    tracing::warn!(stream = %self.stream_id, "no leader took the stream over");
+                    tracing::warn!(stream = %self.stream_id, "timed out waiting for a leader; closing the scheduler's stream");
                     return None;
                 }
             }
         }
     }
 
-    async fn ask(&self, deadline: Instant, subscribe: &Subscribe) -> Result<Opened, Refused> {
+    async fn try_subscribe(
+        &self,
+        deadline: Instant,
+        subscribe: &Subscribe,
+    ) -> Result<Opened, Refused> {
         let mut parts = self.parts.clone();
         parts.headers.remove(STREAM_ID);
         parts.headers.remove(TERM);
@@ -300,14 +311,14 @@ impl Session {
                 Err(Refused::TryAgain)
             }
             (status, _) => {
-                tracing::warn!(stream = %self.stream_id, %status, "the leader refuses the stream");
+                tracing::warn!(stream = %self.stream_id, %status, "the leader rejected the resubscription");
                 Err(Refused::Final)
             }
         }
     }
 }
 
-/// Why the stream was not taken over.
+/// Why resubscribing failed.
 enum Refused {
     TryAgain,
     Final,

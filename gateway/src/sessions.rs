@@ -1,4 +1,4 @@
-//! The sessions that a gateway holds, by the stream id that their schedulers know.
+//! The sessions of a gateway, indexed by the stream ID that their schedulers know.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,23 +22,23 @@ pub struct Upstream {
     pub address: String,
     /// The stream id that this leader knows.
     pub stream_id: String,
-    /// Its leadership.
+    /// The leader's term.
     pub term: u64,
 }
 
 #[derive(Debug, Clone)]
 enum State {
     Open(Arc<Upstream>),
-    /// It is being subscribed again.
-    Away,
+    /// The leader was lost, and the session is resubscribing.
+    Resubscribing,
     Ended,
 }
 
 /// Why there is no leader for a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NoUpstream {
-    /// None took the stream in time.
-    InTime,
+    /// No leader accepted the stream before the deadline.
+    TimedOut,
     /// The stream has ended.
     Ended,
 }
@@ -60,13 +60,13 @@ pub struct SharedSession {
     to_scheduler: mpsc::Sender<Bytes>,
     backlog: Backlog,
     media: MediaType,
-    /// A TEARDOWN was sent: the end of the stream is no accident.
+    /// Whether a TEARDOWN was sent, so that the end of the stream is expected.
     tearing_down: AtomicBool,
     pub in_flight: InFlight,
 }
 
 impl SharedSession {
-    /// A session whose subscription this leader has. Its events are sent in this media type.
+    /// Creates a session that is subscribed at `upstream` and sends events in this media type.
     pub fn new(
         subscription: Subscription,
         upstream: Upstream,
@@ -75,7 +75,7 @@ impl SharedSession {
     ) -> Self {
         let shared = Self {
             subscription: Mutex::new(subscription),
-            state: watch::Sender::new(State::Away),
+            state: watch::Sender::new(State::Resubscribing),
             to_scheduler,
             media,
             backlog: Backlog::default(),
@@ -93,27 +93,27 @@ impl SharedSession {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The leader that has the stream. Waits until the deadline while the session is being
-    /// subscribed again.
+    /// Returns the leader that has the stream. While the session is resubscribing, it waits until
+    /// the deadline.
     pub async fn upstream(&self, deadline: Instant) -> Result<Arc<Upstream>, NoUpstream> {
         let mut state = self.state.subscribe();
-        let settled = state.wait_for(|state| !matches!(state, State::Away));
+        let settled = state.wait_for(|state| !matches!(state, State::Resubscribing));
         match tokio::time::timeout_at(deadline, settled).await {
             Ok(Ok(state)) => match &*state {
                 State::Open(upstream) => Ok(Arc::clone(upstream)),
-                State::Away | State::Ended => Err(NoUpstream::Ended),
+                State::Resubscribing | State::Ended => Err(NoUpstream::Ended),
             },
             Ok(Err(_)) => Err(NoUpstream::Ended),
-            Err(_) => Err(NoUpstream::InTime),
+            Err(_) => Err(NoUpstream::TimedOut),
         }
     }
 
-    /// Returns when this leader does not have the stream any more.
+    /// Waits until this leader no longer has the stream.
     pub async fn other_than(&self, upstream: &Arc<Upstream>) {
         let mut state = self.state.subscribe();
         let is_other = |state: &State| match state {
             State::Open(now) => !Arc::ptr_eq(now, upstream),
-            State::Away | State::Ended => true,
+            State::Resubscribing | State::Ended => true,
         };
         // The sender lives as long as this session.
         let _: Result<_, watch::error::RecvError> = state.wait_for(is_other).await;
@@ -127,7 +127,7 @@ impl SharedSession {
         let mut subscription = self.subscription();
         let is_current = match &*self.state.borrow() {
             State::Open(current) => Arc::ptr_eq(current, upstream),
-            State::Away => false,
+            State::Resubscribing => false,
             State::Ended => true,
         };
         if is_current {
@@ -143,21 +143,21 @@ impl SharedSession {
     }
 
     /// Notes that the leader is lost.
-    pub fn away(&self) {
-        self.state.send_replace(State::Away);
+    pub fn mark_resubscribing(&self) {
+        self.state.send_replace(State::Resubscribing);
     }
 
-    /// The stream is over.
+    /// Records that the stream has ended.
     pub fn end(&self) {
         self.state.send_replace(State::Ended);
     }
 
-    /// Whether it is.
+    /// Whether the stream has ended.
     pub fn has_ended(&self) -> bool {
         matches!(*self.state.borrow(), State::Ended)
     }
 
-    /// A TEARDOWN is on its way, or has arrived.
+    /// Records that a TEARDOWN is being sent.
     pub fn tear_down(&self) {
         self.tearing_down.store(true, Ordering::Relaxed);
     }
@@ -169,8 +169,8 @@ impl SharedSession {
 
     /// Returns the offers of a call that was not carried out to the subscription. Rescinds those
     /// whose leader is lost, since the next one does not know them.
-    pub fn give_back(&self, claim: Claim) {
-        let rescinds = self.subscription().give_back(claim, Instant::now());
+    pub fn release_claim(&self, claim: Claim) {
+        let rescinds = self.subscription().release_claim(claim, Instant::now());
         for event in rescinds {
             // A full buffer ends the stream at the next event of the leader.
             if self.send_event(&event).is_err() {
@@ -179,14 +179,14 @@ impl SharedSession {
         }
     }
 
-    /// Sends an event of the gateway's own.
+    /// Sends an event that the gateway generated.
     pub fn send_event(&self, event: &Event) -> Result<(), Undelivered> {
         let mut record = Vec::new();
         caprock_proto::encode(self.media, event, &mut record);
         self.send(&record)
     }
 
-    /// Sends an event as it came.
+    /// Sends an encoded event unchanged.
     pub fn send(&self, record: &[u8]) -> Result<(), Undelivered> {
         let sent = self
             .backlog
@@ -197,7 +197,7 @@ impl SharedSession {
         })
     }
 
-    /// Returns when the scheduler has left.
+    /// Waits until the scheduler disconnects.
     pub async fn scheduler_left(&self) {
         self.to_scheduler.closed().await;
     }
@@ -236,7 +236,7 @@ impl GatewaySessions {
         self.map().remove(stream_id);
     }
 
-    /// How many there are.
+    /// Returns the number of sessions.
     pub fn len(&self) -> usize {
         self.map().len()
     }
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn a_scheduler_that_does_not_read_is_told_from_one_that_left() {
+    fn slow_scheduler_is_distinguished_from_a_disconnected_one() {
         let (session, receiver) = session(2);
         assert_eq!(session.send(b"{}"), Ok(()));
         assert_eq!(session.send(b"{}"), Ok(()));
@@ -279,9 +279,9 @@ mod tests {
         let soon = || Instant::now() + Duration::from_millis(50);
         let first = session.upstream(soon()).await.unwrap();
         assert_eq!(*first, upstream(1));
-        session.away();
+        session.mark_resubscribing();
         session.other_than(&first).await;
-        assert_eq!(session.upstream(soon()).await, Err(NoUpstream::InTime));
+        assert_eq!(session.upstream(soon()).await, Err(NoUpstream::TimedOut));
         let deadline = Instant::now() + Duration::from_secs(60);
         let (next, ()) = tokio::join!(session.upstream(deadline), async {
             session.open(upstream(2));

@@ -1,5 +1,5 @@
-//! A gateway that is no member: it runs beside a scheduler, follows the leader through all
-//! masters, and forwards everything.
+//! The `caprock gateway` process. It is not a member: it runs beside a scheduler, learns the leader
+//! from all masters, and forwards every request.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -33,39 +33,39 @@ use super::zookeeper::ZooKeeperFlags;
 use super::{Gateway, GatewaySettings, LeaderAddress};
 use crate::{access, relay};
 
-/// Wait before a master that cannot be reached is asked again.
+/// The delay before reconnecting to a master.
 const RETRY: Duration = Duration::from_millis(200);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const KEEP_ALIVE: Duration = Duration::from_secs(1);
-/// How long open requests may take to end when the process stops.
+/// How long open requests may take to finish at shutdown.
 const DRAIN: Duration = Duration::from_millis(500);
 
 /// Settings of a gateway process.
 #[derive(Debug, Clone)]
 pub struct GatewayConfig {
     pub listen: SocketAddr,
-    /// host:port of every master.
+    /// The `host:port` of every master.
     pub masters: Vec<String>,
-    /// How long a request waits for a leader before it is answered 503.
+    /// How long a request waits for a leader before it fails with 503.
     pub hold_ms: u64,
     /// How long a scheduler's stream waits for the next leader.
     pub stream_wait_ms: u64,
-    /// Events kept for a scheduler that reads slowly before its stream is cut off.
+    /// The number of events buffered for a slow scheduler before it is disconnected.
     pub scheduler_event_buffer: usize,
     pub limits: Limits,
-    /// Whose pages may read the answers in a browser.
+    /// The web origins that may use the API.
     pub cors_allow_origin: Cors,
     pub tls: caprock_tls::Flags,
     pub join: JoinFlags,
-    /// The address that drivers of libmesos dial, if it is not `listen`.
+    /// The address that libmesos drivers connect to, if it differs from `listen`.
     pub advertise: Option<String>,
     pub zookeeper: ZooKeeperFlags,
-    /// Where the certificate and the drivers are kept.
+    /// The directory for the certificate and the records of drivers.
     pub data_dir: PathBuf,
 }
 
 impl GatewayConfig {
-    /// Sound settings for these addresses.
+    /// Returns the default settings for these addresses.
     pub fn new(listen: SocketAddr, masters: Vec<String>) -> Self {
         Self {
             listen,
@@ -114,7 +114,7 @@ impl Service {
         }
         let (parts, body) = request.into_parts();
         let endpoint = route::find(parts.uri.path()).map(|route| route.endpoint);
-        // Its own health, not that of the cluster.
+        // This reports the gateway's own health, not that of the cluster.
         if endpoint == Ok(Endpoint::Health) {
             return reply::empty(StatusCode::OK);
         }
@@ -136,10 +136,10 @@ impl Service {
     }
 }
 
-/// Runs a gateway until `shutdown` is ready.
+/// Runs a gateway until `shutdown` completes.
 ///
 /// # Errors
-/// One line that says what is wrong: no masters, the port.
+/// Returns a one-line error about a setting, the port or the certificate.
 pub async fn run(
     config: GatewayConfig,
     shutdown: impl Future<Output = ()> + Send,
@@ -147,7 +147,8 @@ pub async fn run(
     boxed(config, Box::pin(shutdown)).await
 }
 
-/// Has the gateway compiled here, for speed; the program's own crate is compiled for size.
+/// Boxes the future so that it is compiled in this crate, which is optimised for speed. The
+/// binary's crate is optimised for size.
 #[inline(never)]
 fn boxed(config: GatewayConfig, shutdown: BoxFuture<'_, ()>) -> BoxFuture<'_, anyhow::Result<()>> {
     Box::pin(run_until(config, shutdown))
@@ -155,7 +156,7 @@ fn boxed(config: GatewayConfig, shutdown: BoxFuture<'_, ()>) -> BoxFuture<'_, an
 
 async fn run_until(config: GatewayConfig, shutdown: BoxFuture<'_, ()>) -> anyhow::Result<()> {
     if config.masters.is_empty() {
-        bail!("no masters are given");
+        bail!("no master addresses: set --masters");
     }
     open_files::raise()?;
     let listener = server::bind(config.listen)
@@ -196,7 +197,7 @@ async fn run_until(config: GatewayConfig, shutdown: BoxFuture<'_, ()>) -> anyhow
     Ok(())
 }
 
-/// How the gateway proves who it is.
+/// The settings with which the gateway obtains its certificate.
 fn own_identity(config: &GatewayConfig) -> anyhow::Result<Start> {
     Ok(Start {
         folder: folder_in(&config.data_dir),
@@ -211,7 +212,7 @@ fn own_identity(config: &GatewayConfig) -> anyhow::Result<Start> {
     })
 }
 
-/// What each master says of the leader.
+/// The leader as reported by each master.
 struct Claims {
     by_master: Mutex<BTreeMap<String, LeaderChange>>,
     leadership: watch::Sender<Leadership>,
@@ -224,22 +225,26 @@ fn follow(masters: &[String], connector: &Connector) -> watch::Receiver<Leadersh
         leadership,
     });
     for master in masters {
-        tokio::spawn(ask(master.clone(), connector.clone(), Arc::clone(&claims)));
+        tokio::spawn(watch_master(
+            master.clone(),
+            connector.clone(),
+            Arc::clone(&claims),
+        ));
     }
     receiver
 }
 
-async fn ask(master: String, connector: Connector, claims: Arc<Claims>) {
+async fn watch_master(master: String, connector: Connector, claims: Arc<Claims>) {
     loop {
-        if let Err(error) = listen_to(&master, &connector, &claims).await {
-            tracing::debug!(%master, %error, "cannot follow this master");
+        if let Err(error) = watch_once(&master, &connector, &claims).await {
+            tracing::debug!(%master, %error, "cannot watch the leader through this master");
         }
         claims.update(&master, None);
         tokio::time::sleep(RETRY).await;
     }
 }
 
-async fn listen_to(master: &str, connector: &Connector, claims: &Claims) -> anyhow::Result<()> {
+async fn watch_once(master: &str, connector: &Connector, claims: &Claims) -> anyhow::Result<()> {
     let endpoint = transport::Endpoint::from_shared(format!("http://{master}"))?
         .http2_keep_alive_interval(KEEP_ALIVE)
         .keep_alive_timeout(KEEP_ALIVE)
@@ -274,7 +279,7 @@ impl Claims {
     }
 }
 
-/// The leader of the newest epoch and term; at equal ones who says so of itself.
+/// Selects the leader of the newest epoch and term. On a tie, a serving leader's own report wins.
 fn newest<'a>(claims: impl Iterator<Item = &'a LeaderChange>) -> Leadership {
     let known = claims.filter_map(|claim| Some((claim, claim.leader.as_ref()?)));
     let newest = known.max_by_key(|(claim, _)| (claim.epoch, claim.term, claim.serving));

@@ -1,8 +1,8 @@
-//! What a gateway remembers of a framework, so that it can subscribe for it again: the
-//! SUBSCRIBE call as later calls changed it, the outstanding offers, and the scheduler's view.
+//! The state that a gateway needs to resubscribe a framework: the SUBSCRIBE call as changed by
+//! later calls, the outstanding offers, and the scheduler's view.
 //!
-//! An offer dies with its leader. Those that no call has named by then are rescinded at
-//! once; those that a call names go along with it, and so do rescinded ones for a while, as
+//! Offers become invalid when their leader is lost, and the unused ones are rescinded immediately.
+//! An offer that a call names is forwarded with that call. So is a recently rescinded one, because
 //! the call may have crossed the RESCIND.
 
 use std::collections::BTreeMap;
@@ -17,13 +17,13 @@ use tokio::time::Instant;
 /// How long after its RESCIND an offer may still be named by a call that crossed it.
 const CROSSING: Duration = Duration::from_secs(10);
 
-/// What a leader says of a framework that was removed. Those that name the reason in a header need
-/// not be recognised by it.
+/// The error message for a removed framework. It is matched only for older leaders, which send no
+/// reason header.
 const REMOVED: &str = "Framework has been removed";
 
 /// An offer that the scheduler has, and the term of the leader that made it.
 #[derive(Debug, Clone)]
-struct Known {
+struct HeldOffer {
     offer: Offer,
     term: u64,
 }
@@ -31,7 +31,7 @@ struct Known {
 /// The offers that a call names, taken out of the subscription.
 #[derive(Debug, Default)]
 pub struct Claim {
-    offers: Vec<Known>,
+    offers: Vec<HeldOffer>,
 }
 
 impl Claim {
@@ -52,18 +52,18 @@ impl Claim {
 pub struct Subscription {
     subscribe: Call,
     pub view: TrackedView,
-    is_begun: bool,
+    is_subscribed: bool,
     /// The term of the leader that has the stream, or had it last.
     term: u64,
-    offers: BTreeMap<String, Known>,
+    offers: BTreeMap<String, HeldOffer>,
     /// Offers of lost leaders, and when they were rescinded.
-    rescinded: BTreeMap<String, (Known, Instant)>,
+    rescinded: BTreeMap<String, (HeldOffer, Instant)>,
     swept_at: Option<Instant>,
 }
 
 /// The effect of an event on its stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Meaning {
+pub enum EventKind {
     /// The subscription was accepted.
     Subscribed,
     /// The next leader accepted the subscription. The gateway hides this event from the scheduler.
@@ -85,7 +85,7 @@ impl Subscription {
         Self {
             subscribe,
             view: TrackedView::default(),
-            is_begun: false,
+            is_subscribed: false,
             term: 0,
             offers: BTreeMap::new(),
             rescinded: BTreeMap::new(),
@@ -99,12 +99,12 @@ impl Subscription {
     }
 
     /// Whether the scheduler has received SUBSCRIBED, which must be its first event.
-    pub fn is_begun(&self) -> bool {
-        self.is_begun
+    pub fn is_subscribed(&self) -> bool {
+        self.is_subscribed
     }
 
-    /// The call that subscribes again. A framework that has no id yet is known by the key of its
-    /// first call.
+    /// Returns the call that resubscribes. A framework without an ID is identified by the
+    /// idempotency key of its first call.
     pub fn resubscribe(&self) -> Call {
         self.subscribe.clone()
     }
@@ -116,46 +116,46 @@ impl Subscription {
     }
 
     /// Records an event that is sent to the scheduler.
-    pub fn note_event(&mut self, event: &Event) -> Meaning {
+    pub fn note_event(&mut self, event: &Event) -> EventKind {
         self.view.note_event(event);
         match event.r#type() {
             event::Type::Subscribed => {
                 if let Some(subscribed) = &event.subscribed {
                     self.set_id(&subscribed.framework_id);
                 }
-                if std::mem::replace(&mut self.is_begun, true) {
-                    Meaning::Resumed
+                if std::mem::replace(&mut self.is_subscribed, true) {
+                    EventKind::Resumed
                 } else {
-                    Meaning::Subscribed
+                    EventKind::Subscribed
                 }
             }
             event::Type::Offers => {
                 let term = self.term;
-                let known = |offer: &Offer| Known {
+                let known = |offer: &Offer| HeldOffer {
                     offer: offer.clone(),
                     term,
                 };
                 let offers = event.offers.iter().flat_map(|offers| &offers.offers);
                 let offers = offers.map(|offer| (offer.id.value.clone(), known(offer)));
                 self.offers.extend(offers);
-                Meaning::Ordinary
+                EventKind::Ordinary
             }
             event::Type::Rescind => {
                 if let Some(rescind) = &event.rescind {
                     self.offers.remove(&rescind.offer_id.value);
                 }
-                Meaning::Ordinary
+                EventKind::Ordinary
             }
             event::Type::Error => {
                 let message = event.error.as_ref().map(|error| error.message.as_str());
                 match message {
-                    Some(REMOVED) => Meaning::Removed,
-                    _ => Meaning::Error,
+                    Some(REMOVED) => EventKind::Removed,
+                    _ => EventKind::Error,
                 }
             }
-            event::Type::Heartbeat => Meaning::Heartbeat,
-            _ if is_baseline(event) => Meaning::Baseline,
-            _ => Meaning::Ordinary,
+            event::Type::Heartbeat => EventKind::Heartbeat,
+            _ if is_baseline(event) => EventKind::Baseline,
+            _ => EventKind::Ordinary,
         }
     }
 
@@ -166,7 +166,7 @@ impl Subscription {
         }
     }
 
-    /// Takes note of a call that the leader accepted.
+    /// Records a call that the leader accepted.
     pub fn note_call(&mut self, call: &Call) {
         match call.r#type() {
             call::Type::Suppress => {
@@ -185,7 +185,7 @@ impl Subscription {
     /// Takes the offers that a call names out of the list.
     pub fn claim(&mut self, call: &Call, now: Instant) -> Claim {
         let may_cross = |since: &Instant| now.duration_since(*since) < CROSSING;
-        // Not for each call: a large cluster leaves thousands of them.
+        // Expired entries are not removed on every call, because a large cluster leaves thousands.
         if !self.swept_at.as_ref().is_some_and(may_cross) {
             self.rescinded.retain(|_, (_, since)| may_cross(since));
             self.swept_at = Some(now);
@@ -209,7 +209,7 @@ impl Subscription {
 
     /// Takes back the offers of a call that was not carried out. Returns a RESCIND for each offer
     /// whose leader is lost.
-    pub fn give_back(&mut self, claim: Claim, now: Instant) -> Vec<Event> {
+    pub fn release_claim(&mut self, claim: Claim, now: Instant) -> Vec<Event> {
         let mut void = Vec::new();
         for known in claim.offers {
             let id = known.offer.id.value.clone();
@@ -266,7 +266,7 @@ impl Subscription {
             .clone_from(&update.offer_constraints);
     }
 
-    /// RESCIND for every offer that is out: their leader is gone, and they with it.
+    /// Returns a RESCIND for every outstanding offer, after their leader was lost.
     pub fn rescind_all(&mut self, now: Instant) -> Vec<Event> {
         let offers = std::mem::take(&mut self.offers);
         let rescinds = offers.keys().map(|id| rescind(id)).collect();
@@ -309,12 +309,12 @@ mod tests {
         assert_eq!(subscription.resubscribe().framework_id, None);
         let subscribed =
             event(r#"{"type":"SUBSCRIBED","subscribed":{"framework_id":{"value":"f"}}}"#);
-        assert_eq!(subscription.note_event(&subscribed), Meaning::Subscribed);
+        assert_eq!(subscription.note_event(&subscribed), EventKind::Subscribed);
         subscription
     }
 
     #[test]
-    fn it_subscribes_again_with_the_id_it_was_given() {
+    fn resubscription_uses_the_assigned_framework_id() {
         let again = subscription().resubscribe();
         assert_eq!(again.framework_id.unwrap().value, "f");
         assert_eq!(
@@ -324,15 +324,15 @@ mod tests {
     }
 
     #[test]
-    fn a_scheduler_is_subscribed_once() {
+    fn second_subscribed_event_counts_as_resumed() {
         let mut subscription = subscription();
         let subscribed =
             event(r#"{"type":"SUBSCRIBED","subscribed":{"framework_id":{"value":"f"}}}"#);
-        assert_eq!(subscription.note_event(&subscribed), Meaning::Resumed);
+        assert_eq!(subscription.note_event(&subscribed), EventKind::Resumed);
     }
 
     #[test]
-    fn suppressed_roles_are_those_of_now() {
+    fn resubscription_has_the_current_suppressed_roles() {
         let mut subscription = subscription();
         let suppressed = |s: &Subscription| {
             let again = s.resubscribe().subscribe.unwrap();
@@ -367,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn only_offers_that_are_out_are_rescinded() {
+    fn only_outstanding_offers_are_rescinded() {
         let mut subscription = subscription();
         let now = Instant::now();
         for id in ["o1", "o2", "o3"] {
@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[test]
-    fn offers_of_former_leaders_go_along_with_their_call() {
+    fn offers_of_previous_leaders_are_forwarded_with_their_call() {
         let mut subscription = subscription();
         let now = Instant::now();
         subscription.begin_term(3);
@@ -403,7 +403,7 @@ mod tests {
         assert_eq!(names(&held), ["held"]);
         let crossing = subscription.claim(&accept("crossing"), now + CROSSING / 2);
         assert_eq!(names(&crossing), ["crossing"]);
-        // Named once, and not for ever.
+        // A rescinded offer can be claimed only once, and only for a limited time.
         let again = subscription.claim(&accept("crossing"), now);
         assert!(names(&again).is_empty());
         let late = subscription.claim(&accept("late"), now + CROSSING);
@@ -411,16 +411,16 @@ mod tests {
     }
 
     #[test]
-    fn a_call_that_came_to_nothing_gives_its_offers_back() {
+    fn failed_call_releases_its_offers() {
         let mut subscription = subscription();
         let now = Instant::now();
         subscription.begin_term(3);
         offer(&mut subscription, "o1");
         let claim = subscription.claim(&accept("o1"), now);
-        assert!(subscription.give_back(claim, now).is_empty());
+        assert!(subscription.release_claim(claim, now).is_empty());
         let claim = subscription.claim(&accept("o1"), now);
         subscription.begin_term(4);
-        assert_eq!(ids(&subscription.give_back(claim, now)), ["o1"]);
+        assert_eq!(ids(&subscription.release_claim(claim, now)), ["o1"]);
         assert!(subscription.rescind_all(now).is_empty());
     }
 }

@@ -16,7 +16,7 @@ use http::{HeaderValue, StatusCode};
 use prost::Message;
 use tokio::time::Instant;
 
-use super::forward::{self, Answered, NoAnswer, Patience};
+use super::forward::{self, ForwardError, Responded, RetryPolicy};
 use super::sessions::SharedSession;
 use super::{Gateway, hold};
 
@@ -56,7 +56,7 @@ pub fn decode(body: &[u8], limits: &Limits) -> Result<Subscribe, Box<Reply>> {
 /// The leader's response to a SUBSCRIBE.
 #[derive(Debug)]
 pub struct Opened {
-    pub answer: Answered,
+    pub answer: Responded,
     /// The leader received the view.
     pub is_tracked: bool,
 }
@@ -68,8 +68,8 @@ pub async fn open(
     mut parts: Parts,
     subscribe: &Subscribe,
     deadline: Instant,
-) -> Result<Opened, NoAnswer> {
-    let patience = Patience {
+) -> Result<Opened, ForwardError> {
+    let retry = RetryPolicy {
         deadline,
         repeatable: true,
     };
@@ -85,7 +85,7 @@ pub async fn open(
     let media = HeaderValue::from_static(TRACKED_SUBSCRIBE);
     parts.headers.insert(CONTENT_TYPE, media);
     let body = tracked.encode_to_vec().into();
-    let mut answer = forward::until_answered(forwarder, leader, patience, &parts, body).await?;
+    let mut answer = forward::send_with_retries(forwarder, leader, retry, &parts, body).await?;
     let is_tracked = !matches!(
         answer.response.status(),
         StatusCode::UNSUPPORTED_MEDIA_TYPE | StatusCode::PAYLOAD_TOO_LARGE
@@ -93,7 +93,7 @@ pub async fn open(
     if !is_tracked {
         let media = HeaderValue::from_static(accept::PROTOBUF);
         parts.headers.insert(CONTENT_TYPE, media);
-        answer = forward::until_answered(forwarder, leader, patience, &parts, tracked.call).await?;
+        answer = forward::send_with_retries(forwarder, leader, retry, &parts, tracked.call).await?;
     }
     Ok(Opened { answer, is_tracked })
 }
@@ -108,7 +108,7 @@ pub fn reconcile(gateway: &Gateway, session: &Arc<SharedSession>, mut parts: Par
     tokio::spawn(async move {
         for call in calls {
             let body = call.encode_to_vec().into();
-            let answer = hold::carry(&gateway, &session, parts.clone(), body, &call).await;
+            let answer = hold::deliver(&gateway, &session, parts.clone(), body, &call).await;
             let status = answer.status();
             if !status.is_success() {
                 return tracing::warn!(%status, "failed to reconcile a resumed stream");

@@ -14,7 +14,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 /// After this long without a leader, frameworks are directed elsewhere, because this process may be
 /// partitioned.
-const PATIENCE: Duration = Duration::from_secs(10);
+const NO_LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Flags for master discovery through ZooKeeper.
 #[derive(Debug, Clone, Default, Args)]
@@ -80,7 +80,10 @@ impl ZooKeeperFlags {
         Ok(AbortOnDropHandle::new(tokio::spawn(async move {
             loop {
                 let led = leadership.wait_for(|now| now.leader().is_some());
-                let is_led = matches!(tokio::time::timeout(PATIENCE, led).await, Ok(Ok(_)));
+                let is_led = matches!(
+                    tokio::time::timeout(NO_LEADER_TIMEOUT, led).await,
+                    Ok(Ok(_))
+                );
                 let leads = leadership.borrow().leading_term().is_some();
                 usable.send_replace(is_led);
                 announced.send_replace(if is_member { leads } else { is_led });

@@ -14,7 +14,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 const SUBSCRIBED: &str = r#"{"type":"SUBSCRIBED","subscribed":{"framework_id":{"value":"f"}}}"#;
 
 fn has_whole_body(request: &str) -> bool {
@@ -69,8 +69,8 @@ async fn leader_loss_before_subscribed_is_hidden_from_the_scheduler() {
     let settings = GatewaySettings {
         limits: Default::default(),
         name: "test".to_owned(),
-        hold: PATIENCE,
-        stream_wait: PATIENCE,
+        hold: TIMEOUT,
+        stream_wait: TIMEOUT,
         event_buffer: 10,
     };
     let gateway = Gateway::new(settings, LeaderAddress::new(known), link);
@@ -83,12 +83,10 @@ async fn leader_loss_before_subscribed_is_hidden_from_the_scheduler() {
     assert_eq!(reply.headers()["mesos-stream-id"], "s0");
 
     let mut events = reply.into_body();
-    let first = tokio::time::timeout(PATIENCE, events.frame())
-        .await
-        .unwrap();
+    let first = tokio::time::timeout(TIMEOUT, events.frame()).await.unwrap();
     let first = first.unwrap().unwrap().into_data().unwrap();
     assert!(first.ends_with(SUBSCRIBED.as_bytes()), "{first:?}");
-    // Under one key, so that the log has one framework.
+    // Both attempts must use the same key, so that only one framework is registered.
     let key = |request: &str| {
         let line = |line: &&str| line.starts_with("caprock-idempotency-key: ");
         request.lines().find(line).map(str::to_owned)

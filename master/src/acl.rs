@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_match_decides() {
+    fn first_matching_entry_decides() {
         let acls = acls();
         assert!(acls.may_register(Some("alice"), "anything"));
         assert!(acls.may_register(Some("bob"), "qa"));

@@ -66,7 +66,7 @@ impl Master {
         };
         let id = call.framework_id.as_ref();
         if self.config.publish_per_framework_metrics && id.is_some_and(known) {
-            self.traffic.called(call);
+            self.traffic.count_call(call);
         }
     }
 
@@ -77,9 +77,9 @@ impl Master {
         }
         if event.subscribed.is_some() {
             let registry = self.published.registry();
-            self.traffic.forget_the_gone(&registry);
+            self.traffic.prune_removed(&registry);
         }
-        self.traffic.told(framework, event);
+        self.traffic.count_event(framework, event);
     }
 
     /// Whether this member may answer for the cluster at this moment.

@@ -27,7 +27,7 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// Works out the identity of a member that listens on `bound`.
+    /// Determines the identity of a member that listens on `bound`.
     pub fn new(config: &MasterConfig, bound: SocketAddr) -> Self {
         let address = config.advertised_address();
         let resolved = address
@@ -57,7 +57,7 @@ impl Identity {
         }
     }
 
-    /// Returns when an address that did not resolve at startup resolves; otherwise never.
+    /// Completes when an address that did not resolve at startup resolves, and otherwise never.
     pub(crate) async fn resolved_late(&self) {
         if !self.is_unresolved {
             return std::future::pending().await;

@@ -12,12 +12,12 @@
 //!        reads, metrics ◄─────────────────────────────────────── (registry, view)
 //! ```
 //!
-//! Reading order: [`config`]; `node` (assembles, nothing else) with `raft_threads`; `driver` (the
-//! loop); `machine` and `published` (the state, and what readers see of it); `leader_health` (a
-//! leader that is too slow hands over) and [`watchdog`] (one that has died); `http` (every
-//! endpoint); `grpc`; `jobs` (behind `caprock job`);
-//! [`pki`] (certificates of the cluster); [`audit`]; `reads` and `metrics` (what is
-//! shown); [`offline`] (snapshot files, and members that are stopped).
+//! Reading order: [`config`]; `node` (assembly) with `raft_threads`; `driver` (the event loop);
+//! `machine` and `published` (the state, and what readers see of it); `leader_health` (a slow
+//! leader transfers leadership) and [`watchdog`] (reports a dead one); `http` (all endpoints);
+//! `grpc`; `jobs` (behind `caprock job`); [`pki`] (the cluster's certificates); [`audit`]; `reads`
+//! and `metrics` (what clients see); [`offline`] (snapshot files and stopped members). The routes
+//! are declared in `caprock-master-api`, and followers forward requests with `caprock-gateway`.
 
 mod access;
 mod acl;

@@ -47,7 +47,7 @@ use crate::requests::Requests;
 use crate::watchdog;
 
 /// How long a stopping leader waits for another to take over, once the others can do without it.
-const TRANSFER_PATIENCE: Duration = Duration::from_secs(3);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long open requests may take to end when the process stops.
 const DRAIN: Duration = Duration::from_millis(500);
 /// How long a gateway keeps a scheduler's stream open while there is no leader.
@@ -86,7 +86,7 @@ async fn run_until(
     mut config: MasterConfig,
     mut shutdown: BoxFuture<'_, ()>,
 ) -> anyhow::Result<()> {
-    while let Err(error) = run_while_there_is_room(&mut config, shutdown.as_mut()).await {
+    while let Err(error) = run_until_disk_full(&mut config, shutdown.as_mut()).await {
         if error.is::<AddressResolved>() {
             continue;
         }
@@ -118,7 +118,7 @@ fn is_disk_full(error: &anyhow::Error) -> bool {
     error.is::<DiskFull>() || matches!(opening, Some(OpenError::DiskFull { .. }))
 }
 
-async fn run_while_there_is_room(
+async fn run_until_disk_full(
     config: &mut MasterConfig,
     shutdown: impl Future<Output = ()>,
 ) -> anyhow::Result<()> {
@@ -202,7 +202,7 @@ async fn run_while_there_is_room(
             tracing::info!(address = master.identity.address, "address resolved; reinitializing");
             Some(AddressResolved.into())
         }
-        never = master.answers.forget_the_old() => match never {},
+        never = master.answers.evict_expired() => match never {},
     };
     drop(announcement);
     monitor.abort();
@@ -213,7 +213,7 @@ async fn run_while_there_is_room(
         .as_ref()
         .is_none_or(anyhow::Error::is::<AddressResolved>)
     {
-        hand_over(&master).await;
+        transfer_leadership(&master).await;
     }
     // Resign before the frameworks' streams close, because a leader would treat them as
     // disconnected.
@@ -327,7 +327,7 @@ async fn log_failure(store: &RegistryStore) -> anyhow::Error {
 
 /// Transfers leadership before this member stops, so that the others need not wait for an election
 /// timeout.
-async fn hand_over(master: &Master) {
+async fn transfer_leadership(master: &Master) {
     if master
         .store
         .status()
@@ -345,7 +345,7 @@ async fn hand_over(master: &Master) {
     // `retire` waits this long for a member that has just started.
     let leases = Duration::from_millis(master.config.election_timeout_max_ms * 2);
     let transfer = master.store.retire();
-    match tokio::time::timeout(leases + TRANSFER_PATIENCE, transfer).await {
+    match tokio::time::timeout(leases + TRANSFER_TIMEOUT, transfer).await {
         Ok(Ok(member)) => tracing::info!(member, "leadership transferred"),
         Ok(Err(error)) => tracing::warn!(%error, "leadership transfer failed"),
         Err(_) => tracing::warn!("leadership transfer timed out"),

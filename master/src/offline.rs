@@ -21,7 +21,7 @@ use crate::machine::RegistryMachine;
 use crate::pki::restore::{self as ca, Ca, Keys};
 use crate::published::{Published, Shown};
 
-/// What is counted, in the order in which it is shown.
+/// The kinds of records that are counted, in display order.
 const NOUNS: [&str; 15] = [
     "agents",
     "removed agents",
@@ -40,21 +40,21 @@ const NOUNS: [&str; 15] = [
     "certificates",
 ];
 
-/// What a registry holds.
+/// A summary of a registry's contents.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Contents {
     /// SHA-256 over all records, as hexadecimal digits.
     pub digest: String,
-    /// How many of each noun.
+    /// The number of records of each kind.
     pub counts: Vec<(&'static str, u64)>,
     /// The encrypted private key of the signing CA, if there is one.
     pub sealed_ca_key: Option<Bytes>,
 }
 
-/// Rebuilds the registry of a snapshot file, which verifies its digest, and counts.
+/// Rebuilds the registry from a snapshot file, verifies its digest, and counts its records.
 ///
 /// # Errors
-/// The state is of a newer format, incomplete, or not the one that was saved.
+/// The snapshot has a newer format, is incomplete, or does not match its digest.
 pub fn contents(file: &SnapshotFile) -> anyhow::Result<Contents> {
     let (mut machine, published) = machine();
     machine.restore(&mut file.chunks.iter().map(|chunk| Ok(chunk.clone())))?;
@@ -88,7 +88,7 @@ pub fn restore(
     Ok((index, prepared.ca))
 }
 
-/// What an allocator would see of a snapshot file: see `caprock_leader::cluster_view_of`.
+/// Returns the allocator's view of a snapshot file; see `caprock_leader::cluster_view_of`.
 ///
 /// # Errors
 /// As [`contents`].
@@ -104,10 +104,10 @@ pub fn cluster_view(file: &SnapshotFile) -> anyhow::Result<ClusterView> {
     ))
 }
 
-/// What the directory of a stopped member holds, and its state at the end of the log.
+/// Inspects the data directory of a stopped member, and replays its log.
 ///
 /// # Errors
-/// The directory is in use, not one of a member, or damaged.
+/// The directory is in use, does not belong to a member, or is corrupted.
 pub fn examine(data_dir: &Path) -> anyhow::Result<(Survey, Contents)> {
     let (machine, published) = machine();
     let survey = caprock_raft_store::offline::recover_dry(data_dir, machine)?;
@@ -118,7 +118,7 @@ pub fn examine(data_dir: &Path) -> anyhow::Result<(Survey, Contents)> {
 /// Makes the member of this directory the only one of its cluster, in a new epoch.
 ///
 /// # Errors
-/// As [`examine`]; then the directory is as it was.
+/// As for [`examine`]. The directory is then unchanged.
 pub fn recover(data_dir: &Path, epoch: u64) -> anyhow::Result<Recovered> {
     let (machine, _) = machine();
     Ok(caprock_raft_store::offline::recover(
@@ -126,7 +126,7 @@ pub fn recover(data_dir: &Path, epoch: u64) -> anyhow::Result<Recovered> {
     )?)
 }
 
-/// What an entry of the log asks for, such as `Launch`.
+/// Returns the name of a log entry's command, such as `Launch`.
 pub fn command_name(command: &Bytes) -> String {
     match Entry::decode(command.clone()).map(|entry| entry.command) {
         Ok(Some(command)) => {
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn every_noun_is_listed_also_when_there_is_none() {
+    fn zero_counts_are_listed() {
         let contents = count(&Registry::new(Limits::default()));
         assert_eq!(contents.counts.len(), NOUNS.len());
         assert!(contents.counts.iter().all(|(_, count)| *count == 0));

@@ -56,9 +56,9 @@ pub struct Published {
 pub struct Timings {
     /// One run of the allocator.
     pub allocation_run: Timer,
-    /// From the first request for a run until it begins.
+    /// The time from the first request for a run until it starts.
     pub allocation_run_latency: Timer,
-    /// From the proposal of an entry until it is applied.
+    /// The time from proposing an entry until it is applied.
     pub state_store: Timer,
 }
 
@@ -90,7 +90,7 @@ impl Published {
         self.registry.load_full()
     }
 
-    /// Authorities, join tokens and certificates, as they change.
+    /// Watches the CAs, join tokens and certificates.
     pub fn identities(&self) -> watch::Receiver<Arc<Identities>> {
         self.identities.subscribe()
     }
@@ -144,7 +144,7 @@ impl Published {
         self.view.store(Arc::new(view));
     }
 
-    /// Changes of the registry from now on.
+    /// Subscribes to future changes of the registry.
     pub fn watch_changes(&self) -> broadcast::Receiver<Arc<Change>> {
         self.changes.subscribe()
     }
@@ -160,7 +160,7 @@ impl Published {
         }
     }
 
-    /// What the driver holds open.
+    /// Returns the counts of what the driver holds open.
     pub fn open(&self) -> Open {
         Open {
             scheduler_streams: self.scheduler_streams.load(Ordering::Relaxed),

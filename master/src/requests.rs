@@ -25,13 +25,13 @@ impl Drop for InFlight<'_> {
 }
 
 impl Requests {
-    /// A request has begun.
+    /// Records the start of a request.
     pub fn begin(&self) -> InFlight<'_> {
         self.in_flight.fetch_add(1, Ordering::Relaxed);
         InFlight(self)
     }
 
-    /// A request was answered.
+    /// Records a response.
     pub fn answered(&self, status: StatusCode) {
         if let Some(count) = self.by_class.get(usize::from(status.as_u16() / 100)) {
             count.fetch_add(1, Ordering::Relaxed);
@@ -52,7 +52,7 @@ impl Requests {
             .clone()
     }
 
-    /// Requests that are not answered yet.
+    /// Returns the number of requests in flight.
     pub fn in_flight(&self) -> usize {
         self.in_flight.load(Ordering::Relaxed)
     }

@@ -1,6 +1,6 @@
-//! A small process beside the leader that tells the other members when the leader's process has
-//! ended, so that they need not wait for its lease. From another machine that cannot be known: a
-//! firewall closes connections as a death does, and the leader behind it still answers reads.
+//! A small process beside the leader that notifies the other members when the leader has exited, so
+//! that they need not wait for its lease to expire. Other machines cannot detect this: a firewall
+//! also closes connections, while the leader behind it still answers reads.
 //!
 //! ```text
 //!   leader ── a pipe, which closes when it dies ──► watchdog ── resignation ──► followers
@@ -23,24 +23,25 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use crate::machine::RegistryStore;
 
-/// The only argument of the program when it is a watchdog.
+/// The argument that starts the binary as a watchdog.
 pub const ARGUMENT: &str = "watchdog";
 /// How often a leader checks whether members or certificates have changed.
 const REFRESH: Duration = Duration::from_secs(1);
-/// The kernel closes the files of a process a moment before its children get another parent.
-const EXIT_PATIENCE: Duration = Duration::from_secs(1);
+/// How long to wait to be reparented. The kernel closes a process's files shortly before it
+/// reparents its children.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
 const EXIT_POLL: Duration = Duration::from_micros(500);
 const NOT_BY_HAND: &str = "the watchdog is started by a master and cannot be run by hand";
 
 /// The input of a watchdog, sent as one line on its pipe. The last line is used.
 #[derive(PartialEq, Serialize, Deserialize)]
-struct Orders {
+struct Instructions {
     pid: u32,
     resignation: Resignation,
     tls: Credentials,
 }
 
-/// The leader's side of TLS.
+/// The leader's TLS credentials.
 #[derive(PartialEq, Serialize, Deserialize)]
 struct Credentials {
     mode: String,
@@ -82,7 +83,7 @@ impl Credentials {
     }
 }
 
-/// Keeps a watchdog whenever this member leads others, if there is a program for it.
+/// Runs a watchdog whenever this member leads other members, if a binary for it is configured.
 pub(crate) async fn keep(program: Option<PathBuf>, store: RegistryStore, tls: Tls) {
     let Some(program) = program else { return };
     let mut leadership = store.leadership();
@@ -96,17 +97,17 @@ pub(crate) async fn keep(program: Option<PathBuf>, store: RegistryStore, tls: Tl
                 "no watchdog is running; a failover would wait for this leader's lease"
             );
         }
-        // A leader that was alone gets members without a change of leadership.
+        // A single member can gain followers without a change of leadership.
         if let Ok(Err(_)) = tokio::time::timeout(REFRESH, leadership.changed()).await {
             return;
         }
     }
 }
 
-/// Returns when there is no leadership to resign any more.
+/// Runs one watchdog until this member is no longer the leader.
 async fn keep_one(program: &Path, store: &RegistryStore, tls: &Tls) -> anyhow::Result<()> {
     let orders = || {
-        Some(Orders {
+        Some(Instructions {
             resignation: store.resignation()?,
             pid: std::process::id(),
             tls: Credentials::of(tls),
@@ -120,7 +121,7 @@ async fn keep_one(program: &Path, store: &RegistryStore, tls: &Tls) -> anyhow::R
         .arg(ARGUMENT)
         .stdin(Stdio::piped())
         .stdout(Stdio::null())
-        // A signal for the leader's group must not take its watchdog along.
+        // A signal to the leader's process group must not kill the watchdog.
         .process_group(0)
         .kill_on_drop(true)
         .spawn()
@@ -132,7 +133,7 @@ async fn keep_one(program: &Path, store: &RegistryStore, tls: &Tls) -> anyhow::R
         if now != given {
             let line = serde_json::to_string(&now)? + "\n";
             pipe.write_all(line.as_bytes()).await?;
-            tracing::debug!(pid = child.id(), "the watchdog has its orders");
+            tracing::debug!(pid = child.id(), "watchdog configured");
             given = now;
         }
         tokio::select! {
@@ -143,10 +144,10 @@ async fn keep_one(program: &Path, store: &RegistryStore, tls: &Tls) -> anyhow::R
     Ok(())
 }
 
-/// The watchdog's process: waits for the end of its parent, and resigns in its name.
+/// The watchdog process: waits for its parent to exit, and resigns on its behalf.
 ///
 /// # Errors
-/// Its input is not that of a leader, or some follower could not be told.
+/// The input is invalid, or a follower could not be notified.
 pub fn run() -> anyhow::Result<()> {
     let input = std::io::stdin().lock();
     anyhow::ensure!(!input.is_terminal(), NOT_BY_HAND);
@@ -164,11 +165,11 @@ pub fn run() -> anyhow::Result<()> {
     let Some(line) = last_whole_line(input)? else {
         return Ok(());
     };
-    let orders: Orders = serde_json::from_slice(&line).context(NOT_BY_HAND)?;
-    // A closed pipe alone proves nothing: a master that lives may have let go of it.
+    let orders: Instructions = serde_json::from_slice(&line).context(NOT_BY_HAND)?;
+    // A closed pipe alone proves nothing, because a running master may have closed it.
     let closed_at = Instant::now();
     while parent_id() == orders.pid {
-        if closed_at.elapsed() > EXIT_PATIENCE {
+        if closed_at.elapsed() > EXIT_TIMEOUT {
             return Ok(());
         }
         std::thread::sleep(EXIT_POLL);
@@ -185,7 +186,7 @@ pub fn run() -> anyhow::Result<()> {
     }
 }
 
-/// A leader may die while it writes.
+/// Returns the last complete line, because a leader may die in the middle of a write.
 fn last_whole_line(mut input: impl BufRead) -> std::io::Result<Option<Vec<u8>>> {
     let mut last = None;
     loop {
@@ -203,7 +204,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_whole_line_counts() {
+    fn incomplete_last_line_is_ignored() {
         let last = |input: &str| last_whole_line(input.as_bytes()).unwrap();
         assert_eq!(last("old\nnew\n").unwrap(), b"new\n");
         assert_eq!(last("old\nne").unwrap(), b"old\n");

@@ -9,7 +9,7 @@ use common::{Cluster, Stream, call, subscribe};
 async fn followers_redirect_as_mesos_does() {
     let cluster = Cluster::start(3, |config| config.follower_mode = FollowerMode::Redirect);
     let leader = cluster.leader(None).await;
-    let deadline = std::time::Instant::now() + common::PATIENCE;
+    let deadline = std::time::Instant::now() + common::TIMEOUT;
     for follower in cluster
         .masters
         .iter()
@@ -143,7 +143,7 @@ async fn standalone_gateway_follows_the_leader() {
         .collect();
     let config = caprock_gateway::GatewayConfig::new(address, masters);
     let gateway = tokio::spawn(caprock_gateway::run(config, std::future::pending()));
-    let deadline = std::time::Instant::now() + common::PATIENCE;
+    let deadline = std::time::Instant::now() + common::TIMEOUT;
     while common::request(address, "GET", "/health", &[], b"")
         .await
         .is_err()
@@ -162,7 +162,7 @@ async fn standalone_gateway_follows_the_leader() {
         .unwrap()
         .to_owned();
     cluster.lose(leader);
-    let deadline = std::time::Instant::now() + common::PATIENCE;
+    let deadline = std::time::Instant::now() + common::TIMEOUT;
     let json = [
         ("Content-Type", "application/json"),
         ("Accept", "application/json"),

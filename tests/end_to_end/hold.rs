@@ -207,7 +207,7 @@ async fn flood(slow: &WireScheduler, log: impl Fn() -> String) -> Result<()> {
             Ok(answer) => answer.status != 202,
             Err(_) => true,
         };
-        let told = log().contains("a scheduler does not read its events");
+        let told = log().contains("scheduler is not reading its events");
         if told { Ok(()) } else { Err(refused) }
     })
     .await;

@@ -76,7 +76,7 @@ async fn gives_way(cluster: &Cluster, leader: usize, complaint: &str) {
     eventually("another leader", async || {
         let now = cluster.leader().await;
         let log = cluster.masters[leader].log();
-        let told = log.contains(complaint) && log.contains("it hands the leadership over");
+        let told = log.contains(complaint) && log.contains("transferring leadership");
         if told && now != leader {
             return Ok(());
         }

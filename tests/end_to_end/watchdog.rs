@@ -17,7 +17,7 @@ const TOLD: &str = "the leader's process has ended";
 async fn new_watchdog(cluster: &Cluster, known: &[u32]) -> (usize, u32) {
     eventually("a watchdog", async || {
         let of_master = |(place, log): (usize, String)| {
-            let (_, rest) = log.rsplit_once("the watchdog has its orders pid=")?;
+            let (_, rest) = log.rsplit_once("watchdog configured pid=")?;
             let pid = rest.lines().next()?.parse().ok()?;
             (!known.contains(&pid)).then_some((place, pid))
         };

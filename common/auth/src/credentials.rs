@@ -18,17 +18,17 @@ pub struct Credentials {
     secrets: BTreeMap<String, String>,
 }
 
-// Secrets are not for logs.
+// Secrets must not appear in logs.
 impl std::fmt::Debug for Credentials {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_set().entries(self.secrets.keys()).finish()
     }
 }
 
-/// Why there is no list of credentials.
+/// Why the credentials cannot be loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum BadCredentials {
-    /// Requests have to be authenticated, but the flag is not there.
+    /// Authentication is enabled, but `--credentials` is not set.
     #[error("authentication is enabled, but no credentials are given")]
     Missing,
     /// No caller could authenticate with this list.
@@ -40,10 +40,10 @@ pub enum BadCredentials {
     /// The file cannot be read as text.
     #[error(transparent)]
     Unreadable(#[from] io::Error),
-    /// It begins like JSON, but has another form.
+    /// The file starts like JSON, but is invalid or has the wrong structure.
     #[error(transparent)]
     Json(#[from] serde_json::Error),
-    /// A line of the older form.
+    /// A line of the plain text format is malformed.
     #[error("line {0} is not 'principal secret': two words with a space between them")]
     Line(usize),
 }
@@ -74,8 +74,7 @@ impl Credentials {
         }
     }
 
-    /// Reads JSON as Mesos has it since 1.11, or its older form: a principal and a secret per
-    /// line.
+    /// Parses Mesos' JSON format, or its older format with one principal and secret per line.
     pub fn parse(text: &str) -> Result<Self, BadCredentials> {
         let secrets = match text.trim_start().chars().next() {
             None => BTreeMap::new(),
@@ -99,7 +98,7 @@ impl Credentials {
         self.secrets.is_empty()
     }
 
-    /// For ways to authenticate in which the secret is not sent.
+    /// Returns the secret, for challenge-response authentication.
     pub fn secret(&self, principal: &str) -> Option<&str> {
         self.secrets.get(principal).map(String::as_str)
     }
@@ -139,7 +138,7 @@ fn by_line(text: &str) -> Result<BTreeMap<String, String>, BadCredentials> {
     Ok(secrets)
 }
 
-/// What the `Authorization` header says after the name of this scheme.
+/// Returns the credentials in the `Authorization` header, if it uses this scheme.
 pub fn token<'a>(headers: &'a HeaderMap, scheme: &str) -> Option<&'a str> {
     let value = headers.get(AUTHORIZATION)?.to_str().ok()?;
     let (given, token) = value.split_once(' ')?;
@@ -193,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_and_broken_files() {
+    fn line_format_is_parsed_and_malformed_files_are_rejected() {
         let parsed = Credentials::parse("alice wonder\n\nbob  builder\n").unwrap();
         assert_eq!(parsed.secrets["bob"], "builder");
         assert!(Credentials::parse("alice\n").is_err());

@@ -1,6 +1,6 @@
-//! Media type negotiation. Mesos compares `Content-Type` as a whole string and treats
-//! `Accept` as a set: a range with `q=0` is out, other q values are not ordered.
-//! Mesos: 3rdparty/libprocess/src/http.cpp `_acceptsMediaType`.
+//! Media type negotiation. Mesos compares `Content-Type` as a whole string and treats `Accept` as a
+//! set: a range with `q=0` is excluded, and other q values are not ranked (Mesos:
+//! 3rdparty/libprocess/src/http.cpp `_acceptsMediaType`).
 
 use http::HeaderMap;
 use http::header::{ACCEPT, ACCEPT_ENCODING, CONTENT_TYPE};
@@ -12,8 +12,8 @@ pub const PROTOBUF: &str = "application/x-protobuf";
 /// `application/recordio`.
 pub const RECORDIO: &str = "application/recordio";
 
-/// Whether the request allows an answer of this media type (`type/subtype`).
-/// No `Accept` header allows everything.
+/// Whether the request accepts a response of this media type (`type/subtype`). A request without an
+/// `Accept` header accepts every type.
 pub fn allows(headers: &HeaderMap, media_type: &str) -> bool {
     let mut present = false;
     let mut allowed = false;
@@ -47,7 +47,7 @@ fn is_zero_quality(parameter: &str) -> bool {
         .is_some_and(|quality| quality == 0.0)
 }
 
-/// Whether the client takes a gzipped body.
+/// Whether the client accepts a gzipped body.
 pub fn allows_gzip(headers: &HeaderMap) -> bool {
     headers
         .get_all(ACCEPT_ENCODING)
@@ -62,14 +62,14 @@ pub fn allows_gzip(headers: &HeaderMap) -> bool {
         })
 }
 
-/// The `Content-Type` header as it stands.
+/// The unparsed `Content-Type` header.
 pub fn content_type(headers: &HeaderMap) -> Option<&str> {
     headers
         .get(CONTENT_TYPE)
         .and_then(|value| value.to_str().ok())
 }
 
-/// Whether a request with these headers is one of gRPC.
+/// Whether these are the headers of a gRPC request.
 pub fn is_grpc(headers: &HeaderMap) -> bool {
     content_type(headers).is_some_and(|value| value.starts_with("application/grpc"))
 }
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn ranges_and_qualities() {
+    fn wildcards_match_and_zero_quality_excludes() {
         assert!(allows(&accept("*/*"), JSON));
         assert!(allows(&accept("application/*"), PROTOBUF));
         assert!(!allows(&accept("text/*"), PROTOBUF));

@@ -1,5 +1,6 @@
-//! Tells a peer that does not read from one that was sent much at once. The length of its queue
-//! cannot: one call may make tens of thousands of messages before the first is written.
+//! Distinguishes a peer that has stopped reading from one that received a burst. The queue length
+//! alone cannot, because one call may produce tens of thousands of messages before the first is
+//! written.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -8,24 +9,24 @@ use tokio::sync::mpsc::Sender;
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::time::Instant;
 
-/// So many times its limit may wait for a peer that reads.
+/// A peer that keeps reading may have this multiple of its limit queued.
 const BURST: usize = 8;
-/// For how long a peer beyond its limit may take nothing.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// How long a peer that is over its limit may read nothing.
+const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The capacity of a channel whose reader has this limit.
 pub const fn capacity(limit: usize) -> usize {
     limit.saturating_mul(BURST)
 }
 
-/// Watches the reader of one channel of that capacity.
+/// Monitors the reader of a channel that was created with [`capacity`].
 #[derive(Debug, Default)]
 pub struct Backlog(Mutex<Option<Stall>>);
 
 #[derive(Debug)]
 struct Stall {
     since: Instant,
-    /// How many messages wait if none was taken since.
+    /// The length that the queue has if nothing was read since then.
     waiting: usize,
 }
 
@@ -33,14 +34,14 @@ impl Backlog {
     /// Queues a message without waiting.
     ///
     /// # Errors
-    /// `Full` if the reader is to be cut off.
+    /// Returns `Full` if the reader should be disconnected.
     pub fn try_send<T>(&self, sender: &Sender<T>, message: T) -> Result<(), TrySendError<T>> {
         let waiting = sender.max_capacity() - sender.capacity();
         let mut stall = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         match &mut *stall {
             _ if waiting < sender.max_capacity() / BURST => *stall = None,
             Some(stall) if waiting >= stall.waiting => {
-                if stall.since.elapsed() >= PATIENCE {
+                if stall.since.elapsed() >= STALL_TIMEOUT {
                     return Err(TrySendError::Full(message));
                 }
                 stall.waiting += 1;
@@ -64,17 +65,17 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn only_who_is_far_behind_and_takes_nothing_is_cut_off() {
+    async fn only_a_stalled_reader_over_its_limit_is_disconnected() {
         let (sender, mut reader) = channel(capacity(10));
         let backlog = Backlog::default();
         let send = |count| (0..count).all(|_| backlog.try_send(&sender, ()).is_ok());
         assert!(send(5));
-        sleep(PATIENCE).await;
+        sleep(STALL_TIMEOUT).await;
         assert!(send(50), "a burst");
-        sleep(PATIENCE).await;
+        sleep(STALL_TIMEOUT).await;
         reader.try_recv().unwrap();
         assert!(send(2), "it reads");
-        sleep(PATIENCE).await;
+        sleep(STALL_TIMEOUT).await;
         assert!(!send(1));
     }
 }

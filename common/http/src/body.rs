@@ -1,5 +1,5 @@
-//! Reading a request's body whole: bounded, and gunzipped when it says so. Mesos' HTTP layer
-//! does the same before a handler sees the request (3rdparty/libprocess/src/decoder.hpp).
+//! Reads a complete request body, with a size limit and gzip decompression. Mesos does the same
+//! before a handler sees the request (Mesos: 3rdparty/libprocess/src/decoder.hpp).
 
 use std::io::Read;
 use std::time::Duration;
@@ -15,10 +15,10 @@ use http_body_util::BodyExt;
 use crate::limits::{Limits, Memory};
 use crate::{Reply, accept, reply};
 
-/// A client that has sent a part of its body and then nothing for so long has gone.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// How long a client may pause in the middle of a body.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A body as far as it has come. It has its memory for as long as somebody holds it.
+/// The part of a body that has arrived. Its memory stays reserved until it is dropped.
 struct Buffer {
     bytes: Vec<u8>,
     limit: usize,
@@ -34,8 +34,9 @@ impl Buffer {
         }
     }
 
-    /// A buffer that was outgrown still counts: the allocator does not give it back at once.
-    fn make_room(&mut self, more: u64) -> Result<(), Box<Reply>> {
+    /// Grows the buffer. The old allocation still counts, because the allocator does not release it
+    /// immediately.
+    fn reserve(&mut self, more: u64) -> Result<(), Box<Reply>> {
         let (length, capacity) = (self.bytes.len(), self.bytes.capacity());
         let needed = length.saturating_add(usize::try_from(more).unwrap_or(usize::MAX));
         if needed <= capacity {
@@ -55,7 +56,7 @@ impl Buffer {
     }
 
     fn push(&mut self, data: &[u8]) -> Result<(), Box<Reply>> {
-        self.make_room(data.len() as u64)?;
+        self.reserve(data.len() as u64)?;
         self.bytes.extend_from_slice(data);
         Ok(())
     }
@@ -70,15 +71,15 @@ impl AsRef<[u8]> for Buffer {
 /// Reads the body; both its wire form and its decompressed form are bounded.
 ///
 /// # Errors
-/// The answer that says what is wrong with it.
+/// Returns the error response.
 pub async fn read<B>(headers: &HeaderMap, body: B, limits: &Limits) -> Result<Bytes, Box<Reply>>
 where
     B: http_body::Body<Data = Bytes>,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
-    let mut buffer = collect(body, limits, PATIENCE).await?;
+    let mut buffer = collect(body, limits, IDLE_TIMEOUT).await?;
     if is_gzip(headers) {
-        // A few bytes may stand for many.
+        // A small compressed body can expand a lot.
         let is_large = threads::is_large(buffer.bytes.len().saturating_mul(100));
         buffer = threads::compute(is_large, || gunzip(&buffer.bytes, limits))?;
     }
@@ -100,8 +101,8 @@ where
     Ok(Bytes::from_owner(buffer))
 }
 
-/// JSON that an editor has saved with a byte-order mark, as UTF-8 without one. No protobuf message
-/// begins like a mark.
+/// Converts JSON with a byte-order mark to UTF-8 without one. No protobuf message starts like such
+/// a mark.
 fn without_mark(bytes: Bytes) -> Bytes {
     match Encoding::for_bom(&bytes) {
         None => bytes,
@@ -113,7 +114,7 @@ fn without_mark(bytes: Bytes) -> Bytes {
     }
 }
 
-async fn collect<B>(body: B, limits: &Limits, patience: Duration) -> Result<Buffer, Box<Reply>>
+async fn collect<B>(body: B, limits: &Limits, idle_timeout: Duration) -> Result<Buffer, Box<Reply>>
 where
     B: http_body::Body<Data = Bytes>,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
@@ -128,18 +129,19 @@ where
     let declared = body.size_hint().lower();
     let mut body = std::pin::pin!(body);
     loop {
-        // A length costs its sender nothing: memory is set aside when a part of it has come.
-        let come = buffer.bytes.len() as u64;
-        if come >= declared / 64 || declared > buffer.limit as u64 {
-            buffer.make_room(declared.saturating_sub(come))?;
+        // Declaring a length costs the sender nothing, so memory is reserved only after a part of
+        // the body has arrived.
+        let received = buffer.bytes.len() as u64;
+        if received >= declared / 64 || declared > buffer.limit as u64 {
+            buffer.reserve(declared.saturating_sub(received))?;
         }
-        match tokio::time::timeout(patience, body.frame()).await {
+        match tokio::time::timeout(idle_timeout, body.frame()).await {
             Ok(Some(Ok(frame))) => buffer.push(&frame.into_data().unwrap_or_default())?,
             Ok(Some(Err(error))) => {
                 return Err(failed(StatusCode::BAD_REQUEST, &error.into().to_string()));
             }
             Ok(None) => return Ok(buffer),
-            Err(_) => return Err(failed(StatusCode::REQUEST_TIMEOUT, "its end did not come")),
+            Err(_) => return Err(failed(StatusCode::REQUEST_TIMEOUT, "timed out")),
         }
     }
 }
@@ -181,7 +183,7 @@ mod tests {
         encoder.finish().unwrap()
     }
 
-    /// The body, or the status of the refusal.
+    /// Returns the body, or the status of the error response.
     async fn read_with(headers: &HeaderMap, body: &[u8], limit: usize) -> Result<Bytes, u16> {
         let body = Full::new(Bytes::copy_from_slice(body));
         let mut limits = Limits::default();
@@ -191,7 +193,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn plain_and_gzip() {
+    async fn plain_and_gzipped_bodies_are_read() {
         let mut headers = HeaderMap::new();
         assert_eq!(read_with(&headers, b"abc", 3).await.unwrap(), "abc");
         headers.insert(CONTENT_ENCODING, "gzip".parse().unwrap());
@@ -203,7 +205,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn json_as_editors_save_it() {
+    async fn byte_order_mark_is_removed() {
         let headers = HeaderMap::new();
         let utf16 = "\u{feff}{}".encode_utf16().flat_map(u16::to_le_bytes);
         let utf16: Vec<u8> = utf16.collect();
@@ -213,7 +215,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_small_bomb_does_not_grow_past_the_limit() {
+    async fn decompression_stops_at_the_limit() {
         let mut headers = HeaderMap::new();
         assert_eq!(read_with(&headers, &[0; 10_001], 10_000).await, Err(413));
         headers.insert(CONTENT_ENCODING, "gzip".parse().unwrap());
@@ -242,20 +244,20 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_length_without_its_body_takes_no_memory_from_others() {
+    async fn declared_length_alone_reserves_no_memory() {
         let mut limits = Limits::default();
         limits.max_request_memory = 1 << 20;
         tokio::select! {
             biased;
-            _ = collect(Silent(900_000), &limits, PATIENCE) => panic!("it has more time"),
-            read = collect(Full::from(vec![0; 900_000]), &limits, PATIENCE) => {
+            _ = collect(Silent(900_000), &limits, IDLE_TIMEOUT) => panic!("it has more time"),
+            read = collect(Full::from(vec![0; 900_000]), &limits, IDLE_TIMEOUT) => {
                 assert_eq!(read.ok().map(|buffer| buffer.bytes.len()), Some(900_000));
             }
         }
     }
 
     #[tokio::test]
-    async fn a_body_that_stops_half_way_is_given_up() {
+    async fn stalled_body_times_out() {
         let (sender, unfinished) = crate::stream::open("text/plain", 1);
         sender.send(Bytes::from_static(b"{")).await.unwrap();
         let limits = Limits::default();

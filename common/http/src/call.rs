@@ -1,5 +1,5 @@
-//! From a POST to a call of the v1 API: content type, size, encoding, required fields, each with
-//! Mesos' status and text.
+//! Decodes a POST request as a call of the v1 API. It checks the content type, size, encoding and
+//! required fields, and fails with Mesos' status and text.
 
 use bytes::Bytes;
 use caprock_model::faults::{self, Fault};
@@ -10,10 +10,10 @@ use http::{HeaderMap, Method, Request, StatusCode};
 use crate::limits::Limits;
 use crate::{Reply, accept, body, reply};
 
-/// Reads a call whose method may still be wrong.
+/// Checks the method and reads the call.
 ///
 /// # Errors
-/// The answer that says what is wrong with the request.
+/// Returns the error response.
 pub async fn post<M, B>(request: Request<B>, limits: &Limits) -> Result<(HeaderMap, M), Box<Reply>>
 where
     M: MesosMessage,
@@ -32,7 +32,7 @@ where
 /// Reads a call from the body.
 ///
 /// # Errors
-/// The answer that says what is wrong with it.
+/// Returns the error response.
 pub async fn read<M, B>(headers: &HeaderMap, body: B, limits: &Limits) -> Result<M, Box<Reply>>
 where
     M: MesosMessage,
@@ -44,10 +44,10 @@ where
     decode(media, &bytes, limits)
 }
 
-/// Decodes a call, if there is memory for that.
+/// Decodes a call within the memory limit.
 ///
 /// # Errors
-/// The answer that says what is wrong with it.
+/// Returns the error response.
 pub fn decode<M: MesosMessage>(
     media: MediaType,
     body: &[u8],
@@ -63,12 +63,13 @@ fn decode_here<M: MesosMessage>(
     limits: &Limits,
 ) -> Result<M, Box<Reply>> {
     let mut memory = limits.memory();
-    // Once in the wire format, and once in the strings of the call.
+    // The data exists twice: in the wire format, and in the strings of the call.
     memory.grow(2 * body.len())?;
     let decoded = match media {
         MediaType::Protobuf => {
             memory.grow(footprint::of_protobuf(M::TABLE, body))?;
-            // A copy: fields of bytes would keep the memory of the request for their lifetime.
+            // The body is copied because `bytes` fields would otherwise keep the request's memory
+            // reserved.
             caprock_proto::decode(media, body.to_vec())
         }
         MediaType::Json => {
@@ -86,7 +87,7 @@ fn decode_here<M: MesosMessage>(
     })
 }
 
-/// The media type that the request says its body has.
+/// The declared media type of the request body.
 fn media_type(headers: &HeaderMap) -> Result<MediaType, Box<Reply>> {
     let Some(content_type) = accept::content_type(headers) else {
         return Err(Box::new(reply::bad_request(
@@ -99,10 +100,10 @@ fn media_type(headers: &HeaderMap) -> Result<MediaType, Box<Reply>> {
     })
 }
 
-/// The media type of the answer: JSON if the client takes it, else protobuf.
+/// The media type of the response: JSON if the client accepts it, otherwise protobuf.
 ///
 /// # Errors
-/// The answer 406 to a client that takes neither.
+/// Returns 406 if the client accepts neither.
 pub fn answer_media(headers: &HeaderMap) -> Result<MediaType, Box<Reply>> {
     if accept::allows(headers, accept::JSON) {
         Ok(MediaType::Json)
@@ -137,7 +138,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn statuses_of_bad_requests() {
+    async fn bad_requests_get_the_statuses_of_mesos() {
         let json = Some("application/json");
         assert_eq!(status(None, b"{}", 99).await, 400);
         assert_eq!(status(Some("text/plain"), b"{}", 99).await, 415);
@@ -161,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn json_comes_first() {
+    fn json_is_preferred_over_protobuf() {
         let media = |value: &str| {
             let mut headers = HeaderMap::new();
             headers.insert(ACCEPT, value.parse().unwrap());

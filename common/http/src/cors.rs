@@ -13,10 +13,10 @@ use http::{HeaderMap, Method, Request, StatusCode, Uri};
 
 use crate::{Reply, reply};
 
-/// What a browser may send without asking again, for so many seconds.
+/// How long a browser may cache a preflight response.
 const MAX_AGE_SECONDS: &str = "600";
 const METHODS: &str = "GET, HEAD, POST, PUT, DELETE";
-/// Headers of answers that a script may read beside those that it always may.
+/// The response headers that scripts may read in addition to the safelisted ones.
 const EXPOSED: &str = "Mesos-Stream-Id, Message-Content-Type, Location, Allow, Retry-After, \
                        Content-Disposition, WWW-Authenticate, \
                        Caprock-Applied-Index, Caprock-Age-Ms";
@@ -66,7 +66,7 @@ impl FromStr for Cors {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        // Browsers write them in small letters.
+        // Browsers send origins in lowercase.
         let origins = text.split(',').map(|part| part.trim().to_lowercase());
         let origins: Vec<String> = origins.collect();
         match origins.iter().find(|origin| !is_origin(origin)) {
@@ -78,7 +78,7 @@ impl FromStr for Cors {
     }
 }
 
-/// Scheme, host and perhaps a port; `null` is what a browser calls a page from a file.
+/// Whether the text is a scheme, a host and an optional port. `null` is the origin of a local file.
 fn is_origin(text: &str) -> bool {
     let has_no_path = |uri: Uri| {
         let written = format!("{}://{}", uri.scheme_str()?, uri.authority()?);
@@ -127,10 +127,10 @@ impl Cors {
     /// Answers a preflight request, which comes without credentials.
     pub fn preflight<B>(&self, request: &Request<B>) -> Option<Reply> {
         let asked = request.headers();
-        let is_question = request.method() == Method::OPTIONS
+        let is_preflight = request.method() == Method::OPTIONS
             && asked.contains_key(ACCESS_CONTROL_REQUEST_METHOD)
             && self.allowed(asked).is_some();
-        if !is_question {
+        if !is_preflight {
             return None;
         }
         let mut reply = reply::empty(StatusCode::NO_CONTENT);
@@ -145,19 +145,19 @@ impl Cors {
         Some(reply)
     }
 
-    /// Marks the answer to a request with these headers.
+    /// Adds the CORS headers to the response to a request.
     pub fn mark(&self, request: &HeaderMap, answer: &mut HeaderMap) {
         if self.is_empty() {
             return;
         }
-        // Another member may have marked it before this one.
+        // The member that the request was forwarded to may have added its own headers.
         answer.remove(ACCESS_CONTROL_ALLOW_ORIGIN);
         answer.remove(ACCESS_CONTROL_ALLOW_CREDENTIALS);
         answer.insert(VARY, HeaderValue::from_static("Origin"));
         let Some(allowed) = self.allowed(request) else {
             return;
         };
-        // To everybody's pages browsers give no credentials, whatever the server says.
+        // Browsers never allow credentials with the wildcard origin.
         if allowed != "*" {
             let credentials = HeaderValue::from_static("true");
             answer.insert(ACCESS_CONTROL_ALLOW_CREDENTIALS, credentials);
@@ -169,15 +169,15 @@ impl Cors {
         );
     }
 
-    /// What the answer to this request has to name.
+    /// The value of `Access-Control-Allow-Origin` for this request.
     fn allowed(&self, request: &HeaderMap) -> Option<HeaderValue> {
         let origin = request.get(ORIGIN)?;
         let is = |known: &String| known.as_bytes() == origin.as_bytes();
         if self.origins.iter().any(is) {
             return Some(origin.clone());
         }
-        let everybody = self.origins.iter().any(|known| known == "*");
-        everybody.then(|| HeaderValue::from_static("*"))
+        let has_wildcard = self.origins.iter().any(|known| known == "*");
+        has_wildcard.then(|| HeaderValue::from_static("*"))
     }
 }
 

@@ -1,4 +1,4 @@
-//! What clients may take of a process. Each refusal names the flag that sets its limit.
+//! Limits on the resources that clients may use. Each error names the flag that sets the limit.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -9,21 +9,21 @@ use http::StatusCode;
 
 use crate::{Reply, reply};
 
-/// What every request may have however much others have taken: large ones hold up no usual call.
+/// Every request may use this much memory, so that large requests cannot block ordinary calls.
 const ALLOWANCE_BYTES: usize = 128 << 10;
 
 /// The limits of a port. Clones share the memory for requests.
 #[derive(Debug, Clone, Args)]
 pub struct Limits {
-    /// Largest request body, after decompression
+    /// Maximum size of a request body, after decompression
     #[arg(long, default_value = "64MB", value_parser = size)]
     #[arg(value_name = "SIZE", help_heading = "Limits")]
     pub max_request_body: usize,
-    /// Most that the headers of a request may have together
+    /// Maximum total size of a request's headers
     #[arg(long, default_value = "512KB", value_parser = size)]
     #[arg(value_name = "SIZE", help_heading = "Limits")]
     pub max_request_header: usize,
-    /// Memory for all large requests that are being read and decoded
+    /// Maximum memory for all large requests that are being read or decoded
     #[arg(long, default_value = "1GB", value_parser = size)]
     #[arg(value_name = "SIZE", help_heading = "Limits")]
     pub max_request_memory: usize,
@@ -31,7 +31,8 @@ pub struct Limits {
     #[arg(long, default_value_t = 127, value_parser = clap::value_parser!(u8).range(1..=128))]
     #[arg(value_name = "N", help_heading = "Limits")]
     pub max_json_depth: u8,
-    /// Connections of clients from one IP address; members, agents and executors do not count
+    /// Maximum number of client connections from one IP address; masters, agents and executors are
+    /// exempt
     #[arg(
         long,
         default_value_t = 10_000,
@@ -39,11 +40,11 @@ pub struct Limits {
         help_heading = "Limits"
     )]
     pub max_connections_per_address: usize,
-    /// Time from the first byte of a request to the end of its headers
+    /// Timeout from the first byte of a request to the end of its headers
     #[arg(long, default_value = "30secs", value_parser = duration)]
     #[arg(value_name = "DURATION", help_heading = "Limits")]
     pub request_header_timeout: Duration,
-    /// Time for a TLS handshake
+    /// Timeout for a TLS handshake
     #[arg(long, default_value = "10secs", value_parser = duration)]
     #[arg(value_name = "DURATION", help_heading = "Limits")]
     pub tls_handshake_timeout: Duration,
@@ -76,7 +77,7 @@ impl Limits {
         ]
     }
 
-    /// The share of one request in `--max-request-memory`: nothing so far.
+    /// Returns an empty reservation in `--max-request-memory` for one request.
     pub fn memory(&self) -> Memory {
         Memory {
             in_use: Arc::clone(&self.memory_in_use),
@@ -86,7 +87,7 @@ impl Limits {
     }
 }
 
-/// Memory that a request has; given back when this is dropped.
+/// The memory that a request has reserved. It is released on drop.
 #[derive(Debug)]
 pub struct Memory {
     in_use: Arc<AtomicUsize>,
@@ -95,10 +96,11 @@ pub struct Memory {
 }
 
 impl Memory {
-    /// Takes more, before it is allocated.
+    /// Reserves more memory. Call this before allocating it.
     ///
     /// # Errors
-    /// 413 if the request alone is beyond the limit, 503 if others have too much at the moment.
+    /// Returns 413 if this request alone exceeds the limit, and 503 if other requests currently use
+    /// too much.
     pub fn grow(&mut self, more: usize) -> Result<(), Box<Reply>> {
         let (bytes, limit) = (self.bytes.saturating_add(more), self.limit);
         if counted(bytes) > limit {
@@ -113,7 +115,7 @@ impl Memory {
             .fetch_update(Ordering::Relaxed, Ordering::Relaxed, take)
             .is_err()
         {
-            let text = "Too many large requests at once (--max-request-memory). Try later";
+            let text = "Too many concurrent large requests (--max-request-memory); retry later";
             return Err(Box::new(reply::text(StatusCode::SERVICE_UNAVAILABLE, text)));
         }
         self.bytes = bytes;
@@ -132,9 +134,9 @@ fn counted(bytes: usize) -> usize {
     bytes.saturating_sub(ALLOWANCE_BYTES)
 }
 
-/// Bytes of `4096`, `512KB` or `64 MiB`; units are powers of 1024, as in Mesos.
+/// Parses a size such as `4096`, `512KB` or `64 MiB`. Units are powers of 1024, as in Mesos.
 fn size(text: &str) -> Result<usize, String> {
-    let bad = || format!("'{text}' is no size above zero, such as 512KB or 64MB");
+    let bad = || format!("invalid size '{text}': expected a positive size such as 512KB or 64MB");
     let number = text.trim().trim_end_matches(char::is_alphabetic);
     let factor: usize = match text.trim()[number.len()..].to_lowercase().as_str() {
         "" | "b" => 1,
@@ -156,7 +158,7 @@ fn duration(text: &str) -> Result<Duration, String> {
         .0
     {
         ms if ms > 0 => Ok(Duration::from_millis(ms.unsigned_abs())),
-        _ => Err("it has to be 1ms or more".to_owned()),
+        _ => Err("the duration must be at least 1ms".to_owned()),
     }
 }
 
@@ -165,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes_as_people_write_them() {
+    fn sizes_are_parsed_with_common_units() {
         for text in ["2097152", "2048KB", "2MB", " 2 MiB ", "2m"] {
             assert_eq!(size(text), Ok(2 << 20), "{text}");
         }

@@ -1,5 +1,5 @@
-//! The verbosity that operators can raise for a while (SET_LOGGING_LEVEL, /logging/toggle):
-//! from level 1 on every request is logged. It reverts by itself.
+//! The log verbosity, which operators can raise temporarily with SET_LOGGING_LEVEL or
+//! `/logging/toggle`. At level 1 and above, every request is logged.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -9,7 +9,7 @@ use http::StatusCode;
 
 use crate::{Reply, reply};
 
-/// Verbosity without an operator's wish.
+/// The verbosity when it has not been raised.
 const DEFAULT_LEVEL: u32 = 0;
 
 /// The current verbosity.
@@ -19,7 +19,7 @@ pub struct LoggingLevel {
 }
 
 impl LoggingLevel {
-    /// The level now.
+    /// Returns the current level.
     pub fn get(&self) -> u32 {
         let mut raised = self.raised.lock().unwrap_or_else(PoisonError::into_inner);
         match *raised {
@@ -31,15 +31,15 @@ impl LoggingLevel {
         }
     }
 
-    /// Sets a level that lasts for this long.
+    /// Sets the level for a limited time.
     pub fn set(&self, level: u32, lasting: Duration) {
         let until = Instant::now().checked_add(lasting);
         let mut raised = self.raised.lock().unwrap_or_else(PoisonError::into_inner);
         *raised = until.map(|until| (level, until));
     }
 
-    /// Answers `/logging/toggle`: `level` and `duration` come together or not at all
-    /// (Mesos: 3rdparty/libprocess/src/logging.cpp).
+    /// Handles `/logging/toggle`, which takes both `level` and `duration` or neither (Mesos:
+    /// 3rdparty/libprocess/src/logging.cpp).
     pub fn toggle<E: std::fmt::Display>(
         &self,
         parameters: &BTreeMap<String, String>,
@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_level_reverts() {
+    fn raised_level_reverts_after_its_duration() {
         let level = LoggingLevel::default();
         assert_eq!(level.get(), 0);
         level.set(2, Duration::from_secs(3600));
@@ -77,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn level_and_duration_come_together() {
+    fn level_and_duration_are_required_together() {
         let level = LoggingLevel::default();
         let toggle = |query: &str| {
             let parse = |text: &str| text.parse().map(Duration::from_secs);

@@ -1,21 +1,21 @@
-//! Which route a path means. Mesos serves each route also under the name of its actor
-//! (`/master/state`, `/slave(1)/state`), ignores empty parts (`//state`, `/state/`) and cuts
-//! unknown path ends until a route matches. Mesos: 3rdparty/libprocess/src/process.cpp
-//! `ProcessManager::handle` and `ProcessBase::consume`.
+//! Normalizes request paths as Mesos does. It also serves each route under the name of its actor
+//! (`/master/state`, `/slave(1)/state`), ignores empty segments (`//state`, `/state/`), and removes
+//! trailing segments until a route matches (Mesos: 3rdparty/libprocess/src/process.cpp
+//! `ProcessManager::handle` and `ProcessBase::consume`).
 
 use percent_encoding::percent_decode_str;
 
-/// Why a path cannot mean a route.
+/// Why a path cannot match any route.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum BadPath {
     /// It does not start with a slash.
     Relative,
-    /// A part of it leads upwards. No route has such a part, and none is found by cutting it.
+    /// It contains a `..` segment.
     Upwards,
 }
 
-/// The path without the actor's name and without empty parts, with a leading and without a
-/// trailing slash. Of percent-encoded parts only the actor's name is decoded, as in Mesos.
+/// Removes the actor's name, empty segments and a trailing slash. As in Mesos, only the actor's
+/// name is percent-decoded.
 pub fn normalize(path: &str, actor: &str) -> Result<String, BadPath> {
     let rest = path.strip_prefix('/').ok_or(BadPath::Relative)?;
     if path.contains("/..") {
@@ -37,7 +37,7 @@ fn is_actor(part: &str, actor: &str) -> bool {
     percent_decode_str(part).decode_utf8_lossy() == actor
 }
 
-/// The path and its parents, the longest first. The root is the parent of none.
+/// Returns the path and its parents, longest first. The root does not count as a parent.
 pub fn prefixes(path: &str) -> impl Iterator<Item = &str> {
     std::iter::successors(Some(path), |longer| {
         let cut = longer.rfind('/').filter(|cut| *cut > 0)?;
@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn actor_names_and_empty_parts() {
+    fn actor_name_and_empty_segments_are_removed() {
         let own = |path| normalize(path, "slave(1)");
         for (path, meant) in [
             ("/state", "/state"),

@@ -1,8 +1,8 @@
 //! Metrics in the text formats of Prometheus: `master/cpus_total` is `caprock_master_cpus_total`.
 //!
-//! Such names are not unique: those of the roles `a/b` and `a-b` are the same. No series may come
-//! twice, so metrics whose names fall together are left out. Each of them has a series with labels,
-//! too, where nothing falls together.
+//! The conversion can produce collisions, for example for the roles `a/b` and `a-b`. Duplicate
+//! series are invalid, so colliding metrics are omitted. Each of them also has a labelled series,
+//! which cannot collide.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -19,14 +19,14 @@ const OPEN_METRICS: &str = "application/openmetrics-text";
 /// How the values of a metric change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// They only grow while the process lives.
+    /// The value only increases until the process restarts.
     Counter,
     Gauge,
-    /// Either; nobody has told.
+    /// The kind is not declared.
     Unknown,
 }
 
-/// The two forms of the text. Scrapers that know the newer one ask for it.
+/// The two exposition formats. Scrapers that support OpenMetrics request it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Format {
     Text,
@@ -42,7 +42,7 @@ impl Format {
     }
 }
 
-/// Answers with all of these metrics.
+/// Returns a response with all of these metrics.
 pub fn answer(request: &HeaderMap, metrics: &[(Kind, Values)]) -> Reply {
     let is_asked_for = |value: &http::HeaderValue| {
         let value = value.to_str().unwrap_or_default();
@@ -60,7 +60,7 @@ pub fn answer(request: &HeaderMap, metrics: &[(Kind, Values)]) -> Reply {
 struct Group<'a> {
     kind: Kind,
     help: &'a str,
-    /// With their labels as they are written.
+    /// The formatted labels and the value of each series.
     series: Vec<(String, f64)>,
 }
 
@@ -100,7 +100,7 @@ fn groups(metrics: &[(Kind, Values)]) -> BTreeMap<String, Group<'_>> {
                 help: series.family.help,
                 series: Vec::new(),
             });
-            group.series.push((written(&series.labels), *value));
+            group.series.push((format_labels(&series.labels), *value));
         }
     }
     let named = metrics.iter().flat_map(|(kind, values)| {
@@ -108,7 +108,7 @@ fn groups(metrics: &[(Kind, Values)]) -> BTreeMap<String, Group<'_>> {
         named.map(move |(name, value)| (*kind, name, metric_name(name), *value))
     });
     let named: Vec<_> = named.collect();
-    // Of a counter the name by itself is taken, too.
+    // A counter also occupies its name without the suffix.
     let mut taken: BTreeMap<String, usize> = BTreeMap::new();
     let labelled = groups.iter().map(|(name, group)| (group.kind, name));
     let all = named.iter().map(|(kind, _, name, _)| (*kind, name));
@@ -127,7 +127,7 @@ fn groups(metrics: &[(Kind, Values)]) -> BTreeMap<String, Group<'_>> {
     groups
 }
 
-/// Names may have letters, digits and underscores.
+/// Converts a name to the allowed characters: letters, digits and underscores.
 fn metric_name(name: &str) -> String {
     let own = name.strip_prefix("caprock/").unwrap_or(name);
     let allowed = |c: char| if c.is_ascii_alphanumeric() { c } else { '_' };
@@ -139,7 +139,7 @@ fn series_name(name: &str, kind: Kind) -> String {
     format!("{name}{suffix}")
 }
 
-fn written(labels: &[(&'static str, String)]) -> String {
+fn format_labels(labels: &[(&'static str, String)]) -> String {
     let labels = labels
         .iter()
         .map(|(name, value)| format!("{name}=\"{}\"", escaped(value)));
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn names_and_values() {
+    fn metrics_are_encoded_in_both_formats() {
         let metrics = [
             (Kind::Counter, values(&[("master/tasks_finished", 3.0)])),
             (Kind::Gauge, values(&[("caprock/log/term", 7.0)])),
@@ -202,13 +202,13 @@ mod tests {
     }
 
     #[test]
-    fn no_series_comes_twice() {
+    fn colliding_names_are_omitted() {
         let mut gauges = Values::default();
         for (role, share) in [("a/b", 0.1), ("a-b", 0.2), ("c", 0.3)] {
             gauges.set(format!("roles/{role}/share"), share);
             gauges.set_labelled(&SHARE, &[("role", role)], share);
         }
-        // A counter's series has another name than the counter.
+        // The series of the counter `runs` is named `runs_total`.
         gauges.set("runs_total", 1.0);
         let counters = values(&[("runs", 2.0), ("ends", 4.0)]);
         let text = encode(
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newer_format_is_for_those_who_name_it() {
+    fn openmetrics_is_used_only_on_request() {
         let content_type = |accept: &str| {
             let mut request = HeaderMap::new();
             request.insert(ACCEPT, accept.parse().unwrap());

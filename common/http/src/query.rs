@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use percent_encoding::percent_decode_str;
 
-/// Decoded parameters by name; of a repeated one the last counts.
+/// Returns the decoded parameters by name. If a name is repeated, the last value is used.
 pub fn parse(query: &str) -> BTreeMap<String, String> {
     query
         .split('&')

@@ -1,5 +1,5 @@
-//! Answers with Mesos' bodies: plain text errors, empty 202, JSON that is gzipped from 1024
-//! bytes on. Mesos: 3rdparty/libprocess/include/process/http.hpp, src/encoder.hpp.
+//! Responses with the bodies that Mesos sends: plain text errors, an empty 202, and JSON that is
+//! gzipped from 1024 bytes (Mesos: 3rdparty/libprocess/include/process/http.hpp, src/encoder.hpp).
 
 use std::io::Write;
 
@@ -10,13 +10,13 @@ use http_body_util::{BodyExt, Empty, Full};
 
 use crate::{Body, Reply, accept};
 
-/// Bodies from this size on are gzipped for clients that take gzip.
+/// Bodies of at least this size are gzipped if the client accepts gzip.
 pub const GZIP_FROM_BYTES: usize = 1024;
 
 /// The media type of plain text.
 pub const TEXT: &str = "text/plain; charset=utf-8";
 
-/// The media type of an answer that calls a function of an old web page.
+/// The media type of a JSONP response.
 pub const JAVASCRIPT: &str = "text/javascript";
 
 /// A body of these bytes.
@@ -24,14 +24,14 @@ pub fn full(bytes: impl Into<Bytes>) -> Body {
     Full::new(bytes.into()).boxed()
 }
 
-/// No body.
+/// A response without a body.
 pub fn empty(status: StatusCode) -> Reply {
     let mut reply = Reply::new(Empty::new().boxed());
     *reply.status_mut() = status;
     reply
 }
 
-/// A status with the bare message as text.
+/// A response with a plain text message.
 pub fn text(status: StatusCode, message: impl Into<String>) -> Reply {
     let mut reply = Reply::new(full(message.into()));
     *reply.status_mut() = status;
@@ -46,7 +46,7 @@ pub fn bad_request(message: impl Into<String>) -> Reply {
     text(StatusCode::BAD_REQUEST, message)
 }
 
-/// A status whose body is its own name, as `404 Not Found.`
+/// A response whose body is its status line, such as `404 Not Found.`
 pub fn status_line(status: StatusCode) -> Reply {
     let reason = status.canonical_reason().unwrap_or("Unknown");
     text(status, format!("{} {reason}.", status.as_u16()))
@@ -75,7 +75,7 @@ pub struct Content {
 }
 
 impl Content {
-    /// These bytes, gzipped if they are many and the client takes it.
+    /// Gzips the bytes if they are large and the client accepts it.
     pub fn new(bytes: impl Into<Bytes>, may_zip: bool) -> Self {
         let bytes = bytes.into();
         let worth_it = may_zip && bytes.len() >= GZIP_FROM_BYTES;
@@ -103,7 +103,7 @@ pub fn ok(request: &HeaderMap, content_type: &'static str, bytes: impl Into<Byte
     Content::new(bytes, accept::allows_gzip(request)).reply(content_type)
 }
 
-/// `200 OK` with JSON text; with `jsonp` as a call of that function, for old web pages.
+/// `200 OK` with JSON text, wrapped in a function call if `jsonp` names one.
 pub fn json(request: &HeaderMap, jsonp: Option<&str>, text: String) -> Reply {
     match jsonp {
         Some(function) => ok(request, JAVASCRIPT, format!("{function}({text})")),
@@ -117,7 +117,7 @@ fn gzip(bytes: &[u8]) -> Option<Bytes> {
     encoder.finish().ok().map(Bytes::from)
 }
 
-/// The body of an answer that is no stream.
+/// Reads the body of a response that is not a stream.
 pub async fn into_text(reply: Reply) -> String {
     let Ok(body) = reply.into_body().collect().await;
     String::from_utf8_lossy(&body.to_bytes()).into_owned()

@@ -1,4 +1,4 @@
-//! The one port of a process: HTTP/1.1 and HTTP/2 (with prior knowledge, for gRPC) side by side.
+//! The single port of a process, which serves HTTP/1.1 and HTTP/2 (with prior knowledge, for gRPC).
 //!
 //! Reading order: [`bind`], [`serve`], then `Connections::run` for one connection.
 
@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use caprock_process::open_files::Rank;
+use caprock_process::open_files::{self, Rank};
 use caprock_tls::{Peer, Tls};
 use http::{Request, Response, StatusCode, Version};
 use http_body_util::BodyExt;
@@ -40,49 +40,52 @@ use placement::{Placed, Placement};
 use probation::Probation;
 use spelling::Spelling;
 
-/// Connections that may wait to be accepted: after a change of the leader all come at once.
+/// The length of the accept queue. After a failover, all clients connect at the same time.
 const BACKLOG: u32 = 4096;
-/// Wait after accept() failed, for instance for lack of memory.
+/// The delay after `accept` fails, for example because memory is short.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
-/// An HTTP/2 peer that does not answer a ping for this long has gone.
+/// An HTTP/2 connection is closed if a ping is not answered within this time.
 const PING_TIMEOUT: Duration = Duration::from_secs(5);
-/// A machine that is gone says no goodbye: after so long without a word it is asked ...
-const SILENCE: Duration = Duration::from_secs(60);
-/// ... so often, at this interval, before its connection is given up.
+/// TCP keepalive detects machines that disappear without closing their connections. Probes start
+/// after this idle time.
+const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
+/// The connection is closed after this many unanswered probes.
 const PROBES: u32 = 4;
 const PROBE_INTERVAL: Duration = Duration::from_secs(15);
-/// What a request body holds back at most before it is read (HTTP/2).
+/// The HTTP/2 flow control window of one request body.
 const WINDOW_BYTES: u32 = 1 << 20;
-/// How long a connection may take to end after it was told to.
-const LAST_WORDS: Duration = Duration::from_secs(1);
-/// How often it is logged that clients are turned away.
-const COMPLAINT_INTERVAL: Duration = Duration::from_secs(60);
+/// How long a connection may take to shut down gracefully.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+/// The minimum interval between warnings about rejected clients.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The body of any answer, gRPC's included.
+/// The body of any response, including gRPC responses.
 pub type AnyBody = UnsyncBoxBody<Bytes, Box<dyn std::error::Error + Send + Sync>>;
 
-/// The address of this process that a request was sent to; among its extensions.
+/// A request extension with the local address that the client connected to.
 #[derive(Debug, Clone, Copy)]
 pub struct Dialled(pub SocketAddr);
 
-/// Answers the requests of a port. Who sends one is among its extensions: a [`Peer`].
+/// Handles the requests of a port. Each request has a [`Peer`] extension that identifies its
+/// sender.
 pub trait Service: Send + Sync + 'static {
-    /// What clients may take.
+    /// The limits that apply to clients.
     fn limits(&self) -> &Limits;
 
-    /// Who sends a request: it decides who may stay when few files are left.
+    /// The priority of a request's sender, which decides who is served when few file descriptors
+    /// are left.
     fn rank(&self, request: &Request<Incoming>) -> Rank;
 
-    /// Where a connection is served that begins with this request, if not among all others.
+    /// The runtime for a connection that starts with this request, if it needs a dedicated one.
     fn runtime_for(&self, _request: &Request<Incoming>) -> Option<Handle> {
         None
     }
 
-    /// Answers one request.
+    /// Handles one request.
     fn answer(&self, request: Request<Incoming>) -> impl Future<Output = Response<AnyBody>> + Send;
 }
 
-/// The body of an ordinary answer as that of any.
+/// Converts an ordinary response body to an [`AnyBody`].
 pub fn any_body(body: crate::Body) -> AnyBody {
     body.map_err(|never| match never {}).boxed_unsync()
 }
@@ -90,19 +93,19 @@ pub fn any_body(body: crate::Body) -> AnyBody {
 /// Binds the port; nothing is served yet.
 ///
 /// # Errors
-/// The port is in use, or is none of this machine.
+/// The port is in use, or the address is not local.
 pub fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = match address {
         SocketAddr::V4(_) => TcpSocket::new_v4()?,
         SocketAddr::V6(_) => TcpSocket::new_v6()?,
     };
-    // Connections of an earlier process may still be ending.
+    // Connections of a previous process may still be in TIME_WAIT.
     socket.set_reuseaddr(true)?;
     socket.bind(address)?;
     socket.listen(BACKLOG)
 }
 
-/// Serves connections until `stopping` is ready; then ends them in good order, for `drain` at most.
+/// Serves connections until `stopping` completes, then waits at most `drain` for them to close.
 pub async fn serve<S: Service>(
     listener: TcpListener,
     service: S,
@@ -119,7 +122,7 @@ pub async fn serve<S: Service>(
         stopping: CancellationToken::new(),
     });
     let tasks = TaskTracker::new();
-    let mut complained = None;
+    let mut last_warning = None;
     let per_address = Tally::default();
     tokio::pin!(stopping);
     loop {
@@ -137,7 +140,7 @@ pub async fn serve<S: Service>(
         };
         let needed = Rank::needed_for(stream.as_raw_fd());
         if needed != Some(Rank::Client) {
-            complain(&mut complained);
+            warn_of_rejections(&mut last_warning);
         }
         match needed {
             Some(needed) => {
@@ -147,33 +150,33 @@ pub async fn serve<S: Service>(
                 let run = Arc::clone(&connections).run(stream, needed, place, placement.clone());
                 tasks.spawn(placement.run(Box::pin(run)));
             }
-            None => probation::refuse_at_once(&stream),
+            None => probation::refuse_immediately(&stream),
         }
     }
     drop(listener);
     connections.stopping.cancel();
     tasks.close();
     if tokio::time::timeout(drain, tasks.wait()).await.is_err() {
-        tracing::debug!("connections were still open at the end");
+        tracing::debug!("connections still open after the drain timeout");
     }
 }
 
-fn complain(last: &mut Option<Instant>) {
-    if last.is_none_or(|last| last.elapsed() >= COMPLAINT_INTERVAL) {
+fn warn_of_rejections(last: &mut Option<Instant>) {
+    if last.is_none_or(|last| last.elapsed() >= WARNING_INTERVAL) {
         *last = Some(Instant::now());
         tracing::warn!(
-            "clients are turned away: {}",
-            caprock_process::open_files::refusal()
+            limit = open_files::limit(),
+            "too few file descriptors left; rejecting clients (raise ulimit -n)"
         );
     }
 }
 
-/// An answer on the wire, after which the connection ends.
-fn closing_answer(status: StatusCode, text: &str) -> String {
-    wire_answer(status, "close", text)
+/// A raw HTTP response that closes the connection.
+fn closing_response(status: StatusCode, text: &str) -> String {
+    raw_response(status, "close", text)
 }
 
-fn wire_answer(status: StatusCode, connection: &str, text: &str) -> String {
+fn raw_response(status: StatusCode, connection: &str, text: &str) -> String {
     format!(
         "HTTP/1.1 {status}\r\nContent-Type: {}\r\nContent-Length: {}\r\n\
          Connection: {connection}\r\n\r\n{text}",
@@ -189,9 +192,9 @@ fn protocol(limits: &Limits, placement: Placement) -> auto::Builder<Placement> {
         .timer(TokioTimer::new())
         // Idle connections of schedulers stay open, as libprocess leaves them.
         .header_read_timeout(None)
-        // More than the guard lets through.
+        // This exceeds the limit of `HeaderGuard`, so that its error is the one that clients see.
         .max_buf_size(limits.max_request_header.saturating_add(8192))
-        // Scripts look for `Content-Length` by that very spelling.
+        // Some scripts match `Content-Length` case-sensitively.
         .title_case_headers(true);
     builder
         .http2()
@@ -214,8 +217,8 @@ struct Connections<S> {
 }
 
 impl<S: Service> Connections<S> {
-    /// Serves a connection that only somebody of this rank may keep. Without a place its address
-    /// has too many clients.
+    /// Serves a connection whose peer must have at least the rank `needed`. `place` is `None` if
+    /// its address has too many connections.
     async fn run(
         self: Arc<Self>,
         stream: TcpStream,
@@ -224,7 +227,7 @@ impl<S: Service> Connections<S> {
         placement: Placement,
     ) {
         if let Err(error) = prepare(&stream) {
-            tracing::debug!(%error, "a connection has lost some of its options");
+            tracing::debug!(%error, "cannot set socket options");
         }
         let limits = self.service.limits();
         let Ok(dialled) = stream.local_addr().map(Dialled) else {
@@ -236,7 +239,7 @@ impl<S: Service> Connections<S> {
             () = self.stopping.cancelled() => return,
             () = probation.failed() => return,
         };
-        // Whoever was refused has been told, and the log, too.
+        // The TLS layer has already reported a rejection to the peer and logged it.
         let Ok((stream, peer)) = accepted else {
             return;
         };
@@ -249,7 +252,7 @@ impl<S: Service> Connections<S> {
         let stream = HeaderGuard::new(stream, Arc::clone(&requests), limits);
         let answer = hyper::service::service_fn(|mut request: Request<Incoming>| {
             requests.begin();
-            // HTTP/2 has frames between its requests, and pings that find who has gone.
+            // HTTP/2 sends frames between requests, and detects dead peers with pings.
             let requests = (request.version() < Version::HTTP_2)
                 .then(|| (Arc::clone(&requests), pipeline.clone()));
             if requests.is_some() && pipeline.begin() {
@@ -259,7 +262,8 @@ impl<S: Service> Connections<S> {
             request.extensions_mut().insert(peer.clone());
             request.extensions_mut().insert(dialled);
             placement.decide(|| self.service.runtime_for(&request));
-            // Boxed: hyper keeps room for it while an answer streams, and an agent's never ends.
+            // The future is boxed because hyper keeps its memory while the response streams, which
+            // for an agent is indefinitely.
             Box::pin(async move {
                 let answer = this.answer(request, &probation).await;
                 if let Some((requests, pipeline)) = requests {
@@ -274,19 +278,19 @@ impl<S: Service> Connections<S> {
         tokio::pin!(connection);
         let ended = tokio::select! {
             ended = connection.as_mut() => ended,
-            () = self.has_to_go(&peer, &probation) => {
+            () = self.must_close(&peer, &probation) => {
                 connection.as_mut().graceful_shutdown();
-                let last_words = tokio::time::timeout(LAST_WORDS, connection);
-                last_words.await.unwrap_or(Ok(()))
+                let closing = tokio::time::timeout(CLOSE_TIMEOUT, connection);
+                closing.await.unwrap_or(Ok(()))
             }
         };
         if let Err(error) = ended {
-            tracing::debug!(%error, "a connection broke");
+            tracing::debug!(%error, "connection failed");
         }
     }
 
-    /// Returns when a connection has to end.
-    async fn has_to_go(&self, peer: &Peer, probation: &Probation) {
+    /// Completes when the connection must be closed.
+    async fn must_close(&self, peer: &Peer, probation: &Probation) {
         tokio::select! {
             () = self.stopping.cancelled() => {}
             () = probation.failed() => {}
@@ -324,12 +328,12 @@ impl<S: Service> Connections<S> {
     }
 }
 
-/// Sets the options of a connection that may be idle for long.
+/// Sets the socket options of a connection that may be idle for a long time.
 pub fn prepare(stream: &TcpStream) -> io::Result<()> {
-    // Offers and updates are small and must not wait for more.
+    // Offers and updates are small, and must not be delayed by Nagle's algorithm.
     stream.set_nodelay(true)?;
     sockopt::set_socket_keepalive(stream, true)?;
-    sockopt::set_tcp_keepidle(stream, SILENCE)?;
+    sockopt::set_tcp_keepidle(stream, KEEPALIVE_IDLE)?;
     sockopt::set_tcp_keepintvl(stream, PROBE_INTERVAL)?;
     Ok(sockopt::set_tcp_keepcnt(stream, PROBES)?)
 }

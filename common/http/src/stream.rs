@@ -1,5 +1,5 @@
-//! The body of an event stream: each record that is put into the sender leaves as one HTTP
-//! chunk. Some clients split the stream at chunks, so records are never joined or cut here.
+//! The body of an event stream. Each record is sent as one HTTP chunk, because some clients split
+//! the stream at chunk boundaries.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -13,11 +13,11 @@ use tokio::sync::mpsc;
 
 use crate::Reply;
 
-/// Where records of a stream are put. Dropping it ends the stream; it is closed when the
-/// client has gone.
+/// Sends records to a stream. Dropping it ends the stream, and it is closed when the client
+/// disconnects.
 pub type Sender = mpsc::Sender<Bytes>;
 
-/// Opens a stream that holds at most `capacity` records which the client has not taken.
+/// Opens a stream that buffers at most `capacity` records.
 pub fn open(content_type: &'static str, capacity: usize) -> (Sender, Reply) {
     let (sender, receiver) = mpsc::channel(capacity);
     let mut reply = Reply::new(RecordBody { receiver }.boxed());
@@ -27,8 +27,8 @@ pub fn open(content_type: &'static str, capacity: usize) -> (Sender, Reply) {
     (sender, reply)
 }
 
-/// RecordIO: the length in decimal, a newline, the record.
-/// Mesos: 3rdparty/stout/include/stout/recordio.hpp.
+/// Frames a record as RecordIO: its decimal length, a newline and the record (Mesos:
+/// 3rdparty/stout/include/stout/recordio.hpp).
 pub fn frame(record: &[u8]) -> Bytes {
     let length = record.len().to_string();
     let mut framed = BytesMut::with_capacity(length.len() + 1 + record.len());

@@ -1,13 +1,13 @@
-//! Counts what each client has open, up to a limit.
+//! Counts the connections or calls that each client has open, up to a limit.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// How many places each key has. A key without any takes no memory.
+/// The number of places that each key holds. A key without any uses no memory.
 #[derive(Debug)]
 pub struct Tally<K>(Arc<Mutex<BTreeMap<K, usize>>>);
 
-/// Counts until it is dropped.
+/// One counted use, which is released on drop.
 #[derive(Debug)]
 pub struct Place<K: Ord> {
     tally: Tally<K>,
@@ -21,7 +21,7 @@ impl<K> Default for Tally<K> {
 }
 
 impl<K: Ord + Clone> Tally<K> {
-    /// One more place; none if the key has `limit` already.
+    /// Takes a place, or returns `None` if the key already holds `limit` places.
     pub fn take(&self, key: K, limit: usize) -> Option<Place<K>> {
         let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if counts.get(&key).copied().unwrap_or(0) >= limit {

@@ -1,4 +1,5 @@
-//! What happens when few files may be open. A process of its own: the limit is one of processes.
+//! Tests a server with a low open file limit. The limit applies to the whole process, so this is a
+//! separate test binary.
 
 mod wire;
 
@@ -9,7 +10,7 @@ use tokio::net::TcpStream;
 use wire::{get, start};
 
 #[tokio::test]
-async fn clients_are_refused_before_those_that_tasks_need() {
+async fn clients_are_rejected_before_agents() {
     open_files::restore(256).unwrap();
     let address = start("");
     assert!(get(address, "/", "").await.starts_with("HTTP/1.1 200 "));

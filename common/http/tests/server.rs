@@ -55,7 +55,7 @@ async fn too_long_headers_are_refused() {
 }
 
 #[tokio::test]
-async fn pages_of_other_origins_read_what_they_may() {
+async fn only_trusted_origins_get_cors_headers() {
     let address = start("https://ui.example.com");
     let question = "OPTIONS /secret HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\
         Origin: https://ui.example.com\r\nAccess-Control-Request-Method: POST\r\n\
@@ -76,7 +76,7 @@ async fn pages_of_other_origins_read_what_they_may() {
     assert!(!answer.contains("Access-Control"), "{answer}");
 }
 
-/// Says on which thread it answers, and has other threads for some.
+/// Responds with the name of its thread, and serves some requests on another runtime.
 struct Threads(Limits, Handle);
 
 impl Service for Threads {
@@ -99,7 +99,7 @@ impl Service for Threads {
 }
 
 #[test]
-fn a_moved_connection_is_served_while_the_runtime_of_its_port_stands_still() -> io::Result<()> {
+fn moved_connection_is_served_while_the_main_runtime_is_blocked() -> io::Result<()> {
     let mut members = Builder::new_multi_thread();
     let members = members.thread_name("members").enable_all().build()?;
     // It runs only while this thread waits in it.

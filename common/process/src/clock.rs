@@ -34,9 +34,9 @@ fn after(started: Millis, since: Instant) -> Millis {
 mod tests {
     use super::*;
 
-    /// Found with the system's clock set back by 223 s: no timer fired for so long.
+    /// Regression test: after the system clock was set back by 223 s, no timer fired for that long.
     #[test]
-    fn time_passes_although_the_system_has_been_ahead() {
+    fn steady_clock_advances_after_the_system_clock_is_set_back() {
         let (ahead, since) = (wall() + DurationMs(3_600_000), Instant::now());
         let first = after(ahead, since);
         let deadline = Instant::now() + std::time::Duration::from_secs(10);

@@ -1,5 +1,5 @@
-//! Figures of the machine, read from /proc, as libprocess tells them (Mesos:
-//! 3rdparty/libprocess/src/metrics/system.cpp); what it does not say is left out.
+//! Machine statistics from /proc, under the names that libprocess uses (Mesos:
+//! 3rdparty/libprocess/src/metrics/system.cpp). Values that cannot be read are omitted.
 
 use std::fs;
 
@@ -7,7 +7,7 @@ use serde_json::{Map, Value};
 
 use crate::metrics::Values;
 
-/// Each figure as a metric, and in `/system/stats.json`.
+/// The name of each statistic as a metric and in `/system/stats.json`.
 const NAMES: [(&str, &str); 6] = [
     ("system/load_1min", "avg_load_1min"),
     ("system/load_5min", "avg_load_5min"),
@@ -17,7 +17,7 @@ const NAMES: [(&str, &str); 6] = [
     ("system/mem_free_bytes", "mem_free_bytes"),
 ];
 
-/// Adds the figures to the metrics.
+/// Adds the statistics to the metrics.
 pub fn gauges(values: &mut Values) {
     for ((name, _), figure) in NAMES.into_iter().zip(figures()) {
         if let Some(figure) = figure {
@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn the_machine_is_measured() {
+    fn gauges_report_memory_and_cpus() {
         let mut values = Values::default();
         gauges(&mut values);
         assert_eq!(values.named.len(), NAMES.len());

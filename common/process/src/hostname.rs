@@ -1,4 +1,4 @@
-//! Names for addresses: what Mesos asks the resolver for, read from the hosts file.
+//! Host names of IP addresses. Mesos asks the resolver; Caprock reads only the hosts file.
 
 use std::net::IpAddr;
 
@@ -55,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_name_of_the_line_counts() {
+    fn first_name_of_a_hosts_line_is_used() {
         let hosts = "# c\n127.0.0.1 localhost other\n10.0.0.5\tm1 m1.example # x\n";
         assert_eq!(
             name_in(hosts, "10.0.0.5".parse().unwrap()),
@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn names_stay_and_numbers_get_a_name() {
+    fn only_numeric_hosts_are_replaced() {
         assert_eq!(named_address("m1:5050"), "m1:5050");
         assert_eq!(named_address("127.0.0.1:7"), "localhost:7");
     }

@@ -1,4 +1,4 @@
-//! The end of this process's log, for READ_LOG. The whole of it goes to stderr.
+//! The most recent part of this process's log, kept for READ_LOG. The full log goes to stderr.
 
 use std::collections::VecDeque;
 use std::io;
@@ -7,17 +7,17 @@ use std::sync::{Mutex, PoisonError};
 use bytes::Bytes;
 
 const KEPT_BYTES: usize = 1 << 20;
-/// Of one answer, as for files.
+/// The maximum size of one response, which is the same as for files.
 const PAGE_BYTES: u64 = 64 << 10;
 
 static TAIL: Mutex<Tail> = Mutex::new(Tail {
-    forgotten: 0,
+    discarded: 0,
     bytes: VecDeque::new(),
 });
 
 #[derive(Default)]
 struct Tail {
-    forgotten: u64,
+    discarded: u64,
     bytes: VecDeque<u8>,
 }
 
@@ -26,14 +26,14 @@ impl Tail {
         self.bytes.extend(line);
         let excess = self.bytes.len().saturating_sub(KEPT_BYTES);
         self.bytes.drain(..excess);
-        self.forgotten += excess as u64;
+        self.discarded += excess as u64;
     }
 
     fn read(&self, offset: u64, length: Option<u64>) -> (u64, Bytes) {
-        let size = self.forgotten + self.bytes.len() as u64;
+        let size = self.discarded + self.bytes.len() as u64;
         let length = length.unwrap_or(PAGE_BYTES).min(PAGE_BYTES);
         let byte = |at: u64| {
-            at.checked_sub(self.forgotten)
+            at.checked_sub(self.discarded)
                 .map_or(b'\n', |at| self.bytes[at as usize])
         };
         (
@@ -45,7 +45,7 @@ impl Tail {
     }
 }
 
-/// Where the lines are written.
+/// A log destination that appends to the tail.
 #[derive(Debug)]
 pub struct Writer;
 
@@ -62,8 +62,8 @@ impl io::Write for Writer {
     }
 }
 
-/// The size of the log, and a piece of it. What is forgotten reads as empty lines, so that readers
-/// can go on at the offset plus the length.
+/// Returns the size of the log and a part of it. Discarded bytes read as newlines, so that readers
+/// can continue at the offset plus the length.
 pub fn read(offset: u64, length: Option<u64>) -> (u64, Bytes) {
     TAIL.lock()
         .unwrap_or_else(PoisonError::into_inner)
@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn offsets_stay_when_the_beginning_is_forgotten() {
+    fn offsets_are_stable_when_old_bytes_are_discarded() {
         let mut tail = Tail::default();
         tail.push(&vec![b'a'; KEPT_BYTES]);
         tail.push(b"bc");

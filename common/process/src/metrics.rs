@@ -1,25 +1,24 @@
-//! Metrics under the names that exporters and dashboards of Mesos know, and the same for
-//! [`prometheus`]. Mesos' names hold whose a metric is, such as its role; for Prometheus that is a
-//! label.
+//! Metric values, under the names that Mesos exporters and dashboards expect. Mesos puts the
+//! subject of a metric, such as a role, into its name; for Prometheus it is a label.
 
 use std::collections::BTreeMap;
 
-/// What was measured.
+/// A set of metric values.
 #[derive(Debug, Default, PartialEq)]
 pub struct Values {
-    /// By Mesos' names.
+    /// The values by their Mesos names.
     pub named: BTreeMap<String, f64>,
-    /// What there is one of for each role, framework and the like.
+    /// The values that exist for each role, framework or similar object.
     pub labelled: BTreeMap<Series, f64>,
 }
 
 /// The metrics of one name that differ in their labels.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Family {
-    /// Letters, digits and underscores; `caprock_` is put before it, and `_total` after that of a
-    /// counter.
+    /// The name, in letters, digits and underscores. It is exported with the prefix `caprock_`, and
+    /// for a counter with the suffix `_total`.
     pub name: &'static str,
-    /// What it tells, in a sentence.
+    /// A one-sentence description.
     pub help: &'static str,
 }
 
@@ -36,7 +35,7 @@ impl Values {
         self.named.insert(name.into(), value);
     }
 
-    /// Sets the value of a metric with labels, which Mesos' name does not tell apart.
+    /// Sets the value of a metric with labels.
     pub fn set_labelled(
         &mut self,
         family: &'static Family,
@@ -48,7 +47,7 @@ impl Values {
         self.labelled.insert(Series { family, labels }, value);
     }
 
-    /// Takes in others.
+    /// Adds another set of values.
     pub fn extend(&mut self, others: Self) {
         self.named.extend(others.named);
         self.labelled.extend(others.labelled);

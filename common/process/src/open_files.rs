@@ -1,12 +1,12 @@
-//! How many files this process may have open, and who may still connect when there are few left.
+//! The limit of open files, and which connections are still accepted when few are left.
 //!
-//! Connections are files, too. The system gives each new file the lowest number that is free, so
-//! the number of a connection says whether there is still room for it: clients get only numbers
-//! that leave the last ones to those that matter more.
+//! The kernel gives each new file the lowest free descriptor, so the descriptor of a connection
+//! shows how close the process is to its limit. The last descriptors are reserved for important
+//! peers.
 //!
 //! ```text
 //!   0                                          limit-128    limit-64   limit-32   limit
-//!   |  anybody                                 | agents,    | other    | files of |
+//!   |  any peer                                | agents,    | other    | files of |
 //!   |                                          | executors  | members  | our own  |
 //! ```
 
@@ -20,23 +20,23 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 
 use crate::metrics::Values;
 
-/// With fewer there is hardly a place for anybody beside the files of the log.
-const LEAST: u64 = 192;
+/// Below this limit, the files of the Raft log leave almost no descriptors for connections.
+const MIN_LIMIT: u64 = 192;
 
-/// Who connects, the least important first.
+/// The priority of a peer, lowest first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Rank {
-    /// A scheduler, an operator, a tool: it is told to come back later.
+    /// A scheduler, an operator or a tool, which can retry later.
     Client,
-    /// An agent to a master, an executor to an agent: tasks depend on it.
+    /// An agent at a master, or an executor at an agent. Tasks depend on these connections.
     Attached,
-    /// Another member of the quorum: without it nothing is accepted any more.
+    /// Another member of the quorum, which is needed to commit anything.
     Member,
 }
 
 impl Rank {
-    /// Numbers that are left to others.
-    fn spares(self) -> u64 {
+    /// The number of descriptors that are reserved for higher ranks.
+    fn reserve(self) -> u64 {
         match self {
             Self::Client => 128,
             Self::Attached => 64,
@@ -44,17 +44,18 @@ impl Rank {
         }
     }
 
-    /// Who may have a file of this number, at least; none: nobody but the process itself.
+    /// The lowest rank that may use this descriptor, or `None` if it is reserved for the process
+    /// itself.
     pub fn needed_for(number: RawFd) -> Option<Self> {
         let taken = u64::try_from(number).unwrap_or(0);
         let limit = limit();
         [Self::Client, Self::Attached, Self::Member]
             .into_iter()
-            .find(|rank| taken < limit.saturating_sub(rank.spares()))
+            .find(|rank| taken < limit.saturating_sub(rank.reserve()))
     }
 }
 
-/// How many files may be open now. It can be changed while the process runs, with `prlimit`.
+/// The current limit, which `prlimit` can change while the process runs.
 pub fn limit() -> u64 {
     getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
 }
@@ -62,8 +63,8 @@ pub fn limit() -> u64 {
 /// The soft limit that the process was started with.
 static INHERITED: OnceLock<u64> = OnceLock::new();
 
-/// Raises the soft limit to the hard one. Service managers start everything with a soft limit of
-/// 1,024, for the sake of programs that use `select`; all others are expected to raise it.
+/// Raises the soft limit to the hard limit. Service managers set a soft limit of 1,024 to protect
+/// programs that use `select`, and expect all others to raise it.
 ///
 /// # Errors
 /// The hard limit is too low to run at all.
@@ -75,36 +76,36 @@ pub fn raise() -> io::Result<()> {
         setrlimit(Resource::Nofile, limits)?;
     }
     let limit = limit();
-    if limit < LEAST {
+    if limit < MIN_LIMIT {
         return Err(io::Error::other(format!(
-            "only {limit} files may be open, and at least {LEAST} are needed: raise the hard limit \
+            "the open file limit is {limit}, but at least {MIN_LIMIT} is needed: raise the hard limit \
              (ulimit -Hn, or LimitNOFILE= in a systemd unit)"
         )));
     }
-    let connections = limit - Rank::Client.spares();
-    tracing::info!("room for about {connections} connections: the limit of open files is {limit}");
+    let connections = limit - Rank::Client.reserve();
+    tracing::info!(limit, connections, "limit of open files");
     Ok(())
 }
 
-/// The soft limit that this process was started with. Programs that it starts may be ones that use
-/// `select`: they should have what they would have without this process between.
+/// The soft limit that this process was started with. Child processes get it back, because they may
+/// use `select`.
 pub fn inherited() -> u64 {
     INHERITED.get().copied().unwrap_or_else(limit)
 }
 
-/// Sets the soft limit of this process, which is about to become another program.
+/// Sets the soft limit of this process before it executes another program.
 pub fn restore(soft: u64) -> io::Result<()> {
     let mut limits = getrlimit(Resource::Nofile);
     limits.current = Some(limits.maximum.map_or(soft, |hard| soft.min(hard)));
     Ok(setrlimit(Resource::Nofile, limits)?)
 }
 
-/// Whether there is room for a connection that this process opens for somebody of this rank.
+/// Whether a descriptor is available for an outgoing connection on behalf of a peer of this rank.
 pub fn has_room_for(rank: Rank) -> bool {
-    // Its number is the next one.
+    // The connection would get the same descriptor as this file.
     match File::open("/") {
         Ok(file) => Rank::needed_for(file.as_raw_fd()).is_some_and(|needed| needed <= rank),
-        // A process may also be forbidden to read this folder, which says nothing of room.
+        // Other errors, such as a denied permission, do not indicate a shortage.
         Err(error) => !matches!(
             Errno::from_io_error(&error),
             Some(Errno::MFILE | Errno::NFILE)
@@ -112,15 +113,15 @@ pub fn has_room_for(rank: Rank) -> bool {
     }
 }
 
-/// What a client reads that is turned away.
+/// The error text for a rejected client.
 pub fn refusal() -> String {
     let limit = limit();
-    format!("Too many connections: this process may have {limit} files open (ulimit -n). Try later")
+    format!("Too many connections: the limit is {limit} files (ulimit -n); retry later")
 }
 
-/// Adds how many files are open, and how many may be.
+/// Adds the number of open files and the limit to the metrics.
 pub fn gauges(values: &mut Values) {
-    // One of them is the folder that is being read.
+    // One descriptor belongs to the directory that is being read.
     let open =
         std::fs::read_dir("/proc/self/fd").map_or(0, |files| files.count().saturating_sub(1));
     values.set("caprock/open_files", open as f64);
@@ -132,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_numbers_are_kept_for_those_that_matter() {
+    fn last_descriptors_are_reserved_for_higher_ranks() {
         let limit = i32::try_from(limit().min(1 << 20)).unwrap();
         restore(u64::try_from(limit).unwrap()).unwrap();
         let needed = |below: i32| Rank::needed_for(limit - below);

@@ -1,12 +1,12 @@
-//! Flag values that name a file or are the text themselves, as stout's flags allow, and the text
-//! of files that people write: with a byte-order mark, or in UTF-16, as editors save them.
+//! Reads flag values that are either a file name or inline JSON, as in Mesos, and text files as
+//! editors save them: in UTF-8 or UTF-16, with or without a byte-order mark.
 
 use std::io;
 use std::path::Path;
 
 use encoding_rs::{Encoding, UTF_8};
 
-/// The text: inline JSON as it stands, else the content of the file (path or `file://` URL).
+/// Returns inline JSON unchanged, or the content of the file that a path or `file://` URL names.
 pub fn read(value: &str) -> io::Result<String> {
     match file_of(value) {
         Some(path) => read_file(path),
@@ -14,7 +14,7 @@ pub fn read(value: &str) -> io::Result<String> {
     }
 }
 
-/// Like [`read`], without taking the content for text: keys are bytes.
+/// Like [`read`], but for binary content such as keys.
 pub fn read_bytes(value: &str) -> io::Result<Vec<u8>> {
     match file_of(value) {
         Some(path) => bytes_of(path),
@@ -22,10 +22,10 @@ pub fn read_bytes(value: &str) -> io::Result<Vec<u8>> {
     }
 }
 
-/// The text of a file that somebody wrote.
+/// Reads a text file that a user wrote.
 ///
 /// # Errors
-/// They name the file, and for text in another encoding the first line of it and the cure.
+/// The error names the file and, for an unsupported encoding, the first invalid line and the fix.
 pub fn read_file(path: &Path) -> io::Result<String> {
     let bytes = bytes_of(path)?;
     decode(&bytes).map_err(|line| {
@@ -38,7 +38,7 @@ pub fn read_file(path: &Path) -> io::Result<String> {
     })
 }
 
-/// The value as shown to operators: a file's name, never inline secrets.
+/// The value to show to operators: a file name, but never inline content, which may be secret.
 pub fn shown(value: &str) -> String {
     match file_of(value) {
         Some(_) => value.to_owned(),
@@ -60,11 +60,11 @@ fn bytes_of(path: &Path) -> io::Result<Vec<u8>> {
     std::fs::read(path).map_err(named)
 }
 
-/// The text behind a byte-order mark, which also tells UTF-16; without one it has to be UTF-8. Else
-/// the number of the first line that is not: a guessed code page would change secrets in silence.
+/// Decodes UTF-8, or UTF-16 with a byte-order mark. Otherwise returns the number of the first
+/// invalid line, because guessing a code page could silently change a secret.
 fn decode(bytes: &[u8]) -> Result<String, usize> {
     let (encoding, mark) = Encoding::for_bom(bytes).unwrap_or((UTF_8, 0));
-    // UTF-16 without a mark is valid UTF-8 as long as it is English: full of zeros.
+    // ASCII text in UTF-16 without a mark is also valid UTF-8, but contains NUL bytes.
     let (text, zero) =
         match encoding.decode_without_bom_handling_and_without_replacement(&bytes[mark..]) {
             Some(text) => {
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn files_as_editors_save_them() {
+    fn byte_order_marks_and_utf16_are_decoded() {
         let text = "grün\r\n";
         let marked = format!("\u{feff}{text}");
         let saved = [
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_told_names_the_line_and_the_cure() {
+    fn unknown_encoding_error_names_the_line_and_the_fix() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file");
         let unmarked = utf16("alice wonder\n", u16::to_le_bytes);

@@ -1,27 +1,27 @@
-//! The threads of a server. Its work is small messages, and waking another thread for one costs
-//! more than handling it: so there are few, and what takes long steps aside.
+//! The threads of a server. It mostly handles small messages, for which waking another thread costs
+//! more than the work. It therefore uses few threads and moves long computations off them.
 
 use std::io;
 use std::num::NonZero;
 
 use tokio::runtime::{Builder, Handle, Runtime, RuntimeFlavor};
 
-/// A runtime on half of the processors; the others are left to the log, the disk and large reads.
-/// `TOKIO_WORKER_THREADS` names another number.
+/// Creates a runtime on half of the CPUs, leaving the rest for the log, the disk and large reads.
+/// `TOKIO_WORKER_THREADS` overrides the number.
 ///
 /// # Errors
 /// The system cannot start the threads.
 pub fn runtime() -> io::Result<Runtime> {
     let mut builder = Builder::new_multi_thread();
     if std::env::var_os("TOKIO_WORKER_THREADS").is_none() {
-        let processors = std::thread::available_parallelism().map_or(1, NonZero::get);
-        builder.worker_threads(processors.div_ceil(2));
+        let cpus = std::thread::available_parallelism().map_or(1, NonZero::get);
+        builder.worker_threads(cpus.div_ceil(2));
     }
     builder.enable_all().build()
 }
 
-/// Does work that never waits. If it may take long, another thread serves the other tasks
-/// meanwhile, so that heartbeats and small requests go on.
+/// Runs CPU-bound work. If it may take long, another thread takes over the other tasks, so that
+/// heartbeats and small requests are not delayed.
 pub fn compute<T>(may_take_long: bool, work: impl FnOnce() -> T) -> T {
     let can_hand_over = |runtime: Handle| runtime.runtime_flavor() == RuntimeFlavor::MultiThread;
     if may_take_long && Handle::try_current().is_ok_and(can_hand_over) {
@@ -31,7 +31,7 @@ pub fn compute<T>(may_take_long: bool, work: impl FnOnce() -> T) -> T {
     }
 }
 
-/// Whether it takes more than a few milliseconds to decode so many bytes.
+/// Whether decoding this many bytes takes more than a few milliseconds.
 pub fn is_large(bytes: usize) -> bool {
     bytes > 256 << 10
 }
@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-    async fn other_tasks_go_on_beside_long_work_on_the_only_thread() {
+    async fn long_work_does_not_block_the_only_worker_thread() {
         let long = tokio::spawn(async {
             let (done, wait) = channel();
             tokio::spawn(async move { done.send(()) });
@@ -54,7 +54,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_runtime_without_threads_does_it_in_place() {
+    async fn current_thread_runtime_computes_in_place() {
         assert_eq!(compute(true, || 7), 7);
     }
 }

@@ -1,15 +1,15 @@
-//! What this build says of itself. Build data is compiled in where the build provides it.
+//! The version of this build, and build information if it was set at compile time.
 
 use caprock_proto::mesos::v1::VersionInfo;
 use serde_json::{Map, Value};
 
-/// The level of the Mesos API that is kept. Clients parse it as three numbers and choose features
-/// by it.
+/// The Mesos API version that Caprock implements. Clients parse it as three numbers to select
+/// features.
 pub const MESOS_VERSION: &str = "1.11.0";
 /// Caprock's own version.
 pub const CAPROCK_VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// The answer of GET_VERSION.
+/// The response to GET_VERSION.
 pub fn info() -> VersionInfo {
     VersionInfo {
         version: MESOS_VERSION.to_owned(),
@@ -22,7 +22,7 @@ pub fn info() -> VersionInfo {
     }
 }
 
-/// The same as fields of `/version`, which `/state` has too, with Caprock's own version beside it.
+/// The same information as fields of `/version` and `/state`, with Caprock's own version added.
 pub fn fields() -> Map<String, Value> {
     let info = info();
     let fields = [

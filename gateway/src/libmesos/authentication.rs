@@ -1,4 +1,4 @@
-//! One attempt of a driver to authenticate. If it gets no verdict, the driver begins another.
+//! One authentication attempt of a driver. If it gets no result, the driver starts another.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,8 +10,8 @@ use caprock_proto::caprock::drivers::SchedulerRecord;
 
 use super::{Drivers, Inbox, Sender, lock, upstream};
 
-/// For the exchange and the SUBSCRIBE that follows it.
-const PATIENCE: Duration = Duration::from_secs(120);
+/// The timeout for the exchange, and for the SUBSCRIBE that follows it.
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 pub(super) async fn run(
     drivers: Arc<Drivers>,
@@ -27,28 +27,29 @@ pub(super) async fn run(
         let link = Link::open(&record.master_pid, &helper.0).await?;
         link.send(cram_md5::mechanisms()).await?;
         let Some(FromScheduler::AuthenticationStart) = inbox.recv().await else {
-            bail!("it has not chosen a mechanism");
+            bail!("the driver did not choose a mechanism");
         };
         let challenge = format!("<{}@caprock>", uuid::Uuid::new_v4());
         link.send(cram_md5::step(&challenge)).await?;
         let Some(FromScheduler::AuthenticationStep(response)) = inbox.recv().await else {
-            bail!("it has not answered the challenge");
+            bail!("the driver did not answer the challenge");
         };
         record.proof = cram_md5::proof(&challenge, &response);
         if !upstream::is_authentic(&drivers.gateway, &record).await? {
             link.send(cram_md5::verdict(false)).await?;
-            bail!("--credentials of the masters have no such principal with this secret");
+            bail!("wrong principal or secret: check the masters' --credentials");
         }
         lock(&drivers.proofs).insert(scheduler.clone(), record.proof.clone());
         Ok(link.send(cram_md5::verdict(true)).await?)
     };
-    let ended = tokio::time::timeout(PATIENCE, exchange).await;
+    let ended = tokio::time::timeout(TIMEOUT, exchange).await;
     if let Err(error) = ended.unwrap_or_else(|elapsed| Err(elapsed.into())) {
-        tracing::warn!(from = record.address, %error, "a driver has not authenticated");
+        tracing::warn!(from = record.address, %error, "driver authentication failed");
     }
-    // Apart from this conversation: the next process at the driver's port has the same helper.
+    // The proof expires in a separate task, because the next process on the driver's port reuses
+    // the helper's PID.
     tokio::spawn(async move {
-        tokio::time::sleep(PATIENCE).await;
+        tokio::time::sleep(TIMEOUT).await;
         let mut proofs = lock(&drivers.proofs);
         if proofs.get(&scheduler) == Some(&record.proof) {
             proofs.remove(&scheduler);

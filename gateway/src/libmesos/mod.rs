@@ -1,5 +1,6 @@
-//! Schedulers on the driver of libmesos. Each gets a session that is a v1 scheduler to the gateway,
-//! also on the leader: failovers, fences and keys work for it as for any other.
+//! Serves schedulers that use the libmesos driver. Each gets a session that acts as a v1 scheduler
+//! towards the gateway, even on the leader, so failover, fencing and idempotency keys work as for
+//! any scheduler.
 //!
 //! Reading order: this file, `session`, `upstream`, `offers`, `view`, `authentication`.
 
@@ -30,11 +31,11 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::Gateway;
 
-/// Messages of one driver that wait; further ones wait in its connection.
+/// The number of messages queued for one driver. Further messages wait in its connection.
 const QUEUE: usize = 64;
 
 type Inbox = mpsc::Receiver<FromScheduler>;
-/// A pid with the IP that it speaks from: no other machine can speak for it.
+/// A libprocess PID with its source IP, so that another machine cannot impersonate it.
 type Sender = (Pid, IpAddr);
 
 /// The drivers of this master or gateway.
@@ -44,30 +45,31 @@ pub struct Drivers {
     records: Records,
     advertised: Option<SocketAddr>,
     inboxes: Mutex<BTreeMap<Sender, mpsc::Sender<FromScheduler>>>,
-    /// Of schedulers that have just authenticated.
+    /// The proofs of schedulers that have just authenticated.
     proofs: Mutex<BTreeMap<Sender, String>>,
     per_address: Tally<IpAddr>,
     stopping: CancellationToken,
 }
 
-/// The address that drivers dial when they are told `--advertise`.
+/// Resolves `--advertise` to the address that drivers connect to.
 pub fn advertised(flag: Option<&str>) -> Option<SocketAddr> {
     let found = flag?.to_socket_addrs().inspect_err(|error| {
-        tracing::warn!(%error, "--advertise has no address: libmesos has to dial --listen");
+        tracing::warn!(%error, "cannot resolve --advertise; libmesos drivers must connect to --listen");
     });
     found.ok()?.find(SocketAddr::is_ipv4)
 }
 
 impl Drivers {
-    /// Goes on with the drivers that the folder knows. All sessions end with the guard.
+    /// Resumes the sessions that are recorded in the directory. Dropping the guard ends all
+    /// sessions.
     pub fn start(
         gateway: Gateway,
-        folder: PathBuf,
+        directory: PathBuf,
         advertised: Option<SocketAddr>,
     ) -> anyhow::Result<(Arc<Self>, DropGuard)> {
         let drivers = Arc::new(Self {
             gateway,
-            records: Records(folder),
+            records: Records(directory),
             advertised,
             inboxes: Mutex::default(),
             proofs: Mutex::default(),
@@ -75,25 +77,25 @@ impl Drivers {
             stopping: CancellationToken::new(),
         });
         let records = drivers.records.load::<SchedulerRecord>();
-        let folder = drivers.records.0.display();
-        for record in records.with_context(|| format!("cannot read {folder}"))? {
+        let directory = drivers.records.0.display();
+        for record in records.with_context(|| format!("cannot read {directory}"))? {
             let (Ok(pid), Ok(address)) = (record.pid.parse(), record.address.parse::<SocketAddr>())
             else {
-                tracing::warn!(%folder, "a damaged record is left out");
+                tracing::warn!(%directory, "skipping a corrupted driver record");
                 continue;
             };
             if drivers
                 .open((pid, address.ip()), record, session::run)
                 .is_err()
             {
-                tracing::warn!(%address, "a driver is left out (--max-connections-per-address)");
+                tracing::warn!(%address, "not resuming a driver: --max-connections-per-address is reached");
             }
         }
         let guard = drivers.stopping.clone().drop_guard();
         Ok((drivers, guard))
     }
 
-    /// Answers a request that is a message.
+    /// Handles a libprocess message.
     pub async fn handle(self: &Arc<Self>, request: Request<Incoming>) -> Reply {
         let (drivers, limits) = (Arc::clone(self), self.gateway.settings.limits.clone());
         caprock_libprocess::receive(request, limits, |letter| drivers.take(letter)).await
@@ -101,7 +103,7 @@ impl Drivers {
 
     async fn take(self: Arc<Self>, letter: Letter) -> Result<(), Box<Reply>> {
         letter.admit(MESSAGES)?;
-        let said = scheduler::read(&letter.message, &self.gateway.settings.limits)?;
+        let message = scheduler::read(&letter.message, &self.gateway.settings.limits)?;
         let extensions = &letter.parts.extensions;
         let (Some(peer), Some(Dialled(dialled))) = (extensions.get::<Peer>(), extensions.get())
         else {
@@ -115,7 +117,7 @@ impl Drivers {
             ..SchedulerRecord::default()
         };
         let sender = (letter.from.clone(), peer.address.ip());
-        let inbox = match said {
+        let inbox = match message {
             FromScheduler::Subscribe { .. } => Some(self.open(sender, record(), session::run)?),
             FromScheduler::Authenticate(_) => {
                 Some(self.open(sender, record(), authentication::run)?)
@@ -123,16 +125,16 @@ impl Drivers {
             _ => lock(&self.inboxes).get(&sender).cloned(),
         };
         if let Some(inbox) = inbox
-            && inbox.send(said).await.is_ok()
+            && inbox.send(message).await.is_ok()
         {
             return Ok(());
         }
-        // As in Mesos. Every driver that was sent an error has a last word.
-        tracing::info!(from = %peer.address, "a driver that is not subscribed here is ignored");
+        // Mesos also ignores these. A driver sends one more message after it receives an error.
+        tracing::info!(from = %peer.address, "ignoring a message from an unsubscribed driver");
         Ok(())
     }
 
-    /// The inbox of a sender. If it has none, `converse` begins to read a new one.
+    /// Returns a sender's inbox. If it has none, this creates one and spawns `converse` to read it.
     fn open<F: Future<Output = ()> + Send + 'static>(
         self: &Arc<Self>,
         sender: Sender,

@@ -1,8 +1,8 @@
-//! The offers that a driver holds. They end with the stream, and the driver does not notice that:
-//! the next stream rescinds them, even if it is that of the next process.
+//! The offers that a driver holds. They become invalid when the stream ends, which the driver does
+//! not notice, so the next stream rescinds them, even after a restart.
 //!
-//! The file has a line `+ID` or `-ID` for each change. It is not synced: a task on an offer that
-//! was forgotten is refused by the leader.
+//! The file has a line `+ID` or `-ID` for each change. It is not synced, because the leader rejects
+//! a launch on an offer that was not rescinded.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use caprock_proto::mesos::v1::OfferId;
 
 pub(super) const EXTENSION: &str = "offers";
-/// The file is written anew when it has so many lines more than twice the offers.
+/// The file is compacted when it has this many lines more than twice the number of offers.
 const SLACK: usize = 1_000;
 
 pub(super) struct HeldOffers {
@@ -25,7 +25,7 @@ impl HeldOffers {
     pub fn load(path: PathBuf) -> Self {
         let text = fs::read_to_string(&path).unwrap_or_else(|error| {
             if error.kind() != ErrorKind::NotFound {
-                tracing::warn!(?path, %error, "the old offers of a driver are not rescinded");
+                tracing::warn!(?path, %error, "cannot read a driver's offers; they will not be rescinded");
             }
             String::new()
         });
@@ -67,8 +67,8 @@ impl HeldOffers {
         if lines.is_empty() {
             return;
         }
-        let anew = self.lines > 2 * self.ids.len() + SLACK;
-        if anew {
+        let compacts = self.lines > 2 * self.ids.len() + SLACK;
+        if compacts {
             lines = self.ids.iter().map(|id| format!("+{id}\n")).collect();
             self.lines = 0;
         }
@@ -76,12 +76,12 @@ impl HeldOffers {
         let file = File::options()
             .create(true)
             .write(true)
-            .append(!anew)
-            .truncate(anew)
+            .append(!compacts)
+            .truncate(compacts)
             .open(&self.path);
         if let Err(error) = file.and_then(|mut file| file.write_all(lines.concat().as_bytes())) {
-            // The record beside it has said loudly that the folder takes nothing.
-            tracing::debug!(path = ?self.path, %error, "the offers of a driver are not kept");
+            // Writing the driver's record to the same directory has already logged a warning.
+            tracing::debug!(path = ?self.path, %error, "cannot store a driver's offers");
         }
     }
 }
@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_file_has_what_is_held_and_stays_small() {
+    fn file_records_held_offers_and_is_compacted() {
         let dir = tempfile::tempdir().unwrap();
         let id = |number: usize| {
             [OfferId {

@@ -1,5 +1,6 @@
-//! One driver from its first SUBSCRIBE to its end. It would not subscribe again, so the session
-//! does: when the connection to the driver is back, after long without a leader, after a restart.
+//! The session of one driver, from its first SUBSCRIBE until it exits. A driver does not
+//! resubscribe, so the session does: after reconnecting to the driver, after a long time without a
+//! leader, and after a restart.
 
 use std::convert::Infallible;
 use std::io;
@@ -23,13 +24,14 @@ use super::view::{self, StoredView};
 use super::{Drivers, Inbox, Sender, lock, upstream};
 use crate::sessions::SharedSession;
 
-/// Before something is tried again.
-const PAUSE: Duration = Duration::from_millis(200);
-/// The last calls of a driver that has exited come on another connection than the news of that.
-const LAST_WORDS: Duration = Duration::from_millis(200);
-/// How long a driver that was registered is looked for; when it is back it goes on, or hears that
-/// its framework was removed.
-const SEARCH: Duration = Duration::from_secs(24 * 60 * 60);
+/// The delay before a retry.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+/// How long to wait for the last calls of a driver that has exited. They arrive on a different
+/// connection from the one that closed.
+const FINAL_CALLS_TIMEOUT: Duration = Duration::from_millis(200);
+/// How long to try to reconnect to a registered driver. It then resumes, or is notified that its
+/// framework was removed.
+const RECONNECT_TIMEOUT: Duration = Duration::from_secs(24 * 60 * 60);
 
 struct Session {
     drivers: Arc<Drivers>,
@@ -37,11 +39,12 @@ struct Session {
     record: SchedulerRecord,
     inbox: Inbox,
     view: Arc<Mutex<StoredView>>,
-    /// The SUBSCRIBE that the driver wants an answer to: whether it returns.
+    /// Set while the driver waits for a response to SUBSCRIBE, to whether it is reregistering.
     unanswered: Option<bool>,
-    /// The next subscription ends that of any other scheduler.
+    /// Whether the next subscription evicts any other scheduler.
     takes_over: bool,
-    /// The call that is under way, with its key; it outlasts the stream until it is answered.
+    /// The call in flight and its idempotency key. It is retried on later streams until it is
+    /// answered.
     call: Option<(Box<Call>, HeaderValue)>,
 }
 
@@ -57,8 +60,8 @@ struct Stream<'a> {
 
 /// How a subscription ended.
 enum End {
-    /// Another one follows.
-    Again,
+    /// The session resubscribes.
+    Resubscribe,
     TornDown,
     Error(String),
     Unreachable(io::Error),
@@ -97,8 +100,8 @@ pub(super) async fn run(
         let from = &session.record.address;
         match session.unanswered {
             Some(_) => tracing::warn!(pid = session.record.pid, %error,
-                "a driver cannot be reached at its own port: see its LIBPROCESS_IP"),
-            None => tracing::info!(from, %error, "a driver has gone"),
+                "cannot connect back to a driver; check its LIBPROCESS_IP"),
+            None => tracing::info!(from, %error, "driver disconnected"),
         }
     }
     session
@@ -117,7 +120,7 @@ impl Session {
         (self.unanswered, self.takes_over) = (Some(returns), !returns);
     }
 
-    /// One subscription after the other.
+    /// Runs subscriptions until the driver or its framework is gone.
     async fn serve(&mut self) -> io::Result<()> {
         let path = self.drivers.records.path(&self.sender.0, offers::EXTENSION);
         let offers = Mutex::new(HeldOffers::load(path));
@@ -126,7 +129,8 @@ impl Session {
             let Err(end) = Box::pin(self.subscription(&link, &offers)).await;
             match end {
                 End::TornDown => return Ok(()),
-                // It has asked here, so it has not moved: the clock of its former member is ahead.
+                // The driver subscribed here, so it has not moved. The clock of its previous member
+                // must be ahead.
                 End::Error(text) if text == MOVED && self.unanswered.is_some() => {
                     self.takes_over = true;
                 }
@@ -135,17 +139,22 @@ impl Session {
                 End::Unreachable(error) if is_gone(&error) || self.unanswered.is_some() => {
                     return Err(error);
                 }
-                End::Unreachable(_) | End::Again => sleep(PAUSE).await,
+                End::Unreachable(_) | End::Resubscribe => sleep(RETRY_DELAY).await,
             }
         }
     }
 
     async fn connect(&self) -> io::Result<Link> {
-        // One that waits for an answer asks again by itself.
-        let deadline = Instant::now() + self.unanswered.map_or(SEARCH, |_| Duration::ZERO);
+        // A driver that waits for a response retries by itself.
+        let deadline = Instant::now()
+            + self
+                .unanswered
+                .map_or(RECONNECT_TIMEOUT, |_| Duration::ZERO);
         loop {
             match Link::open(&self.record.master_pid, &self.sender.0).await {
-                Err(error) if !is_gone(&error) && Instant::now() < deadline => sleep(PAUSE).await,
+                Err(error) if !is_gone(&error) && Instant::now() < deadline => {
+                    sleep(RETRY_DELAY).await
+                }
                 link => return link,
             }
         }
@@ -173,14 +182,14 @@ impl Session {
                 .await?;
             self.unanswered = None;
         }
-        stream.rescind_former_offers().await?;
+        stream.rescind_previous_offers().await?;
         let Err(end) = tokio::select! {
             ended = stream.pass_events(&mut events) => ended,
             ended = self.pass_calls(&stream, Duration::MAX) => ended,
             error = link.closed() => Err(error.into()),
         };
         if matches!(end, End::Unreachable(_))
-            && let Err(last @ End::TornDown) = self.pass_calls(&stream, LAST_WORDS).await
+            && let Err(last @ End::TornDown) = self.pass_calls(&stream, FINAL_CALLS_TIMEOUT).await
         {
             return Err(last);
         }
@@ -199,20 +208,22 @@ impl Session {
                     self.record.pid
                 )));
             }
-            status if upstream::is_transient(status) => return Err(End::Again),
+            status if upstream::is_transient(status) => return Err(End::Resubscribe),
             _ => return Err(End::Error(reply::into_text(answer).await)),
         }
         let session = upstream::session_of(gateway, &answer);
         let mut events = answer.into_body();
-        let first = upstream::next_event(&mut events).await.ok_or(End::Again)?;
+        let first = upstream::next_event(&mut events)
+            .await
+            .ok_or(End::Resubscribe)?;
         match (first.error, first.subscribed, session) {
             (Some(error), ..) => Err(End::Error(error.message)),
             (None, Some(subscribed), Some(session)) => Ok((events, session, subscribed)),
-            _ => Err(End::Again),
+            _ => Err(End::Resubscribe),
         }
     }
 
-    /// Keeps the subscription as calls have changed it.
+    /// Stores the subscription as changed by later calls.
     async fn store(&mut self, stream: &Stream<'_>) {
         self.record.subscribe = Some(stream.session.subscription().resubscribe());
         self.drivers
@@ -221,7 +232,7 @@ impl Session {
             .await;
     }
 
-    /// Makes the calls in order, until the driver is silent for so long.
+    /// Forwards calls in order, until the driver has sent nothing for `silence`.
     async fn pass_calls(
         &mut self,
         stream: &Stream<'_>,
@@ -229,26 +240,28 @@ impl Session {
     ) -> Result<Infallible, End> {
         loop {
             self.make_call(stream).await?;
-            let said = timeout(silence, self.inbox.recv()).await;
-            match said.ok().flatten().ok_or(End::Again)? {
+            let message = timeout(silence, self.inbox.recv()).await;
+            match message.ok().flatten().ok_or(End::Resubscribe)? {
                 FromScheduler::Call(call) => {
                     lock(&self.view).begin(scheduler_view::launches(&call, None));
                     self.call = Some((call, headers::new_key()));
                 }
-                // It takes no offers any more, but its failover timeout begins only when it exits.
+                // The driver accepts no more offers, but its failover timeout starts only when it
+                // exits.
                 FromScheduler::Deactivate => {
                     stream.session.subscription().suppress(&[]);
                     self.store(stream).await;
                     // A new stream frees its offers, unless `stop()` follows.
-                    silence = LAST_WORDS;
+                    silence = FINAL_CALLS_TIMEOUT;
                 }
-                // It has ignored offers since it lost its master: a new stream makes new ones.
+                // The driver has ignored offers since it lost its master. A new stream produces new
+                // ones.
                 FromScheduler::Subscribe {
                     call,
                     returns: true,
                 } => {
                     self.begin(*call, true);
-                    return Err(End::Again);
+                    return Err(End::Resubscribe);
                 }
                 FromScheduler::Subscribe { .. } => {
                     stream
@@ -276,12 +289,13 @@ impl Session {
             .await;
             let (kind, status) = (call.r#type(), answer.status());
             if !status.is_success() && stream.session.has_ended() {
-                // The events may say why; otherwise the call is made in the next stream.
-                sleep(PAUSE).await;
-                return Err(End::Again);
+                // The events may contain the reason. Otherwise the call is retried on the next
+                // stream.
+                sleep(RETRY_DELAY).await;
+                return Err(End::Resubscribe);
             }
             if upstream::is_transient(status) {
-                sleep(PAUSE).await;
+                sleep(RETRY_DELAY).await;
                 continue;
             }
             // A driver does not see the response, so it expects updates even after a refusal.
@@ -303,7 +317,12 @@ impl Session {
                 (_, false) => {
                     let text = reply::into_text(answer).await;
                     let framework = &stream.subscribed.framework_id.value;
-                    tracing::warn!(framework, ?kind, text, "the call of a driver is refused");
+                    tracing::warn!(
+                        framework,
+                        ?kind,
+                        text,
+                        "the leader rejected a driver's call"
+                    );
                 }
             }
         }
@@ -312,14 +331,14 @@ impl Session {
 }
 
 impl Stream<'_> {
-    async fn rescind_former_offers(&self) -> io::Result<()> {
-        let former = lock(self.offers).all();
-        for offer_id in former.clone() {
+    async fn rescind_previous_offers(&self) -> io::Result<()> {
+        let previous = lock(self.offers).all();
+        for offer_id in previous.clone() {
             self.link
                 .send(scheduler::rescind(&event::Rescind { offer_id }))
                 .await?;
         }
-        lock(self.offers).remove(former.iter());
+        lock(self.offers).remove(previous.iter());
         Ok(())
     }
 
@@ -339,6 +358,6 @@ impl Stream<'_> {
             lock(&self.view).note_delivered(*event);
             lock(self.offers).remove(rescinded.iter());
         }
-        Err(End::Again)
+        Err(End::Resubscribe)
     }
 }

@@ -43,7 +43,8 @@ fn request(record: &SchedulerRecord) -> Parts {
     parts
 }
 
-/// Asks the leader about the proof, with an empty call: it authenticates before it reads one.
+/// Has the leader verify the proof. An empty call suffices, because the leader authenticates a call
+/// before it parses it.
 pub(super) async fn is_authentic(
     gateway: &Gateway,
     record: &SchedulerRecord,
@@ -51,12 +52,12 @@ pub(super) async fn is_authentic(
     let status = gateway.pass(&request(record), Bytes::new()).await.status();
     ensure!(
         matches!(status, StatusCode::BAD_REQUEST | StatusCode::UNAUTHORIZED),
-        "the leader says {status}"
+        "the leader responded with {status}"
     );
     Ok(status == StatusCode::BAD_REQUEST)
 }
 
-/// Subscribes. One that `resumes` takes over from no other scheduler.
+/// Subscribes for a driver. If `resumes` is set, no other scheduler is evicted.
 pub(super) async fn subscribe(
     gateway: &Gateway,
     record: &SchedulerRecord,
@@ -75,7 +76,7 @@ pub(super) async fn subscribe(
     Box::pin(gateway.subscribe(parts, subscribe)).await
 }
 
-/// The gateway's session of a stream, while that lasts.
+/// Returns the gateway's session for a stream, if it is still open.
 pub(super) fn session_of(gateway: &Gateway, stream: &Reply) -> Option<Arc<SharedSession>> {
     gateway
         .sessions
@@ -86,7 +87,7 @@ pub(super) fn session_of(gateway: &Gateway, stream: &Reply) -> Option<Arc<Shared
 pub(super) async fn next_event(events: &mut Body) -> Option<Box<Event>> {
     let Ok(chunk) = events.frame().await?;
     Message::decode(stream::unframe(chunk.data_ref()?))
-        .inspect_err(|error| tracing::warn!(%error, "the leader's event is unreadable"))
+        .inspect_err(|error| tracing::warn!(%error, "cannot decode an event from the leader"))
         .ok()
 }
 
@@ -100,7 +101,7 @@ pub(super) async fn call(
 ) -> Reply {
     let mut parts = request(record);
     parts.headers.insert(IDEMPOTENCY_KEY, key.clone());
-    Box::pin(hold::carry(
+    Box::pin(hold::deliver(
         gateway,
         session,
         parts,
@@ -110,7 +111,7 @@ pub(super) async fn call(
     .await
 }
 
-/// Whether a request that was answered so may succeed later.
+/// Whether a request that failed with this status may succeed later.
 pub(super) fn is_transient(status: StatusCode) -> bool {
     matches!(
         status,

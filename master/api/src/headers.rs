@@ -1,4 +1,4 @@
-//! Headers between members and gateways, beside those of Mesos.
+//! The headers that masters and gateways exchange.
 
 use caprock_http::{Reply, reply};
 use caprock_model::validate;
@@ -9,32 +9,31 @@ use http::request::Parts;
 
 /// The header that ties calls to a subscription.
 pub const STREAM_ID: HeaderName = HeaderName::from_static("mesos-stream-id");
-/// Names the member that forwarded the request: it is not forwarded a second time.
+/// Names the member that forwarded the request, so that it is not forwarded again.
 pub const FORWARDED_BY: HeaderName = HeaderName::from_static("caprock-forwarded-by");
-/// The principal whose certificate the member or gateway has seen that forwards the request.
+/// The principal of the client certificate that the forwarding member or gateway verified.
 pub const PRINCIPAL: HeaderName = HeaderName::from_static("caprock-principal");
 /// The address that the forwarded request came from.
 pub const CLIENT: HeaderName = HeaderName::from_static("caprock-client");
-/// On the calls of a driver of libmesos: its proof of CRAM-MD5, empty if it has none.
+/// The CRAM-MD5 proof of a libmesos driver, or empty if it has none.
 pub const DRIVER_PROOF: HeaderName = HeaderName::from_static("caprock-driver-proof");
-/// On a 503: the member that answers does not lead, the request was not looked at.
+/// Marks a 503 from a member that is not the leader and has not processed the request.
 pub const NOT_LEADER: HeaderName = HeaderName::from_static("caprock-not-leader");
-/// On the answer to SUBSCRIBE: the term of the leader that has the stream. On a forwarded
-/// call: the term that it is meant for; another leadership refuses it.
+/// In the response to SUBSCRIBE, the leader's term. In a forwarded call, the term that the call is
+/// meant for; a leader of another term rejects it.
 pub const TERM: HeaderName = HeaderName::from_static("caprock-term");
-/// The same for every attempt to get one call through, which is carried out once. Gateways
-/// choose one for each call; a scheduler that repeats calls by itself may do so, too.
+/// Identifies all attempts of one call, so that it is applied once. Gateways generate a key for
+/// each call, and a scheduler that retries may supply its own.
 pub const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("caprock-idempotency-key");
-/// On a SUBSCRIBE: a gateway goes on with a stream that it holds.
+/// Marks a SUBSCRIBE with which a gateway resumes a stream that it holds.
 pub const RESUMES: HeaderName = HeaderName::from_static("caprock-resumes");
-/// On the answer to SUBSCRIBE: why the stream ends after an ERROR event, see
-/// [`subscribe_error_code`].
+/// In the response to SUBSCRIBE, the reason why the stream ends after an ERROR event.
 pub const SUBSCRIBE_ERROR: HeaderName = HeaderName::from_static("caprock-subscribe-error");
-/// The framework was removed.
+/// The value of [`SUBSCRIBE_ERROR`] for a framework that was removed.
 pub const FRAMEWORK_REMOVED: &str = "framework-removed";
-/// Longest key.
+/// The maximum length of an idempotency key.
 const IDEMPOTENCY_KEY_BYTES_MAX: usize = 128;
-/// Media type of an ACCEPT together with the offers of former leaders that it names
+/// The media type of an ACCEPT together with the offers of previous leaders that it names
 /// (`caprock.gateway.VouchedAccept`). Only gateways send it.
 pub const VOUCHED_ACCEPT: &str = "application/x-caprock-vouched-accept";
 
@@ -48,26 +47,27 @@ pub fn term(headers: &HeaderMap) -> Option<u64> {
     text(headers, &TERM)?.parse().ok()
 }
 
-/// The key that every attempt to get the request through carries, if it has one.
+/// Returns the request's idempotency key, if it has one.
 ///
 /// # Errors
-/// The answer 400 to a key that is no identifier.
+/// Returns 400 if the key is not a valid ID.
 pub fn idempotency_key(headers: &HeaderMap) -> Result<Option<&str>, Box<Reply>> {
     let Some(value) = headers.get(IDEMPOTENCY_KEY) else {
         return Ok(None);
     };
     let key = value.to_str().ok();
-    let sound = |key: &&str| key.len() <= IDEMPOTENCY_KEY_BYTES_MAX && validate::id(key).is_ok();
-    match key.filter(sound) {
+    let is_valid = |key: &&str| key.len() <= IDEMPOTENCY_KEY_BYTES_MAX && validate::id(key).is_ok();
+    match key.filter(is_valid) {
         Some(key) => Ok(Some(key)),
         None => {
-            let text = "The 'Caprock-Idempotency-Key' header is no identifier";
+            let text =
+                "Invalid 'Caprock-Idempotency-Key' header: expected an ID of at most 128 bytes";
             Err(Box::new(reply::bad_request(text)))
         }
     }
 }
 
-/// A key that no other call has.
+/// Generates a unique idempotency key.
 pub fn new_key() -> HeaderValue {
     let key = uuid::Uuid::new_v4().to_string();
     HeaderValue::from_str(&key).expect("a UUID is visible ASCII")

@@ -8,7 +8,7 @@ use http::StatusCode;
 
 use crate::table::ROUTES;
 
-/// libprocess' name of the master, which may precede each path.
+/// The libprocess actor name of the master, which may precede each path.
 const ACTOR: &str = "master";
 
 /// The handlers of a master.
@@ -59,7 +59,7 @@ pub enum Endpoint {
 /// A row of the access table.
 pub type Route = policy::Route<Endpoint>;
 
-/// Why a path means no endpoint.
+/// Why a path matches no endpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NoRoute {
     /// The path does not start with a slash.
@@ -91,7 +91,7 @@ pub fn find(request_path: &str) -> Result<&'static Route, NoRoute> {
         .ok_or(NoRoute::Unknown)
 }
 
-/// The path that a redirect names: libprocess has put the actor's name before it.
+/// The path for a redirect, which starts with the actor's name as in libprocess.
 pub fn delegated_path(path_and_query: &str) -> String {
     let path = path_and_query.split('?').next().unwrap_or_default();
     if path::names_actor(path, ACTOR) {
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn both_forms_of_a_path_and_trailing_slashes() {
+    fn actor_prefix_and_trailing_segments_are_ignored() {
         for path in [
             "/api/v1/scheduler",
             "/master/api/v1/scheduler",
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_unknown() {
+    fn undeclared_paths_match_no_route() {
         for path in ["/", "//", "/master", "/master/"] {
             assert_eq!(endpoint(path), Ok(Endpoint::Ui), "{path}");
         }

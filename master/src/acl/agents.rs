@@ -15,7 +15,7 @@ impl Acls {
     }
 
     /// Whether this principal may make a call about agents or machines.
-    pub fn may_care_for_agents(&self, principal: Option<&str>, call: &Call) -> bool {
+    pub fn may_manage_agents(&self, principal: Option<&str>, call: &Call) -> bool {
         let marks_gone = call.drain_agent.as_ref().is_some_and(|it| it.mark_gone());
         let actions: &[Action] = match call.r#type() {
             call::Type::UpdateMaintenanceSchedule => &[Action::UpdateMaintenanceSchedules],
@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_drain_that_marks_gone_needs_both() {
+    fn drain_with_mark_gone_needs_both_actions() {
         let acls: Acls = serde_json::from_str(
             r#"{"drain_agents": [
                 {"principals": {"values": ["alice", "bob"]}, "agents": {"type": "ANY"}},
@@ -58,15 +58,15 @@ mod tests {
             }),
             ..Call::default()
         };
-        assert!(acls.may_care_for_agents(Some("alice"), &drain(true)));
-        assert!(acls.may_care_for_agents(Some("bob"), &drain(false)));
-        assert!(!acls.may_care_for_agents(Some("bob"), &drain(true)));
-        assert!(!acls.may_care_for_agents(None, &drain(false)));
+        assert!(acls.may_manage_agents(Some("alice"), &drain(true)));
+        assert!(acls.may_manage_agents(Some("bob"), &drain(false)));
+        assert!(!acls.may_manage_agents(Some("bob"), &drain(true)));
+        assert!(!acls.may_manage_agents(None, &drain(false)));
         let gone = Call {
             r#type: Some(call::Type::MarkAgentGone as i32),
             ..Call::default()
         };
-        assert!(!acls.may_care_for_agents(Some("bob"), &gone));
-        assert!(Acls::default().may_care_for_agents(None, &gone));
+        assert!(!acls.may_manage_agents(Some("bob"), &gone));
+        assert!(Acls::default().may_manage_agents(None, &gone));
     }
 }

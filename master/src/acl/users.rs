@@ -62,7 +62,7 @@ impl Acls {
         allows(user) && (user != "0" || allows("root"))
     }
 
-    /// What this principal may see; none: everything.
+    /// Returns the principal's restrictions, or `None` if it may see everything.
     pub fn viewer(self: &Arc<Self>, principal: Option<&str>) -> Option<Viewer> {
         (!self.common.hides_nothing()).then(|| Viewer {
             acls: Arc::clone(self),
@@ -84,7 +84,7 @@ fn executor_user(info: &ExecutorInfo) -> Option<&str> {
     info.command.as_ref()?.user.as_deref()
 }
 
-/// A reader from whom something is hidden.
+/// A reader from whom the ACLs hide something.
 #[derive(Debug, Clone)]
 pub struct Viewer {
     acls: Arc<Acls>,

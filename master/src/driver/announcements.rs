@@ -32,7 +32,7 @@ impl Announcements {
     }
 
     /// Restarts the round to announce a new leader to all agents.
-    pub fn begin_anew(&mut self, now: Millis, agents: usize) {
+    pub fn restart(&mut self, now: Millis, agents: usize) {
         let agents = i64::try_from(agents).unwrap_or_default();
         self.at = now + DurationMs(agents * DELAY_MS).min(self.interval);
         self.from = AgentSessionId(0);
@@ -67,7 +67,7 @@ mod tests {
     #[test]
     fn each_agent_is_notified_once_per_round_and_again_for_a_new_leader() {
         let mut announcements = Announcements::new(DurationMs(15_000));
-        announcements.begin_anew(Millis(0), 250);
+        announcements.restart(Millis(0), 250);
         let told = [(); 4].map(|()| next(&mut announcements));
         let expected = [
             (500, 0, 100),
@@ -76,7 +76,7 @@ mod tests {
             (15_520, 0, 100),
         ];
         assert_eq!(told, expected);
-        announcements.begin_anew(Millis(15_525), 250);
+        announcements.restart(Millis(15_525), 250);
         assert_eq!(next(&mut announcements), (16_025, 0, 100));
     }
 }

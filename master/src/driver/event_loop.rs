@@ -32,7 +32,7 @@ const BATCH: usize = 512;
 /// How often a leader without its lease checks for it.
 const LEASE_POLL: Duration = Duration::from_millis(5);
 
-/// What the driver needs to know beside its channels.
+/// The settings of the driver.
 #[derive(Debug)]
 pub struct DriverSettings {
     pub leader: caprock_leader::Config,
@@ -174,7 +174,7 @@ impl Driver {
     }
 
     fn turn(&mut self, wakeup: Wakeup) {
-        // First, so that a deposed leader handles nothing that was still in a queue.
+        // This comes first, so that a deposed leader handles nothing that is still queued.
         let leadership = self.leadership.borrow_and_update().clone();
         if leadership != self.followed {
             self.follow_leadership(&leadership);
@@ -426,8 +426,7 @@ impl Driver {
     fn follow_leadership(&mut self, leadership: &Leadership) {
         let own = leadership.own();
         let led = self.term.is_some();
-        self.announcements
-            .begin_anew(clock::now(), self.agents.len());
+        self.announcements.restart(clock::now(), self.agents.len());
         if led && own.map(|(_, serial)| serial) != Some(self.serial) {
             self.deposed();
         }
@@ -575,7 +574,7 @@ impl Driver {
                 tracing::warn!(
                     ?session,
                     buffered_events = self.settings.scheduler_event_buffer,
-                    "a scheduler does not read its events; closing its stream"
+                    "scheduler is not reading its events; closing its stream"
                 );
                 self.take_closed(session);
             }

@@ -34,7 +34,7 @@ pub use sessions::{Answer, EventStream};
 /// The number of commands that can be queued. Senders wait when the queue is full.
 const COMMAND_QUEUE: usize = 4_096;
 
-/// What the shell asks of the driver.
+/// A request from a handler to the driver.
 #[derive(Debug)]
 pub(crate) enum Command {
     Subscribe {
@@ -109,7 +109,7 @@ impl DriverHandle {
         .await
     }
 
-    /// Any other scheduler call.
+    /// Sends any other scheduler call, and returns its reply.
     pub async fn call(&self, caller: Caller, call: scheduler::Call) -> Answer {
         self.submit(caller, call).await.await
     }
@@ -130,7 +130,7 @@ impl DriverHandle {
         .await
     }
 
-    /// An operator's call that changes something.
+    /// Sends an operator call that changes state.
     pub async fn operator(
         &self,
         principal: Option<String>,
@@ -158,7 +158,7 @@ impl DriverHandle {
         receiver.await.ok()?
     }
 
-    /// An agent opened a stream; the number identifies it from now on.
+    /// Registers an agent's stream, and returns its session ID.
     pub async fn agent_opened(
         &self,
         hello: Hello,
@@ -194,7 +194,7 @@ impl DriverHandle {
             .is_ok()
     }
 
-    /// An agent's stream ended.
+    /// Reports that an agent's stream has ended.
     pub async fn agent_closed(&self, session: AgentSessionId) {
         if self
             .commands

@@ -172,7 +172,7 @@ mod tests {
     use crate::machine::RegistryMachine;
     use crate::published::{Published, Shown};
 
-    const PATIENCE: Duration = Duration::from_secs(60);
+    const TIMEOUT: Duration = Duration::from_secs(60);
 
     #[tokio::test]
     async fn entries_of_one_turn_are_logged_in_order() {
@@ -192,7 +192,7 @@ mod tests {
         let machine = RegistryMachine::new(Arc::new(published));
         let store = Store::open(options, machine).await.unwrap();
         let mut leadership = store.leadership();
-        let ready = timeout(PATIENCE, leadership.wait_for(|it| it.own().is_some()));
+        let ready = timeout(TIMEOUT, leadership.wait_for(|it| it.own().is_some()));
         let (term, serial) = ready.await.unwrap().unwrap().own().unwrap();
 
         let (mut proposer, mut results) = Proposer::start(store.clone());
@@ -208,7 +208,7 @@ mod tests {
         proposer.flush();
         let mut indexes = Vec::new();
         while indexes.len() < 1_000 {
-            let batch = timeout(PATIENCE, results.recv()).await.unwrap().unwrap();
+            let batch = timeout(TIMEOUT, results.recv()).await.unwrap().unwrap();
             indexes.extend(batch.into_iter().map(|ended| ended.result.unwrap().index));
         }
         assert!(indexes.is_sorted(), "{indexes:?}");

@@ -11,14 +11,13 @@ use tokio::sync::{mpsc, oneshot};
 /// The response to a waiting HTTP request.
 #[derive(Debug)]
 pub enum Answer {
-    /// A status and perhaps a text.
+    /// A status with an optional text.
     Reply(Reply),
     /// The event stream of an accepted SUBSCRIBE.
     Stream(EventStream),
 }
 
-/// The reading end of a scheduler's stream; dropping it tells the driver that the
-/// scheduler has gone.
+/// The receiving end of a scheduler's stream. Dropping it notifies the driver of the disconnect.
 #[derive(Debug)]
 pub struct EventStream {
     /// For the `Mesos-Stream-Id` header.
@@ -85,7 +84,7 @@ impl Sessions {
         }
     }
 
-    /// Makes a stream for a SUBSCRIBE that waits for the leader's verdict.
+    /// Creates a stream for a SUBSCRIBE that the leader has yet to accept.
     pub fn open(
         &mut self,
         request: RequestId,
@@ -193,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_scheduler_fills_its_buffer_and_no_more() {
+    fn slow_scheduler_cannot_exceed_its_buffer() {
         let (mut sessions, mut reports) = sessions(2);
         let mut receiver = open(&mut sessions);
         sessions.reply(RequestId(1), Reply::Stream(SessionId(7)));
@@ -226,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_that_left_closes_its_session() {
+    fn disconnect_closes_the_session() {
         let (mut sessions, mut reports) = sessions(2);
         drop(open(&mut sessions));
         sessions.reply(RequestId(1), Reply::Stream(SessionId(7)));

@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn due_timers_come_in_order_and_later_ones_stay() {
+    fn only_due_timers_fire_and_in_order() {
         let mut timers = Timers::default();
         timers.add(Millis(30), TimerKey::PingAgents);
         timers.add(Millis(10), TimerKey::Allocate);

@@ -1,4 +1,4 @@
-//! The administrator's service: how the quorum stands, who leads, who is a member.
+//! The administration service: quorum status, leadership, membership and snapshots.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use tonic::{Request, Response, Status};
 use crate::audit;
 use crate::context::Master;
 
-/// How far a member may be behind and still get a vote, if the caller does not say.
+/// The default for the maximum lag of a member that is promoted to voter.
 const LAG_ENTRIES_MAX: u64 = 1_000;
 
 /// Serves `caprock.admin.Admin`.

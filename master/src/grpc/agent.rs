@@ -1,5 +1,5 @@
-//! Sessions of agents. Every master takes them; only the leader's carry orders, the others
-//! stay warm so that the next leader can announce itself at once.
+//! Agent sessions. Every master accepts them, but only the leader sends orders. The other sessions
+//! stay open so that the next leader can announce itself immediately.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use tonic::{Request, Response, Status, Streaming};
 use crate::access;
 use crate::context::Master;
 
-/// Orders that may wait for an agent that does not read, before its stream is cut off.
+/// The number of orders that are queued for an agent before its stream is closed.
 const ORDER_BUFFER: usize = 4_096;
 
 /// Serves `caprock.session.AgentSession`.
@@ -47,9 +47,7 @@ impl AgentSession for AgentService {
         let mut from_agent = request.into_inner();
         let first = from_agent.message().await?.and_then(|first| first.message);
         let Some(from_agent::Message::Hello(hello)) = first else {
-            return Err(Status::invalid_argument(
-                "the first message has to be Hello",
-            ));
+            return Err(Status::invalid_argument("the first message must be Hello"));
         };
         access::check_agent(&self.master, peer.as_ref(), &hello.agent_id)?;
         let (orders, outgoing) = mpsc::channel(backlog::capacity(ORDER_BUFFER));
@@ -70,7 +68,7 @@ impl AgentSession for AgentService {
     }
 }
 
-/// Passes on what the agent sends until either side ends the stream.
+/// Forwards the agent's messages to the driver until either side closes the stream.
 async fn read(
     master: Arc<Master>,
     peer: Option<Peer>,
@@ -87,7 +85,7 @@ async fn read(
             Ok(Some(FromAgent {
                 message: Some(mut message),
             })) => {
-                // The driver ends the session when it hears that the stream is over.
+                // The driver closes the session when it is notified that the stream has ended.
                 if access::check_agent(&master, peer.as_ref(), agent_id(&message)).is_err() {
                     break;
                 }
@@ -103,7 +101,7 @@ async fn read(
             Ok(Some(FromAgent { message: None })) => {}
             Ok(None) => break,
             Err(status) => {
-                tracing::debug!(?session, %status, "agent stream broke");
+                tracing::debug!(?session, %status, "agent stream failed");
                 break;
             }
         }
@@ -111,15 +109,15 @@ async fn read(
     master.driver.agent_closed(session).await;
 }
 
-/// The id that a certificate of this cluster gives a new agent. Those of another PKI name hosts,
-/// which may have several agents.
+/// The ID that a certificate from this cluster's CA assigns to a new agent. External certificates
+/// name hosts, which may run several agents.
 fn certified_id(master: &Master, peer: Option<&Peer>) -> String {
     let identity = peer.and_then(Peer::identity);
     let identity = identity.filter(|_| master.identities.are_managed());
     identity.map_or_else(String::new, |identity| identity.id().to_owned())
 }
 
-/// The agent that a message is about, if it says so.
+/// The agent ID in a message, or an empty string.
 fn agent_id(message: &from_agent::Message) -> &str {
     match message {
         from_agent::Message::Attach(attach) => &attach.agent_id,

@@ -27,10 +27,10 @@ use tokio_stream::wrappers::WatchStream;
 use tonic::{Request, Response, Status};
 
 use crate::context::Master;
-use crate::pki::issue::{Wanted, bundle, check_leads, issue, propose, refused};
+use crate::pki::issue::{IssueRequest, bundle, check_leads, issue, propose, refused};
 use crate::pki::{self, admission, names};
 
-/// How long a token may be used at most.
+/// The maximum lifetime of a join token.
 const TOKEN_LIFETIME_MAX: DurationMs = DurationMs::from_secs(366 * 24 * 60 * 60);
 
 /// Serves `caprock.identity.Identities`.
@@ -48,11 +48,11 @@ impl IdentityService {
 
 fn peer<T>(request: &Request<T>) -> Result<&Peer, Status> {
     let peer = request.extensions().get::<Peer>();
-    peer.ok_or_else(|| Status::internal("it is not known who asks"))
+    peer.ok_or_else(|| Status::internal("the request has no peer"))
 }
 
-/// Who asks for something that only operators may do. Who can read the certificate of a master may
-/// do all of it.
+/// Returns the principal of a caller that must be an operator. A master's certificate also
+/// qualifies.
 fn operator<T>(request: &Request<T>) -> Result<String, Status> {
     let peer = peer(request)?;
     let denied = |error: String| Status::permission_denied(error);
@@ -71,7 +71,7 @@ fn operator<T>(request: &Request<T>) -> Result<String, Status> {
     }
 }
 
-/// The name in the log.
+/// The principal that is recorded in the log.
 fn principal(identity: &Identity) -> String {
     match identity.role() {
         Role::Operator => identity.id().to_owned(),
@@ -123,7 +123,7 @@ impl identities_server::Identities for IdentityService {
             .ok_or_else(|| Status::invalid_argument("the request does not name a role"))?;
         let id = admission::admit(&self.master, role, &request).await?;
         let names = names::granted(&self.master, role, &request.names, address).await;
-        let wanted = Wanted {
+        let wanted = IssueRequest {
             role,
             id: &id,
             names: &names,
@@ -177,7 +177,7 @@ impl identities_server::Identities for IdentityService {
         };
         let names = names::granted(master, new_role, &request.names, peer.address.ip()).await;
         let previous_ca = record.map(|it| it.authority.clone()).unwrap_or_default();
-        let wanted = Wanted {
+        let wanted = IssueRequest {
             role: new_role,
             id: &new_id,
             names: &names,

@@ -1,5 +1,4 @@
-//! The gRPC services beside the members' own: sessions of agents, the administrator's, and
-//! certificates.
+//! The gRPC services other than Raft: agent sessions, administration and certificates.
 
 mod admin;
 mod agent;

@@ -1,5 +1,5 @@
-//! The body of a scheduler's stream: each event is encoded when the client takes it, in the
-//! task of its connection, and leaves as one record in one HTTP chunk.
+//! The body of a scheduler's event stream. Each event is encoded in the connection's task when the
+//! client reads it, and is sent as one record in one HTTP chunk.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -17,14 +17,14 @@ use http_body::Frame;
 use crate::context::Master;
 use crate::driver::EventStream;
 
-/// An event stream on its way to the scheduler. Dropped when the scheduler hangs up, which
-/// the driver hears of.
+/// A scheduler's event stream. It is dropped when the scheduler disconnects, which notifies the
+/// driver.
 #[derive(Debug)]
 pub struct EventBody {
     stream: EventStream,
     media: MediaType,
     master: Arc<Master>,
-    /// Whose stream it is, once the first event has said so.
+    /// The framework, which is known after the first event.
     framework: Option<FrameworkId>,
 }
 

@@ -65,7 +65,7 @@ pub(super) async fn handle(
         }
     });
     built.await.unwrap_or_else(|error| {
-        tracing::error!(%error, "an explanation failed");
+        tracing::error!(%error, "cannot compute an explanation");
         reply::status_line(StatusCode::INTERNAL_SERVER_ERROR)
     })
 }
@@ -157,7 +157,8 @@ fn task(
     match &found[..] {
         [facts] => Ok(explain_task(cluster, facts)),
         [] => {
-            let text = format!("There is no task '{name}', and none that is remembered");
+            let text =
+                format!("There is no task '{name}', active or in the history of completed tasks");
             Err(Box::new(reply::text(StatusCode::NOT_FOUND, text)))
         }
         several => {
@@ -166,7 +167,7 @@ fn task(
                 .map(|facts| facts.framework.as_str())
                 .collect();
             let text = format!(
-                "Several frameworks have a task '{name}': say which with 'framework' ({})",
+                "Several frameworks have a task '{name}': select one with 'framework' ({})",
                 owners.join(", ")
             );
             Err(Box::new(reply::bad_request(text)))

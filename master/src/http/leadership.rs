@@ -17,7 +17,7 @@ use crate::context::Master;
 
 /// Mesos' text for a leader that is not serving yet (Mesos: src/master/http.cpp).
 const NOT_RECOVERED: &str = "Master has not finished recovery";
-/// How long a request waits for a leader without its lease to get it back.
+/// How long a request waits for the leader to regain its lease.
 const LEASE_WAIT: Duration = Duration::from_millis(500);
 const LEASE_POLL: Duration = Duration::from_millis(5);
 
@@ -59,8 +59,8 @@ async fn holds_lease(master: &Master) -> bool {
     true
 }
 
-/// Decides on a request that another member forwarded. If this member was just elected, the
-/// request waits until it serves. Else the reply says that it does not lead, and the other member
+/// Decides on a request that another member forwarded. If this member was just elected, the request
+/// waits until it serves. Otherwise the response says that it is not the leader, and the sender
 /// looks for the leader again.
 async fn answer_forwarded(master: &Arc<Master>) -> Decision {
     if settles_as_leader(master).await && holds_lease(master).await {

@@ -1,6 +1,5 @@
-//! `POST /api/v1/scheduler`: a call on its way to the leader, which checks it, and the answer
-//! (Mesos: src/master/http.cpp `Master::Http::scheduler`). What the access control lists deny of
-//! the call goes along with it.
+//! `POST /api/v1/scheduler`: decodes a call, notes which parts of it the ACLs deny, and passes it
+//! to the leader's state machine (Mesos: src/master/http.cpp `Master::Http::scheduler`).
 
 use std::sync::Arc;
 
@@ -32,7 +31,7 @@ use crate::access;
 use crate::context::Master;
 use crate::driver::{Answer, EventStream};
 
-/// Answers one request.
+/// Handles one request.
 pub async fn handle<B>(
     master: &Arc<Master>,
     principal: Option<String>,
@@ -96,7 +95,7 @@ where
     Ok((call, caller))
 }
 
-/// Who sends the call. Only other members and gateways say which term they mean.
+/// Identifies the caller. Only other members and gateways may name a term.
 fn caller(
     principal: Option<String>,
     headers: &HeaderMap,
@@ -124,7 +123,7 @@ async fn pass_to_leader(
     call: Call,
 ) -> Result<Reply, Box<Reply>> {
     let kind = call.r#type();
-    // All other calls are answered with a status and perhaps a text.
+    // All other calls get only a status and an optional text.
     let media = match kind {
         call::Type::Subscribe | call::Type::ReconcileOperations => {
             request_call::answer_media(&parts.headers)?
@@ -172,8 +171,8 @@ async fn pass_to_leader(
     Ok(reply_to(master, answer, media))
 }
 
-/// Whether the calls before this one have to be committed first. The leader takes all in their
-/// order, but the id of a task is free only when the log has the acknowledgement of its end.
+/// Whether earlier calls must be committed first. The leader processes calls in order, but a task
+/// ID can be reused only after the acknowledgement of its terminal update is committed.
 fn relies_on_earlier_calls(master: &Master, call: &Call) -> bool {
     match (call.r#type(), &call.accept, &call.framework_id) {
         (call::Type::Acknowledge | call::Type::Revive, ..) => false,
@@ -203,7 +202,7 @@ fn reply_to(master: &Arc<Master>, answer: Answer, media: MediaType) -> Reply {
     }
 }
 
-/// Counts a call against the limits until it is answered. A known framework can always come back.
+/// Counts a call against the limits until it is answered. A known framework may always resubscribe.
 fn admit(
     master: &Master,
     caller: &Caller,
@@ -225,11 +224,11 @@ fn admit(
     let place = master
         .open_calls
         .take(key, master.config.max_calls_per_framework);
-    place.ok_or_else(|| too_many("Too many calls at once (--max-calls-per-framework)"))
+    place.ok_or_else(|| too_many("Too many concurrent calls (--max-calls-per-framework)"))
 }
 
-/// Notes what of a call the access control lists deny. Frameworks act with the principal that they
-/// have subscribed with.
+/// Records which parts of a call the ACLs deny. A framework acts as the principal that it
+/// subscribed with.
 fn deny(master: &Master, call: &Call, caller: &mut Caller) {
     if let Some(subscribe) = &call.subscribe {
         let info = &subscribe.framework_info;
@@ -262,7 +261,7 @@ fn deny(master: &Master, call: &Call, caller: &mut Caller) {
     caller.denied_tasks = tasks;
 }
 
-/// The stream of a scheduler, with what gateways want to know of it.
+/// The response with a scheduler's event stream, and the headers that gateways need.
 fn streaming(master: &Arc<Master>, events: EventStream, media: MediaType) -> Reply {
     let stream_id = HeaderValue::from_str(&events.stream_id).expect("a UUID is visible ASCII");
     let error = events.error;
@@ -275,7 +274,7 @@ fn streaming(master: &Arc<Master>, events: EventStream, media: MediaType) -> Rep
         let code = subscribe_error_code(error);
         headers.insert(SUBSCRIBE_ERROR, HeaderValue::from_static(code));
     }
-    // A member that does not lead any more names no term; the driver ends the stream.
+    // A deposed leader sends no term, and the driver closes the stream.
     if let Some(term) = master.leadership().leading_term() {
         headers.insert(TERM, HeaderValue::from(term));
     }

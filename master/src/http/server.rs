@@ -1,5 +1,5 @@
-//! One HTTP request from end to end: route, authentication, leadership, method, ACL, handler.
-//! The order is Mesos', since clients and tests look at the first error.
+//! Handles an HTTP request: routing, authentication, leadership, method, ACL and handler. The order
+//! is the same as in Mesos, because clients depend on which error comes first.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use super::{explain, legacy, operator, scheduler};
 use crate::context::Master;
 use crate::{audit, jobs};
 
-/// Asks a member for its own copy of the state, whether it leads or not: `?local`.
+/// The query parameter with which any member answers from its own copy of the state.
 const LOCAL: &str = "local";
 
 /// Answers HTTP requests.
@@ -156,7 +156,7 @@ fn wants_local_copy(parts: &Parts) -> bool {
     parts.method == Method::GET && caprock_http::query::parse(query).contains_key(LOCAL)
 }
 
-/// Headers that say which state an answer shows.
+/// Adds the headers that identify the state that a response shows.
 pub(crate) fn mark_state(reply: &mut Reply, applied_index: u64, age_ms: u64) {
     let headers: &mut HeaderMap = reply.headers_mut();
     headers.insert("caprock-applied-index", HeaderValue::from(applied_index));

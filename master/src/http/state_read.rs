@@ -34,7 +34,7 @@ where
         }
         Ok(Err(refusal)) => reply::bad_request(refusal),
         Err(error) => {
-            tracing::error!(%error, "a read failed");
+            tracing::error!(%error, "cannot build the response to a read");
             reply::status_line(StatusCode::INTERNAL_SERVER_ERROR)
         }
     }

@@ -12,10 +12,10 @@ use super::policy::Reading;
 use crate::driver::DriverHandle;
 use crate::machine::RegistryStore;
 
-/// Between two probes.
+/// The interval between probes.
 const TICK: Duration = Duration::from_millis(100);
 
-/// What was measured on this member lately, and what followed from it.
+/// This member's recent measurements, and counts of the resulting decisions.
 #[derive(Debug)]
 pub struct Health {
     start: Instant,
@@ -36,7 +36,7 @@ impl Default for Health {
 }
 
 impl Health {
-    /// The time since this process began.
+    /// The time since this process started.
     pub fn now(&self) -> Duration {
         self.start.elapsed()
     }
@@ -47,7 +47,7 @@ impl Health {
             .unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The figures now.
+    /// Returns the current measurements.
     pub fn reading(&self, store: &RegistryStore) -> Reading {
         Reading {
             fsync: store.fsync_p99(),
@@ -55,12 +55,12 @@ impl Health {
         }
     }
 
-    /// How often this member has handed leadership over because it was too slow.
+    /// How often this member transferred leadership because it was too slow.
     pub fn transfers(&self) -> u64 {
         self.transfers.load(Ordering::Relaxed)
     }
 
-    /// How often it was too slow and still leads, since no other member was much better.
+    /// How often it was too slow but stayed the leader, because no other member was much faster.
     pub fn stays(&self) -> u64 {
         self.stays.load(Ordering::Relaxed)
     }
@@ -86,7 +86,7 @@ pub async fn probe(health: Arc<Health>, driver: DriverHandle, store: RegistrySto
         if !driver.probe().await {
             return;
         }
-        // A leader without its lease waits on purpose.
+        // A leader without its lease pauses deliberately.
         match held || is_held(&store) {
             true => health.loop_delays().discard(),
             false => health.loop_delays().end(health.now()),

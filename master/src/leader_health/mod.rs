@@ -1,5 +1,5 @@
-//! Leader health: a leader whose disk or event loop is too slow hands leadership over by itself, if
-//! another member is much better.
+//! Leader health: a leader whose disk or event loop is too slow transfers leadership if another
+//! member is much faster.
 //!
 //! ```text
 //!   log: time of each fsync ─────┐

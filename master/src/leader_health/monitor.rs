@@ -1,4 +1,4 @@
-//! Checks this member while it leads, and hands leadership over when the policy says so.
+//! Checks this member while it is the leader, and transfers leadership when the policy decides so.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,10 +13,10 @@ use tonic::transport::Endpoint;
 use super::policy::{Candidate, Cause, Limits, Policy, Reading};
 use crate::context::Master;
 
-/// Between two checks.
+/// The interval between checks.
 const TICK: Duration = Duration::from_millis(250);
-/// A member that does not answer within this is no candidate.
-const ANSWER: Duration = Duration::from_millis(500);
+/// A member that does not respond within this time is not a candidate.
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Runs until it is dropped.
 pub async fn monitor(master: Arc<Master>, limits: Limits) {
@@ -25,36 +25,35 @@ pub async fn monitor(master: Arc<Master>, limits: Limits) {
         tokio::time::sleep(TICK).await;
         let reading = master.health.reading(&master.store);
         let now = master.health.now();
-        let Some(cause) = policy.look(now, master.is_serving(), reading) else {
+        let Some(cause) = policy.check(now, master.is_serving(), reading) else {
             continue;
         };
         let others = candidates(&master).await;
         let chosen = policy.choose(master.health.now(), cause, reading, &others);
         master.health.count(chosen.is_some());
-        let (is, limit) = (
-            cause.of(reading).as_millis(),
-            policy.limit(cause).as_millis(),
-        );
-        let wrong = match cause {
-            Cause::Disk => format!("disk is slow: fsync takes {is} ms (p99), the limit is {limit}"),
-            Cause::Loop => {
-                format!("event loop is late by {is} ms (p99), the limit is {limit}")
-            }
+        let p99_ms = cause.of(reading).as_millis();
+        let limit_ms = policy.limit(cause).as_millis();
+        let problem = match cause {
+            Cause::Disk => "disk is slow",
+            Cause::Loop => "event loop is late",
         };
         let Some(target) = chosen else {
             tracing::warn!(
+                p99_ms,
+                limit_ms,
                 candidates = others.len(),
-                "this leader's {wrong} ms; no other member is much better off: it stays; check \
-                 the machines of all members"
+                "this leader's {problem}, but no other member is much faster; check all masters"
             );
             continue;
         };
         tracing::warn!(
+            p99_ms,
+            limit_ms,
             target_member = target,
-            "this leader's {wrong} ms: it hands the leadership over; check this machine"
+            "this leader's {problem}; transferring leadership"
         );
         if let Err(error) = master.store.transfer_leadership(Some(target)).await {
-            tracing::warn!(%error, "the leadership was not handed over");
+            tracing::warn!(%error, "leadership transfer failed");
         }
     }
 }
@@ -85,5 +84,8 @@ async fn ask(member: &MemberStatus, connector: Connector) -> Option<Candidate> {
             lag_entries,
         })
     };
-    tokio::time::timeout(ANSWER, asking).await.ok().flatten()
+    tokio::time::timeout(RESPONSE_TIMEOUT, asking)
+        .await
+        .ok()
+        .flatten()
 }

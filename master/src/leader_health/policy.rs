@@ -1,18 +1,18 @@
-//! Decides when a slow leader hands over, and to whom. Time is an input.
+//! Decides when a slow leader transfers leadership, and to which member. Time is an input.
 //!
-//! A change of leader costs more than a short delay, and does not help if all members are slow. So
-//! a limit has to be exceeded for a while, a leader leads for a minimum time, and the next one has
-//! to be within the limits, up to date, and at least twice as fast.
+//! A change of leader costs more than a short delay, and does not help if all members are slow. A
+//! limit must therefore be exceeded for some time, and a leader keeps a minimum tenure. Its
+//! successor must be within the limits, up to date, and at least twice as fast.
 
 use std::time::Duration;
 
 use crate::config::MemberId;
 
-/// A limit has to be exceeded for so long.
+/// How long a limit must be exceeded.
 const SUSTAINED: Duration = Duration::from_secs(2);
-/// Between two rounds of questions to the other members.
+/// The minimum interval between polls of the other members.
 const PAUSE: Duration = Duration::from_secs(10);
-/// A candidate may be so many entries behind.
+/// The maximum number of entries by which a candidate may lag.
 const LAG_ENTRIES_MAX: u64 = 200;
 
 /// Upper limits; zero disables a limit.
@@ -24,7 +24,7 @@ pub struct Limits {
     pub tenure: Duration,
 }
 
-/// What was measured on a member: the 99th percentiles of the last ten seconds.
+/// A member's measurements: the 99th percentiles of the last ten seconds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Reading {
     pub fsync: Duration,
@@ -48,7 +48,7 @@ impl Cause {
     }
 }
 
-/// Another member that has a vote and answers.
+/// Another voter that has responded.
 #[derive(Debug, Clone, Copy)]
 pub struct Candidate {
     pub id: MemberId,
@@ -92,8 +92,8 @@ impl Policy {
         over.next()
     }
 
-    /// The limit that this leader has exceeded for long enough to look for another leader.
-    pub fn look(&mut self, now: Duration, leads: bool, reading: Reading) -> Option<Cause> {
+    /// Returns the limit that this leader has exceeded for long enough to look for a successor.
+    pub fn check(&mut self, now: Duration, leads: bool, reading: Reading) -> Option<Cause> {
         if !leads {
             self.leads_since = None;
             self.wrong_since = None;
@@ -111,7 +111,7 @@ impl Policy {
         ripe.then_some(cause)
     }
 
-    /// The member that is to lead instead; none if this one stays.
+    /// Returns the successor, or `None` if this member stays the leader.
     pub fn choose(
         &mut self,
         now: Duration,
@@ -170,16 +170,16 @@ mod tests {
     };
 
     #[test]
-    fn what_is_wrong_has_to_last() {
+    fn short_spikes_are_ignored() {
         let mut policy = policy();
-        assert_eq!(policy.look(s(0), true, GOOD), None);
-        assert_eq!(policy.look(s(100), true, reading(900, 1)), None);
-        assert_eq!(policy.look(s(101), true, GOOD), None);
-        assert_eq!(policy.look(s(102), true, reading(900, 1)), None);
-        assert_eq!(policy.look(s(103), true, reading(900, 1)), None);
-        let ripe = policy.look(s(104), true, reading(900, 1));
+        assert_eq!(policy.check(s(0), true, GOOD), None);
+        assert_eq!(policy.check(s(100), true, reading(900, 1)), None);
+        assert_eq!(policy.check(s(101), true, GOOD), None);
+        assert_eq!(policy.check(s(102), true, reading(900, 1)), None);
+        assert_eq!(policy.check(s(103), true, reading(900, 1)), None);
+        let ripe = policy.check(s(104), true, reading(900, 1));
         assert_eq!(ripe, Some(Cause::Disk));
-        let stuck = policy.look(s(105), true, reading(2, 1_500));
+        let stuck = policy.check(s(105), true, reading(2, 1_500));
         assert_eq!(stuck, Some(Cause::Loop));
     }
 
@@ -187,30 +187,36 @@ mod tests {
     fn a_new_leader_stays_for_its_tenure() {
         let mut policy = policy();
         for now in 0..30 {
-            assert_eq!(policy.look(s(now), true, reading(900, 1)), None, "{now}");
+            assert_eq!(policy.check(s(now), true, reading(900, 1)), None, "{now}");
         }
-        assert_eq!(policy.look(s(30), true, reading(900, 1)), Some(Cause::Disk));
-        // Another leadership, another tenure.
-        assert_eq!(policy.look(s(31), false, reading(900, 1)), None);
+        assert_eq!(
+            policy.check(s(30), true, reading(900, 1)),
+            Some(Cause::Disk)
+        );
+        // Each period of leadership has its own tenure.
+        assert_eq!(policy.check(s(31), false, reading(900, 1)), None);
         for now in 32..62 {
-            assert_eq!(policy.look(s(now), true, reading(900, 1)), None, "{now}");
+            assert_eq!(policy.check(s(now), true, reading(900, 1)), None, "{now}");
         }
-        assert_eq!(policy.look(s(62), true, reading(900, 1)), Some(Cause::Disk));
+        assert_eq!(
+            policy.check(s(62), true, reading(900, 1)),
+            Some(Cause::Disk)
+        );
     }
 
     #[test]
-    fn the_others_are_left_alone_for_a_while_after_they_were_asked() {
+    fn other_members_are_polled_at_a_limited_rate() {
         let mut policy = policy();
         let bad = reading(900, 1);
-        policy.look(s(0), true, bad);
-        assert_eq!(policy.look(s(40), true, bad), Some(Cause::Disk));
+        policy.check(s(0), true, bad);
+        assert_eq!(policy.check(s(40), true, bad), Some(Cause::Disk));
         assert_eq!(policy.choose(s(40), Cause::Disk, bad, &[]), None);
-        assert_eq!(policy.look(s(49), true, bad), None);
-        assert_eq!(policy.look(s(50), true, bad), Some(Cause::Disk));
+        assert_eq!(policy.check(s(49), true, bad), None);
+        assert_eq!(policy.check(s(50), true, bad), Some(Cause::Disk));
     }
 
     #[test]
-    fn only_one_that_is_much_better_takes_over() {
+    fn only_a_much_faster_member_takes_over() {
         let mut policy = policy();
         let bad = reading(900, 1);
         let mut choose = |others: &[Candidate]| policy.choose(s(40), Cause::Disk, bad, others);
@@ -235,7 +241,7 @@ mod tests {
             tenure: Duration::ZERO,
         });
         for now in 0..100 {
-            assert_eq!(policy.look(s(now), true, reading(9_000, 9_000)), None);
+            assert_eq!(policy.check(s(now), true, reading(9_000, 9_000)), None);
         }
     }
 }

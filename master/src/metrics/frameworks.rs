@@ -64,7 +64,7 @@ pub struct Traffic(Mutex<BTreeMap<FrameworkId, Counts>>);
 impl Traffic {
     /// Counts a call of a framework. SUBSCRIBE is counted with its answer, since a new framework
     /// has no id before.
-    pub fn called(&self, call: &Call) {
+    pub fn count_call(&self, call: &Call) {
         let Some(id) = &call.framework_id else { return };
         if call.subscribe.is_some() {
             return;
@@ -85,7 +85,7 @@ impl Traffic {
     }
 
     /// Counts an event that was sent to a framework.
-    pub fn told(&self, framework: &FrameworkId, event: &Event) {
+    pub fn count_event(&self, framework: &FrameworkId, event: &Event) {
         self.count(framework, |add| {
             add("events", "", 1);
             add("events", event.r#type().as_str_name(), 1);
@@ -114,7 +114,7 @@ impl Traffic {
 
     /// Drops the counts of frameworks that do not exist any more. Must be called when a framework
     /// subscribes, so that such counts do not accumulate.
-    pub fn forget_the_gone(&self, registry: &Registry) {
+    pub fn prune_removed(&self, registry: &Registry) {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         all.retain(|id, _| registry.framework(id).is_some());
     }
@@ -126,7 +126,7 @@ impl Traffic {
             let Some(framework) = snapshot.registry.framework(id) else {
                 continue;
             };
-            let mut of = Of::new(framework, values);
+            let mut of = FrameworkWriter::new(framework, values);
             for ((what, kind), count) in counts {
                 let count = *count as f64;
                 let (family, kind) = match (*what, kind.to_lowercase()) {
@@ -155,7 +155,7 @@ impl Traffic {
 /// Adds each framework's terminal task counts.
 pub fn task_ends(snapshot: &Snapshot, values: &mut Values) {
     for framework in snapshot.registry.frameworks() {
-        let mut of = Of::new(framework, values);
+        let mut of = FrameworkWriter::new(framework, values);
         for state in states().filter(|state| is_terminal(*state)) {
             let ended = (framework.id.clone(), state);
             let count = snapshot.view.framework_task_ends.get(&ended);
@@ -179,7 +179,7 @@ fn lower(state: TaskState) -> String {
 /// Adds each framework's gauges from the registry.
 pub fn gauges(snapshot: &Snapshot, values: &mut Values) {
     for framework in snapshot.registry.frameworks() {
-        let mut of = Of::new(framework, values);
+        let mut of = FrameworkWriter::new(framework, values);
         let subscribed = u8::from(snapshot.is_connected(framework));
         of.set("subscribed", &SUBSCRIBED, &[], subscribed.into());
         for role in &framework.roles {
@@ -205,13 +205,13 @@ pub fn gauges(snapshot: &Snapshot, values: &mut Values) {
 }
 
 /// A writer for one framework's metrics.
-struct Of<'a> {
+struct FrameworkWriter<'a> {
     framework: &'a Framework,
     prefix: String,
     values: &'a mut Values,
 }
 
-impl<'a> Of<'a> {
+impl<'a> FrameworkWriter<'a> {
     fn new(framework: &'a Framework, values: &'a mut Values) -> Self {
         let name = utf8_percent_encode(&framework.info.name, ENCODED);
         Self {
@@ -254,9 +254,9 @@ mod tests {
         let traffic = Traffic::default();
         let call = r#"{"type":"ACCEPT","framework_id":{"value":"F"},"accept":{
             "offer_ids":[{"value":"a"},{"value":"b"}],"operations":[{"type":"RESERVE"}]}}"#;
-        traffic.called(&Call::from_json(call.as_bytes()).unwrap());
+        traffic.count_call(&Call::from_json(call.as_bytes()).unwrap());
         let event = Event::from_json(br#"{"type":"HEARTBEAT"}"#).unwrap();
-        traffic.told(&FrameworkId::from("F"), &event);
+        traffic.count_event(&FrameworkId::from("F"), &event);
         let all = traffic.0.lock().unwrap();
         let counts = &all[&FrameworkId::from("F")];
         assert_eq!(counts[&("calls", "ACCEPT")], 1);
@@ -264,7 +264,7 @@ mod tests {
         assert_eq!(counts[&("operations", "RESERVE")], 1);
         assert_eq!(counts[&("events", "HEARTBEAT")], 1);
         drop(all);
-        traffic.forget_the_gone(&Registry::new(caprock_registry::Limits::default()));
+        traffic.prune_removed(&Registry::new(caprock_registry::Limits::default()));
         assert!(traffic.0.lock().unwrap().is_empty());
     }
 }

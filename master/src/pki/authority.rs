@@ -62,7 +62,7 @@ impl Identities {
         Ok(())
     }
 
-    /// Creates a new CA. The current one is trusted for `keep_old` at most.
+    /// Creates a new CA. The current one stays trusted for at most `keep_old`.
     pub(crate) async fn rotate(
         &self,
         master: &Master,
@@ -148,7 +148,7 @@ impl Identities {
         let members = master.store.status().members;
         let members: Vec<String> = members.iter().map(|it| it.id.to_string()).collect();
         let now = clock::wall();
-        let done = all_have_new_ones(&registry, &members, now);
+        let done = all_use_signing_ca(&registry, &members, now);
         let stays = |record: &&AuthorityRecord| {
             let until = record.trusted_until_ms;
             until.is_none_or(|until| until > now.0 && !done)
@@ -174,7 +174,7 @@ impl Identities {
 
 /// Whether every member, and every other holder of a valid certificate, has one from the signing
 /// CA. Unreachable agents count: they are the reason for `--keep-old`.
-fn all_have_new_ones(registry: &Registry, members: &[String], now: Millis) -> bool {
+fn all_use_signing_ca(registry: &Registry, members: &[String], now: Millis) -> bool {
     let identities = registry.identities();
     let Some(signs) = identities.authorities().last() else {
         return false;
@@ -203,7 +203,7 @@ fn all_have_new_ones(registry: &Registry, members: &[String], now: Millis) -> bo
         && old.all(|record| has_new(record.role(), &record.id))
 }
 
-/// For `anyhow` callers.
+/// Converts a gRPC status to an `anyhow` error.
 pub(super) fn failure(status: &Status) -> anyhow::Error {
     anyhow!(status.message().to_owned())
 }

@@ -17,24 +17,24 @@ use tonic::Status;
 use crate::audit::{self, Requester};
 use crate::context::Master;
 
-/// What is to be signed.
+/// A certificate to be issued.
 #[derive(Debug)]
-pub struct Wanted<'a> {
+pub struct IssueRequest<'a> {
     pub role: Role,
     pub id: &'a str,
     pub names: &'a [String],
     /// See `caprock_identity::Request`.
     pub request: &'a [u8],
-    /// Id of the join token; empty for somebody who has a certificate.
+    /// The ID of the join token, or empty for a renewal.
     pub token: &'a str,
-    /// The authority of the certificate that is renewed, as its record names it.
+    /// The CA of the certificate that is being renewed.
     pub renews: Option<Bytes>,
-    /// Who asks.
+    /// The requesting principal.
     pub principal: &'a str,
 }
 
-/// Signs, and answers when the certificate is in the log.
-pub async fn issue(master: &Master, wanted: Wanted<'_>) -> Result<Issued, Status> {
+/// Signs a certificate, and returns it once it is committed.
+pub async fn issue(master: &Master, wanted: IssueRequest<'_>) -> Result<Issued, Status> {
     check_leads(master)?;
     let authority = master.identities.signing(master).await.map_err(refused)?;
     let bundle = bundle(master);
@@ -97,7 +97,7 @@ pub fn bundle(master: &Master) -> TrustBundle {
 /// Writes a command to the log.
 ///
 /// # Errors
-/// It is rejected, or this member does not lead.
+/// The command is rejected, or this member is not the leader.
 pub async fn propose(master: &Master, principal: &str, command: Command) -> Result<(), Status> {
     if master.store.common_revision() < IDENTITY_REVISION {
         return Err(Status::failed_precondition(
@@ -125,7 +125,7 @@ pub async fn propose(master: &Master, principal: &str, command: Command) -> Resu
     }
 }
 
-/// Whether this member may answer for the cluster; the error says who leads.
+/// Checks that this member is the serving leader. The error names the leader.
 pub fn check_leads(master: &Master) -> Result<(), Status> {
     let now = master.leadership();
     if now.leading_term().is_some() {

@@ -15,7 +15,7 @@ use rustls::pki_types::CertificateDer;
 
 use super::Identities;
 use super::authority::failure;
-use super::issue::{Wanted, issue};
+use super::issue::{IssueRequest, issue};
 use super::removed::Removals;
 use crate::context::Master;
 
@@ -209,7 +209,7 @@ impl Identities {
 
     async fn sign_own(&self, master: &Master) -> anyhow::Result<Own> {
         let request = Request::new()?;
-        let wanted = Wanted {
+        let wanted = IssueRequest {
             role: Role::Master,
             id: &self.member.to_string(),
             names: &self.names(),

@@ -72,7 +72,7 @@ struct State {
     is_from_leader: bool,
     /// When the leader last issued a certificate that does not fit this machine's clock.
     skew_seen_at: Option<Instant>,
-    /// The newest first.
+    /// The unlock keys, newest first.
     unlock: Vec<UnlockKey>,
     /// The signing CA, with its certificate.
     opened: Option<(Bytes, Arc<Authority>)>,

@@ -18,7 +18,7 @@ use super::{folder_in, names_of, unlock};
 /// The master replaces its first certificate as soon as it has a leader.
 const FIRST_CERTIFICATE_LIFETIME: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// How a restore gets at the CA.
+/// The keys with which a restore opens the CA.
 #[derive(Debug, Default)]
 pub struct Keys {
     /// Keys in the format of `tls/unlock.key`, which `snapshot save` also writes.

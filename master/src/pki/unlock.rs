@@ -9,7 +9,7 @@ use super::Identities;
 use crate::context::Master;
 
 impl Identities {
-    /// The keys that this master has, the one for the next authority first.
+    /// This master's unlock keys, starting with the one for the next CA.
     fn unlock_keys(&self) -> Result<Vec<UnlockKey>, IdentityError> {
         let mut state = self.state();
         if state.unlock.is_empty() {
@@ -19,7 +19,7 @@ impl Identities {
         Ok(outside.chain(&state.unlock).cloned().collect())
     }
 
-    /// The keys for another master; none if operators hold them.
+    /// The keys to share with another master. There are none with `--unlock-key-file`.
     pub(crate) fn unlock_keys_for_others(&self) -> Result<Vec<UnlockKey>, IdentityError> {
         match self.outside {
             Some(_) => Ok(Vec::new()),
@@ -58,7 +58,7 @@ impl Identities {
         Ok(())
     }
 
-    /// An authority from the log with its private key.
+    /// Opens the private key of a CA from the log.
     pub(super) async fn open(
         &self,
         master: &Master,
@@ -75,7 +75,7 @@ impl Identities {
         authority.ok_or(IdentityError::OtherUnlockKey)
     }
 
-    /// Asks the other masters for the key that opens it.
+    /// Fetches the key that opens a CA from the other masters.
     async fn fetch_unlock_keys(
         &self,
         master: &Master,
@@ -102,7 +102,7 @@ impl Identities {
                     if keys.iter().any(|key| key.open(&record.sealed_key).is_ok()) {
                         return Ok(keys);
                     }
-                    last = format!("member {} has another key", member.id);
+                    last = format!("member {} has a different key", member.id);
                 }
                 Err(status) => last = format!("member {}: {}", member.id, status.message()),
             }
@@ -114,14 +114,13 @@ impl Identities {
         Err(IdentityError::Refused(format!("{cause} ({last})")))
     }
 
-    /// Whether an authority can be opened with what is kept in data directories, though operators
-    /// hold a key outside by now.
+    /// Whether a CA is still sealed with a stored key although `--unlock-key-file` is now set.
     pub(super) fn is_sealed_inside(&self, record: &AuthorityRecord) -> bool {
         let outside = self.outside.as_ref();
         outside.is_some_and(|key| key.open(&record.sealed_key).is_err())
     }
 
-    /// Forgets the keys in the data directory once operators hold one outside.
+    /// Deletes the stored keys once `--unlock-key-file` has replaced them.
     pub(super) fn forget_unlock_keys(&self) -> Result<(), IdentityError> {
         if self.outside.is_some() && !UnlockKey::load(&self.folder.unlock_key())?.is_empty() {
             self.keep_unlock_keys(Vec::new())?;

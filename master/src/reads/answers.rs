@@ -28,7 +28,7 @@ pub struct Question {
     pub zip: bool,
 }
 
-/// An answer as it is sent, and the state that it shows.
+/// An encoded response, and the state that it shows.
 #[derive(Debug, Clone)]
 pub struct Answer {
     pub content: Content,
@@ -40,7 +40,7 @@ pub struct Answer {
 }
 
 impl Answer {
-    /// Whether nothing was published since.
+    /// Whether the published state is unchanged since the response was built.
     fn is_current(&self, published: &Published) -> bool {
         std::ptr::eq(self.registry.as_ptr(), Arc::as_ptr(&published.registry()))
             && std::ptr::eq(self.view.as_ptr(), Arc::as_ptr(&published.view()))
@@ -114,20 +114,20 @@ impl Answers {
     }
 
     /// Periodically evicts old responses. This never returns.
-    pub async fn forget_the_old(&self) -> Infallible {
+    pub async fn evict_expired(&self) -> Infallible {
         loop {
             tokio::time::sleep(KEPT_FOR).await;
             let mut slots = self.0.lock().unwrap_or_else(PoisonError::into_inner);
             slots.retain(|slot| {
                 // A locked slot is being written.
                 let last = slot.last.try_lock();
-                last.is_err() || last.is_ok_and(|last| last.as_ref().is_some_and(is_young))
+                last.is_err() || last.is_ok_and(|last| last.as_ref().is_some_and(is_fresh))
             });
         }
     }
 }
 
-fn is_young(answer: &Answer) -> bool {
+fn is_fresh(answer: &Answer) -> bool {
     answer.taken_at.elapsed() < KEPT_FOR
 }
 

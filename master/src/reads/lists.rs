@@ -1,5 +1,5 @@
-//! The JSON form of the large answers, in which the lists appear even when they are empty
-//! (Mesos: src/master/readonly_handler.cpp writes them by hand; clients index into them).
+//! The JSON form of large responses, in which empty lists are present because clients index into
+//! them (Mesos: src/master/readonly_handler.cpp).
 
 use caprock_proto::mesos::v1::master::{Response, response};
 use caprock_proto::{MediaType, MesosMessage};

@@ -26,7 +26,7 @@ pub struct Snapshot {
 }
 
 impl Snapshot {
-    /// Takes what is published now.
+    /// Takes a snapshot of the currently published state.
     pub fn take(published: &Published) -> Self {
         Self::of(
             published.registry_to_keep(),
@@ -35,7 +35,7 @@ impl Snapshot {
         )
     }
 
-    /// A snapshot of these two.
+    /// Creates a snapshot of a registry and a view.
     pub fn of(registry: Arc<Registry>, view: Arc<LeaderView>, shown: Shown) -> Self {
         let mut snapshot = Self::without_sums(registry, view, shown);
         snapshot.sum_up_offers();
@@ -124,7 +124,7 @@ impl Snapshot {
         agent.may_be_offered() && self.is_attached(agent)
     }
 
-    /// Whether the agent takes orders.
+    /// Whether the agent has a session with this leader.
     pub fn is_attached(&self, agent: &Agent) -> bool {
         agent.is_reachable() && self.view.connected_agents.contains_key(&agent.id)
     }
@@ -224,7 +224,7 @@ impl Snapshot {
             .unwrap_or_default()
     }
 
-    /// What a framework's tasks and executors use.
+    /// Returns the resources that a framework's tasks and executors use.
     pub fn used_by(&self, framework: &FrameworkId) -> Resources {
         self.used_by_framework
             .get(framework)
@@ -232,12 +232,12 @@ impl Snapshot {
             .unwrap_or_default()
     }
 
-    /// Everything that is in offers.
+    /// Iterates over the offered resources of all frameworks.
     pub fn all_offered(&self) -> impl Iterator<Item = (&FrameworkId, &Resources)> {
         self.offered_by_framework.iter()
     }
 
-    /// Everything that is used.
+    /// Iterates over the used resources of all frameworks.
     pub fn all_used(&self) -> impl Iterator<Item = (&FrameworkId, &Resources)> {
         self.used_by_framework.iter()
     }

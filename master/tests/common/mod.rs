@@ -18,7 +18,7 @@ use tokio::net::TcpStream;
 use tokio::runtime::Runtime;
 use tokio::sync::oneshot;
 
-pub const PATIENCE: Duration = Duration::from_secs(20);
+pub const TIMEOUT: Duration = Duration::from_secs(20);
 
 pub struct Master {
     pub id: u64,
@@ -71,7 +71,7 @@ impl Cluster {
 
     /// Waits for a master other than `but` to report that it is elected.
     pub async fn leader(&self, but: Option<u64>) -> &Master {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             for master in self
                 .masters
@@ -103,7 +103,7 @@ impl Cluster {
             .unwrap();
         if let Some(runtime) = master.runtime.take() {
             // Not on a thread of the test's own runtime, which must not block.
-            let end = move || runtime.shutdown_timeout(PATIENCE);
+            let end = move || runtime.shutdown_timeout(TIMEOUT);
             self.ending.push(std::thread::spawn(end));
         }
     }
@@ -116,7 +116,7 @@ impl Cluster {
             .unwrap();
         drop(master.stop.take());
         let ended = master.ended.take().unwrap();
-        tokio::time::timeout(PATIENCE, ended)
+        tokio::time::timeout(TIMEOUT, ended)
             .await
             .unwrap()
             .unwrap()
@@ -139,11 +139,11 @@ impl Drop for Cluster {
             self.ending.push(std::thread::spawn(move || {
                 let Some(runtime) = runtime else { return };
                 if let Some(ended) = ended {
-                    let ended = async { tokio::time::timeout(PATIENCE, ended).await };
+                    let ended = async { tokio::time::timeout(TIMEOUT, ended).await };
                     let in_time = runtime.block_on(ended).is_ok();
                     assert!(in_time, "a master that is told to stop does not end");
                 }
-                runtime.shutdown_timeout(PATIENCE);
+                runtime.shutdown_timeout(TIMEOUT);
             }));
         }
         for thread in self.ending.drain(..) {
@@ -255,7 +255,7 @@ pub async fn request(
             body,
         })
     };
-    tokio::time::timeout(PATIENCE, exchange).await?
+    tokio::time::timeout(TIMEOUT, exchange).await?
 }
 
 /// A scheduler's event stream.
@@ -276,7 +276,7 @@ impl Stream {
         let path = "/api/v1/scheduler";
         let sent = Connection::send(to, "POST", path, &headers, call.as_bytes()).await;
         let mut connection = sent.unwrap();
-        let head = tokio::time::timeout(PATIENCE, connection.head())
+        let head = tokio::time::timeout(TIMEOUT, connection.head())
             .await
             .unwrap();
         let (status, headers) = head.unwrap();
@@ -293,7 +293,7 @@ impl Stream {
 
     /// The next event, which has to be one record in one chunk; none at the end.
     pub async fn next(&mut self) -> Option<serde_json::Value> {
-        let chunk = tokio::time::timeout(PATIENCE, self.connection.chunk()).await;
+        let chunk = tokio::time::timeout(TIMEOUT, self.connection.chunk()).await;
         let chunk = chunk.expect("an event in time").ok()??;
         let newline = chunk.iter().position(|byte| *byte == b'\n').unwrap();
         let length: usize = std::str::from_utf8(&chunk[..newline])
@@ -417,7 +417,7 @@ pub async fn events(to: SocketAddr) -> Stream {
     let mut connection = Connection::send(to, "POST", "/api/v1", &headers, body)
         .await
         .unwrap();
-    let head = tokio::time::timeout(PATIENCE, connection.head())
+    let head = tokio::time::timeout(TIMEOUT, connection.head())
         .await
         .unwrap();
     let (status, headers) = head.unwrap();

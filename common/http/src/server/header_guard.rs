@@ -1,5 +1,5 @@
-//! Ends connections whose headers are too large or too slow. hyper's own limits give no reason, and
-//! its timeout also ends idle connections, which schedulers expect to stay.
+//! Closes connections whose headers are too large or too slow. hyper's own limits give no reason,
+//! and its timeout also closes idle connections, which schedulers expect to stay open.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -12,10 +12,10 @@ use http::StatusCode;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 
-use super::{LAST_WORDS, closing_answer};
+use super::{CLOSE_TIMEOUT, closing_response};
 use crate::limits::Limits;
 
-/// How many requests of a connection have begun, and how many of them were answered.
+/// Counts the requests of a connection that have started, and those that were answered.
 #[derive(Debug, Default)]
 pub struct Requests {
     begun: AtomicU64,
@@ -23,12 +23,12 @@ pub struct Requests {
 }
 
 impl Requests {
-    /// The headers of one are whole.
+    /// Records that the headers of a request are complete.
     pub fn begin(&self) {
         self.begun.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// What comes from now on is the next one's headers.
+    /// Records a response. Further bytes belong to the next request's headers.
     pub fn answer(&self) {
         self.answered.fetch_add(1, Ordering::Relaxed);
     }
@@ -47,11 +47,11 @@ pub struct HeaderGuard<S> {
     bytes_max: usize,
     timeout: Duration,
     awaited: Option<u64>,
-    /// Of the awaited headers so far.
+    /// The number of header bytes received so far.
     bytes: usize,
     deadline: Option<Pin<Box<Sleep>>>,
-    /// Set by a refusal: what the client still sends is read until then, or it would tear the
-    /// answer away.
+    /// Set after a rejection. Input is discarded until then, because closing a socket with unread
+    /// data resets it and loses the response.
     linger: Option<Pin<Box<Sleep>>>,
 }
 
@@ -69,7 +69,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> HeaderGuard<S> {
         }
     }
 
-    /// hyper asks for more: if it has a part of the headers, they are not whole.
+    /// Returns the error response if a limit is exceeded. It is called when hyper reads, so any
+    /// headers received so far are incomplete.
     fn refusal(&mut self, context: &mut Context<'_>) -> Option<String> {
         let awaited = self.requests.awaited();
         if awaited.is_none() || awaited != self.awaited {
@@ -83,7 +84,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> HeaderGuard<S> {
                 "Headers are larger than {} bytes (--max-request-header)",
                 self.bytes_max
             );
-            return Some(closing_answer(
+            return Some(closing_response(
                 StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE,
                 &text,
             ));
@@ -91,9 +92,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> HeaderGuard<S> {
         let deadline = self
             .deadline
             .get_or_insert_with(|| Box::pin(sleep(self.timeout)));
-        let text = "The end of the headers did not come in time (--request-header-timeout)";
-        let is_over = deadline.as_mut().poll(context).is_ready();
-        is_over.then(|| closing_answer(StatusCode::REQUEST_TIMEOUT, text))
+        let text = "Timed out reading the request headers (--request-header-timeout)";
+        let has_expired = deadline.as_mut().poll(context).is_ready();
+        has_expired.then(|| closing_response(StatusCode::REQUEST_TIMEOUT, text))
     }
 }
 
@@ -107,9 +108,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for HeaderGuard<S> {
         if this.linger.is_none()
             && let Some(answer) = this.refusal(context)
         {
-            // A client without room for one line does not read, and goes without it.
+            // If even one line cannot be written, the client is not reading and gets no response.
             let _written = Pin::new(&mut this.stream).poll_write(context, answer.as_bytes())?;
-            this.linger = Some(Box::pin(sleep(LAST_WORDS)));
+            this.linger = Some(Box::pin(sleep(CLOSE_TIMEOUT)));
         }
         let before = buffer.filled().len();
         if let Some(linger) = &mut this.linger {
@@ -120,12 +121,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for HeaderGuard<S> {
                 }
                 buffer.set_filled(before);
             }
-            return Poll::Ready(Err(io::Error::other("the headers were refused")));
+            return Poll::Ready(Err(io::Error::other("request headers rejected")));
         }
-        let room = this
+        let remaining = this
             .awaited
             .map_or(u64::MAX, |_| (this.bytes_max - this.bytes) as u64);
-        ready!(Pin::new(&mut (&mut this.stream).take(room)).poll_read(context, buffer))?;
+        ready!(Pin::new(&mut (&mut this.stream).take(remaining)).poll_read(context, buffer))?;
         // HTTP/2 has limits of its own, and may read a body before its request begins.
         if this.awaited == Some(0)
             && this.bytes == 0

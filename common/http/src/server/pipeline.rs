@@ -1,8 +1,8 @@
-//! Lets the requests that a client sends without waiting for answers share a commit.
+//! Lets pipelined requests, which a client sends without waiting for responses, share a commit.
 //!
-//! hyper reads a request only when the one before is answered. So a handler may give it a 202
-//! before the real answer is known. Its bytes, and those of all later answers, stay here until
-//! then, and are replaced if the real one is another.
+//! hyper reads a request only after the previous one is answered. A handler may therefore return a
+//! provisional 202. Its bytes, and those of all later responses, are held here until the outcome is
+//! known, and are replaced if it is an error.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -15,32 +15,33 @@ use std::task::{Context, Poll, ready};
 use http::StatusCode;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::wire_answer;
+use super::raw_response;
 use crate::{Reply, reply};
 
-/// With so many bytes held, hyper has to wait.
+/// Writes block when this many bytes are held.
 const HELD_BYTES_MAX: usize = 64 << 10;
 
-/// Ends with the bytes of a refusal, or with none if 202 is right.
+/// Resolves to the bytes of an error response, or to `None` if the 202 is correct.
 type Verdict = Pin<Box<dyn Future<Output = Option<String>> + Send>>;
 
-/// Among the extensions of each request, from the first one on that the client has not waited for.
+/// A request extension that is present from the first pipelined request of a connection.
 #[derive(Clone, Default)]
 pub struct Pipeline(Arc<Mutex<State>>);
 
 #[derive(Default)]
 struct State {
     held: Vec<u8>,
-    /// Each with the place of its 202 in `held`.
+    /// The pending outcomes, each with the offset of its 202 in `held`.
     verdicts: VecDeque<(usize, Verdict)>,
-    /// hyper has no part of an earlier answer in its buffer, so the place of the next is known.
+    /// Whether hyper's buffer holds no part of an earlier response, so that the offset of the next
+    /// one is known.
     is_flushed: bool,
     has_read_since_answer: bool,
     is_used: bool,
 }
 
 impl State {
-    /// How many of the held bytes may leave.
+    /// Returns the number of held bytes that may be sent.
     fn released(&mut self, context: &mut Context<'_>) -> usize {
         while let Some((place, verdict)) = self.verdicts.front_mut() {
             let place = *place;
@@ -62,7 +63,7 @@ impl State {
         self.held.len()
     }
 
-    /// Replaces bytes before the first open verdict.
+    /// Replaces bytes that precede the first pending verdict.
     fn replace(&mut self, range: Range<usize>, bytes: &[u8]) {
         for (place, _) in &mut self.verdicts {
             *place = *place + bytes.len() - range.len();
@@ -82,7 +83,8 @@ impl std::fmt::Debug for Pipeline {
 }
 
 impl Pipeline {
-    /// What to give hyper for a request that is under way, and will get 202 or a refusal in text.
+    /// Returns the provisional response to a request whose outcome will be 202 or a plain text
+    /// error.
     pub async fn answer_later(
         &self,
         answer: impl Future<Output = Reply> + Send + 'static,
@@ -94,7 +96,7 @@ impl Pipeline {
             let answer = answer.await;
             match answer.status() {
                 StatusCode::ACCEPTED => None,
-                status => Some(wire_answer(
+                status => Some(raw_response(
                     status,
                     "keep-alive",
                     &reply::into_text(answer).await,
@@ -107,8 +109,8 @@ impl Pipeline {
         reply::empty(StatusCode::ACCEPTED)
     }
 
-    /// Returns when the requests before this one have had their effects. For the handler's own
-    /// task, which is that of the connection.
+    /// Waits until all earlier requests have taken effect. It must be called from the connection's
+    /// own task.
     pub async fn settled(&self) {
         poll_fn(|context| {
             let mut state = self.state();
@@ -122,14 +124,14 @@ impl Pipeline {
         .await;
     }
 
-    /// A request begins; says whether the client pipelines.
+    /// Records the start of a request, and returns whether the client pipelines.
     pub(super) fn begin(&self) -> bool {
         let mut state = self.state();
         state.is_used |= !state.has_read_since_answer;
         state.is_used
     }
 
-    /// It is answered.
+    /// Records that the request was answered.
     pub(super) fn answer(&self) {
         let mut state = self.state();
         (state.has_read_since_answer, state.is_flushed) = (false, false);
@@ -140,14 +142,14 @@ impl Pipeline {
     }
 }
 
-/// A connection whose answers can be held.
+/// A connection whose responses can be held back.
 pub(super) struct Pipelined<S> {
     pub stream: S,
     pub pipeline: Pipeline,
 }
 
 impl<S: AsyncWrite + Unpin> Pipelined<S> {
-    /// Writes what may leave. A verdict that is open wakes the task.
+    /// Writes the released bytes. A pending verdict wakes the task when it resolves.
     fn poll_release(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut state = self.pipeline.state();
         while let released @ 1.. = state.released(context) {
@@ -204,7 +206,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Pipelined<S> {
         self.stream.is_write_vectored()
     }
 
-    /// Does not wait for verdicts: hyper goes on, and flushes again whenever its task is woken.
+    /// Does not wait for verdicts: hyper continues, and flushes again whenever its task is woken.
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.pipeline.state().is_flushed = true;
         self.poll_release(context)
@@ -227,7 +229,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn no_answer_leaves_before_it_is_known_and_a_refusal_takes_its_place() {
+    async fn provisional_responses_are_held_and_replaced_on_error() {
         let mut connection = Pipelined {
             stream: Vec::new(),
             pipeline: Pipeline::default(),
@@ -256,7 +258,7 @@ mod tests {
                 .unwrap();
             connection.flush().await.unwrap();
         }
-        let refusal = wire_answer(StatusCode::FORBIDDEN, "keep-alive", "no");
+        let refusal = raw_response(StatusCode::FORBIDDEN, "keep-alive", "no");
         assert_eq!(
             connection.stream,
             format!("a\r\n\r\n{refusal}c\r\n\r\n").as_bytes()

@@ -1,5 +1,5 @@
-//! Moves a connection to another runtime once its first request has shown whose it is. Heartbeats
-//! between members must not queue behind the tasks of thousands of agents on the same port.
+//! Moves a connection to another runtime once its first request identifies the peer. Raft
+//! heartbeats must not queue behind the tasks of thousands of agents on the same port.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -17,7 +17,7 @@ pub struct Placement(Arc<Shared>);
 
 #[derive(Debug, Default)]
 struct Shared {
-    /// None inside: the connection stays where it was accepted.
+    /// Contains `None` if the connection stays on the runtime that accepted it.
     decided: OnceLock<Option<Handle>>,
     moved: Notify,
 }
@@ -34,7 +34,7 @@ impl Placement {
         self.0.decided.get()?.as_ref()
     }
 
-    /// Runs the connection's own task, here and then wherever it belongs.
+    /// Runs the connection's task, and moves it to the other runtime if one is chosen.
     pub async fn run(self, mut connection: Pin<Box<impl Future<Output = ()> + Send + 'static>>) {
         tokio::select! {
             biased;
@@ -44,7 +44,7 @@ impl Placement {
         if let Some(runtime) = self.other_runtime()
             && let Err(error) = runtime.spawn(connection).await
         {
-            tracing::debug!(%error, "a connection has ended with its runtime");
+            tracing::debug!(%error, "connection closed by runtime shutdown");
         }
     }
 }
@@ -59,10 +59,10 @@ impl<F: Future<Output: Send> + Send + 'static> hyper::rt::Executor<F> for Placem
     }
 }
 
-/// A socket that follows its connection.
+/// A socket that moves to its connection's runtime.
 pub struct Placed {
     stream: Stream,
-    /// Until it has moved.
+    /// This is `None` after the move.
     placement: Option<Placement>,
 }
 
@@ -82,10 +82,10 @@ impl AsyncRead for Placed {
         let this = self.get_mut();
         if let Some(runtime) = this.placement.as_ref().and_then(Placement::other_runtime) {
             if let Err(error) = this.stream.move_to(runtime) {
-                tracing::warn!(%error, "a member's connection has to wait among the others");
+                tracing::warn!(%error, "cannot move a member's connection to the Raft threads");
             }
             this.placement = None;
-            // A write may have waited for the socket in its old place.
+            // A pending write may be registered with the previous runtime.
             context.waker().wake_by_ref();
         }
         Pin::new(&mut this.stream).poll_read(context, buffer)

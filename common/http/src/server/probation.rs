@@ -1,5 +1,5 @@
-//! Connections that were accepted although few files are left, or their address has too many: the
-//! first request shows who it is, and whoever does not matter enough is told so and has to go.
+//! Connections that were accepted although few file descriptors are left, or although their address
+//! has too many. The first request identifies the peer, which is rejected if its rank is too low.
 
 use std::net::IpAddr;
 use std::sync::{Mutex, Once, PoisonError};
@@ -18,26 +18,27 @@ use crate::tally::Place;
 use crate::{Reply, accept, reply};
 
 /// How long the first request may take.
-const PATIENCE: Duration = Duration::from_secs(1);
-/// How a connection with TLS begins, and how it is refused: `internal_error`.
+const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
+/// The first byte of a TLS handshake, and the `internal_error` alert that rejects it.
 const TLS_HANDSHAKE: u8 = 22;
 const TLS_REFUSAL: [u8; 7] = [21, 3, 3, 0, 2, 2, 80];
-/// gRPC's number for a server that cannot answer now.
+/// The gRPC status code UNAVAILABLE.
 const UNAVAILABLE: HeaderValue = HeaderValue::from_static("14");
 
-/// What is known of a connection.
+/// The admission state of a connection.
 #[derive(Debug)]
 pub struct Probation {
     needed: Rank,
     is_crowded: bool,
-    /// Among the clients of its address; given back if it is no client.
+    /// The connection's place in the count of its address. It is released if the peer is not a
+    /// client.
     place: Mutex<Option<Place<IpAddr>>>,
     first_request: Once,
     passed: watch::Sender<Option<bool>>,
 }
 
 impl Probation {
-    /// Only somebody of this rank may stay, and no client without a place.
+    /// Admits only peers of at least this rank, and clients only if they have a place.
     pub fn new(needed: Rank, place: Option<Place<IpAddr>>) -> Self {
         let is_crowded = place.is_none() && needed == Rank::Client;
         let needed = if is_crowded { Rank::Attached } else { needed };
@@ -50,7 +51,7 @@ impl Probation {
         }
     }
 
-    /// Whether a request is answered; the first one decides for all.
+    /// Whether the connection is admitted. Its first request decides.
     pub fn passes(&self, rank: impl FnOnce() -> Rank) -> bool {
         self.first_request.call_once(|| {
             let rank = rank();
@@ -65,7 +66,7 @@ impl Probation {
         *self.passed.borrow() == Some(true)
     }
 
-    /// Why somebody does not pass.
+    /// The status and text for a rejected peer.
     pub fn refusal(&self) -> (StatusCode, String) {
         let crowded = "Too many connections from this address (--max-connections-per-address)";
         match self.is_crowded {
@@ -74,11 +75,11 @@ impl Probation {
         }
     }
 
-    /// Returns when the connection has to go.
+    /// Completes when the connection is rejected, or sends no request in time.
     pub async fn failed(&self) {
         let mut passed = self.passed.subscribe();
         let decided = passed.wait_for(Option::is_some);
-        let passes = match tokio::time::timeout(PATIENCE, decided).await {
+        let passes = match tokio::time::timeout(FIRST_REQUEST_TIMEOUT, decided).await {
             Ok(Ok(passed)) => *passed == Some(true),
             Ok(Err(_)) | Err(_) => false,
         };
@@ -88,7 +89,7 @@ impl Probation {
     }
 }
 
-/// The answer to somebody who cannot stay.
+/// The response to a rejected peer.
 pub async fn refuse(request: Request<Incoming>, (status, text): (StatusCode, String)) -> Reply {
     let (parts, mut body) = request.into_parts();
     let mut reply = reply::text(status, text.clone());
@@ -101,22 +102,25 @@ pub async fn refuse(request: Request<Incoming>, (status, text): (StatusCode, Str
     }
     if parts.version <= Version::HTTP_11 {
         headers.insert(CONNECTION, HeaderValue::from_static("close"));
-        // What is still on its way when the connection ends would tear the answer away.
+        // Closing a socket with unread data resets it, and the response would be lost.
         let rest = async { while let Some(Ok(_)) = body.frame().await {} };
-        if tokio::time::timeout(PATIENCE / 2, rest).await.is_err() {
-            tracing::debug!("a request that is refused has a long body");
+        if tokio::time::timeout(FIRST_REQUEST_TIMEOUT / 2, rest)
+            .await
+            .is_err()
+        {
+            tracing::debug!("timed out draining the body of a rejected request");
         }
     }
     reply
 }
 
-/// Refuses a connection without waiting for anything: it has a number that is needed elsewhere.
-/// Nearly always its request has come already.
-pub fn refuse_at_once(stream: &TcpStream) {
-    let answer = super::closing_answer(StatusCode::SERVICE_UNAVAILABLE, &open_files::refusal());
+/// Rejects a connection without waiting, because its descriptor is reserved. The request has almost
+/// always arrived already.
+pub fn refuse_immediately(stream: &TcpStream) {
+    let answer = super::closing_response(StatusCode::SERVICE_UNAVAILABLE, &open_files::refusal());
     let mut request = [0; 16 * 1024];
     let read = rustix::net::recv(stream, &mut request, RecvFlags::DONTWAIT);
-    // Plain text would be taken for the answer of somebody who knows no TLS.
+    // A plaintext response would suggest that this server does not support TLS.
     let answer = match request[0] {
         TLS_HANDSHAKE => &TLS_REFUSAL[..],
         _ => answer.as_bytes(),
@@ -124,7 +128,7 @@ pub fn refuse_at_once(stream: &TcpStream) {
     let flags = SendFlags::DONTWAIT | SendFlags::NOSIGNAL;
     let sent = rustix::net::send(stream, answer, flags);
     if let Err(error) = read.and(sent) {
-        tracing::debug!(%error, "a connection was refused without an answer");
+        tracing::debug!(%error, "cannot send a response to a rejected connection");
     }
 }
 
@@ -152,7 +156,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_says_nothing_has_to_go() {
+    async fn silent_connection_is_closed() {
         let silent = Probation::new(Rank::Member, place());
         let failed = tokio::time::timeout(Duration::from_secs(30), silent.failed()).await;
         assert!(failed.is_ok());

@@ -1,6 +1,6 @@
-//! How the names of headers are spelled. hyper begins each word with a capital letter, as Mesos
-//! does but for `WWW-Authenticate`. It keeps to the spelling of a message that it has read; only
-//! hyper itself can take note of that, so it is given a message to read.
+//! The capitalization of header names. hyper capitalizes each word, which matches Mesos except for
+//! `WWW-Authenticate`. hyper can preserve the case of a message that it has parsed, but has no API
+//! to set it, so this module has it parse a sample response.
 
 use bytes::Bytes;
 use http::header::WWW_AUTHENTICATE;
@@ -11,21 +11,21 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 const SPELLED: &[u8] = b"HTTP/1.1 204 No Content\r\nWWW-Authenticate: Basic\r\n\r\n";
 
-/// Names that are spelled otherwise, as hyper notes them.
+/// The exceptions to title case, in the form in which hyper records them.
 #[derive(Debug, Default)]
 pub struct Spelling(Extensions);
 
 impl Spelling {
-    /// Has hyper read them. Without it only the spelling is lost.
+    /// Has hyper parse the sample. A failure affects only the capitalization.
     pub async fn learn() -> Self {
         let learned = read().await;
         learned.map(Self).unwrap_or_else(|error| {
-            tracing::debug!(%error, "WWW-Authenticate will be spelled otherwise");
+            tracing::debug!(%error, "cannot preserve the case of WWW-Authenticate");
             Self::default()
         })
     }
 
-    /// What an answer with these headers has to bring along.
+    /// The extensions that a response with these headers needs.
     pub fn of(&self, headers: &HeaderMap) -> Extensions {
         match headers.contains_key(WWW_AUTHENTICATE) {
             true => self.0.clone(),

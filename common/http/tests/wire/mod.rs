@@ -1,4 +1,4 @@
-//! A server of a few paths, and requests whose answers are looked at byte by byte.
+//! A small test server, and a client that returns the raw bytes of responses.
 #![allow(dead_code, reason = "each test file uses a part of it")]
 #![allow(clippy::unwrap_used, reason = "a test ends where it fails")]
 
@@ -76,7 +76,7 @@ pub fn start(cors: &str) -> SocketAddr {
     address
 }
 
-/// Everything that comes back on a connection until the server ends it.
+/// Returns everything that the server sends until it closes the connection.
 pub async fn exchange(address: SocketAddr, request: &str) -> Bytes {
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(request.as_bytes()).await.unwrap();

@@ -37,7 +37,7 @@ impl Object<'_> {
         self.out.push(b':');
     }
 
-    /// A field with anything that has a JSON form of its own; messages of the API are such.
+    /// Writes a field with any serializable value, including API messages.
     pub fn field(&mut self, name: &str, of: impl Serialize) {
         self.name(name);
         value(self.out, &of);

@@ -69,7 +69,7 @@ pub(super) async fn metrics(master: &Arc<Master>, parts: &Parts) -> Reply {
 }
 
 fn failed(error: &dyn std::error::Error) -> Reply {
-    tracing::error!(%error, "metrics cannot be computed");
+    tracing::error!(%error, "cannot compute metrics");
     reply::status_line(StatusCode::INTERNAL_SERVER_ERROR)
 }
 
@@ -81,7 +81,7 @@ pub(super) fn logging_toggle(master: &Master, parameters: &Parameters) -> Reply 
     master.logging_level.toggle(parameters, lasting)
 }
 
-/// No file of a master is served: each path is unknown.
+/// A master serves no files, so every path is unknown.
 pub(super) fn files(parameters: &Parameters) -> Reply {
     match parameters.get("path") {
         Some(path) if !path.is_empty() => reply::status_line(StatusCode::NOT_FOUND),

@@ -59,7 +59,7 @@ async fn set(master: &Master, asker: Asker<'_>, body: Bytes) -> Reply {
 async fn remove(master: &Master, asker: Asker<'_>, full_path: &str) -> Reply {
     let Some(role) = role_of(full_path) else {
         return reply::bad_request(format!(
-            "Failed to parse remove quota request for path '{full_path}': no role is named"
+            "Failed to parse remove quota request for path '{full_path}': the role is missing"
         ));
     };
     let call = Call {

@@ -36,7 +36,7 @@ fn full(o: &mut Object<'_>, name: &str, resources: &Resources) {
     o.field(name, resources.to_protos_for_endpoints());
 }
 
-/// An agent that has not come back since the election.
+/// Writes an agent that has not reregistered since the election.
 pub fn recovered(o: &mut Object<'_>, agent: &Agent) {
     let info = &agent.info;
     o.field("id", agent.id.as_str());

@@ -12,14 +12,14 @@ use crate::driver::Answer;
 use crate::http::answer;
 use crate::reads;
 
-/// A call that changes something.
+/// Handles a call that changes agents or machines.
 pub(super) async fn handle(context: &Context<'_>, call: Call) -> Reply {
     submit(context.master, context.asker(), call).await
 }
 
-/// Hands a call of this family to the leader, if the principal may make it.
+/// Authorizes a call and submits it to the leader.
 pub async fn submit(master: &Master, asker: Asker<'_>, call: Call) -> Reply {
-    if !master.acls.may_care_for_agents(asker.principal, &call) {
+    if !master.acls.may_manage_agents(asker.principal, &call) {
         return reply::empty(StatusCode::FORBIDDEN);
     }
     match asker.ask(master, call).await {
@@ -34,7 +34,7 @@ pub fn may_read(master: &Master, principal: Option<&str>, kind: call::Type) -> b
         r#type: Some(kind as i32),
         ..Call::default()
     };
-    master.acls.may_care_for_agents(principal, &call)
+    master.acls.may_manage_agents(principal, &call)
 }
 
 /// Handles GET_MAINTENANCE_SCHEDULE. A principal that may see no machines gets an empty schedule.
@@ -47,7 +47,7 @@ pub(super) fn schedule(context: &Context<'_>) -> Reply {
     respond(context, &found)
 }
 
-/// GET_MAINTENANCE_STATUS
+/// Handles GET_MAINTENANCE_STATUS.
 pub(super) fn status(context: &Context<'_>) -> Reply {
     let (master, principal) = (context.master, context.principal.as_deref());
     let shown = may_read(master, principal, call::Type::GetMaintenanceStatus);

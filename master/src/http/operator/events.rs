@@ -118,7 +118,7 @@ impl Maker<'_> {
         Snapshot::without_sums(after, Arc::clone(self.view), self.shown)
     }
 
-    /// Added, removed or neither, as the agent's reachability changed.
+    /// Returns AGENT_ADDED or AGENT_REMOVED if the agent's reachability changed.
     fn agent(&self, id: &str) -> Vec<Event> {
         let id = AgentId::from(id);
         let was = self
@@ -153,7 +153,7 @@ impl Maker<'_> {
         }
     }
 
-    /// The tasks of an agent that went away, in their new state.
+    /// Returns the updates for the tasks of a removed agent.
     fn task_ends(&self, agent: &AgentId) -> Vec<Event> {
         let Some(agent) = self.change.before.agent(agent) else {
             return Vec::new();

@@ -1,5 +1,5 @@
-//! `POST /api/v1`: the operator API (Mesos: src/master/http.cpp `Master::Http::api`). One
-//! file per group of calls; what this version does not do is answered 501.
+//! `POST /api/v1`: the operator API, with one file per group of calls (Mesos: src/master/http.cpp
+//! `Master::Http::api`). Unimplemented calls get 501.
 
 pub(super) mod agents;
 pub(super) mod asker;
@@ -28,11 +28,11 @@ use crate::context::Master;
 use crate::{access, reads};
 use asker::Asker;
 
-/// What a handler needs beside the call.
+/// The context in which a call is handled.
 struct Context<'a> {
     master: &'a Arc<Master>,
     principal: Option<String>,
-    /// The same for every attempt to get the call through.
+    /// The idempotency key, which is the same for all retries of the call.
     key: Option<&'a str>,
     headers: &'a HeaderMap,
     media: MediaType,
@@ -97,7 +97,7 @@ async fn dispatch(context: &Context<'_>, call: Call) -> Reply {
         call::Type::SetLoggingLevel => node::set_logging_level(context, call.set_logging_level),
         call::Type::GetMaster => node::master(context),
         call::Type::ReadLog => node::read_log(context, call.read_log.unwrap_or_default()),
-        // No file of a master is served.
+        // A master serves no files.
         call::Type::ListFiles | call::Type::ReadFile => reply::status_line(StatusCode::NOT_FOUND),
         call::Type::GetState
         | call::Type::GetAgents
@@ -133,7 +133,7 @@ async fn dispatch(context: &Context<'_>, call: Call) -> Reply {
     }
 }
 
-/// An answer of the operator API, encoded and perhaps compressed.
+/// Encodes a response of the operator API, and compresses it if the client accepts that.
 fn answer(context: &Context<'_>, answer: &Response) -> Reply {
     let bytes = reads::write_response(context.media, answer);
     reply::ok(context.headers, context.media.as_str(), bytes)

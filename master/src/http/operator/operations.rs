@@ -20,7 +20,7 @@ pub(super) async fn handle(context: &Context<'_>, call: Call) -> Reply {
     submit(context.master, context.asker(), call).await
 }
 
-/// Hands an operation to the leader, if the principal may ask for it.
+/// Authorizes an operation and submits it to the leader.
 pub async fn submit(master: &Master, asker: Asker<'_>, call: Call) -> Reply {
     let agent_missing = match call.r#type() {
         call::Type::GrowVolume => call.grow_volume.as_ref().map(|grow| &grow.agent_id),
@@ -88,7 +88,7 @@ pub(super) async fn read(context: &Context<'_>) -> Reply {
         reply
     });
     built.await.unwrap_or_else(|error| {
-        tracing::error!(%error, "a read failed");
+        tracing::error!(%error, "cannot build the response to a read");
         reply::status_line(StatusCode::INTERNAL_SERVER_ERROR)
     })
 }

@@ -16,7 +16,7 @@ pub(super) async fn handle(context: &Context<'_>, call: Call) -> Reply {
     submit(context.master, context.asker(), call).await
 }
 
-/// Hands a call on quotas or weights to the leader, if the principal may make it.
+/// Authorizes a call about quotas or weights, and submits it to the leader.
 pub async fn submit(master: &Master, asker: Asker<'_>, call: Call) -> Reply {
     if !is_allowed(master, asker.principal, &call) {
         return reply::empty(StatusCode::FORBIDDEN);

@@ -11,7 +11,7 @@ use crate::context::Master;
 use crate::http::server::mark_state;
 use crate::reads::{self, Snapshot};
 
-/// The answer is built on a thread of its own from one snapshot.
+/// Builds the response from one snapshot, on a separate thread.
 pub(super) async fn read(context: &Context<'_>, kind: call::Type) -> Reply {
     let master = Arc::clone(context.master);
     let (headers, media) = (context.headers.clone(), context.media);
@@ -32,7 +32,7 @@ pub(super) async fn read(context: &Context<'_>, kind: call::Type) -> Reply {
         reply
     });
     built.await.unwrap_or_else(|error| {
-        tracing::error!(%error, "a read failed");
+        tracing::error!(%error, "cannot build the response to a read");
         reply::status_line(StatusCode::INTERNAL_SERVER_ERROR)
     })
 }

@@ -77,7 +77,7 @@ impl ToReader {
     }
 }
 
-/// Runs until the reader leaves, is too slow, or this member does not lead any more.
+/// Runs until the reader disconnects or is too slow, or this member loses leadership.
 async fn run(
     master: &Arc<Master>,
     to_reader: &ToReader,

@@ -19,7 +19,7 @@ pub(super) async fn handle(context: &Context<'_>, call: Option<call::Teardown>) 
     }
 }
 
-/// Removes a framework if it exists and the principal may.
+/// Removes a framework if it exists and the principal is authorized.
 pub async fn teardown(master: &Master, asker: Asker<'_>, framework_id: &str) -> Reply {
     let unknown = || reply::bad_request(format!("No framework found with ID {framework_id}"));
     let owner = {
