@@ -6,11 +6,10 @@ use caprock_auth::credentials::{self, Credentials};
 use caprock_auth::policy::{self, Flag, Realm};
 use caprock_http::Reply;
 use caprock_libprocess::cram_md5;
-use caprock_master_api::headers::DRIVER_PROOF;
+use caprock_master_api::headers::{DRIVER_PROOF, certified_principal};
 use caprock_tls::Mode;
 use http::request::Parts;
 
-use crate::access;
 use crate::config::MasterConfig;
 
 /// Finds the principal of a request.
@@ -66,7 +65,7 @@ impl Authenticator {
     /// The principal that a password or a certificate proves.
     pub fn identify(&self, parts: &Parts) -> Option<String> {
         let by_password = self.credentials.principal(&parts.headers);
-        by_password.or_else(|| caprock_master_api::headers::certified_principal(parts))
+        by_password.or_else(|| certified_principal(parts))
     }
 
     /// The principal of an HTTP request. As in Mesos, there is none if the realm needs none.

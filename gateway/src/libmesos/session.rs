@@ -153,7 +153,7 @@ impl Session {
         loop {
             match Link::open(&self.record.master_pid, &self.sender.0).await {
                 Err(error) if !is_gone(&error) && Instant::now() < deadline => {
-                    sleep(RETRY_DELAY).await
+                    sleep(RETRY_DELAY).await;
                 }
                 link => return link,
             }
