@@ -1,9 +1,5 @@
 //! Tests for setting quotas and weights, and for their effect on offers.
 
-#![allow(clippy::unwrap_used, reason = "a failure is a failed test")]
-
-mod harness;
-
 use caprock_leader::{Config, Reply};
 use caprock_model::{DurationMs, Resources};
 use caprock_proto::mesos::v1::master::{Call, call};
@@ -11,7 +7,8 @@ use caprock_proto::mesos::v1::quota::{QuotaConfig, QuotaRequest};
 use caprock_proto::mesos::v1::scheduler::event::Type;
 use caprock_proto::mesos::v1::{Offer, TaskState, WeightInfo, framework_info, value};
 use framework_info::capability::Type as Capability;
-use harness::{Harness, Scheduler, framework_info, launch, resources, task};
+
+use crate::harness::{Harness, Scheduler, framework_info, launch, resources, task};
 
 const AGENT: &str = "cpus:4;mem:1024;ports:[1-10]";
 

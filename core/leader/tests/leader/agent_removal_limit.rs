@@ -1,14 +1,11 @@
 //! Tests for how long agents may take to reregister after an election.
 
-#![allow(clippy::unwrap_used, reason = "a failure is a failed test")]
-
-mod harness;
-
 use caprock_leader::{AgentSessionId, Config, Input};
 use caprock_model::AgentId;
 use caprock_proto::mesos::v1::framework_info::capability::Type as Capability;
 use caprock_proto::mesos::v1::{FrameworkInfo, TaskState};
-use harness::{Harness, framework_info, launch, task};
+
+use crate::harness::{Harness, framework_info, launch, task};
 
 const AGENT: &str = "cpus:4;mem:1024";
 const MINUTE: i64 = 60_000;

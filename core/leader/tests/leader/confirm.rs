@@ -1,9 +1,5 @@
 //! Tests for reregistration by digest.
 
-#![allow(clippy::unwrap_used, reason = "a failure is a failed test")]
-
-mod harness;
-
 use caprock_core_testing::leader::caller;
 use caprock_leader::{AgentSessionId, Config, Input};
 use caprock_model::{DurationMs, Inventory};
@@ -13,7 +9,8 @@ use caprock_proto::caprock::session::{
 };
 use caprock_proto::mesos::v1::TaskState;
 use caprock_proto::mesos::v1::scheduler::{Call, call};
-use harness::{Harness, Scheduler, framework_info, launch, task};
+
+use crate::harness::{Harness, Scheduler, framework_info, launch, task};
 
 const AGENT: &str = "cpus:4;mem:1024";
 

@@ -1,10 +1,6 @@
 //! Checks that explanations match the allocator after any sequence of events. The harness compares
 //! both runs after each step, and this test compares each answer with such a run.
 
-#![allow(clippy::unwrap_used, reason = "a failure is a failed test")]
-
-mod harness;
-
 use std::collections::BTreeMap;
 
 use caprock_explain::{Answer, ClusterView, Question, explain};
@@ -17,9 +13,10 @@ use caprock_proto::mesos::v1::offer::{Operation, operation};
 use caprock_proto::mesos::v1::quota::QuotaConfig;
 use caprock_proto::mesos::v1::scheduler::{Call, call};
 use caprock_proto::mesos::v1::{Filters, FrameworkInfo, Offer, Resource, TaskState, master, value};
-use harness::*;
 use proptest::prelude::*;
 use proptest::test_runner::{RngAlgorithm, TestRng, TestRunner};
+
+use crate::harness::*;
 
 const VOLUME: &str = r#"{"name":"disk","type":"SCALAR","scalar":{"value":10},
     "reservations":[{"type":"STATIC","role":"eng"}],"shared":{},

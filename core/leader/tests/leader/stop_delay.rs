@@ -1,14 +1,11 @@
 //! Tests for the delay between a logged kill and its order.
 
-#![allow(clippy::unwrap_used, reason = "a failure is a failed test")]
-
-mod harness;
-
 use caprock_leader::{AgentSessionId, STOP_DELAY_LABEL};
 use caprock_proto::caprock::session::order::Order;
 use caprock_proto::mesos::v1::scheduler::{Call, call};
 use caprock_proto::mesos::v1::{Label, Labels, TaskState};
-use harness::{Harness, launch, pair, task};
+
+use crate::harness::{Harness, launch, pair, task};
 
 /// Launches a task with this label, brings it into `state`, and kills it.
 fn killed(delay: &str, state: TaskState) -> (Harness, AgentSessionId) {

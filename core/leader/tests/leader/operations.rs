@@ -1,9 +1,5 @@
 //! Operations on resources, from ACCEPT or an operator to the agent and back.
 
-#![allow(clippy::unwrap_used, reason = "a failure is a failed test")]
-
-mod harness;
-
 use caprock_leader::{AgentSessionId, Reply};
 use caprock_model::Resources;
 use caprock_proto::caprock::session::{ApplyOperation, OperationUpdate, from_agent, order::Order};
@@ -17,7 +13,8 @@ use caprock_proto::mesos::v1::scheduler::{Call, call, event};
 use caprock_proto::mesos::v1::{
     OperationId, OperationState, OperationStatus, Resource, Uuid, Volume, master, volume,
 };
-use harness::*;
+
+use crate::harness::*;
 
 const AGENT: &str = "cpus:4;mem:1024;disk:100";
 

@@ -1,7 +1,5 @@
 //! Tests for calls that gateways queue across a failover or retry.
 
-mod harness;
-
 use caprock_leader::{AgentSessionId, Caller, Effect, Effects, Input, Reply, RequestId};
 use caprock_model::Millis;
 use caprock_proto::caprock::registry::entry::Command;
@@ -11,7 +9,8 @@ use caprock_proto::mesos::v1::offer::Operation;
 use caprock_proto::mesos::v1::scheduler::{Call, call, event::Type};
 use caprock_proto::mesos::v1::task_status::Reason;
 use caprock_proto::mesos::v1::{Filters, FrameworkId, FrameworkInfo, Offer, TaskState};
-use harness::{Harness, Scheduler, framework_info, launch, task};
+
+use crate::harness::{Harness, Scheduler, framework_info, launch, task};
 
 const AGENT: &str = "cpus:4;mem:1024";
 const SMALL: &str = "cpus:1;mem:64";

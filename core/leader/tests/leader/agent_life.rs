@@ -1,10 +1,6 @@
 //! Tests for draining, deactivating and removing agents, for maintenance, and for the removal rate
 //! limit.
 
-#![allow(clippy::unwrap_used, reason = "a failure is a failed test")]
-
-mod harness;
-
 use caprock_leader::{AgentSessionId, Config, Effect, Input, Reply};
 use caprock_model::{AgentId, DurationMs};
 use caprock_proto::caprock::registry::remove_agent::Removal;
@@ -19,7 +15,8 @@ use caprock_proto::mesos::v1::task_status::Reason;
 use caprock_proto::mesos::v1::{
     FrameworkId, FrameworkInfo, MachineId, TaskId, TaskState, TimeInfo, Unavailability,
 };
-use harness::{Harness, Scheduler, framework_info, launch, task};
+
+use crate::harness::{Harness, Scheduler, framework_info, launch, task};
 
 const AGENT: &str = "cpus:4;mem:1024";
 const UUID: &str = "uuid-of-16-bytes";

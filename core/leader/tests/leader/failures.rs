@@ -1,12 +1,11 @@
 //! Tests for schedulers that relaunch immediately. Failures are throttled to the allocation
 //! interval, and successes are not.
 
-mod harness;
-
 use caprock_leader::{AgentSessionId, Config};
 use caprock_model::DurationMs;
 use caprock_proto::mesos::v1::TaskState;
-use harness::*;
+
+use crate::harness::*;
 
 /// Counts the launches within `seconds` by a scheduler that accepts every offer, when each task
 /// immediately terminates in this state.

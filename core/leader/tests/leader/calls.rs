@@ -1,9 +1,5 @@
 //! Tests for each scheduler call, from the scheduler's point of view.
 
-#![allow(clippy::unwrap_used, reason = "a failure is a failed test")]
-
-mod harness;
-
 use std::collections::VecDeque;
 
 use caprock_leader::{Caller, Effect, Input, Reply, RequestId, SubscribeError};
@@ -16,7 +12,8 @@ use caprock_proto::mesos::v1::{
     ExecutorId, ExecutorInfo, Filters, FrameworkId, OfferId, OperationId, OperationState,
     TaskGroupInfo, TaskId, TaskState, executor_info,
 };
-use harness::{AGENT, Harness, Scheduler, framework_info, launch, pair, resources, task};
+
+use crate::harness::{AGENT, Harness, Scheduler, framework_info, launch, pair, resources, task};
 
 fn bad(text: &str) -> Reply {
     Reply::BadRequest(text.to_owned())

@@ -1,11 +1,10 @@
 //! Tests that freed resources are offered immediately to a waiting framework, and combined for one
 //! that already holds an offer.
 
-mod harness;
-
 use caprock_leader::{AgentSessionId, Config};
 use caprock_proto::mesos::v1::{Offer, TaskState};
-use harness::*;
+
+use crate::harness::*;
 
 /// Tasks `a` and `b` run, with one CPU each; the framework holds the rest of their agent.
 fn running(total: &str) -> (Harness, AgentSessionId, Scheduler, Vec<Offer>) {

@@ -1,9 +1,5 @@
 //! Tests for committing status updates.
 
-#![allow(clippy::unwrap_used, reason = "a failure is a failed test")]
-
-mod harness;
-
 use std::collections::VecDeque;
 
 use caprock_leader::{Effect, Effects, Input};
@@ -11,9 +7,10 @@ use caprock_proto::caprock::registry::{MarkAgentUnreachable, entry::Command};
 use caprock_proto::caprock::session::{StatusUpdate, from_agent};
 use caprock_proto::mesos::v1::scheduler::{Call, call};
 use caprock_proto::mesos::v1::{TaskId, TaskState, TaskStatus};
-use harness::{launch, pair, task};
 use prost::Message;
 use prost::bytes::Bytes;
+
+use crate::harness::{launch, pair, task};
 
 /// Regression test: updates that accumulated while the log was slow formed an oversized entry,
 /// which blocked all later updates.

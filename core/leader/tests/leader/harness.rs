@@ -1,8 +1,5 @@
 //! Helpers that drive a leader without an I/O shell.
 
-#![allow(dead_code, unused_imports, reason = "each test file uses its part")]
-#![allow(clippy::unwrap_used, reason = "a failure is a failed test")]
-
 pub use caprock_core_testing::LeaderRig as Harness;
 pub use caprock_core_testing::leader::Scheduler;
 use caprock_leader::AgentSessionId;

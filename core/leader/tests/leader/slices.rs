@@ -1,12 +1,11 @@
 //! A large cluster is allocated, and pinged, in slices.
 
-mod harness;
-
 use caprock_leader::{Config, Effect};
 use caprock_model::DurationMs;
 use caprock_proto::caprock::session::from_master::Message;
 use caprock_proto::mesos::v1::scheduler::{Call, call};
-use harness::{Harness, framework_info};
+
+use crate::harness::{Harness, framework_info};
 
 #[test]
 fn repeated_full_runs_do_not_starve_any_agent() {

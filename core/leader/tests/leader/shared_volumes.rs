@@ -1,9 +1,5 @@
 //! Volumes that several tasks of several frameworks use at once.
 
-#![allow(clippy::unwrap_used, reason = "a failure is a failed test")]
-
-mod harness;
-
 use caprock_leader::{AgentSessionId, Reply};
 use caprock_model::{Resources, Role};
 use caprock_proto::MesosMessage;
@@ -12,7 +8,8 @@ use caprock_proto::mesos::v1::framework_info::capability::Type as Capability;
 use caprock_proto::mesos::v1::offer::{Operation, operation};
 use caprock_proto::mesos::v1::scheduler::event;
 use caprock_proto::mesos::v1::{Offer, Resource, TaskInfo, TaskState};
-use harness::*;
+
+use crate::harness::*;
 
 const VOLUME: &str = r#"{"name":"disk","type":"SCALAR","scalar":{"value":10},
     "reservations":[{"type":"STATIC","role":"eng"}],"shared":{},

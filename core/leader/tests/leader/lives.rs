@@ -1,9 +1,5 @@
 //! Tests for frameworks and agents that disconnect and return, and for leader changes.
 
-#![allow(clippy::unwrap_used, reason = "a failure is a failed test")]
-
-mod harness;
-
 use caprock_leader::{AgentSessionId, Effect, Input, Reply, SubscribeError};
 use caprock_proto::caprock::session::{
     Attach, ReportedFramework, ReportedTask, Unregister, from_agent, from_master, order::Order,
@@ -12,7 +8,8 @@ use caprock_proto::mesos::v1::framework_info::capability::Type as Capability;
 use caprock_proto::mesos::v1::scheduler::{Call, call, event::Type};
 use caprock_proto::mesos::v1::task_status::Reason;
 use caprock_proto::mesos::v1::{FrameworkInfo, TaskState, TaskStatus};
-use harness::{Harness, Scheduler, framework_info, launch, task};
+
+use crate::harness::{Harness, Scheduler, framework_info, launch, task};
 
 const AGENT: &str = "cpus:4;mem:1024";
 

@@ -1,16 +1,13 @@
 //! Tests with masters whose clocks differ by hours, so that logged timestamps are meaningless to
 //! the next leader.
 
-#![allow(clippy::unwrap_used, reason = "a failure is a failed test")]
-
-mod harness;
-
 use caprock_leader::{AgentSessionId, Caller, Input, Reply};
 use caprock_model::DurationMs;
 use caprock_proto::caprock::session::order::Order;
 use caprock_proto::mesos::v1::scheduler::{Call, call};
 use caprock_proto::mesos::v1::{Filters, FrameworkId, Offer};
-use harness::*;
+
+use crate::harness::*;
 
 const HOURS: [i64; 3] = [0, 5, -5];
 

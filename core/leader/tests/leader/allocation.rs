@@ -1,9 +1,5 @@
 //! Tests for each allocation rule, from a scheduler's calls to the offers that it receives.
 
-#![allow(clippy::unwrap_used, reason = "a failure is a failed test")]
-
-mod harness;
-
 use std::collections::BTreeMap;
 
 use caprock_leader::config::{Placement, Sorter};
@@ -14,7 +10,8 @@ use caprock_proto::caprock::session::{Hello, from_agent};
 use caprock_proto::mesos::v1::framework_info::capability::Type as Capability;
 use caprock_proto::mesos::v1::scheduler::{Call, OfferConstraints, call};
 use caprock_proto::mesos::v1::{Attribute, DomainInfo, Filters, FrameworkInfo, MasterInfo, Offer};
-use harness::*;
+
+use crate::harness::*;
 
 fn config() -> Config {
     Config {

@@ -1,10 +1,6 @@
 //! Tests that the log charges an executor's resources exactly while it is running or about to
 //! start.
 
-#![allow(clippy::unwrap_used, reason = "a failure is a failed test")]
-
-mod harness;
-
 use std::collections::VecDeque;
 
 use caprock_leader::{AgentSessionId, Caller, Input, ProposalFailure, RequestId};
@@ -16,7 +12,8 @@ use caprock_proto::mesos::v1::scheduler::{Call, call};
 use caprock_proto::mesos::v1::{
     ExecutorId, ExecutorInfo, FrameworkId, Offer, TaskGroupInfo, executor_info,
 };
-use harness::{AGENT, Harness, Scheduler, pair, resources, task};
+
+use crate::harness::{AGENT, Harness, Scheduler, pair, resources, task};
 
 /// A group of one task under the executor `pod`.
 fn group(id: &str, offer: &Offer, scheduler: &Scheduler) -> Operation {

@@ -1,9 +1,5 @@
 //! Tests for tasks that are in the log but not on their agent, and vice versa.
 
-#![allow(clippy::unwrap_used, reason = "a failure is a failed test")]
-
-mod harness;
-
 use caprock_leader::{AgentSessionId, Effect, Input};
 use caprock_proto::caprock::session::{
     Attach, Hello, ReportedFramework, ReportedTask, from_agent, order::Order,
@@ -11,7 +7,8 @@ use caprock_proto::caprock::session::{
 use caprock_proto::mesos::v1::framework_info::capability::Type as Capability;
 use caprock_proto::mesos::v1::task_status::Reason;
 use caprock_proto::mesos::v1::{FrameworkId, FrameworkInfo, Offer, TaskState, TaskStatus};
-use harness::{Harness, Scheduler, framework_info, launch, task};
+
+use crate::harness::{Harness, Scheduler, framework_info, launch, task};
 
 const AGENT: &str = "cpus:4;mem:1024";
 const MINUTE: i64 = 60_000;

@@ -1,9 +1,5 @@
 //! A resumed stream receives the events that its scheduler missed, and no others.
 
-#![allow(clippy::unwrap_used, reason = "a failure is a failed test")]
-
-mod harness;
-
 use std::sync::Arc;
 
 use caprock_leader::{AgentSessionId, Caller, Input, Reply};
@@ -15,7 +11,8 @@ use caprock_proto::mesos::v1::scheduler::{Call, Event, call};
 use caprock_proto::mesos::v1::{
     CommandInfo, ExecutorInfo, FrameworkInfo, Offer, TaskState, master, resource,
 };
-use harness::{AGENT, Harness, Scheduler, framework_info, launch, resources, task};
+
+use crate::harness::{AGENT, Harness, Scheduler, framework_info, launch, resources, task};
 
 const NOTHING: [&str; 0] = [];
 

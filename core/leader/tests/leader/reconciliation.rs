@@ -1,15 +1,12 @@
 //! Tests for the answers to RECONCILE, and to KILL for an unknown task.
 
-#![allow(clippy::unwrap_used, reason = "a failure is a failed test")]
-
-mod harness;
-
 use caprock_leader::Reply;
 use caprock_proto::caprock::session::order::Order;
 use caprock_proto::mesos::v1::framework_info::capability::Type as Capability;
 use caprock_proto::mesos::v1::scheduler::{Call, call};
 use caprock_proto::mesos::v1::{AgentId, FrameworkId, TaskId, TaskState};
-use harness::{Harness, Scheduler, framework_info, launch, pair, task};
+
+use crate::harness::{Harness, Scheduler, framework_info, launch, pair, task};
 
 fn reconcile(harness: &mut Harness, scheduler: &Scheduler, tasks: &[(&str, Option<&str>)]) {
     let tasks = tasks

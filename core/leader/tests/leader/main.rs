@@ -1,0 +1,26 @@
+//! Tests of the leader's state machine. They are one binary, so that they are linked only once.
+
+#![allow(clippy::unwrap_used, reason = "a failure is a failed test")]
+
+mod agent_life;
+mod agent_removal_limit;
+mod allocation;
+mod calls;
+mod catch_up;
+mod clocks;
+mod confirm;
+mod executors;
+mod explained;
+mod failures;
+mod gathering;
+mod harness;
+mod held_calls;
+mod lives;
+mod operations;
+mod orphans;
+mod quota;
+mod reconciliation;
+mod shared_volumes;
+mod slices;
+mod stop_delay;
+mod updates;
