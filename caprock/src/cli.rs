@@ -14,6 +14,7 @@ mod own_id;
 mod quorum;
 mod service;
 mod snapshot;
+mod ui;
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
@@ -36,6 +37,7 @@ pub use master::MasterFlags;
 pub use quorum::{AddFlags, QuorumCommand, QuorumFlags, RecoverFlags};
 pub use service::{ServiceCommand, ServiceFlags};
 pub use snapshot::{RestoreFlags, SaveFlags, SnapshotCommand, SnapshotFlags};
+pub use ui::UiFlags;
 
 use crate::output::Format;
 
@@ -127,6 +129,12 @@ pub enum Command {
     ///
     /// The exit status is that of a monitoring check: 0 healthy, 1 warning, 2 critical, 3 unknown.
     Status(QueryFlags),
+    /// Open the web console in a browser, logged in with your credentials
+    ///
+    /// Serves the console on this machine and relays its requests to the masters, so the browser
+    /// needs neither a password nor the cluster's CA certificate. If a master fails, the console
+    /// continues with another one from --masters. The session ends when this command exits.
+    Ui(UiFlags),
     /// Show the CPU and memory that running tasks actually use
     Top(operate::TopFlags),
     /// Inspect or kill a task, and read its logs and files

@@ -36,6 +36,7 @@ pub mod tasks;
 pub mod teardown;
 pub mod token;
 pub mod top;
+pub mod ui;
 pub mod version;
 pub mod volume;
 pub mod weight;

@@ -112,6 +112,7 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Command::Frameworks(flags) => cmd::frameworks::run(&flags),
         Command::Tasks(flags) => cmd::tasks::run(&flags),
         Command::Status(flags) => cmd::status::run(&flags),
+        Command::Ui(flags) => cmd::ui::run(&flags),
         Command::Top(flags) => cmd::top::run(&flags),
         Command::Task(flags) => cmd::task::run(&flags),
         Command::Framework(flags) => cmd::teardown::run(&flags),

@@ -23,7 +23,7 @@ use caprock_proto::caprock::admin::{LeaderChange, WatchLeaderRequest};
 use caprock_raft_store::{Leader, Leadership};
 use caprock_tls::{Connector, Role};
 use futures::future::BoxFuture;
-use http::{Request, Response, StatusCode};
+use http::{Method, Request, Response, StatusCode};
 use hyper::body::Incoming;
 use tokio::sync::watch;
 use tonic::transport;
@@ -117,6 +117,13 @@ impl Service {
         // This reports the gateway's own health, not that of the cluster.
         if endpoint == Ok(Endpoint::Health) {
             return reply::empty(StatusCode::OK);
+        }
+        // The console has to load without a leader, to say that there is none.
+        if matches!(parts.method, Method::GET | Method::HEAD)
+            && let Ok(path) = route::normalize(parts.uri.path())
+            && let Some(asset) = caprock_console::asset(&path, &parts.headers)
+        {
+            return asset.map(reply::full);
         }
         if endpoint == Ok(Endpoint::AgentProxy) {
             let settings = &self.gateway.settings;

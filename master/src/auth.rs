@@ -57,6 +57,16 @@ impl Authenticator {
         self.credentials.has(principal, secret)
     }
 
+    /// Whether any principal has a password.
+    pub fn has_passwords(&self) -> bool {
+        !self.credentials.is_empty()
+    }
+
+    /// The password of a principal.
+    pub fn password_of(&self, principal: &str) -> Option<&str> {
+        self.credentials.secret(principal)
+    }
+
     /// Whether the requests of a realm need a principal.
     pub fn requires(&self, realm: Realm) -> bool {
         realm.required_by(&self.enabled).is_some()

@@ -27,6 +27,7 @@ mod auth;
 mod backups;
 mod change;
 pub mod config;
+mod console;
 mod context;
 mod discovery;
 mod driver;

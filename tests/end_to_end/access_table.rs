@@ -13,8 +13,10 @@ use samples::Sample;
 use world::{Caller, EXECUTORS, FRAMEWORKS, Outcome, READONLY, READWRITE, Security, World};
 
 /// Everything that answers anonymous callers even with `--tls require`.
-const PUBLIC: [&str; 13] = [
+const PUBLIC: &[&str] = &[
     "/",
+    "/console/assets",
+    "/console/session",
     "/health",
     "/ready",
     "/version",

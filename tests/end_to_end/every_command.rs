@@ -63,6 +63,7 @@ const CASES: &[Case] = &[
     Prints("caprock task files web", "stdout"),
     Prints("caprock task cp web stdout . && cat stdout", "up"),
     Prints("echo piped | caprock exec -i web cat", "piped"),
+    Prints("caprock ui --no-open --ttl 1s", "/#/?code="),
     Prints("caprock top", "node-"),
     Prints("caprock frameworks", "connected"),
     Prints("caprock tasks --watch | head -n 3 | grep -c FRAMEWORK", "2"),

@@ -153,28 +153,33 @@ fn read_by(page: &str) -> Vec<&str> {
 #[tokio::test]
 async fn pages_work_below_the_path_of_a_proxy() -> Result<()> {
     let world = World::start(&[]).await?;
-    for address in world.masters().into_iter().chain([world.agent()]) {
+    for address in world.masters() {
         let proxy = proxy(address).await?;
-        let page = wire::get(&proxy, &format!("{BELOW}/")).await?;
-        ensure!(page.status == 200, "{page:?}");
-        let page = page.text();
-        // Requests start at the path of the page.
-        assert!(page.contains("fetch(base + path)"), "{page}");
-        assert!(
-            !page.contains("fetch(\"/") && !page.contains("fetch(`/"),
-            "{page}"
-        );
-        let read = read_by(&page);
-        assert!(read.len() >= 3, "{read:?}");
-        for name in read {
-            let answer = wire::get(&proxy, &format!("{BELOW}/{name}")).await?;
-            // Some want to know more, such as which file.
-            assert!([200, 400].contains(&answer.status), "{name}: {answer:?}");
-            assert!(
-                !answer.text().starts_with("<!doctype"),
-                "{name} is the page"
-            );
+        for path in ["", "console/assets/main.js", "console/agents"] {
+            let answer = wire::get(&proxy, &format!("{BELOW}/{path}")).await?;
+            ensure!(answer.status == 200, "{path}: {answer:?}");
         }
+    }
+    let proxy = proxy(world.agent()).await?;
+    let page = wire::get(&proxy, &format!("{BELOW}/")).await?;
+    ensure!(page.status == 200, "{page:?}");
+    let page = page.text();
+    // Requests start at the path of the page.
+    assert!(page.contains("fetch(base + path)"), "{page}");
+    assert!(
+        !page.contains("fetch(\"/") && !page.contains("fetch(`/"),
+        "{page}"
+    );
+    let read = read_by(&page);
+    assert!(read.len() >= 3, "{read:?}");
+    for name in read {
+        let answer = wire::get(&proxy, &format!("{BELOW}/{name}")).await?;
+        // Some want to know more, such as which file.
+        assert!([200, 400].contains(&answer.status), "{name}: {answer:?}");
+        assert!(
+            !answer.text().starts_with("<!doctype"),
+            "{name} is the page"
+        );
     }
     Ok(())
 }

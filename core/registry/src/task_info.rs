@@ -42,9 +42,48 @@ impl PackedTaskInfo {
         self.unpack(self.rest_at)
     }
 
+    /// Decodes only the name, which is fast enough to search all tasks of a large cluster.
+    pub fn name(&self) -> String {
+        self.outline().name
+    }
+
+    /// Decodes only the user that the task or its executor names.
+    pub fn user(&self) -> Option<String> {
+        let outline = self.outline();
+        let own = outline.command.and_then(|command| command.user);
+        own.or_else(|| outline.executor?.command?.user)
+    }
+
+    fn outline(&self) -> TaskOutline {
+        TaskOutline::decode(&self.bytes[self.rest_at..]).expect("`new` has encoded it")
+    }
+
     fn unpack(&self, from: usize) -> TaskInfo {
         TaskInfo::decode(self.bytes.slice(from..)).expect("`new` has encoded it")
     }
+}
+
+/// A few fields of `TaskInfo`. The decoder skips the others.
+#[derive(Message)]
+struct TaskOutline {
+    #[prost(string, tag = "1")]
+    name: String,
+    #[prost(message, optional, tag = "5")]
+    executor: Option<ExecutorOutline>,
+    #[prost(message, optional, tag = "7")]
+    command: Option<CommandOutline>,
+}
+
+#[derive(Message)]
+struct ExecutorOutline {
+    #[prost(message, optional, tag = "7")]
+    command: Option<CommandOutline>,
+}
+
+#[derive(Message)]
+struct CommandOutline {
+    #[prost(string, optional, tag = "5")]
+    user: Option<String>,
 }
 
 impl fmt::Debug for PackedTaskInfo {
@@ -59,6 +98,30 @@ mod tests {
     use caprock_proto::mesos::v1::{CommandInfo, ExecutorInfo};
 
     use super::*;
+
+    #[test]
+    fn user_of_the_task_precedes_that_of_its_executor() {
+        let command = |user: Option<&str>| CommandInfo {
+            user: user.map(str::to_owned),
+            ..CommandInfo::default()
+        };
+        let user = |own, of_executor| {
+            let packed = PackedTaskInfo::new(TaskInfo {
+                name: "größe".to_owned(),
+                command: Some(command(own)),
+                executor: Some(ExecutorInfo {
+                    command: Some(command(of_executor)),
+                    ..ExecutorInfo::default()
+                }),
+                ..TaskInfo::default()
+            });
+            assert_eq!(packed.name(), "größe");
+            packed.user()
+        };
+        assert_eq!(user(Some("a"), Some("b")).as_deref(), Some("a"));
+        assert_eq!(user(None, Some("b")).as_deref(), Some("b"));
+        assert_eq!(user(None, None), None);
+    }
 
     #[test]
     fn packed_task_info_round_trips() {

@@ -54,6 +54,22 @@ pub enum Endpoint {
     Services,
     Audit,
     AgentProxy,
+    Console(ConsoleEndpoint),
+}
+
+/// The handlers behind the web console.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ConsoleEndpoint {
+    Assets,
+    Session,
+    Members,
+    TransferLeader,
+    Overview,
+    Agents,
+    Frameworks,
+    Tasks,
+    Jobs,
+    Roles,
 }
 
 /// A row of the access table.
@@ -77,12 +93,17 @@ impl From<NoRoute> for Box<Reply> {
     }
 }
 
-/// Finds the first row of the longest declared path that the request path starts with.
-pub fn find(request_path: &str) -> Result<&'static Route, NoRoute> {
-    let normal = path::normalize(request_path, ACTOR).map_err(|bad| match bad {
+/// The request path in the form that the access table uses.
+pub fn normalize(request_path: &str) -> Result<String, NoRoute> {
+    path::normalize(request_path, ACTOR).map_err(|bad| match bad {
         BadPath::Relative => NoRoute::Relative,
         BadPath::Upwards => NoRoute::Unknown,
-    })?;
+    })
+}
+
+/// Finds the first row of the longest declared path that the request path starts with.
+pub fn find(request_path: &str) -> Result<&'static Route, NoRoute> {
+    let normal = normalize(request_path)?;
     let found = policy::find(ROUTES, &normal);
     // Mesos: src/master/http.cpp `redirect` refuses what is below /redirect.
     let refused = |route: &&Route| route.endpoint == Endpoint::Redirect && normal != route.path;

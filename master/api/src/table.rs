@@ -15,7 +15,7 @@ use caprock_auth::policy::{
 };
 use caprock_tls::Role;
 
-use crate::route::{Endpoint as E, Route};
+use crate::route::{ConsoleEndpoint as C, Endpoint as E, Route};
 
 const STATE: Acl = Filter(&[ViewFrameworks, ViewTasks, ViewExecutors]);
 const SANDBOX: Acl = PerObject(&[AccessSandboxes]);
@@ -41,7 +41,7 @@ const FRAMEWORK: Acl = PerObject(&[
 /// HTTP routes. A request with an undeclared method is authenticated by the first row of its path.
 #[rustfmt::skip]
 pub const ROUTES: &[Route] = &[
-    local(GET, "/", E::Ui, Public, Open, "Web page. It loads its data from the other routes"),
+    local(GET, "/", E::Ui, Public, Open, "Web console. It loads its data from the other routes"),
     local(ANY, "/health", E::Health, Public, Open, "200 while the process is running"),
     local(GET, "/ready", E::Ready, Public, Open, "200 if in contact with a leader and caught up"),
     local(GET, "/version", E::Version, Public, Open, "Versions of Caprock and the Mesos API"),
@@ -113,6 +113,28 @@ pub const ROUTES: &[Route] = &[
         "Explain an allocation"),
     leader(POST, "/simulate", E::Simulate, ReadOnly, Filter(&[ViewRoles, ViewFrameworks]),
         "Simulate an allocation"),
+
+    local(GET, "/console/assets", E::Console(C::Assets), Public, Open, "Files of the web console"),
+    local(GET, "/console/session", E::Console(C::Session), Public, Open,
+        "The caller's principal, and whether the console needs a login"),
+    local(POST, "/console/session", E::Console(C::Session), Public, Open,
+        "Exchange a password for a session of the console"),
+    local(GET, "/console/members", E::Console(C::Members), Query, Open,
+        "Console: the quorum as this member sees it"),
+    leader(GET, "/console/overview", E::Console(C::Overview), Query,
+        Filter(&[ViewFrameworks, ViewTasks]), "Console: counts, capacity and problems"),
+    leader(GET, "/console/agents", E::Console(C::Agents), Query,
+        Filter(&[ViewFrameworks, ViewTasks, ViewRoles]), "Console: a page of agents"),
+    leader(GET, "/console/frameworks", E::Console(C::Frameworks), Query,
+        Filter(&[ViewFrameworks]), "Console: a page of frameworks"),
+    leader(GET, "/console/tasks", E::Console(C::Tasks), Query,
+        Filter(&[ViewFrameworks, ViewTasks]), "Console: a page of tasks"),
+    leader(GET, "/console/jobs", E::Console(C::Jobs), Query, Filter(&[ViewTasks]),
+        "Console: a page of jobs"),
+    leader(GET, "/console/roles", E::Console(C::Roles), Query, Filter(&[ViewRoles, GetQuotas]),
+        "Console: a page of roles"),
+    leader(POST, "/quorum/transfer-leader", E::Console(C::TransferLeader), ReadWrite,
+        Require(ManageMembers), "Transfer leadership to the member in `{\"to\": ID}`"),
 
     leader(GET, "/weights", E::Weights, Query, Filter(&[ViewRoles]), "Weights of roles"),
     leader(PUT, "/weights", E::Weights, ReadWrite, PerObject(&[UpdateWeights]), "Set weights"),
@@ -247,4 +269,4 @@ pub const MESSAGES: &[Call] = &[
 
 /// The routes that a gateway answers itself. It forwards the other [`ROUTES`] to the leader,
 /// translates the [`MESSAGES`], and serves no gRPC.
-pub const GATEWAY_ROUTES: &[E] = &[E::Health];
+pub const GATEWAY_ROUTES: &[E] = &[E::Health, E::Ui, E::Console(C::Assets)];

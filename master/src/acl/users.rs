@@ -104,8 +104,8 @@ impl Viewer {
 
     /// Whether the reader may see a task of a framework that it sees.
     pub fn sees_task(&self, framework: &Framework, task: &Task) -> bool {
-        let info = task.info.without_resources();
-        let user = user_of(&info).unwrap_or(&framework.info.user);
+        let user = task.info.user();
+        let user = user.as_ref().unwrap_or(&framework.info.user);
         self.acls.common.may_view_task(self.principal(), user)
     }
 

@@ -36,6 +36,38 @@ impl AdminService {
         Self { master }
     }
 
+    /// The quorum as this member sees it.
+    pub fn status(&self) -> QuorumStatusResponse {
+        let status = self.master.store.status();
+        let reading = self.master.health.reading(&self.master.store);
+        let not_ready = self.master.store.readiness().err();
+        QuorumStatusResponse {
+            member: Some(Member {
+                member_id: self.master.identity.member_id,
+                address: self.master.identity.address.clone(),
+                ..Member::default()
+            }),
+            cluster_id: status.cluster_id,
+            role: role(status.role).into(),
+            term: status.term,
+            leader: status.leader.map(leader),
+            applied_index: status.applied_index.0,
+            members: self.with_contacts(status.members),
+            has_quorum_lease: status.has_quorum_lease,
+            serving: self.master.is_serving(),
+            version: CAPROCK_VERSION.to_owned(),
+            last_log_index: status.last_log_index.0,
+            committed_index: status.committed_index.0,
+            snapshot_index: status.snapshot_index.0,
+            failure: status.failure.unwrap_or_default(),
+            fsync_p99_ms: Some(ms(reading.fsync)),
+            loop_delay_p99_ms: Some(ms(reading.loop_delay)),
+            epoch: status.epoch,
+            not_ready: Some(not_ready.map(|it| it.to_string()).unwrap_or_default()),
+            failure_tolerance: self.master.store.failure_tolerance(),
+        }
+    }
+
     fn members(&self) -> Response<MembersResponse> {
         let members = self.with_contacts(self.master.store.status().members);
         Response::new(MembersResponse { members })
@@ -93,34 +125,7 @@ impl Admin for AdminService {
         &self,
         _request: Request<QuorumStatusRequest>,
     ) -> Result<Response<QuorumStatusResponse>, Status> {
-        let status = self.master.store.status();
-        let reading = self.master.health.reading(&self.master.store);
-        let not_ready = self.master.store.readiness().err();
-        Ok(Response::new(QuorumStatusResponse {
-            member: Some(Member {
-                member_id: self.master.identity.member_id,
-                address: self.master.identity.address.clone(),
-                ..Member::default()
-            }),
-            cluster_id: status.cluster_id,
-            role: role(status.role).into(),
-            term: status.term,
-            leader: status.leader.map(leader),
-            applied_index: status.applied_index.0,
-            members: self.with_contacts(status.members),
-            has_quorum_lease: status.has_quorum_lease,
-            serving: self.master.is_serving(),
-            version: CAPROCK_VERSION.to_owned(),
-            last_log_index: status.last_log_index.0,
-            committed_index: status.committed_index.0,
-            snapshot_index: status.snapshot_index.0,
-            failure: status.failure.unwrap_or_default(),
-            fsync_p99_ms: Some(ms(reading.fsync)),
-            loop_delay_p99_ms: Some(ms(reading.loop_delay)),
-            epoch: status.epoch,
-            not_ready: Some(not_ready.map(|it| it.to_string()).unwrap_or_default()),
-            failure_tolerance: self.master.store.failure_tolerance(),
-        }))
+        Ok(Response::new(self.status()))
     }
 
     async fn transfer_leader(

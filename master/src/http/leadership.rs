@@ -13,6 +13,7 @@ use http::{HeaderMap, StatusCode};
 use tokio::time::Instant;
 
 use crate::config::FollowerMode;
+use crate::console::session::is_from_console;
 use crate::context::Master;
 
 /// Mesos' text for a leader that is not serving yet (Mesos: src/master/http.cpp).
@@ -41,6 +42,7 @@ pub async fn decide(master: &Arc<Master>, headers: &HeaderMap, path_and_query: &
     match (master.config.follower_mode, forwarded) {
         (_, true) => answer_forwarded(master).await,
         (FollowerMode::Gateway, false) => Decision::Forward,
+        (FollowerMode::Redirect, false) if is_from_console(headers) => Decision::Forward,
         (FollowerMode::Redirect, false) => {
             let reply = redirect(&master.leadership(), Some(path_and_query));
             Decision::Reply(Box::new(reply))

@@ -16,7 +16,7 @@ use http::{HeaderMap, HeaderValue, Method, Request};
 use super::leadership::{self, Decision};
 use super::{explain, legacy, operator, scheduler};
 use crate::context::Master;
-use crate::{audit, jobs};
+use crate::{audit, console, jobs};
 
 /// The query parameter with which any member answers from its own copy of the state.
 const LOCAL: &str = "local";
@@ -40,13 +40,18 @@ impl Server {
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
         let in_flight = self.master.requests.begin();
-        let (parts, body) = request.into_parts();
+        let (mut parts, body) = request.into_parts();
+        let is_from_console = console::session::is_from_console(&parts.headers);
+        console::session::resolve(&self.master, &mut parts.headers);
         let (method, path) = (parts.method.clone(), parts.uri.path().to_owned());
-        let answer = self
+        let mut answer = self
             .answer(parts, body)
             .await
             .unwrap_or_else(|refused| *refused);
         drop(in_flight);
+        if is_from_console {
+            console::session::replace_challenge(&mut answer);
+        }
         self.master.requests.answered(answer.status());
         if self.master.logging_level.get() > 0 {
             tracing::info!(%method, path, status = answer.status().as_u16(), "request");
@@ -134,6 +139,11 @@ impl Server {
                 crate::agent_proxy::handle(master, principal.as_deref(), parts, body).await
             }
             Endpoint::Services => crate::discovery::http::handle(master, principal, parts).await,
+            Endpoint::Ui => console::asset(parts),
+            Endpoint::Console(endpoint) => {
+                let body = body::read(&parts.headers, body, limits).await?;
+                Box::pin(console::handle(master, endpoint, principal, parts, body)).await?
+            }
             Endpoint::Audit => audit::http::handle(master, principal.as_deref(), parts),
             endpoint @ (Endpoint::Explain | Endpoint::Simulate) => {
                 let body = body::read(&parts.headers, body, limits).await?;

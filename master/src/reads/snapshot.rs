@@ -62,12 +62,14 @@ impl Snapshot {
         Self { viewer, ..self }
     }
 
-    fn shows(&self, framework: &Framework) -> bool {
+    /// Whether the reader sees a framework.
+    pub fn shows(&self, framework: &Framework) -> bool {
         let viewer = self.viewer.as_ref();
         viewer.is_none_or(|viewer| viewer.sees_framework(framework))
     }
 
-    fn shows_task(&self, framework: &Framework, task: &Task) -> bool {
+    /// Whether the reader sees a task of a framework that it sees.
+    pub fn shows_task(&self, framework: &Framework, task: &Task) -> bool {
         let viewer = self.viewer.as_ref();
         viewer.is_none_or(|viewer| viewer.sees_task(framework, task))
     }

@@ -31,9 +31,6 @@ use super::state_read::answer;
 use crate::context::Master;
 use crate::reads::{Question, Snapshot};
 
-/// A page for people: it reads the endpoints of this module.
-const UI: &str = include_str!("../../ui/index.html");
-
 /// Decoded query parameters.
 type Parameters = BTreeMap<String, String>;
 
@@ -64,7 +61,6 @@ pub async fn handle(
         Endpoint::FilesBrowse | Endpoint::FilesDownload | Endpoint::FilesRead => {
             local::files(&parameters)
         }
-        Endpoint::Ui => reply::ok(&parts.headers, "text/html; charset=utf-8", UI),
         Endpoint::Teardown => teardown_form(master, asker, &body).await,
         Endpoint::Reserve
         | Endpoint::Unreserve
@@ -88,7 +84,9 @@ pub async fn handle(
         | Endpoint::Frameworks
         | Endpoint::Tasks
         | Endpoint::Roles => state_read(master, endpoint, principal, parts, parameters).await,
-        Endpoint::SchedulerApi
+        Endpoint::Ui
+        | Endpoint::Console(_)
+        | Endpoint::SchedulerApi
         | Endpoint::OperatorApi
         | Endpoint::Explain
         | Endpoint::Simulate

@@ -1,0 +1,51 @@
+//! Keeps other users of this machine, and other web pages, from using the relay.
+//!
+//! The link contains a code that the browser exchanges for the token. A code works once, because
+//! the link remains in the browser's history and in the arguments of its process.
+
+use std::net::SocketAddr;
+use std::sync::{Mutex, PoisonError};
+
+use caprock_auth::credentials;
+use http::HeaderMap;
+
+pub struct Session {
+    address: SocketAddr,
+    token: String,
+    code: Mutex<String>,
+}
+
+fn secret() -> String {
+    uuid::Uuid::new_v4().simple().to_string()
+}
+
+impl Session {
+    pub fn new(address: SocketAddr) -> Self {
+        Self {
+            address,
+            token: secret(),
+            code: Mutex::new(secret()),
+        }
+    }
+
+    /// The link with the current code.
+    pub fn link(&self) -> String {
+        let code = self.code.lock().unwrap_or_else(PoisonError::into_inner);
+        format!("http://{}/#/?code={code}", self.address)
+    }
+
+    /// Exchanges the current code for the token, and replaces the code.
+    pub fn redeem(&self, given: &str) -> Option<&str> {
+        let mut code = self.code.lock().unwrap_or_else(PoisonError::into_inner);
+        credentials::same(code.as_bytes(), given.as_bytes()).then(|| {
+            *code = secret();
+            self.token.as_str()
+        })
+    }
+
+    /// Whether a request carries the token.
+    pub fn admits(&self, headers: &HeaderMap) -> bool {
+        let given = credentials::token(headers, "bearer");
+        given.is_some_and(|given| credentials::same(self.token.as_bytes(), given.as_bytes()))
+    }
+}

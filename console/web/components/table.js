@@ -1,0 +1,160 @@
+// Tables, and lists that the server searches, sorts and pages. Their state is in the URL.
+
+import { fieldValue, h } from "../lib/dom.js";
+import { number, sum } from "../lib/format.js";
+import { currentRoute, hrefWith, setQuery } from "../lib/router.js";
+import { empty, loaded, muted, ordered, toneOf } from "./basics.js";
+import { icon } from "./icons.js";
+
+const TYPING_PAUSE_MS = 200;
+
+/**
+ * @template Row
+ * @typedef {object} Column
+ * @property {string} title
+ * @property {(row: Row) => Child} cell
+ * @property {string} [sort] the server's name of the column, with `-` if it starts descending
+ * @property {"number" | "fill" | "wrap"} [kind]
+ */
+
+/** The parameters of the URL that the server's lists take. */
+export function listQuery() {
+  const { q, state, sort, offset } = currentRoute().query;
+  return { q, state, sort, offset };
+}
+
+/** @template Row @param {Column<Row>} column @param {string} [order] */
+function heading({ title, sort, kind }, order) {
+  if (!sort || !order) return h("th", { class: kind, scope: "col" }, title);
+  const name = sort.replace("-", "");
+  const direction = { [name]: "ascending", [`-${name}`]: "descending" }[order];
+  const next = direction ? (order === name ? `-${name}` : name) : sort;
+  return h(
+    "th",
+    { class: kind, scope: "col", "aria-sort": direction },
+    h("a", { href: hrefWith({ sort: next, offset: undefined }) }, title),
+  );
+}
+
+/** @template Row @param {Column<Row>[]} columns @param {Row[]} rows @param {string} [order] */
+export function table(columns, rows, order) {
+  const line = (/** @type {Row} */ row) =>
+    h(
+      "tr",
+      null,
+      columns.map(({ cell, kind }) => h("td", { class: kind }, cell(row))),
+    );
+  return h(
+    "div.scroll",
+    null,
+    h(
+      "table",
+      null,
+      h(
+        "thead",
+        null,
+        h(
+          "tr",
+          null,
+          columns.map((column) => heading(column, order)),
+        ),
+      ),
+      h("tbody", null, rows.map(line)),
+    ),
+  );
+}
+
+let typingTimer = 0;
+
+/** A field for the parameter `q`. @param {string} placeholder */
+export function searchField(placeholder) {
+  const oninput = (/** @type {Event} */ event) => {
+    const [q, page] = [fieldValue(event), location.hash];
+    clearTimeout(typingTimer);
+    typingTimer = setTimeout(() => {
+      if (location.hash === page) setQuery({ q, offset: undefined, before: undefined });
+    }, TYPING_PAUSE_MS);
+  };
+  const value = currentRoute().query.q ?? "";
+  return h(
+    "label.search",
+    null,
+    icon("search"),
+    h("input", { type: "search", placeholder, "aria-label": placeholder, value, oninput }),
+  );
+}
+
+/** @param {Counts} states */
+function stateFilter(states) {
+  const chosen = currentRoute().query.state?.split(",") ?? [];
+  const chip = (/** @type {string | undefined} */ state, /** @type {number} */ count) => {
+    const isChosen = state ? chosen.includes(state) : chosen.length === 0;
+    return h(
+      "a.chip",
+      { href: hrefWith({ state, offset: undefined }), "aria-current": isChosen && "true" },
+      state && h("i.dot", { class: toneOf(state) }),
+      state ?? "all",
+      muted(number(count)),
+    );
+  };
+  return h(
+    "div.chips",
+    null,
+    chip(undefined, sum(states)),
+    ordered(states).map(([state, count]) => chip(state, count)),
+    chosen.filter((state) => !states[state]).map((state) => chip(state, 0)),
+  );
+}
+
+/** @param {string} label @param {"prev" | "next"} rel @param {Query | false} changes */
+export function pageLink(label, rel, changes) {
+  if (!changes) return h("span.button.small", { "aria-disabled": "true" }, label);
+  return h("a.button.small", { rel, href: hrefWith(changes) }, label);
+}
+
+/** @param {Pick<Page<unknown>, "rows" | "offset" | "limit" | "matched">} page @param {Child} [note] */
+export function pager({ rows, offset, limit, matched }, note) {
+  const range = `${number(offset + 1)}–${number(offset + rows.length)} of ${number(matched)}`;
+  return h(
+    "footer.pager",
+    null,
+    muted(note),
+    h("span.range", null, range),
+    matched > limit && [
+      pageLink("Previous", "prev", offset > 0 && { offset: Math.max(0, offset - limit) }),
+      pageLink("Next", "next", offset + limit < matched && { offset: offset + limit }),
+    ],
+  );
+}
+
+/**
+ * @template Row
+ * @param {import("../lib/live.js").Live<Page<Row>>} source
+ * @param {object} options
+ * @param {string} options.noun in the plural
+ * @param {Child} options.advice what to do if there are none at all
+ * @param {Column<Row>[] | ((rows: Row[]) => Child)} options.layout
+ * @param {Child} [options.note]
+ */
+export function list(source, { noun, advice, layout, note }) {
+  const reset = hrefWith({ q: undefined, state: undefined, offset: undefined });
+  const body = loaded(source, (page) => {
+    if (page.total === 0) return empty(`No ${noun}`, advice);
+    if (page.matched === 0) {
+      return empty(`No ${noun} match`, h("a", { href: reset }, `Show all ${number(page.total)}`));
+    }
+    const rows = Array.isArray(layout) ? table(layout, page.rows, page.sort) : layout(page.rows);
+    return [rows, pager(page, note)];
+  });
+  return h(
+    "section.card",
+    { "aria-label": noun },
+    h(
+      "div.toolbar",
+      null,
+      searchField(`Search ${noun}`),
+      source.data && stateFilter(source.data.states),
+    ),
+    body,
+  );
+}

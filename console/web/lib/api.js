@@ -1,0 +1,103 @@
+// Requests to the member that served the page.
+//
+// The session is a bearer token and not a cookie: browsers send cookies to every port of a host,
+// including those of tasks, and along with requests that other sites cause.
+
+import { stored } from "./storage.js";
+
+const BASE = new URL("../../../", import.meta.url);
+const TIMEOUT_MS = 15_000;
+
+let clockOffsetMs = 0;
+
+/** The current time on the cluster's clock. */
+export const now = () => Date.now() + clockOffsetMs;
+
+export class ApiError extends Error {
+  /** @param {number} status 0 if there was no response @param {string} message */
+  constructor(status, message) {
+    super(message);
+    this.status = status;
+  }
+
+  /** Whether the cluster failed to answer, rather than refused. */
+  get isOutage() {
+    return this.status === 0 || this.status === 429 || this.status >= 500;
+  }
+}
+
+/** @param {unknown} error */
+export const messageOf = (error) => (error instanceof Error ? error.message : String(error));
+
+/**
+ * @typedef {object} Options
+ * @property {string} [method]
+ * @property {string} [body]
+ * @property {Record<string, string>} [headers]
+ * @property {AbortSignal} [signal]
+ * @property {number} [timeoutMs] covers the body of the response too
+ * @property {number} [tolerate] a status that is not an error
+ */
+
+/**
+ * @param {string} path relative to the root of the API
+ * @param {Options} options
+ * @throws {ApiError}
+ */
+export async function request(path, { signal, timeoutMs = TIMEOUT_MS, tolerate, ...init } = {}) {
+  const token = stored("session");
+  const headers = new Headers({ "Caprock-Console": "1", ...init.headers });
+  if (token) headers.set("Authorization", `Bearer ${token}`);
+  const timeout = AbortSignal.timeout(timeoutMs);
+  const either = signal ? AbortSignal.any([signal, timeout]) : timeout;
+  const options = { ...init, headers, signal: either };
+  const response = await fetch(new URL(path, BASE), { ...options, cache: "no-store" }).catch(() => {
+    const cause = timeout.aborted ? `within ${timeoutMs / 1000} seconds` : `from ${BASE.host}`;
+    throw new ApiError(0, `No response ${cause}`);
+  });
+  if (response.ok || response.status === tolerate) return response;
+  if (response.status === 401) {
+    dispatchEvent(new Event("unauthenticated"));
+    throw new ApiError(401, "The request was not authenticated. Log in again.");
+  }
+  // The error pages of reverse proxies are HTML.
+  const isText = response.headers.get("Content-Type")?.startsWith("text/plain");
+  const text = isText ? (await response.text()).trim() : "";
+  const fallback = response.status === 403 ? "The ACLs do not allow this" : "The request failed";
+  throw new ApiError(response.status, text || `${fallback} (HTTP ${response.status})`);
+}
+
+/**
+ * @template T
+ * @param {string} path
+ * @param {Options} [options]
+ * @returns {Promise<T>}
+ */
+export async function getJson(path, options) {
+  const value = await (await request(path, options)).json();
+  if (typeof value.now_ms === "number") clockOffsetMs = value.now_ms - Date.now();
+  return value;
+}
+
+/**
+ * Requests a change. Its key lets a gateway repeat it across an election without applying it twice.
+ * @template T
+ * @param {string} method
+ * @param {string} path
+ * @param {unknown} [body]
+ * @returns {Promise<T>}
+ */
+export async function send(method, path, body = {}) {
+  const key = [...crypto.getRandomValues(new Uint32Array(4))].map((n) => n.toString(16)).join("-");
+  const headers = { "Content-Type": "application/json", "Caprock-Idempotency-Key": key };
+  const response = await request(path, { method, headers, body: JSON.stringify(body) });
+  return JSON.parse((await response.text()) || "null");
+}
+
+/** Sends a call of the operator API. @param {string} type @param {object} fields */
+export function operatorCall(type, fields) {
+  return send("POST", "api/v1", { type, [type.toLowerCase()]: fields });
+}
+
+/** A path of the proxy to an agent. @param {string} agentId @param {string} path */
+export const onAgent = (agentId, path) => `agents/${encodeURIComponent(agentId)}/${path}`;

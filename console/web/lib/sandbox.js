@@ -1,0 +1,113 @@
+// Reads logs and files of a sandbox through the master.
+
+import { onAgent, request } from "./api.js";
+import { bytes, MIB } from "./format.js";
+import { withQuery } from "./router.js";
+
+const PIECE_BYTES = 256 * 1024;
+const PIECES_PER_POLL = 4;
+const TAIL_BYTES = 64 * 1024;
+const LOG_CHARS_MAX = 500_000;
+/** A download passes through the memory of the page, because a link cannot carry the session. */
+const DOWNLOAD_BYTES_MAX = 256 * MIB;
+const DOWNLOAD_TIMEOUT_MS = 600_000;
+// biome-ignore lint/suspicious/noControlCharactersInRegex: it matches terminal escape sequences
+const ESCAPE_SEQUENCE = /\x1b\[[0-?]*[ -/]*[@-~]/g;
+
+/** @typedef {{agentId: string, path: string, isRotated?: boolean}} Source */
+
+/**
+ * Without data, `start` is the size of the file.
+ * @param {Source} source
+ * @param {number} offset
+ * @param {AbortSignal} [signal]
+ */
+export async function readPiece({ agentId, path, isRotated }, offset, signal) {
+  const query = { path, rotated: isRotated ? "true" : undefined };
+  const response = await request(onAgent(agentId, withQuery("files/download", query)), {
+    headers: { Range: `bytes=${offset}-${offset + PIECE_BYTES - 1}` },
+    tolerate: 416,
+    signal,
+  });
+  const numbers = response.headers.get("Content-Range")?.match(/\d+/g)?.map(Number) ?? [0];
+  const body = await response.arrayBuffer();
+  const data = new Uint8Array(response.ok ? body : new ArrayBuffer(0));
+  return { start: numbers[0], size: numbers.at(-1) ?? 0, data };
+}
+
+/** @param {Source} source @param {AbortSignal} [signal] */
+async function sizeOf(source, signal) {
+  return (await readPiece(source, 2 ** 52, signal)).size;
+}
+
+/**
+ * @typedef {object} Log
+ * @property {string[]} chunks
+ * @property {number} offset where the next read starts
+ * @property {boolean} isTruncated whether earlier output is not shown
+ * @property {boolean} isBehind whether the task writes faster than the page reads
+ * @property {TextDecoder} decoder keeps a character that is split between two reads
+ */
+
+/**
+ * Appends new output to the log, or starts at its tail. Progress is stored in `log` after each
+ * read, so a failed read neither loses nor repeats output.
+ * @param {Source} source
+ * @param {AbortSignal} signal
+ * @param {Log} [previous]
+ * @returns {Promise<Log>}
+ */
+export async function followLog(source, signal, previous) {
+  const decoder = new TextDecoder();
+  const log = previous ?? { chunks: [], offset: 0, isTruncated: false, isBehind: true, decoder };
+  let offset = log.offset;
+  if (log.isBehind) offset = Math.max(offset, (await sizeOf(source, signal)) - TAIL_BYTES);
+  for (let count = 0; count < PIECES_PER_POLL; count++) {
+    const { start, size, data } = await readPiece(source, offset, signal);
+    if (data.length === 0 && start < offset) {
+      append(log, "\n[the log was truncated]\n");
+      Object.assign(log, { offset: 0, isBehind: true });
+      break;
+    }
+    log.isBehind = start + data.length < size;
+    if (data.length === 0) break;
+    let shown = data;
+    if (start > log.offset) {
+      shown = data.subarray(data.subarray(0, -1).indexOf(10) + 1);
+      const skipped = bytes(start - log.offset + data.length - shown.length);
+      if (log.chunks.length > 0) append(log, `\n[${skipped} not shown]\n`);
+      else log.isTruncated = true;
+    }
+    append(log, log.decoder.decode(shown, { stream: true }).replace(ESCAPE_SEQUENCE, ""));
+    offset = log.offset = start + data.length;
+    if (!log.isBehind) break;
+  }
+  return log;
+}
+
+/** @param {Log} log @param {string} text */
+function append(log, text) {
+  log.chunks.push(text);
+  let length = log.chunks.reduce((total, chunk) => total + chunk.length, 0);
+  while (length > LOG_CHARS_MAX) {
+    length -= log.chunks.shift()?.length ?? 0;
+    log.isTruncated = true;
+  }
+}
+
+/** Saves a file with the browser's download function. @param {Source} source */
+export async function download({ agentId, path }) {
+  const size = await sizeOf({ agentId, path });
+  if (size > DOWNLOAD_BYTES_MAX) {
+    const limit = `The console downloads at most ${bytes(DOWNLOAD_BYTES_MAX)}`;
+    throw new Error(`${limit}, and this file has ${bytes(size)}. Use caprock task cp.`);
+  }
+  const url = onAgent(agentId, withQuery("files/download", { path }));
+  const response = await request(url, { timeoutMs: DOWNLOAD_TIMEOUT_MS });
+  // With its own type, an HTML file could be opened with the console's origin.
+  const blob = new Blob([await response.blob()], { type: "application/octet-stream" });
+  const link = document.createElement("a");
+  Object.assign(link, { href: URL.createObjectURL(blob), download: path.split("/").at(-1) });
+  link.click();
+  setTimeout(() => URL.revokeObjectURL(link.href), 60_000);
+}

@@ -1,0 +1,77 @@
+// The login state of this browser.
+
+import { getJson, messageOf, send } from "./api.js";
+import { redraw } from "./redraw.js";
+import { currentRoute, setQuery } from "./router.js";
+import { store, stored } from "./storage.js";
+
+const RETRY_MS = 2000;
+
+export const session = {
+  /** Undefined until the member has answered. @type {Session | undefined} */
+  info: undefined,
+  /** Why the member has not answered. */
+  outage: "",
+  /** A message for the login page. */
+  notice: "",
+};
+
+let isChecking = false;
+
+/** Asks the member who the caller is, until it answers. */
+export async function checkSession() {
+  if (isChecking) return;
+  isChecking = true;
+  const token = stored("session");
+  try {
+    /** @type {Session} */
+    const info = await getJson("console/session");
+    if (token && !info.principal && token === stored("session")) {
+      store("session", null);
+      session.notice ||= "Your session has expired. Log in again.";
+    }
+    Object.assign(session, { info, outage: "" });
+  } catch (error) {
+    session.outage = messageOf(error);
+    setTimeout(checkSession, RETRY_MS);
+  }
+  isChecking = false;
+  redraw();
+  if (stored("session") && stored("session") !== token) await checkSession();
+}
+
+/** @param {Record<string, string>} proof a principal and a password, or the code of `caprock ui` */
+export async function logIn(proof) {
+  try {
+    /** @type {{token: string}} */
+    const { token } = await send("POST", "console/session", proof);
+    store("session", token);
+    session.notice = "";
+  } catch (error) {
+    session.notice = messageOf(error);
+  }
+  await checkSession();
+}
+
+export function logOut() {
+  store("session", null);
+  return checkSession();
+}
+
+/** Takes the code of `caprock ui`, or the session from another member, out of the URL. */
+export async function adoptLink() {
+  const { code, session: token } = currentRoute().query;
+  if (!code && !token) return false;
+  setQuery({ code: undefined, session: undefined });
+  if (token && /^[\w.~-]+$/.test(token)) store("session", token);
+  await (code ? logIn({ code }) : checkSession());
+  return true;
+}
+
+/** Opens the current page on another member, with this session. @param {string} address */
+export function continueOn(address) {
+  const url = new URL(`${location.protocol}//${address}/${location.hash || "#/"}`);
+  const token = stored("session");
+  if (token) url.hash += `${url.hash.includes("?") ? "&" : "?"}session=${token}`;
+  location.assign(url);
+}

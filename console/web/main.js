@@ -1,0 +1,93 @@
+// The entry point. Each page is a function from the route to its view; see lib/dom.js for how a
+// view reaches the document, and lib/live.js for how it gets its data.
+
+import { empty, link } from "./components/basics.js";
+import { connectionState, liveQuorum } from "./components/connection.js";
+import { applyTheme, SECTIONS, shell, showShortcuts } from "./components/shell.js";
+import { patch } from "./lib/dom.js";
+import { installShortcuts } from "./lib/keyboard.js";
+import { finishRendering, leavePage } from "./lib/live.js";
+import { onRedraw, redraw } from "./lib/redraw.js";
+import { currentRoute } from "./lib/router.js";
+import { adoptLink, checkSession, session } from "./lib/session.js";
+import { agentPage } from "./pages/agent.js";
+import { agentsPage } from "./pages/agents.js";
+import { eventsPage } from "./pages/events.js";
+import { frameworkPage, frameworksPage } from "./pages/frameworks.js";
+import { jobPage } from "./pages/job.js";
+import { jobsPage } from "./pages/jobs.js";
+import { loginPage } from "./pages/login.js";
+import { overviewPage } from "./pages/overview.js";
+import { rolePage, rolesPage } from "./pages/roles.js";
+import { searchPage } from "./pages/search.js";
+import { submitPage } from "./pages/submit.js";
+import { taskPage } from "./pages/task.js";
+import { tasksPage } from "./pages/tasks.js";
+
+/** Ages and staleness change without new data. */
+const TICK_MS = 1000;
+
+/** @type {Map<string, (route: Route) => View>} */
+const PAGES = new Map([
+  ["", overviewPage],
+  ["overview", overviewPage],
+  ["login", overviewPage],
+  ["jobs", jobsPage],
+  ["jobs/*", jobPage],
+  ["submit", submitPage],
+  ["tasks", tasksPage],
+  ["tasks/*/*", taskPage],
+  ["agents", agentsPage],
+  ["agents/*", agentPage],
+  ["frameworks", frameworksPage],
+  ["frameworks/*", frameworkPage],
+  ["roles", rolesPage],
+  ["roles/*", rolePage],
+  ["events", eventsPage],
+  ["search", searchPage],
+]);
+
+/** @returns {View} */
+const notFound = () => ({
+  title: "Not found",
+  body: empty("There is no such page", link("Go to the overview", [])),
+});
+
+/** @param {Route} route @returns {View} */
+function view(route) {
+  const { info } = session;
+  if (!info || (!info.principal && (info.login_required || route.path[0] === "login"))) {
+    return loginPage();
+  }
+  const quorum = liveQuorum();
+  const pattern = route.path.map((segment, index) => (index === 0 ? segment : "*")).join("/");
+  const { title, body } = (PAGES.get(pattern) ?? notFound)(route);
+  return { title, body: shell(route, body, connectionState(quorum), quorum.data) };
+}
+
+export async function start() {
+  const root = document.body.appendChild(document.createElement("div"));
+  let shownPath = "";
+  onRedraw(() => {
+    const route = currentRoute();
+    const path = JSON.stringify(route.path);
+    if (path !== shownPath) {
+      shownPath = path;
+      leavePage();
+      scrollTo(0, 0);
+    }
+    applyTheme();
+    const { title, body } = view(route);
+    document.title = `${title} · Caprock`;
+    patch(root, body);
+    finishRendering();
+  });
+  addEventListener("hashchange", () => adoptLink().then(redraw));
+  addEventListener("unauthenticated", checkSession);
+  // Another tab has logged in or out, or has changed the theme.
+  addEventListener("storage", checkSession);
+  document.addEventListener("visibilitychange", redraw);
+  setInterval(() => document.hidden || redraw(), TICK_MS);
+  installShortcuts(SECTIONS, showShortcuts);
+  if (!(await adoptLink())) await checkSession();
+}

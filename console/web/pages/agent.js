@@ -1,0 +1,157 @@
+// One agent: its resources, its tasks, and draining it.
+
+import {
+  ago,
+  badge,
+  button,
+  card,
+  code,
+  facts,
+  link,
+  loaded,
+  notice,
+  pageHeader,
+  tabs,
+  tags,
+} from "../components/basics.js";
+import { capacityBar, usageCard } from "../components/charts.js";
+import { confirm, field } from "../components/dialog.js";
+import { eventCard } from "../components/events.js";
+import { explainCard } from "../components/explain.js";
+import { operatorCall } from "../lib/api.js";
+import { h } from "../lib/dom.js";
+import { dateTime, plural, resources } from "../lib/format.js";
+import { liveJson } from "../lib/live.js";
+import { taskList } from "./tasks.js";
+
+const GRACE_SECONDS_MAX = 7 * 24 * 3600;
+
+/** @param {AgentDetail} agent */
+function drain({ id, hostname, task_count }) {
+  confirm({
+    title: `Drain ${hostname}`,
+    text: `The agent receives no new tasks, and its ${plural(task_count, "task")} will be stopped. Services move to other agents.`,
+    fields: field(
+      "Maximum grace period, in seconds",
+      h("input", { name: "grace", type: "number", min: 0, max: GRACE_SECONDS_MAX }),
+      "The time between SIGTERM and SIGKILL. If empty, each task's own period applies.",
+    ),
+    verb: "Drain",
+    isDestructive: true,
+    done: `${hostname} is draining.`,
+    run: ({ grace }) =>
+      operatorCall("DRAIN_AGENT", {
+        agent_id: { value: id },
+        max_grace_period: grace ? { nanoseconds: Number(grace) * 1e9 } : undefined,
+      }),
+  });
+}
+
+/** @param {AgentDetail} agent */
+function toggleOffers({ id, hostname, deactivated }) {
+  const verb = deactivated ? "Reactivate" : "Deactivate";
+  confirm({
+    title: `${verb} ${hostname}`,
+    text: deactivated
+      ? "The agent receives new tasks again."
+      : "The agent receives no new tasks. Its current tasks keep running.",
+    verb,
+    done: `${hostname} was ${verb.toLowerCase()}d.`,
+    run: () => operatorCall(`${verb.toUpperCase()}_AGENT`, { agent_id: { value: id } }),
+  });
+}
+
+/** @param {AgentDetail} agent */
+function condition({ state, task_count, drain_started_ms, unreachable_ms, maintenance_ms }) {
+  if (state === "unreachable")
+    return notice(
+      "error",
+      "The agent was marked unreachable ",
+      ago(unreachable_ms),
+      ". Its tasks may still be running.",
+    );
+  if (state === "disconnected")
+    return notice(
+      "warning",
+      "The agent has no connection to the leader. It is marked unreachable unless it reconnects.",
+    );
+  if (state === "draining")
+    return notice(
+      "info",
+      "The drain started ",
+      ago(drain_started_ms),
+      `. ${plural(task_count, "task")} left.`,
+    );
+  if (state === "drained")
+    return notice(
+      "ok",
+      "The agent is drained and can be shut down. Reactivate it to run tasks again.",
+    );
+  return (
+    maintenance_ms && notice("info", `Maintenance is scheduled for ${dateTime(maintenance_ms)}.`)
+  );
+}
+
+/** @param {AgentDetail} agent */
+function details(agent) {
+  const { id, state, total, allocated } = agent;
+  const reserved = Object.entries(agent.reserved).map(([role, amounts]) =>
+    h("div", null, link(role, ["roles", role]), `: ${resources(amounts)}`),
+  );
+  const names = /** @type {const} */ (["cpus", "mem", "disk", "gpus"]).filter(
+    (name) => total[name] > 0,
+  );
+  const isConnected = state !== "unreachable" && state !== "disconnected";
+  return [
+    pageHeader(agent.hostname, {
+      parent: link("Agents", ["agents"]),
+      status: badge(state),
+      actions: [
+        state !== "draining" &&
+          button(agent.deactivated ? "Reactivate" : "Deactivate", () => toggleOffers(agent)),
+        !agent.drain_started_ms && button("Drain", () => drain(agent), "danger"),
+      ],
+    }),
+    condition(agent),
+    h(
+      "section.card",
+      null,
+      facts([
+        ["Address", agent.address],
+        ["Version", agent.version],
+        ["Registered", ago(agent.registered_ms)],
+        ["Ports", agent.ports],
+        ["Attributes", agent.attributes.length > 0 && tags(agent.attributes)],
+        ["Reserved", reserved.length > 0 && reserved],
+        ["ID", code(id)],
+      ]),
+    ),
+    h(
+      "div.columns.even",
+      null,
+      card(
+        "Allocation",
+        h(
+          "div.padded.stack",
+          null,
+          names.map((name) =>
+            capacityBar(name, { total: total[name], allocated: allocated[name] }),
+          ),
+        ),
+      ),
+      isConnected && usageCard(id, total, "total"),
+    ),
+    tabs({
+      Tasks: () => taskList({ agent: id }, "No task has run on this agent recently."),
+      Events: () => eventCard({ agent: id }),
+      Explain: () => explainCard({ agent: id }),
+    }),
+  ];
+}
+
+/** @param {Route} route @returns {View} */
+export function agentPage({ path: [, id] }) {
+  /** @type {import("../lib/live.js").Live<AgentDetail>} */
+  const agent = liveJson("console/agents", { id });
+  return { title: agent.data?.hostname ?? "Agent", body: loaded(agent, details) };
+}

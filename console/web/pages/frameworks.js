@@ -1,0 +1,114 @@
+// The list of frameworks, and one framework.
+
+import {
+  ago,
+  badge,
+  button,
+  code,
+  facts,
+  link,
+  loaded,
+  notice,
+  pageHeader,
+  tabs,
+} from "../components/basics.js";
+import { confirm } from "../components/dialog.js";
+import { eventCard } from "../components/events.js";
+import { explainCard } from "../components/explain.js";
+import { list, listQuery } from "../components/table.js";
+import { operatorCall } from "../lib/api.js";
+import { h } from "../lib/dom.js";
+import { amount, number, plural, resources } from "../lib/format.js";
+import { liveJson } from "../lib/live.js";
+import { taskList } from "./tasks.js";
+
+/** @param {Framework} framework */
+const roleLinks = ({ roles }) =>
+  h(
+    "span.links",
+    null,
+    roles.map((role) => link(role, ["roles", role])),
+  );
+
+/** @type {import("../components/table.js").Column<Framework>[]} */
+export const FRAMEWORK_COLUMNS = [
+  { title: "Framework", sort: "name", cell: (it) => link(it.name || it.id, ["frameworks", it.id]) },
+  { title: "State", sort: "state", cell: (it) => badge(it.state) },
+  { title: "Roles", kind: "wrap", cell: roleLinks },
+  { title: "User", cell: (it) => it.user },
+  { title: "Tasks", sort: "-tasks", kind: "number", cell: (it) => number(it.task_count) },
+  { title: "CPUs", sort: "-cpus", kind: "number", cell: (it) => amount("cpus", it.allocated.cpus) },
+  { title: "Memory", sort: "-mem", kind: "number", cell: (it) => amount("mem", it.allocated.mem) },
+  { title: "Registered", sort: "-registered", cell: (it) => ago(it.registered_ms) },
+];
+
+/** @returns {View} */
+export function frameworksPage() {
+  /** @type {import("../lib/live.js").Live<Page<Framework>>} */
+  const source = liveJson("console/frameworks", listQuery());
+  const advice = "A Mesos scheduler appears here when it subscribes to any master or gateway.";
+  const content = list(source, { noun: "frameworks", advice, layout: FRAMEWORK_COLUMNS });
+  return { title: "Frameworks", body: [pageHeader("Frameworks"), content] };
+}
+
+/** @param {Framework} framework */
+function tearDown({ id, name, task_count }) {
+  confirm({
+    title: `Tear down ${name}`,
+    text: `The framework is removed permanently, and its ${plural(task_count, "task")} will be killed.`,
+    verb: "Tear down",
+    isDestructive: true,
+    done: `${name} was removed.`,
+    run: () => operatorCall("TEARDOWN", { framework_id: { value: id } }),
+  });
+}
+
+/** @param {Framework} framework */
+function details(framework) {
+  const { id, state, deadline_ms, removed_ms } = framework;
+  return [
+    pageHeader(framework.name || id, {
+      parent: link("Frameworks", ["frameworks"]),
+      status: badge(state),
+      actions: !removed_ms && button("Tear down", () => tearDown(framework), "danger"),
+    }),
+    state === "disconnected" &&
+      deadline_ms &&
+      notice(
+        "warning",
+        "Unless its scheduler reconnects, the framework is removed and its tasks are killed ",
+        ago(deadline_ms),
+        ".",
+      ),
+    h(
+      "section.card",
+      null,
+      facts([
+        ["Roles", roleLinks(framework)],
+        ["Allocated", resources(framework.allocated)],
+        ["User", framework.user],
+        ["Principal", framework.principal],
+        ["Host", framework.hostname],
+        ["Registered", ago(framework.registered_ms)],
+        ["Removed", removed_ms && ago(removed_ms)],
+        ["ID", code(id)],
+      ]),
+    ),
+    tabs({
+      Tasks: () =>
+        taskList(
+          { framework: id },
+          "If the framework is waiting for offers, the Explain tab says why.",
+        ),
+      Events: () => eventCard({ framework: id }),
+      Explain: !removed_ms && (() => explainCard({ framework: id })),
+    }),
+  ];
+}
+
+/** @param {Route} route @returns {View} */
+export function frameworkPage({ path: [, id] }) {
+  /** @type {import("../lib/live.js").Live<Framework>} */
+  const framework = liveJson("console/frameworks", { id });
+  return { title: framework.data?.name ?? "Framework", body: loaded(framework, details) };
+}

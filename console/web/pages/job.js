@@ -1,0 +1,217 @@
+// One job: its progress, why it waits, its tasks and its versions.
+
+import {
+  ago,
+  badge,
+  button,
+  card,
+  clipped,
+  code,
+  facts,
+  link,
+  loaded,
+  muted,
+  notice,
+  pageHeader,
+  tabs,
+  tags,
+  taskBadge,
+  toneOf,
+} from "../components/basics.js";
+import { legend, share, stateBar, width } from "../components/charts.js";
+import { eventCard } from "../components/events.js";
+import { list, listQuery, table } from "../components/table.js";
+import { h } from "../lib/dom.js";
+import { amount, dateTime, number, plural, relative } from "../lib/format.js";
+import { liveJson } from "../lib/live.js";
+import { actionsOf, rollBack } from "./job/actions.js";
+
+/** @typedef {import("../lib/live.js").Live<Page<Run> & {job: JobDetail}>} LiveJob */
+
+/** @param {JobDetail} job @returns {import("../components/table.js").Column<Run>[]} */
+function runColumns({ framework_id, kind }) {
+  const taskLink = (
+    /** @type {Child} */ text,
+    /** @type {string} */ id,
+    /** @type {Query} */ query = {},
+  ) => link(text, ["tasks", framework_id, id], query);
+  const note = (/** @type {Run} */ run) =>
+    [
+      run.next_try && `retry ${relative(run.next_try)}`,
+      run.message || run.attempts?.at(-1)?.message,
+    ]
+      .filter(Boolean)
+      .join(": ");
+  const logs = (/** @type {Run} */ { id, attempts }) => {
+    const previous = attempts?.at(-1)?.id;
+    return h(
+      "span.links",
+      null,
+      id && taskLink("Logs", id, { tab: "logs" }),
+      previous && previous !== id && taskLink("Previous", previous, { tab: "logs" }),
+    );
+  };
+  return [
+    { title: "#", sort: "index", kind: "number", cell: (run) => run.index },
+    {
+      title: "Task",
+      cell: ({ id, replaces }) => [
+        id ? taskLink(id, id) : muted("not started"),
+        replaces?.id && h("small", null, "replaces ", taskLink(replaces.id, replaces.id)),
+      ],
+    },
+    { title: "State", sort: "state", cell: taskBadge },
+    ...(kind === "service"
+      ? [{ title: "Version", cell: (/** @type {Run} */ run) => run.version ?? "–" }]
+      : []),
+    {
+      title: "Agent",
+      sort: "agent",
+      cell: (run) => (run.agent ? link(run.hostname, ["agents", run.agent.id]) : muted("–")),
+    },
+    { title: "Ports", cell: (run) => run.ports?.join(", ") ?? muted("–") },
+    { title: "Started", cell: (run) => ago(run.started_at) },
+    { title: "Failures", sort: "-failures", kind: "number", cell: (run) => run.failures },
+    { title: "Message", kind: "fill", cell: (run) => muted(clipped(note(run))) },
+    { title: "Output", cell: logs },
+  ];
+}
+
+/** @param {JobDetail} job */
+function versions(job) {
+  const canReturnTo = (/** @type {JobVersion} */ it) => !job.ended_at && it.version !== job.version;
+  return h(
+    "section.card",
+    { "aria-label": "versions" },
+    table(
+      [
+        { title: "Version", cell: (it) => h("strong", null, it.version) },
+        { title: "State", cell: (it) => badge(it.state) },
+        { title: "Created", cell: (it) => dateTime(it.created_at) },
+        {
+          title: "Changed fields",
+          kind: "wrap",
+          cell: (it) => [tags(it.changes), it.failure && h("small", null, it.failure)],
+        },
+        {
+          title: "Action",
+          cell: (it) =>
+            canReturnTo(it) && button("Restore", () => rollBack(job, it.version), "small"),
+        },
+      ],
+      (job.history ?? []).toReversed(),
+    ),
+  );
+}
+
+/** @param {JobDetail} job */
+function progress({ kind, tasks, rollout, version, ended_at, schedule }) {
+  if (kind === "scheduled") {
+    const starts = schedule?.paused ? [] : (schedule?.next_starts ?? []);
+    const lines = starts.map((time) => h("li", null, clipped(dateTime(time)), muted(ago(time))));
+    return starts.length > 0 && card("Next runs", h("ul.feed", null, lines));
+  }
+  return h(
+    "div.columns.even",
+    null,
+    card(
+      kind === "service" ? "Instances" : "Progress",
+      h("div.padded.capacity", null, stateBar(tasks), legend(tasks)),
+    ),
+    rollout &&
+      !ended_at &&
+      card(
+        `Rollout of version ${version}`,
+        h(
+          "div.padded.capacity",
+          null,
+          h(
+            "div.bar",
+            null,
+            h("i", {
+              class: toneOf(rollout.state),
+              style: width(share(rollout.ready, rollout.desired)),
+            }),
+          ),
+          h(
+            "div.legend",
+            null,
+            `${number(rollout.ready)} of ${plural(rollout.desired, "instance")} ready`,
+          ),
+        ),
+        badge(rollout.state),
+      ),
+  );
+}
+
+/** @param {JobDetail} job @param {LiveJob} source */
+function details(job, source) {
+  const { spec } = job;
+  const memory = typeof spec.mem === "number" ? amount("mem", spec.mem) : spec.mem;
+  const runs = link("Show its runs", ["jobs"], { q: job.name });
+  return [
+    pageHeader(job.name, {
+      parent: link("Jobs", ["jobs"]),
+      status: badge(job.schedule?.paused && job.state === "scheduled" ? "paused" : job.state),
+      actions: actionsOf(job),
+    }),
+    job.reason && notice(job.state === "failed" ? "error" : "warning", job.reason),
+    h(
+      "section.card",
+      null,
+      facts([
+        ["ID", `#${job.id}`],
+        ["Kind", job.kind],
+        ["Each task", `${plural(spec.cpus, "CPU")}, ${memory}`],
+        ["User", job.user],
+        ["Submitted", [ago(job.submitted_at), job.principal && ` by ${job.principal}`]],
+        ["Ended", job.ended_at && ago(job.ended_at)],
+        [
+          "Schedule",
+          job.kind === "scheduled" && [code(spec.schedule), ` ${spec.time_zone ?? "UTC"} `, runs],
+        ],
+        ["Started by", job.started_by && link(`#${job.started_by}`, ["jobs", job.started_by])],
+        [
+          "Runs after",
+          job.after &&
+            h(
+              "span.links",
+              null,
+              job.after.map((id) => link(`#${id}`, ["jobs", id])),
+            ),
+        ],
+        ["Image", spec.image && code(spec.image)],
+        ["Command", spec.command && code(clipped(spec.command))],
+      ]),
+    ),
+    progress(job),
+    tabs({
+      Tasks:
+        job.kind !== "scheduled" &&
+        (() =>
+          list(source, {
+            noun: "tasks",
+            advice: "This job has no instances.",
+            layout: runColumns(job),
+          })),
+      Versions: job.kind === "service" && (() => versions(job)),
+      Events: () => eventCard({ job: job.id }),
+      Definition: () =>
+        h(
+          "section.card",
+          null,
+          h("div.terminal", { tabindex: 0 }, h("pre", null, JSON.stringify(spec, null, 2))),
+        ),
+    }),
+  ];
+}
+
+/** @param {Route} route @returns {View} */
+export function jobPage({ path: [, id] }) {
+  /** @type {LiveJob} */
+  const source = liveJson("console/jobs", { ...listQuery(), id });
+  return {
+    title: source.data?.job.name ?? "Job",
+    body: loaded(source, ({ job }) => details(job, source)),
+  };
+}

@@ -1,0 +1,94 @@
+// The actions on a job. They name it by ID, because another job may take its name.
+
+import { button } from "../../components/basics.js";
+import { confirm, field } from "../../components/dialog.js";
+import { send } from "../../lib/api.js";
+import { h } from "../../lib/dom.js";
+import { href } from "../../lib/router.js";
+
+/** @param {JobDetail} job @param {string} action @param {object} [body] */
+const act = (job, action, body) => send("POST", `jobs/${job.id}/${action}`, body);
+
+/** @param {JobDetail} job */
+function scale(job) {
+  confirm({
+    title: `Scale ${job.name}`,
+    text: "Instances are started or stopped until the service has this many.",
+    fields: field(
+      "Instances",
+      h("input", { name: "count", type: "number", min: 0, required: true, value: job.spec.count }),
+    ),
+    verb: "Scale",
+    done: `${job.name} was scaled.`,
+    run: ({ count }) => act(job, "scale", { count: Number(count) }),
+  });
+}
+
+/** @param {JobDetail} job @param {number} [version] by default, the previous one */
+export function rollBack(job, version) {
+  confirm({
+    title: `Roll back ${job.name}`,
+    text: `A rolling update returns all instances to ${version ? `version ${version}` : "the previous version"}.`,
+    verb: "Roll back",
+    done: `${job.name} is being rolled back.`,
+    run: () => act(job, "rollback", { version }),
+  });
+}
+
+/** @param {JobDetail} job */
+function cancel(job) {
+  confirm({
+    title: `Cancel ${job.name}`,
+    text:
+      job.kind === "scheduled"
+        ? "No further runs are started."
+        : "Its running tasks are killed, and no further tasks start.",
+    verb: "Cancel job",
+    isDestructive: true,
+    done: `${job.name} was cancelled.`,
+    run: () => send("DELETE", `jobs/${job.id}`),
+  });
+}
+
+/** The label, the effect and the result of each action that takes no arguments. */
+const SIMPLE = {
+  restart: ["Restart", "A rolling update replaces all instances.", "is restarting"],
+  promote: ["Promote", "The update continues with the remaining instances.", "was promoted"],
+  run: ["Run now", "One run starts now, in addition to the schedule.", "was started"],
+  pause: ["Pause", "No runs start until the schedule is resumed.", "was paused"],
+  resume: ["Resume", "Runs start on schedule again.", "was resumed"],
+};
+
+/** @param {JobDetail} job @param {keyof typeof SIMPLE} action */
+function simple(job, action) {
+  const [verb, text, result] = SIMPLE[action];
+  const run = () => act(job, action);
+  return button(verb, () =>
+    confirm({ title: `${verb}: ${job.name}`, text, verb, done: `${job.name} ${result}.`, run }),
+  );
+}
+
+/** @param {JobDetail} job */
+export function actionsOf(job) {
+  const isUpdatable = !job.ended_at && job.kind !== "batch";
+  const edit = h(
+    "a.button",
+    { href: href(["submit"], { from: job.id }) },
+    isUpdatable ? "Edit" : "Submit again",
+  );
+  if (job.ended_at || job.state === "cancelling") return edit;
+  return [
+    job.kind === "service" && [
+      job.rollout?.state === "canary" && simple(job, "promote"),
+      !job.spec.every_agent && button("Scale", () => scale(job)),
+      simple(job, "restart"),
+      (job.history?.length ?? 0) > 1 && button("Roll back", () => rollBack(job)),
+    ],
+    job.kind === "scheduled" && [
+      simple(job, "run"),
+      simple(job, job.schedule?.paused ? "resume" : "pause"),
+    ],
+    edit,
+    button("Cancel job", () => cancel(job), "danger"),
+  ];
+}

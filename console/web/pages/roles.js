@@ -1,0 +1,96 @@
+// Roles with their weights and quotas, and one role.
+
+import { badge, card, code, facts, link, loaded, muted, pageHeader } from "../components/basics.js";
+import { meter } from "../components/charts.js";
+import { explainCard } from "../components/explain.js";
+import { list, listQuery, table } from "../components/table.js";
+import { h } from "../lib/dom.js";
+import { amount, number, resourceName, resources } from "../lib/format.js";
+import { liveJson } from "../lib/live.js";
+
+/** What a role consumes of a resource, against its limit if it has one. @param {Role} role @param {string} name */
+function consumption({ consumed, limits }, name) {
+  const part = consumed[name] ?? 0;
+  return name in limits ? meter(name, part, limits[name]) : amount(name, part);
+}
+
+/** @param {Counts} amounts */
+const describe = (amounts) =>
+  Object.entries(amounts)
+    .map(([name, value]) => `${resourceName(name)} ${amount(name, value)}`)
+    .join(", ") || muted("–");
+
+/** @type {import("../components/table.js").Column<Role>[]} */
+const COLUMNS = [
+  {
+    title: "Role",
+    sort: "name",
+    cell: (role) => link(role.name === "*" ? "* (default)" : role.name, ["roles", role.name]),
+  },
+  { title: "Quota", cell: (role) => badge(role.state) },
+  { title: "Weight", sort: "-weight", kind: "number", cell: (role) => number(role.weight) },
+  {
+    title: "Frameworks",
+    sort: "-frameworks",
+    kind: "number",
+    cell: (role) => number(role.framework_count),
+  },
+  { title: "CPUs", sort: "-cpus", cell: (role) => consumption(role, "cpus") },
+  { title: "Memory", sort: "-mem", cell: (role) => consumption(role, "mem") },
+  { title: "Guarantees", kind: "wrap", cell: (role) => describe(role.guarantees) },
+];
+
+/** @returns {View} */
+export function rolesPage() {
+  /** @type {import("../lib/live.js").Live<Page<Role>>} */
+  const source = liveJson("console/roles", listQuery());
+  const advice = [
+    "A role appears when a framework uses it, or after ",
+    code("caprock quota set"),
+    ".",
+  ];
+  const note = "Bars show consumption against the limit. Roles include their subroles.";
+  const content = list(source, { noun: "roles", advice, layout: COLUMNS, note });
+  return { title: "Roles", body: [pageHeader("Roles and quotas"), content] };
+}
+
+/** @param {Role} role */
+function details(role) {
+  const { guarantees, limits } = role;
+  const names = Object.keys({ cpus: 0, mem: 0, ...role.consumed, ...guarantees, ...limits });
+  const given = (/** @type {Counts} */ amounts) => (/** @type {string} */ name) =>
+    name in amounts ? amount(name, amounts[name]) : muted("none");
+  return [
+    pageHeader(role.name, { parent: link("Roles", ["roles"]), status: badge(role.state) }),
+    h(
+      "section.card",
+      null,
+      facts([
+        ["Weight", number(role.weight)],
+        ["Frameworks", number(role.framework_count)],
+        ["Allocated", resources(role.allocated)],
+        ["Reserved", resources(role.reserved)],
+      ]),
+    ),
+    card(
+      "Quota",
+      table(
+        [
+          { title: "Resource", cell: resourceName },
+          { title: "Consumed", cell: (name) => consumption(role, name) },
+          { title: "Guarantee", cell: given(guarantees) },
+          { title: "Limit", cell: given(limits) },
+        ],
+        names,
+      ),
+    ),
+    explainCard({ role: role.name }),
+  ];
+}
+
+/** @param {Route} route @returns {View} */
+export function rolePage({ path: [, id] }) {
+  /** @type {import("../lib/live.js").Live<Role>} */
+  const role = liveJson("console/roles", { id });
+  return { title: id, body: loaded(role, details) };
+}

@@ -1,0 +1,133 @@
+// One task: its state history, its use of resources, its logs and its files.
+
+import {
+  ago,
+  badge,
+  button,
+  card,
+  code,
+  facts,
+  link,
+  loaded,
+  muted,
+  notice,
+  pageHeader,
+  tabs,
+  tags,
+  taskBadge,
+  toneOf,
+} from "../components/basics.js";
+import { usageCard } from "../components/charts.js";
+import { confirm } from "../components/dialog.js";
+import { eventCard } from "../components/events.js";
+import { table } from "../components/table.js";
+import { send } from "../lib/api.js";
+import { h } from "../lib/dom.js";
+import { dateTime, duration, resources } from "../lib/format.js";
+import { liveJson } from "../lib/live.js";
+import { filesTab } from "./task/files.js";
+import { logsTab } from "./task/logs.js";
+import { agentLink } from "./tasks.js";
+
+/** @param {TaskDetail} task */
+function kill({ id, framework_id, hostname }) {
+  confirm({
+    title: `Kill ${id}`,
+    text: `The task on ${hostname} is stopped according to its kill policy. Its job or framework may start a replacement.`,
+    verb: "Kill",
+    isDestructive: true,
+    done: `${id} is being killed.`,
+    run: () => send("POST", "kill-task", { framework_id, task_id: id }),
+  });
+}
+
+/** `REASON_COMMAND_EXECUTOR_FAILED` becomes `command executor failed`. @param {string} name */
+const words = (name) =>
+  name
+    .replace(/^(TASK|REASON)_/, "")
+    .replaceAll("_", " ")
+    .toLowerCase();
+
+/** @type {import("../components/table.js").Column<TaskStatus>[]} */
+const HISTORY_COLUMNS = [
+  { title: "Time", cell: ({ time_ms }) => (time_ms ? dateTime(time_ms) : "–") },
+  { title: "State", cell: ({ state, healthy }) => taskBadge({ state: words(state), healthy }) },
+  { title: "Reason", cell: ({ reason }) => (reason ? words(reason) : muted("–")) },
+  { title: "Message", kind: "wrap", cell: ({ message }) => message },
+];
+
+/** @param {TaskDetail} task */
+function summaryTab(task) {
+  const isOwn = (/** @type {Container} */ container) =>
+    container.framework_id === task.framework_id && container.executor_id === task.executor_id;
+  const limitName =
+    task.executor_id === task.id ? "allocated" : "allocated, with its whole executor";
+  const launch = {
+    time_ms: task.launched_ms,
+    state: "launched",
+    reason: null,
+    healthy: null,
+    message: "",
+  };
+  return [
+    task.state === "running" && usageCard(task.agent_id, task.resources, limitName, isOwn),
+    card("State history", table(HISTORY_COLUMNS, [launch, ...task.history].toReversed())),
+  ];
+}
+
+/** The IDs of the job runner's tasks are NAME.JOB.INDEX.ATTEMPT. @param {Task} task */
+function jobLink({ framework_id, id }) {
+  const parts = framework_id.startsWith("caprock-jobs-") && id.match(/^(.+)\.(\d+)\.\d+\.\d+$/);
+  return parts && link(parts[1], ["jobs", parts[2]]);
+}
+
+/** @param {TaskDetail} task */
+function details(task) {
+  const last = task.history.at(-1);
+  const cause = [last?.message, last?.reason && `(${words(last.reason)})`]
+    .filter(Boolean)
+    .join(" ");
+  const canBeKilled = ["starting", "running", "killing"].includes(task.state);
+  return [
+    pageHeader(task.id, {
+      parent: link("Tasks", ["tasks"]),
+      status: [taskBadge(task), task.state === "running" && task.healthy && badge("healthy")],
+      actions: canBeKilled && button("Kill", () => kill(task), "danger"),
+    }),
+    toneOf(task.state) === "error" && cause && notice("error", cause),
+    h(
+      "section.card",
+      null,
+      facts([
+        ["Name", !task.id.startsWith(task.name) && task.name],
+        ["Job", jobLink(task)],
+        ["Framework", link(task.framework, ["frameworks", task.framework_id])],
+        ["Agent", agentLink(task)],
+        ["Resources", resources(task.resources)],
+        ["Ports", task.ports !== "[]" && task.ports],
+        ["Role", task.role && link(task.role, ["roles", task.role])],
+        ["User", task.user],
+        ["Launched", ago(task.launched_ms)],
+        ["Ran for", task.ended_ms && duration(task.ended_ms - task.launched_ms)],
+        ["Image", task.image && code(task.image)],
+        ["Labels", task.labels.length > 0 && tags(task.labels)],
+      ]),
+    ),
+    tabs(
+      {
+        Summary: () => summaryTab(task),
+        Logs: () => logsTab(task),
+        Files: () => filesTab(task),
+        Events: () => eventCard({ task: task.id, framework: task.framework_id }),
+      },
+      ["launch"],
+    ),
+  ];
+}
+
+/** @param {Route} route @returns {View} */
+export function taskPage({ path: [, framework, id], query: { launch } }) {
+  /** @type {import("../lib/live.js").Live<TaskDetail>} */
+  const task = liveJson("console/tasks", { framework, id, launch });
+  return { title: id, body: loaded(task, details) };
+}

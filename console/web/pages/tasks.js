@@ -1,0 +1,69 @@
+// The list of tasks, which the pages of agents and frameworks show too.
+
+import { ago, clipped, code, link, muted, pageHeader, taskBadge } from "../components/basics.js";
+import { list, listQuery } from "../components/table.js";
+import { h } from "../lib/dom.js";
+import { amount } from "../lib/format.js";
+import { liveJson } from "../lib/live.js";
+import { href } from "../lib/router.js";
+
+/** @param {Task} task */
+export const taskHref = ({ framework_id, id, launch }) =>
+  href(["tasks", framework_id, id], { launch });
+
+/** @param {Task} task */
+export const agentLink = ({ agent_id, hostname }) =>
+  hostname === null ? muted("removed agent") : link(hostname, ["agents", agent_id]);
+
+/** @type {import("../components/table.js").Column<Task>[]} */
+export const TASK_COLUMNS = [
+  {
+    title: "Task",
+    sort: "id",
+    cell: (task) => [
+      h("a.name", { href: taskHref(task), title: task.id }, task.id),
+      !task.id.startsWith(task.name) && h("small.name", null, task.name),
+    ],
+  },
+  { title: "State", sort: "state", cell: taskBadge },
+  {
+    title: "Framework",
+    sort: "framework",
+    cell: (task) => link(task.framework, ["frameworks", task.framework_id]),
+  },
+  { title: "Agent", sort: "agent", cell: agentLink },
+  {
+    title: "CPUs",
+    sort: "-cpus",
+    kind: "number",
+    cell: (task) => amount("cpus", task.resources.cpus),
+  },
+  {
+    title: "Memory",
+    sort: "-mem",
+    kind: "number",
+    cell: (task) => amount("mem", task.resources.mem),
+  },
+  { title: "Launched", sort: "-launched", cell: (task) => ago(task.launched_ms) },
+  { title: "Message", kind: "fill", cell: (task) => muted(clipped(task.message)) },
+];
+
+/** @param {{agent?: string, framework?: string}} scope @param {Child} advice */
+export function taskList(scope, advice) {
+  /** @type {import("../lib/live.js").Live<Page<Task>>} */
+  const source = liveJson("console/tasks", { ...listQuery(), ...scope });
+  const layout = TASK_COLUMNS.filter(({ sort = "" }) => !(sort in scope));
+  const note = "Only the most recent finished tasks of each framework are kept.";
+  return list(source, { noun: "tasks", advice, layout, note });
+}
+
+/** @returns {View} */
+export function tasksPage() {
+  const advice = [
+    link("Submit a job", ["submit"]),
+    " or try ",
+    code("caprock run --name hello --command 'echo hi'"),
+    ".",
+  ];
+  return { title: "Tasks", body: [pageHeader("Tasks"), taskList({}, advice)] };
+}

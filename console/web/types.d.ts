@@ -1,0 +1,276 @@
+// The JSON of the routes that the console reads. The Rust side is in master/src/console.
+
+type Child = VNode | string | number | false | null | undefined | Child[];
+interface VNode {
+  tag: string;
+  props: Record<string, unknown>;
+  children: (VNode | string)[];
+}
+type Query = Record<string, string | number | undefined>;
+type Counts = Record<string, number>;
+type Tone = "ok" | "info" | "warning" | "error" | "neutral";
+
+interface Route {
+  /** The decoded segments of the path. */
+  path: string[];
+  query: Record<string, string>;
+}
+interface View {
+  title: string;
+  body: Child;
+}
+
+interface Session {
+  principal: string | null;
+  login_required: boolean;
+  has_passwords: boolean;
+  is_relayed?: boolean;
+}
+
+interface Page<Row> {
+  rows: Row[];
+  total: number;
+  matched: number;
+  states: Counts;
+  offset: number;
+  limit: number;
+  sort: string;
+}
+
+interface Amounts {
+  cpus: number;
+  mem: number;
+  disk: number;
+  gpus: number;
+}
+
+interface Member {
+  id: number;
+  address: string;
+  voter: boolean;
+  reachable: boolean | null;
+  lag_entries: number | null;
+  last_contact_ms: number | null;
+  status: {
+    role: string;
+    term: number;
+    version: string;
+    fsync_p99_ms: number | null;
+    problem: string | null;
+  } | null;
+}
+interface Quorum {
+  member: number;
+  leader: number | null;
+  term: number;
+  version: string;
+  problem: string | null;
+  failure_tolerance: number | null;
+  members: Member[];
+}
+
+interface Overview {
+  agents: Counts;
+  frameworks: Counts;
+  tasks: Counts;
+  jobs: { states: Counts; troubled: Job[]; troubled_count: number } | null;
+  total: Amounts;
+  allocated: Amounts;
+  sample: { busy_agents: number; agents: { id: string; allocated: Amounts }[] };
+  recent_task_failures: number;
+  missing_agents: number | null;
+  overdue_certificates: number | null;
+  backup: { last_ms: number | null; interval_ms: number | null };
+}
+
+interface Agent {
+  id: string;
+  hostname: string;
+  address: string;
+  version: string;
+  state: string;
+  deactivated: boolean;
+  attributes: string[];
+  total: Amounts;
+  allocated: Amounts;
+  task_count: number;
+  registered_ms: number;
+  tasks: Task[] | null;
+}
+interface AgentDetail extends Agent {
+  reserved: Record<string, Amounts>;
+  ports: string;
+  unreachable_ms: number | null;
+  drain_started_ms: number | null;
+  maintenance_ms: number | null;
+}
+
+interface Task {
+  id: string;
+  name: string;
+  launch: number;
+  state: string;
+  healthy: boolean | null;
+  message: string;
+  framework_id: string;
+  framework: string;
+  agent_id: string;
+  hostname: string | null;
+  resources: Amounts;
+  launched_ms: number;
+  ended_ms: number | null;
+}
+interface TaskStatus {
+  time_ms: number | null;
+  state: string;
+  reason: string | null;
+  healthy: boolean | null;
+  message: string;
+}
+interface TaskDetail extends Task {
+  history: TaskStatus[];
+  labels: string[];
+  image: string | null;
+  user: string;
+  role: string | null;
+  ports: string;
+  executor_id: string;
+  sandbox: string;
+}
+
+interface Framework {
+  id: string;
+  name: string;
+  state: string;
+  user: string;
+  principal: string | null;
+  hostname: string | null;
+  roles: string[];
+  task_count: number;
+  allocated: Amounts;
+  registered_ms: number;
+  removed_ms: number | null;
+  deadline_ms: number | null;
+}
+
+interface Role {
+  name: string;
+  state: string;
+  weight: number;
+  framework_count: number;
+  allocated: Amounts;
+  reserved: Amounts;
+  consumed: Counts;
+  guarantees: Counts;
+  limits: Counts;
+}
+
+interface Job {
+  id: number;
+  name: string;
+  kind: string;
+  state: string;
+  user: string;
+  submitted_at: number;
+  ended_at?: number;
+  tasks: Counts;
+  reason?: string;
+  next_start?: number;
+  started_by?: number;
+}
+interface JobVersion {
+  version: number;
+  created_at: number;
+  state: string;
+  changes: string[];
+  failure?: string;
+}
+interface JobDetail extends Job {
+  framework_id: string;
+  principal?: string;
+  after?: number[];
+  version: number;
+  spec: {
+    command: string;
+    image?: string;
+    cpus: number;
+    mem: number | string;
+    count: number;
+    schedule?: string;
+    time_zone?: string;
+    every_agent?: boolean;
+  };
+  rollout?: { state: string; ready: number; desired: number };
+  history?: JobVersion[];
+  schedule?: { paused: boolean; next_starts: number[] };
+}
+interface Run {
+  index: number;
+  state: string;
+  id?: string;
+  agent?: { id: string };
+  hostname: string;
+  ports?: number[];
+  started_at?: number;
+  healthy?: boolean;
+  failures: number;
+  next_try?: number;
+  message?: string;
+  version?: number;
+  replaces?: Run;
+  attempts?: { id: string; message: string }[];
+}
+
+interface ClusterEvent {
+  index: number;
+  time_ms: number;
+  kind: string;
+  action: string;
+  severity: "info" | "warning" | "error";
+  message: string;
+  who: string;
+  attributes: Record<string, string>;
+}
+interface EventPage {
+  events: ClusterEvent[];
+  more: boolean;
+  incomplete?: { kind: string; before_ms: number }[];
+}
+
+interface Container {
+  container_id: string;
+  framework_id: string;
+  executor_id: string;
+  statistics?: {
+    timestamp: number;
+    cpus_user_time_secs?: number;
+    cpus_system_time_secs?: number;
+    mem_rss_bytes?: number;
+  };
+}
+interface SandboxFile {
+  path: string;
+  mode: string;
+  size: number;
+  mtime: number;
+  uid: string;
+}
+
+interface Reason {
+  text: string;
+  advice: string;
+  agents: number;
+  examples: string[];
+}
+interface Explanation {
+  summary: string;
+  roles?: { role: string; share: number; suppressed: boolean; refused: Reason[] }[];
+  frameworks?: { framework_id: string; name: string; share: number; refused: Reason[] }[];
+  candidates?: {
+    framework_id: string;
+    name: string;
+    role: string;
+    resources: string;
+    text: string;
+  }[];
+}

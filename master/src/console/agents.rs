@@ -1,0 +1,145 @@
+//! `/console/agents`: the list, with `?map` the tasks on each agent, and with `?id` one agent.
+
+use std::collections::BTreeMap;
+
+use caprock_model::{AgentId, Millis, Ranges};
+use caprock_proto::mesos::v1::{Attribute, value};
+use caprock_registry::Agent;
+use serde_json::{Value, json};
+
+use super::listing::{self, Key, Row};
+use super::{Amounts, Built, Reader, not_found, tasks};
+use crate::reads::Snapshot;
+
+/// The map draws this many tasks of an agent, the largest first, and the rest as one block.
+const MAPPED_TASKS_MAX: usize = 40;
+
+pub(super) fn show(reader: &Reader) -> Built {
+    let snapshot = &reader.snapshot();
+    let is_mapped = reader.parameter("map").is_some();
+    let row = |agent| AgentRow {
+        snapshot,
+        agent,
+        is_mapped,
+    };
+    let Some(id) = reader.parameter("id") else {
+        let rows = snapshot.registry.agents().map(|agent| row(agent));
+        return listing::page(rows, &reader.parameters);
+    };
+    let agent = snapshot.registry.agent(&AgentId::from(id));
+    let agent = agent.ok_or_else(|| not_found("agent", id))?;
+    let mut detail = row(agent).to_json();
+    let acls = &reader.master.acls.common;
+    let reserved = agent.total.reservations().into_iter();
+    let reserved = reserved
+        .filter(|(role, _)| acls.may_view_role(reader.principal.as_deref(), role.as_str()))
+        .map(|(role, resources)| (role.to_string(), Amounts::of(&resources)));
+    detail["reserved"] = json!(reserved.collect::<BTreeMap<_, _>>());
+    detail["ports"] = agent.total.ports().to_string().into();
+    detail["unreachable_ms"] = json!(agent.unreachable_since());
+    detail["drain_started_ms"] = json!(agent.drain.map(|drain| drain.started_at));
+    let window = snapshot.registry.maintenance().window_of(agent);
+    detail["maintenance_ms"] = json!(window.map(|window| Millis::from(&window.start)));
+    Ok(detail)
+}
+
+/// The most important thing to know about an agent, in one word.
+pub(super) fn state(snapshot: &Snapshot, agent: &Agent) -> &'static str {
+    match agent.drain {
+        _ if !agent.is_reachable() => "unreachable",
+        Some(drain) if drain.finished => "drained",
+        _ if !snapshot.is_attached(agent) => "disconnected",
+        Some(_) => "draining",
+        None if agent.deactivated => "deactivated",
+        None => "active",
+    }
+}
+
+struct AgentRow<'a> {
+    snapshot: &'a Snapshot,
+    agent: &'a Agent,
+    is_mapped: bool,
+}
+
+impl AgentRow<'_> {
+    fn attributes(&self) -> Vec<String> {
+        let attributes = self.agent.info.attributes.iter();
+        attributes.map(attribute_text).collect()
+    }
+
+    fn mapped_tasks(&self) -> Value {
+        let tasks = tasks::live_on(self.snapshot, self.agent);
+        let mut tasks: Vec<_> = tasks.filter(|row| !row.task.has_ended()).collect();
+        tasks.sort_by_key(|row| std::cmp::Reverse(row.task.resources.cpus()));
+        let shown = tasks.iter().take(MAPPED_TASKS_MAX);
+        shown.map(Row::to_json).collect()
+    }
+}
+
+impl Row for AgentRow<'_> {
+    const COLUMNS: &'static [&'static str] = &[
+        "hostname",
+        "state",
+        "tasks",
+        "cpus",
+        "mem",
+        "disk",
+        "registered",
+    ];
+
+    fn state(&self) -> &str {
+        state(self.snapshot, self.agent)
+    }
+
+    fn text(&self) -> String {
+        let Agent {
+            id,
+            info,
+            address,
+            version,
+            ..
+        } = self.agent;
+        let attributes = self.attributes().join(" ");
+        format!("{} {id} {address} {version} {attributes}", info.hostname)
+    }
+
+    fn key(&self, column: &str) -> Key<'_> {
+        let agent = self.agent;
+        match column {
+            "hostname" => Key::text(&agent.info.hostname),
+            "state" => Key::text(self.state()),
+            "tasks" => Key::Number(agent.tasks.size() as f64),
+            "registered" => Key::Number(agent.registered_at.0 as f64),
+            name => Key::Number(agent.used.scalar(name).share_of(agent.total.scalar(name))),
+        }
+    }
+
+    fn to_json(&self) -> Value {
+        let agent = self.agent;
+        json!({
+            "id": agent.id.as_str(),
+            "hostname": agent.info.hostname,
+            "address": agent.address,
+            "version": agent.version,
+            "state": self.state(),
+            "deactivated": agent.deactivated,
+            "attributes": self.attributes(),
+            "total": Amounts::of(&agent.total),
+            "allocated": Amounts::of(&agent.used),
+            "task_count": agent.tasks.size(),
+            "registered_ms": agent.registered_at,
+            "tasks": self.is_mapped.then(|| self.mapped_tasks()),
+        })
+    }
+}
+
+/// An attribute as `--attributes` takes it.
+fn attribute_text(attribute: &Attribute) -> String {
+    let value = match attribute.r#type() {
+        value::Type::Scalar => attribute.scalar.map(|it| it.value.to_string()),
+        value::Type::Text => attribute.text.as_ref().map(|it| it.value.clone()),
+        value::Type::Ranges => (attribute.ranges.as_ref()).map(|it| Ranges::from(it).to_string()),
+        value::Type::Set => (attribute.set.as_ref()).map(|it| format!("{{{}}}", it.item.join(","))),
+    };
+    format!("{}:{}", attribute.name, value.unwrap_or_default())
+}

@@ -1,0 +1,175 @@
+//! `/console/jobs`: the list, and with `?id` one job and a page of its tasks.
+
+use caprock_http::{Reply, reply};
+use caprock_jobs::Jobs;
+use caprock_jobs::view::{State, Summary, Task};
+use caprock_model::AgentId;
+use caprock_process::clock;
+use caprock_registry::Registry;
+use http::StatusCode;
+use serde_json::{Value, json};
+
+use super::listing::{self, Key, Row};
+use super::overview::RECENT_MS;
+use super::{Built, Reader, not_found, tally};
+
+/// The overview names this many jobs that need attention, and counts the rest.
+const TROUBLED_SHOWN: usize = 5;
+
+pub(super) async fn show(reader: Reader) -> Built {
+    let Some(id) = reader.parameter("id").map(str::to_owned) else {
+        let jobs = visible(&reader).await?;
+        let page = move |it: &Reader| listing::page(jobs.iter(), &it.parameters);
+        return reader.build(page).await;
+    };
+    let missing = not_found("job", &id);
+    let detail = ask(&reader, move |jobs| jobs.detail(&id).ok()).await?;
+    let detail = detail.filter(|detail| may_see(&reader, &detail.summary));
+    let mut detail = detail.ok_or(missing)?;
+    let build = move |reader: &Reader| {
+        let runs = std::mem::take(&mut detail.runs);
+        let registry = reader.master.published.registry_to_keep();
+        let rows = runs.iter().map(|run| RunRow::new(run, &registry));
+        let mut page = listing::page(rows, &reader.parameters)?;
+        page["job"] = json!(detail);
+        page["job"]["state"] = state(&detail.summary).into();
+        Ok(page)
+    };
+    reader.build(build).await
+}
+
+/// The jobs' part of the overview; null while the job runner does not answer.
+pub(super) async fn health(reader: &Reader) -> Value {
+    let Ok(jobs) = visible(reader).await else {
+        return Value::Null;
+    };
+    let since = clock::wall().0 - RECENT_MS;
+    let is_troubled = |job: &&Summary| match state(job) {
+        "failed" => job.ended_at.is_some_and(|ended| ended.0 >= since),
+        other => other == "degraded",
+    };
+    let troubled = jobs.iter().rev().filter(is_troubled);
+    json!({
+        "states": tally(jobs.iter().map(state)),
+        "troubled_count": troubled.clone().count(),
+        "troubled": troubled.take(TROUBLED_SHOWN).map(|job| job.to_json()).collect::<Value>(),
+    })
+}
+
+async fn visible(reader: &Reader) -> Result<Vec<Summary>, Box<Reply>> {
+    let mut jobs = ask(reader, |jobs| jobs.list(true)).await?;
+    jobs.retain(|job| may_see(reader, job));
+    Ok(jobs)
+}
+
+fn may_see(reader: &Reader, job: &Summary) -> bool {
+    let acls = &reader.master.acls.common;
+    acls.may_view_task(reader.principal.as_deref(), &job.user)
+}
+
+async fn ask<T: Send + 'static>(
+    reader: &Reader,
+    read: impl FnOnce(&Jobs) -> T + Send + 'static,
+) -> Result<T, Box<Reply>> {
+    let answer = reader.master.jobs.ask(|jobs, _| read(jobs), |_| None);
+    answer.await.ok_or_else(|| {
+        let text = "The job queue is not ready, because the leader has just changed";
+        Box::new(reply::text(StatusCode::SERVICE_UNAVAILABLE, text))
+    })
+}
+
+/// The state of the API, except that a service with missing instances is degraded.
+fn state(job: &Summary) -> &'static str {
+    match job.state {
+        State::Running | State::Queued if job.kind == "service" && job.tasks.waiting > 0 => {
+            "degraded"
+        }
+        State::Blocked => "blocked",
+        State::Queued => "queued",
+        State::Running => "running",
+        State::Scheduled => "scheduled",
+        State::Cancelling => "cancelling",
+        State::Succeeded => "succeeded",
+        State::Failed => "failed",
+        State::Cancelled => "cancelled",
+    }
+}
+
+impl Row for &Summary {
+    const COLUMNS: &'static [&'static str] =
+        &["-active", "name", "kind", "state", "user", "submitted"];
+
+    fn state(&self) -> &str {
+        state(self)
+    }
+
+    fn text(&self) -> String {
+        let labels = self.labels.iter();
+        let labels: String = labels.map(|(name, it)| format!(" {name}={it}")).collect();
+        let Summary { id, name, .. } = self;
+        format!("{id} {name} {} {}{labels}", self.kind, self.user)
+    }
+
+    fn key(&self, column: &str) -> Key<'_> {
+        let id = self.id as f64;
+        match column {
+            // Unfinished jobs come first, and the newest first within both groups.
+            "active" if self.state.is_over() => Key::Number(-1.0 / (id + 1.0)),
+            "name" => Key::text(&self.name),
+            "kind" => Key::text(&self.kind),
+            "state" => Key::text(state(self)),
+            "user" => Key::text(&self.user),
+            _ => Key::Number(id),
+        }
+    }
+
+    fn to_json(&self) -> Value {
+        let mut value = json!(self);
+        value["state"] = state(self).into();
+        value
+    }
+}
+
+struct RunRow<'a> {
+    run: &'a Task,
+    /// The address instead, if the agent has left the cluster.
+    hostname: &'a str,
+}
+
+impl<'a> RunRow<'a> {
+    fn new(run: &'a Task, registry: &'a Registry) -> Self {
+        let hostname = run.agent.as_ref().map_or("", |agent| {
+            let known = registry.agent(&AgentId::from(agent.id.as_str()));
+            known.map_or(&agent.address, |known| &known.info.hostname)
+        });
+        Self { run, hostname }
+    }
+}
+
+impl Row for RunRow<'_> {
+    const COLUMNS: &'static [&'static str] = &["index", "state", "agent", "failures"];
+
+    fn state(&self) -> &str {
+        &self.run.state
+    }
+
+    fn text(&self) -> String {
+        let id = self.run.id.as_deref().unwrap_or_default();
+        format!("{id} {} {}", self.hostname, self.run.message)
+    }
+
+    fn key(&self, column: &str) -> Key<'_> {
+        match column {
+            "state" => Key::text(self.state()),
+            "agent" => Key::text(self.hostname),
+            "failures" => Key::Number(self.run.failures.into()),
+            _ => Key::Number(self.run.index.into()),
+        }
+    }
+
+    fn to_json(&self) -> Value {
+        let mut value = json!(self.run);
+        value["hostname"] = self.hostname.into();
+        value
+    }
+}

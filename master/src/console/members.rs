@@ -1,0 +1,127 @@
+//! The quorum as this member sees it, and the transfer of leadership.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use caprock_http::reply;
+use caprock_proto::caprock::admin::admin_client::AdminClient;
+use caprock_proto::caprock::admin::{QuorumStatusRequest, QuorumStatusResponse};
+use caprock_raft_store::TransferError;
+use caprock_tls::Role;
+use futures::future::join_all;
+use http::request::Parts;
+use http::{Request, StatusCode};
+use serde::Deserialize;
+use serde_json::{Value, json};
+use tonic::transport::Endpoint;
+
+use super::{Built, Reader};
+use crate::audit::{self, Requester};
+use crate::context::Master;
+use crate::grpc::AdminService;
+
+/// A member that does not answer within this is shown as unreachable.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(1_500);
+
+/// Works without a leader. The other members are asked only with `?probe`, or if this member is
+/// not ready, because their answers then tell an election from a lost quorum.
+pub(super) async fn show(reader: &Reader) -> Value {
+    let master = &reader.master;
+    let own = AdminService::new(Arc::clone(master)).status();
+    let own_id = master.identity.member_id;
+    let problem = own.not_ready.as_deref().filter(|text| !text.is_empty());
+    let probes = problem.is_some() || reader.parameter("probe").is_some();
+    let answers = join_all(
+        own.members
+            .iter()
+            .map(async |member| match member.member_id {
+                id if id == own_id => Some(own.clone()),
+                _ if probes => probe(master, &member.address).await,
+                _ => None,
+            }),
+    );
+    let answers = answers.await;
+    let of_leader = answers.iter().flatten().filter(|answer| answer.serving);
+    let of_leader = of_leader.max_by_key(|answer| answer.term);
+    let members = own.members.iter().zip(&answers).map(|(member, answer)| {
+        let mut progress = of_leader.iter().flat_map(|leader| &leader.members);
+        let progress = progress.find(|it| it.member_id == member.member_id);
+        json!({
+            "id": member.member_id,
+            "address": member.address,
+            "voter": member.voter,
+            "reachable": probes.then_some(answer.is_some()),
+            "lag_entries": progress.and_then(|it| it.lag_entries),
+            "last_contact_ms": progress.and_then(|it| it.last_contact_ms),
+            "status": answer.as_ref().map(|answer| json!({
+                "role": answer.role().as_str_name().to_lowercase(),
+                "term": answer.term,
+                "version": answer.version,
+                "applied_index": answer.applied_index,
+                "fsync_p99_ms": answer.fsync_p99_ms,
+                "problem": answer.not_ready,
+            })),
+        })
+    });
+    json!({
+        "cluster_id": own.cluster_id,
+        "member": own_id,
+        "leader": own.leader.as_ref().map(|leader| leader.member_id),
+        "term": own.term,
+        "version": own.version,
+        "problem": problem,
+        "failure_tolerance": of_leader.and_then(|leader| leader.failure_tolerance),
+        "members": members.collect::<Value>(),
+    })
+}
+
+async fn probe(master: &Master, address: &str) -> Option<QuorumStatusResponse> {
+    let asking = Box::pin(async {
+        let endpoint = Endpoint::from_shared(format!("http://{address}")).ok()?;
+        let channel = endpoint.connect_with_connector(master.tls.link(Role::Master));
+        let mut client = AdminClient::new(channel.await.ok()?);
+        let answer = client.quorum_status(QuorumStatusRequest {}).await.ok()?;
+        Some(answer.into_inner())
+    });
+    tokio::time::timeout(PROBE_TIMEOUT, asking).await.ok()?
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Transfer {
+    to: u64,
+}
+
+/// The request must name the new leader, so that repeating it changes nothing. Gateways do repeat
+/// it, because the leader changes while they wait.
+pub(super) async fn transfer(reader: Reader, parts: &Parts, body: &[u8]) -> Built {
+    let Transfer { to } = serde_json::from_slice(body)
+        .map_err(|error| reply::bad_request(format!(r#"Expecting {{"to": MEMBER}}: {error}"#)))?;
+    let master = reader.master;
+    if to == master.identity.member_id {
+        return Ok(json!({ "leader": to }));
+    }
+    let members = master.store.status().members;
+    if !members.iter().any(|member| member.id == to && member.voter) {
+        let text = format!("Member {to} is not a voter of this cluster");
+        return Err(Box::new(reply::bad_request(text)));
+    }
+    // This member cannot write to the log after the transfer.
+    let request = Request::from_parts(parts.clone(), ());
+    let requester = Requester::of(&request, master.identity.member_id);
+    let text = format!("requested a transfer of leadership to {to}");
+    let note = Box::pin(audit::note_member(&master, text));
+    let requester = requester.authenticated_as(reader.principal);
+    requester.scope(note).await;
+    let transferred = master.store.transfer_leadership(Some(to)).await;
+    let leader = transferred.map_err(|error| {
+        let status = match error {
+            TransferError::NotLeader { .. } | TransferError::Stopped => {
+                StatusCode::SERVICE_UNAVAILABLE
+            }
+            _ => StatusCode::CONFLICT,
+        };
+        reply::text(status, format!("Cannot transfer leadership: {error}"))
+    })?;
+    Ok(json!({ "leader": leader }))
+}

@@ -1,0 +1,170 @@
+//! The routes behind the web console, whose files are in the `caprock-console` crate.
+//!
+//! The leader builds each response from one snapshot on a blocking thread, so neither its event
+//! loop nor the log waits for a browser. Actions use the public API.
+//!
+//! Reading order: [`session`], `members`, `listing` (search, sorting and paging), then one file
+//! for each kind of object.
+
+mod agents;
+mod frameworks;
+mod jobs;
+mod listing;
+mod members;
+mod overview;
+mod roles;
+pub mod session;
+mod tasks;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use caprock_auth::acl::Action;
+use caprock_http::{Reply, query, reply};
+use caprock_master_api::route::{self, ConsoleEndpoint};
+use caprock_model::Resources;
+use caprock_process::clock;
+use http::header::CACHE_CONTROL;
+use http::request::Parts;
+use http::{HeaderValue, StatusCode};
+use serde_json::{Value, json};
+use tokio::sync::Semaphore;
+
+use crate::context::Master;
+use crate::reads::Snapshot;
+
+/// Bounds the CPU that any number of open consoles can take from the leader.
+static READERS: Semaphore = Semaphore::const_new(2);
+
+type Parameters = BTreeMap<String, String>;
+type Built = Result<Value, Box<Reply>>;
+
+/// Answers a request of the console.
+pub async fn handle(
+    master: &Arc<Master>,
+    endpoint: ConsoleEndpoint,
+    principal: Option<String>,
+    parts: &Parts,
+    body: Bytes,
+) -> Result<Reply, Box<Reply>> {
+    let reader = Reader {
+        master: Arc::clone(master),
+        principal,
+        parameters: query::parse(parts.uri.query().unwrap_or_default()),
+    };
+    let mut value = match endpoint {
+        ConsoleEndpoint::Assets => return Ok(asset(parts)),
+        ConsoleEndpoint::Session => session::handle(master, parts, &body)?,
+        ConsoleEndpoint::Members => members::show(&reader).await,
+        ConsoleEndpoint::TransferLeader => members::transfer(reader, parts, &body).await?,
+        ConsoleEndpoint::Overview => {
+            let jobs = jobs::health(&reader).await;
+            reader.build(|it| Ok(overview::show(it, jobs))).await?
+        }
+        ConsoleEndpoint::Agents => reader.build(agents::show).await?,
+        ConsoleEndpoint::Frameworks => reader.build(frameworks::show).await?,
+        ConsoleEndpoint::Tasks => reader.build(tasks::show).await?,
+        ConsoleEndpoint::Roles => reader.build(roles::show).await?,
+        ConsoleEndpoint::Jobs => jobs::show(reader).await?,
+    };
+    // Ages are computed from this, because the browser's clock may be wrong.
+    value["now_ms"] = clock::wall().0.into();
+    let mut reply = reply::json(&parts.headers, None, value.to_string());
+    let no_store = HeaderValue::from_static("no-store");
+    reply.headers_mut().insert(CACHE_CONTROL, no_store);
+    Ok(reply)
+}
+
+/// The page or one of its files.
+pub fn asset(parts: &Parts) -> Reply {
+    let path = route::normalize(parts.uri.path()).unwrap_or_default();
+    match caprock_console::asset(&path, &parts.headers) {
+        Some(response) => response.map(reply::full),
+        None => reply::status_line(StatusCode::NOT_FOUND),
+    }
+}
+
+/// One read request and its caller.
+struct Reader {
+    master: Arc<Master>,
+    principal: Option<String>,
+    parameters: Parameters,
+}
+
+impl Reader {
+    fn parameter(&self, name: &str) -> Option<&str> {
+        self.parameters.get(name).map(String::as_str)
+    }
+
+    fn allows_all(&self, action: Action) -> bool {
+        let acls = &self.master.acls.common;
+        acls.allows_all(action, self.principal.as_deref())
+    }
+
+    /// The state that the caller may see, without the costly totals of resources.
+    fn snapshot(&self) -> Snapshot {
+        let published = &self.master.published;
+        let (registry, view) = (published.registry_to_keep(), published.view());
+        let sees_all =
+            self.allows_all(Action::ViewFrameworks) && self.allows_all(Action::ViewTasks);
+        let viewer = self.master.acls.viewer(self.principal.as_deref());
+        Snapshot::without_sums(registry, view, published.shown)
+            .seen_by(viewer.filter(|_| !sees_all))
+    }
+
+    async fn build(self, build: impl FnOnce(&Self) -> Built + Send + 'static) -> Built {
+        let permit = READERS.acquire().await;
+        let built = tokio::task::spawn_blocking(move || {
+            let _permit = permit;
+            build(&self)
+        });
+        built.await.unwrap_or_else(|error| {
+            tracing::error!(%error, "a read of the console failed");
+            let status = StatusCode::INTERNAL_SERVER_ERROR;
+            Err(Box::new(reply::status_line(status)))
+        })
+    }
+}
+
+/// The response for an object that does not exist or that the ACLs hide.
+fn not_found(kind: &str, id: &str) -> Box<Reply> {
+    let text = format!("There is no {kind} '{id}', or you may not see it");
+    Box::new(reply::text(StatusCode::NOT_FOUND, text))
+}
+
+/// The scalar resources that the console shows.
+#[derive(Debug, Default, Clone, Copy, serde::Serialize)]
+struct Amounts {
+    cpus: f64,
+    mem: f64,
+    disk: f64,
+    gpus: f64,
+}
+
+impl Amounts {
+    fn of(resources: &Resources) -> Self {
+        Self {
+            cpus: resources.cpus().to_f64(),
+            mem: resources.mem().to_f64(),
+            disk: resources.disk().to_f64(),
+            gpus: resources.gpus().to_f64(),
+        }
+    }
+
+    fn add(&mut self, other: Self) {
+        self.cpus += other.cpus;
+        self.mem += other.mem;
+        self.disk += other.disk;
+        self.gpus += other.gpus;
+    }
+}
+
+/// Counts how often each state occurs.
+fn tally<'a>(states: impl Iterator<Item = &'a str>) -> Value {
+    let mut counts = BTreeMap::<&str, usize>::new();
+    for state in states {
+        *counts.entry(state).or_default() += 1;
+    }
+    json!(counts)
+}

@@ -1,0 +1,237 @@
+//! `/console/tasks`: the list, optionally of one `agent` or `framework`, and with `?id` one task.
+
+use caprock_model::{AgentId, FrameworkId};
+use caprock_proto::mesos::v1::{TaskState, TaskStatus};
+use caprock_registry::{Agent, Framework, Task};
+use serde_json::{Value, json};
+
+use super::listing::{self, Key, Row};
+use super::{Amounts, Built, Reader, not_found};
+use crate::reads::{Snapshot, shown_state};
+
+/// A list shows this many characters of a status message.
+const MESSAGE_CHARS_MAX: usize = 200;
+
+pub(super) fn show(reader: &Reader) -> Built {
+    let snapshot = &reader.snapshot();
+    let framework = reader.parameter("framework").map(FrameworkId::from);
+    let agent = reader.parameter("agent").map(AgentId::from);
+    let frameworks = snapshot.frameworks().chain(snapshot.completed_frameworks());
+    let rows = frameworks
+        .filter(|it| framework.as_ref().is_none_or(|id| it.id == *id))
+        .flat_map(|framework| all_of(snapshot, framework))
+        .filter(|row| agent.as_ref().is_none_or(|id| row.task.agent_id == *id));
+    let Some(id) = reader.parameter("id") else {
+        return listing::page(rows, &reader.parameters);
+    };
+    // A framework may reuse the ID of a finished task, so `launch` tells them apart.
+    let launch = reader.parameter("launch");
+    let found = rows
+        .filter(|row| row.task.id.as_str() == id)
+        .filter(|row| launch.is_none_or(|launch| launch == row.task.launch_index.to_string()))
+        .max_by_key(|row| row.task.launch_index);
+    Ok(found.ok_or_else(|| not_found("task", id))?.detail())
+}
+
+/// The live, unreachable and finished tasks of a framework that the caller may see.
+pub(super) fn all_of<'a>(
+    snapshot: &'a Snapshot,
+    framework: &'a Framework,
+) -> impl Iterator<Item = TaskRow<'a>> {
+    let live = snapshot.tasks_of(framework);
+    live.chain(snapshot.unreachable_tasks_of(framework))
+        .chain(snapshot.completed_tasks_of(framework))
+        .map(move |task| TaskRow {
+            snapshot,
+            framework,
+            task,
+        })
+}
+
+/// The live tasks on an agent that the caller may see.
+pub(super) fn live_on<'a>(
+    snapshot: &'a Snapshot,
+    agent: &'a Agent,
+) -> impl Iterator<Item = TaskRow<'a>> {
+    agent.tasks.iter().filter_map(move |(framework, task)| {
+        let framework = snapshot.registry.framework(framework)?;
+        let task = framework.task(task)?;
+        let is_visible = snapshot.shows(framework) && snapshot.shows_task(framework, task);
+        is_visible.then_some(TaskRow {
+            snapshot,
+            framework,
+            task,
+        })
+    })
+}
+
+pub(super) struct TaskRow<'a> {
+    snapshot: &'a Snapshot,
+    framework: &'a Framework,
+    pub task: &'a Task,
+}
+
+/// The console's name of a state. Several of Mesos' states mean the same to an operator.
+pub(super) fn state(task: &Task) -> &'static str {
+    match shown_state(task) {
+        TaskState::TaskStaging | TaskState::TaskStarting => "starting",
+        TaskState::TaskRunning => "running",
+        TaskState::TaskKilling => "killing",
+        TaskState::TaskFinished => "finished",
+        TaskState::TaskKilled => "killed",
+        TaskState::TaskFailed | TaskState::TaskError => "failed",
+        TaskState::TaskUnreachable => "unreachable",
+        _ => "lost",
+    }
+}
+
+fn time_ms(status: &TaskStatus) -> Option<i64> {
+    status.timestamp.map(|seconds| (seconds * 1000.0) as i64)
+}
+
+impl TaskRow<'_> {
+    fn hostname(&self) -> Option<&str> {
+        let agent = self.snapshot.registry.agent(&self.task.agent_id)?;
+        Some(&agent.info.hostname)
+    }
+
+    fn message(&self) -> &str {
+        self.task.statuses.last().map_or("", |it| it.message())
+    }
+
+    pub fn ended_ms(&self) -> Option<i64> {
+        let last = self.task.statuses.last();
+        last.filter(|_| self.task.has_ended())
+            .and_then(|it| time_ms(it))
+    }
+
+    fn detail(&self) -> Value {
+        let task = self.task;
+        let info = task.info.without_resources();
+        let history = task.statuses.iter().map(|status| {
+            json!({
+                "time_ms": time_ms(status),
+                "state": status.state().as_str_name(),
+                "reason": status.reason.map(|_| status.reason().as_str_name()),
+                "healthy": status.healthy,
+                "message": status.message(),
+            })
+        });
+        let mut statuses = task.statuses.iter().rev();
+        let container = statuses.find_map(|it| it.container_status.as_ref()?.container_id.as_ref());
+        let run = container.map_or("latest".to_owned(), |own| match &own.parent {
+            Some(pod) => format!("{}/containers/{}", pod.value, own.value),
+            None => own.value.clone(),
+        });
+        let image = info.container.as_ref().and_then(|container| {
+            let of_mesos = || {
+                Some(
+                    &container
+                        .mesos
+                        .as_ref()?
+                        .image
+                        .as_ref()?
+                        .docker
+                        .as_ref()?
+                        .name,
+                )
+            };
+            of_mesos().or(container.docker.as_ref().map(|docker| &docker.image))
+        });
+        let labels = info.labels.iter().flat_map(|labels| &labels.labels);
+        let labels = labels.map(|label| format!("{}={}", label.key, label.value()));
+        let (framework, executor) = (&task.framework_id, &task.executor_id);
+        let mut detail = self.to_json();
+        for (name, value) in [
+            ("history", history.collect()),
+            ("labels", labels.collect()),
+            ("image", json!(image)),
+            (
+                "user",
+                json!(
+                    task.info
+                        .user()
+                        .as_ref()
+                        .unwrap_or(&self.framework.info.user)
+                ),
+            ),
+            (
+                "role",
+                json!(task.resources.allocation_role().map(ToString::to_string)),
+            ),
+            ("ports", json!(task.resources.ports().to_string())),
+            ("executor_id", json!(executor.as_str())),
+            (
+                "sandbox",
+                json!(format!(
+                    "/frameworks/{framework}/executors/{executor}/runs/{run}"
+                )),
+            ),
+        ] {
+            detail[name] = value;
+        }
+        detail
+    }
+}
+
+impl Row for TaskRow<'_> {
+    const COLUMNS: &'static [&'static str] = &[
+        "-launched",
+        "id",
+        "state",
+        "framework",
+        "agent",
+        "cpus",
+        "mem",
+    ];
+
+    fn state(&self) -> &str {
+        state(self.task)
+    }
+
+    fn text(&self) -> String {
+        [
+            self.task.id.as_str(),
+            &self.task.info.name(),
+            &self.framework.info.name,
+            self.hostname().unwrap_or_default(),
+            self.message(),
+        ]
+        .join(" ")
+    }
+
+    fn key(&self, column: &str) -> Key<'_> {
+        match column {
+            "launched" => Key::Number(self.task.launch_index as f64),
+            "id" => Key::text(self.task.id.as_str()),
+            "state" => Key::text(self.state()),
+            "framework" => Key::text(&self.framework.info.name),
+            "agent" => Key::text(self.hostname().unwrap_or_default()),
+            name => Key::Number(self.task.resources.scalar(name).to_f64()),
+        }
+    }
+
+    fn to_json(&self) -> Value {
+        let task = self.task;
+        let message = self.message().lines().next().unwrap_or_default();
+        let message = match message.char_indices().nth(MESSAGE_CHARS_MAX) {
+            Some((end, _)) => format!("{}…", &message[..end]),
+            None => message.to_owned(),
+        };
+        json!({
+            "id": task.id.as_str(),
+            "name": task.info.name(),
+            "launch": task.launch_index,
+            "state": self.state(),
+            "healthy": task.statuses.last().and_then(|status| status.healthy),
+            "message": message,
+            "framework_id": task.framework_id.as_str(),
+            "framework": self.framework.info.name,
+            "agent_id": task.agent_id.as_str(),
+            "hostname": self.hostname(),
+            "resources": Amounts::of(&task.resources),
+            "launched_ms": task.launched_at,
+            "ended_ms": self.ended_ms(),
+        })
+    }
+}
