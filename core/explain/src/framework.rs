@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use caprock_allocator::{AgentSupply, Explanation, Reason, Request, Verdict};
-use caprock_model::{AgentId, FrameworkId, Role};
+use caprock_model::{AgentId, FrameworkId, Quantities, Role};
 
 use crate::advice::{amounts, limits, line};
 use crate::answer::{
@@ -69,7 +69,7 @@ fn in_role(
         allocated: demand
             .map(|demand| amounts(&demand.allocated))
             .unwrap_or_default(),
-        quota: quota_line(cluster, role, explained.as_ref()),
+        quota: quota_line(cluster, role),
         would_get: explained
             .as_ref()
             .map(|e| granted(cluster, e))
@@ -120,24 +120,30 @@ fn watch(
     Some(explained)
 }
 
-/// Describes the quota that applies to a role. Its balance comes from a cycle of one of the role's
-/// frameworks.
-pub(crate) fn quota_line(
-    cluster: &ClusterView,
-    role: &Role,
-    explained: Option<&Explanation>,
-) -> Option<QuotaLine> {
+/// Describes the quota that applies to a role. Consumption covers the whole subtree of its
+/// top-level role, whether or not any framework there wants offers.
+pub(crate) fn quota_line(cluster: &ClusterView, role: &Role) -> Option<QuotaLine> {
     let top = role.top_level();
     let quota = cluster.roles.get(top)?.quota.as_ref()?;
+    let mut consumed = Quantities::new();
+    for (_, demand) in cluster.roles.iter().filter(|(it, _)| it.top_level() == top) {
+        consumed += &demand.charged;
+    }
+    let mut missing = quota.guarantees.clone();
+    let mut below_limits = quota.limits.clone();
+    for (name, amount) in consumed.iter() {
+        missing.put(name.clone(), missing.of(name).minus_clamped(amount));
+        if let Some(limit) = below_limits.get_mut(name) {
+            *limit = limit.minus_clamped(amount);
+        }
+    }
     Some(QuotaLine {
         role: top.to_owned(),
         guarantees: amounts(&quota.guarantees),
         limits: limits(&quota.limits),
-        consumed: explained.map(|e| amounts(&e.consumed)).unwrap_or_default(),
-        missing: explained.map(|e| amounts(&e.missing)).unwrap_or_default(),
-        below_limits: explained
-            .map(|e| limits(&e.below_limits))
-            .unwrap_or_default(),
+        consumed: amounts(&consumed),
+        missing: amounts(&missing),
+        below_limits: limits(&below_limits),
     })
 }
 

@@ -24,11 +24,11 @@ pub(crate) fn explain(cluster: &ClusterView, role: &Role) -> Option<RoleAnswer> 
         .map(|(id, framework)| in_role(cluster, &allocation, (id, framework), role))
         .collect();
     frameworks.sort_by(|a, b| a.share.total_cmp(&b.share));
-    // The quota balance is the same for all frameworks in the role.
+    // The role's share is the same for all frameworks in the role.
     let explained = members
         .iter()
         .find_map(|(id, _)| watched(cluster, role, id));
-    let quota = quota_line(cluster, role, explained.as_ref());
+    let quota = quota_line(cluster, role);
     Some(RoleAnswer {
         role: role.to_string(),
         summary: summary(&frameworks),

@@ -137,6 +137,26 @@ fn framework_answer_explains_missing_offers() {
 }
 
 #[test]
+fn quota_use_is_shown_for_a_role_that_wants_no_offers() {
+    let mut cluster = cluster();
+    let web = cluster.roles.get_mut("web").unwrap();
+    web.frameworks.clear();
+    web.charged = Quantities::parse("cpus:3").unwrap();
+    web.quota = Some(Quota {
+        guarantees: Quantities::parse("cpus:4").unwrap(),
+        limits: BTreeMap::from([("cpus".into(), 5.0.into())]),
+    });
+    let role = cluster
+        .roles
+        .keys()
+        .find(|it| it.as_str() == "web")
+        .unwrap();
+    let quota = crate::role::explain(&cluster, role).unwrap().quota.unwrap();
+    let cpus = [quota.consumed, quota.missing, quota.below_limits].map(|it| it["cpus"]);
+    assert_eq!(cpus, [3.0, 1.0, 2.0]);
+}
+
+#[test]
 fn exhausted_quota_is_reported_as_the_reason() {
     let mut cluster = cluster();
     let web = cluster.roles.get_mut("web").unwrap();
