@@ -23,8 +23,11 @@ pub fn pass_on(response: Response<Incoming>) -> Reply {
     let (mut parts, body) = response.into_parts();
     remove_hop_by_hop(&mut parts.headers);
     parts.headers.remove(TERM);
+    let content_type = parts.headers.get(http::header::CONTENT_TYPE);
+    let is_lines = content_type.is_some_and(|it| it == "application/x-ndjson");
     let body = match body.size_hint().exact() {
         Some(_) => caprock_http::Body::new(FixedLength(body)),
+        None if is_lines => caprock_http::Body::new(FixedLength(body)),
         None => caprock_http::Body::new(Records {
             body,
             decoder: Decoder::new(RECORD_BYTES_MAX),

@@ -15,9 +15,10 @@
 //! Reading order: [`config`]; `node` (assembly) with `raft_threads`; `driver` (the event loop);
 //! `machine` and `published` (the state, and what readers see of it); `leader_health` (a slow
 //! leader transfers leadership) and [`watchdog`] (reports a dead one); `http` (all endpoints);
-//! `grpc`; `jobs` (behind `caprock job`); [`pki`] (the cluster's certificates); [`audit`]; `reads`
-//! and `metrics` (what clients see); [`offline`] (snapshot files and stopped members). The routes
-//! are declared in `caprock-master-api`, and followers forward requests with `caprock-gateway`.
+//! `grpc`; `jobs` (behind `caprock job`); [`pki`] (the cluster's certificates); [`audit`] and
+//! [`events`]; `reads` and `metrics` (what clients see); [`offline`] (snapshot files and stopped
+//! members). The routes are declared in `caprock-master-api`, and followers forward requests with
+//! `caprock-gateway`.
 
 mod access;
 mod acl;
@@ -31,6 +32,7 @@ mod console;
 mod context;
 mod discovery;
 mod driver;
+pub mod events;
 mod grpc;
 mod http;
 pub mod identity;

@@ -31,6 +31,7 @@ use crate::config::MasterConfig;
 use crate::context::Master;
 use crate::discovery::{self, Discovery};
 use crate::driver::{Driver, DriverHandle, DriverSettings};
+use crate::events;
 use crate::grpc::{AdminService, AgentService, IdentityService};
 use crate::http::{Server, Subscribers};
 use crate::identity::Identity;
@@ -168,6 +169,7 @@ async fn run_until_disk_full(
     let probe = tokio::spawn(probe);
     let monitor = tokio::spawn(leader_health::monitor(Arc::clone(&master), limits));
     let backups = tokio::spawn(backups::run(Arc::clone(&master)));
+    let events = tokio::spawn(events::watch(Arc::clone(&master)));
     let driver = tokio::spawn(driver.run());
     let jobs = tokio::spawn(jobs::run(Arc::clone(&master), job_requests));
     let mut discovery = dns.serve(&master);
@@ -208,6 +210,7 @@ async fn run_until_disk_full(
     monitor.abort();
     probe.abort();
     backups.abort();
+    events.abort();
     certificates.abort();
     if failure
         .as_ref()
@@ -342,6 +345,7 @@ async fn transfer_leadership(master: &Master) {
     if !master.store.status().is_leader() || faults::is(Fault::StopAtOnce) {
         return;
     }
+    events::announce_transfer(master, "it is shutting down").await;
     // `retire` waits this long for a member that has just started.
     let leases = Duration::from_millis(master.config.election_timeout_max_ms * 2);
     let transfer = master.store.retire();

@@ -15,6 +15,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tonic::Streaming;
 
+use crate::departure::{Departure, Departures};
 use crate::network::{Lane, header};
 use crate::node::Node;
 use crate::readiness::CatchUp;
@@ -38,6 +39,7 @@ pub(crate) struct Contact {
     /// The last term whose leader has resigned.
     resigned: watch::Sender<u64>,
     pub(crate) catch_up: CatchUp,
+    pub(crate) departures: Departures,
 }
 
 impl Default for Contact {
@@ -47,6 +49,7 @@ impl Default for Contact {
             latest: Mutex::new(Instant::now()),
             resigned: watch::Sender::default(),
             catch_up: CatchUp::default(),
+            departures: Departures::default(),
         }
     }
 }
@@ -135,7 +138,10 @@ async fn after_leases(node: &Node) {
         let rest_of_lease = tokio::select! {
             _ = status.wait_for(is_over) => continue,
             // The connections of a large process close long after its last message.
-            () = departure(node, &leader) => lease.saturating_sub(node.contact.silence()) + MARGIN,
+            () = departure(node, &leader) => {
+                node.contact.departures.left(leader.member_id, Departure::Disconnected);
+                lease.saturating_sub(node.contact.silence()) + MARGIN
+            }
             () = node.contact.lost_for(lease + heartbeat * HEARTBEATS_LATE) => Duration::ZERO,
         };
         node.channels.forget(&leader.address, Lane::Control);

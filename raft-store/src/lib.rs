@@ -38,6 +38,7 @@ mod compaction;
 mod convert;
 mod damage;
 mod db;
+mod departure;
 mod early_election;
 mod epoch;
 mod error;
@@ -79,6 +80,7 @@ mod tests;
 mod transfer;
 mod types;
 
+pub use departure::{Departure, LastContact};
 pub use error::{ApplyError, MemberError, OpenError, ProposeError, TransferError};
 pub use file::{FILE_FORMAT, FileError, SnapshotFile, SnapshotInfo};
 pub use latencies::Latencies;

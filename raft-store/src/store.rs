@@ -153,6 +153,12 @@ impl<S> Store<S> {
         Duration::from_micros(self.node.caught_up_in_us.load(Ordering::Relaxed))
     }
 
+    /// When this member last heard from another leader, and how that leader left.
+    pub fn last_contact(&self) -> Option<crate::LastContact> {
+        let contact = &self.node.contact;
+        contact.departures.last(contact.silence())
+    }
+
     /// The cluster's id, once it is formed and known here.
     pub fn cluster_id(&self) -> Option<String> {
         Some(self.node.identity.cluster_id()).filter(|id| !id.is_empty())

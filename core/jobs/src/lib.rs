@@ -19,6 +19,7 @@
 //! stored format), [`queue`] (order and placement), `jobs` (the state machine), [`view`] (API
 //! responses). [`simulation`] replays a workload through the queue to compare its policies.
 
+pub mod changes;
 mod check;
 pub mod cluster;
 mod constraint;

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use caprock_model::{Millis, TaskId};
 use caprock_proto::caprock::gateway::SchedulerView;
-use caprock_proto::caprock::{registry::Entry, session};
+use caprock_proto::caprock::registry::{Entry, RequestKill};
+use caprock_proto::caprock::session;
 use caprock_proto::mesos::v1::{MasterInfo, Offer, master, scheduler};
 use caprock_registry::{LogIndex, Outcome};
 
@@ -130,6 +131,12 @@ pub enum Input {
         /// A key chosen by the sender that is the same for all retries of one call.
         idempotency_key: Option<String>,
         call: Box<master::Call>,
+    },
+    /// An operator kills a task. The shell has checked that the principal is authorized.
+    KillTask {
+        request: RequestId,
+        principal: Option<String>,
+        kill: RequestKill,
     },
     /// An agent opened a session stream with this master.
     AgentConnected {

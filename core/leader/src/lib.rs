@@ -229,6 +229,15 @@ impl LeaderState {
                 let caller = OperatorCaller::new(request, principal, idempotency_key.as_deref());
                 self.operator(cx, caller, *call);
             }
+            Input::KillTask {
+                request,
+                principal,
+                kill,
+            } => {
+                let principal = principal.unwrap_or_default();
+                self.task_handler()
+                    .kill_for_operator(cx, request, principal, kill);
+            }
             Input::AgentConnected { session, hello } => {
                 self.agent_connected(cx, session, &hello);
             }
@@ -275,6 +284,7 @@ fn refuse(cx: &mut StepContext<'_>, input: &Input) {
     match input {
         Input::Subscribe { request, .. }
         | Input::Call { request, .. }
+        | Input::KillTask { request, .. }
         | Input::Operator { request, .. } => cx.reply(*request, unavailable),
         Input::Elected { .. }
         | Input::Deposed

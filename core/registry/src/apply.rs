@@ -28,6 +28,8 @@ use crate::{LogIndex, Registry};
 pub(crate) struct Moment {
     pub index: LogIndex,
     pub now: Millis,
+    /// The wall-clock time for events of failed tasks, or 0 if none may be recorded.
+    pub failure_time_ms: i64,
 }
 
 /// Applies one command.
@@ -37,8 +39,8 @@ pub(crate) fn command(registry: &mut Registry, moment: Moment, command: &Command
         Command::CreateCluster(create) => cluster::create(registry, create),
         Command::AdmitAgent(admit) => agent::admit(registry, now, admit),
         Command::AttachAgent(attach) => attach::attach(registry, now, attach),
-        Command::MarkAgentUnreachable(mark) => agent::mark_unreachable(registry, now, mark),
-        Command::RemoveAgent(remove) => agent::remove(registry, now, remove),
+        Command::MarkAgentUnreachable(mark) => agent::mark_unreachable(registry, moment, mark),
+        Command::RemoveAgent(remove) => agent::remove(registry, moment, remove),
         Command::SubscribeFramework(call) => framework::subscribe(registry, now, call),
         Command::UpdateFramework(update) => framework::update(registry, update),
         Command::DisconnectFramework(call) => framework::disconnect(registry, call),
@@ -46,7 +48,7 @@ pub(crate) fn command(registry: &mut Registry, moment: Moment, command: &Command
         Command::SuppressRoles(suppress) => framework::suppress(registry, suppress),
         Command::ReviveRoles(revive) => framework::revive(registry, revive),
         Command::Launch(launch) => launch::launch(registry, moment, launch),
-        Command::RecordUpdates(record) => task::record_updates(registry, record),
+        Command::RecordUpdates(record) => task::record_updates(registry, moment, record),
         Command::AcknowledgeTask(call) => task::acknowledge(registry, call),
         Command::RequestKill(request) => task::request_kill(registry, request),
         Command::ForgetExecutor(forget) => executor::forget(registry, forget),

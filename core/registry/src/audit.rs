@@ -1,12 +1,13 @@
 //! The audit log of changes and their principals. It is part of the replicated state, so it
-//! survives failovers and log compaction.
+//! survives failovers and log compaction. The event timeline is stored in it too, under kinds that
+//! start with `event/`.
 
 use caprock_proto::caprock::registry::{AuditRecord, Entry};
 
 use crate::{History, LogIndex, Map, Outcome, Registry};
 
 /// The number of records kept per kind, so that launches cannot evict quota changes.
-const RECORDS_MAX: usize = 5_000;
+pub const AUDIT_RECORDS_MAX: usize = 5_000;
 
 /// The records by kind.
 pub(crate) type AuditTrail = Map<String, History<AuditRecord>>;
@@ -15,6 +16,11 @@ impl Registry {
     /// Iterates over all records by kind, oldest first within each kind.
     pub fn audit_records(&self) -> impl Iterator<Item = &AuditRecord> {
         self.audit.values().flat_map(History::iter)
+    }
+
+    /// Iterates over the kinds of records. Each has its own history, in the order of the log.
+    pub fn audit_kinds(&self) -> impl Iterator<Item = (&str, &History<AuditRecord>)> {
+        self.audit.iter().map(|(kind, kept)| (kind.as_str(), kept))
     }
 
     /// Stores an entry's audit records, unless the entry changed nothing.
@@ -40,7 +46,7 @@ impl Registry {
                 .insert_mut(record.kind.clone(), History::default());
         }
         if let Some(records) = self.audit.get_mut(&record.kind) {
-            records.push(record, RECORDS_MAX);
+            records.push(record, AUDIT_RECORDS_MAX);
         }
     }
 }
@@ -100,11 +106,14 @@ mod tests {
     fn audit_kinds_are_bounded_separately_and_survive_snapshots() {
         let mut registry = Registry::new(Limits::default());
         registry.apply(1, &audited("quota")).unwrap();
-        for index in (2..).take(RECORDS_MAX + 3) {
+        for index in (2..).take(AUDIT_RECORDS_MAX + 3) {
             registry.apply(index, &audited("task")).unwrap();
         }
         let restored = Registry::restore(registry.chunks().collect::<Vec<_>>()).unwrap();
         let kept: Vec<_> = restored.audit_records().map(|it| it.index).collect();
-        assert_eq!((kept.len(), &kept[..2]), (RECORDS_MAX + 1, &[1, 5][..]));
+        assert_eq!(
+            (kept.len(), &kept[..2]),
+            (AUDIT_RECORDS_MAX + 1, &[1, 5][..])
+        );
     }
 }

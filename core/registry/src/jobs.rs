@@ -24,6 +24,11 @@ impl Registry {
         self.jobs.iter().map(|(key, value)| (&**key, value))
     }
 
+    /// Returns the record with this key.
+    pub fn job_record(&self, key: &str) -> Option<&[u8]> {
+        self.jobs.get(key).map(|value| &value[..])
+    }
+
     /// Writes a record, or removes it if it is empty.
     pub(crate) fn put_job_record(&mut self, record: &JobRecord) {
         match record.value.is_empty() {

@@ -35,6 +35,7 @@ mod diff;
 mod digest;
 mod drain;
 mod executor;
+mod failures;
 mod framework;
 mod history;
 mod idempotency;
@@ -60,9 +61,11 @@ mod properties;
 mod testing;
 
 pub use agent::{Agent, Reachability};
+pub use audit::AUDIT_RECORDS_MAX;
 pub use digest::Digest;
 pub use drain::Drain;
 pub use executor::Executor;
+pub use failures::FAILURES_KIND;
 pub use framework::Framework;
 pub use history::History;
 pub use idempotency::Remembered;
@@ -76,7 +79,7 @@ pub use quota::{DEFAULT_WEIGHT, Quota, amounts_text};
 pub use registry::{Registry, entry};
 pub use removed::RemovedAgent;
 pub use snapshot::{Chunks, RestoreError};
-pub use task::{Kill, Task};
+pub use task::{Kill, Task, user_of};
 pub use task_info::PackedTaskInfo;
 pub use upgrade::{Unsupported, to_revision};
 
@@ -104,6 +107,9 @@ pub const CERTIFIED_NAMES_REVISION: u32 = 5;
 
 /// The revision from which on an audit record has a time of its own.
 pub const AUDIT_TIME_REVISION: u32 = 5;
+
+/// The first revision whose members keep the details of events, and record task failures.
+pub const EVENTS_REVISION: u32 = 5;
 
 /// Persistent ordered map: its clone costs O(1).
 pub type Map<K, V> = rpds::RedBlackTreeMapSync<K, V>;

@@ -84,6 +84,7 @@ impl Registry {
         let moment = apply::Moment {
             index: at,
             now: Millis(entry.time_ms),
+            failure_time_ms: entry.failure_time_ms,
         };
         self.applied = at;
         if faults::every(37, Fault::SkipEntries) {

@@ -53,6 +53,9 @@ pub enum Endpoint {
     JobQueue,
     Services,
     Audit,
+    Events,
+    KillTask,
+    Log,
     AgentProxy,
     Console(ConsoleEndpoint),
 }

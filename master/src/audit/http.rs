@@ -75,6 +75,7 @@ fn filter(query: &str) -> Result<impl Fn(&AuditRecord) -> bool, String> {
     let what = what.map(|kind| kind.to_string());
     Ok(move |record: &AuditRecord| {
         record.index > after
+            && !record.kind.starts_with(crate::events::KIND_PREFIX)
             && record.time_ms >= since_ms
             && who.as_ref().is_none_or(|who| *who == record.principal)
             && what.as_ref().is_none_or(|what| *what == record.kind)

@@ -13,6 +13,7 @@ use caprock_master_api::headers::{self, CLIENT, FORWARDED_BY};
 use caprock_process::clock;
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::{AuditRecord, Entry, Origin, RecordUpdates};
+use caprock_registry::Registry;
 use caprock_tls::Peer;
 use prost::Message;
 
@@ -112,7 +113,7 @@ fn record(principal: &str, origin: Option<Origin>, kind: Kind, text: &str) -> Au
     }
 }
 
-fn clipped(text: &str) -> String {
+pub(crate) fn clipped(text: &str) -> String {
     match text.floor_char_boundary(TEXT_BYTES_MAX) {
         end if end < text.len() => format!("{}...", &text[..end]),
         _ => text.to_owned(),
@@ -122,11 +123,30 @@ fn clipped(text: &str) -> String {
 /// Encodes an entry with its audit records, omitting anything that some member would not
 /// understand.
 pub(crate) fn encode(store: &RegistryStore, mut entry: Entry) -> bytes::Bytes {
+    add_records(&mut entry);
+    finish(store, entry)
+}
+
+/// Like [`encode`], and adds the events that need names from the registry.
+pub(crate) fn encode_with_events(
+    store: &RegistryStore,
+    registry: &Registry,
+    mut entry: Entry,
+) -> bytes::Bytes {
+    add_records(&mut entry);
+    crate::events::commands::annotate(registry, &mut entry);
+    finish(store, entry)
+}
+
+fn add_records(entry: &mut Entry) {
     for (kind, text) in entry.command.iter().flat_map(describe::changes) {
         entry
             .audit
             .push(record(&entry.principal, entry.origin.clone(), kind, &text));
     }
+}
+
+fn finish(store: &RegistryStore, mut entry: Entry) -> bytes::Bytes {
     caprock_registry::to_revision(&mut entry, store.common_revision());
     entry.encode_to_vec().into()
 }
@@ -137,9 +157,9 @@ pub(crate) async fn note_member(master: &Master, text: String) {
     let mut entry = caprock_registry::entry(clock::now(), nothing);
     let requester = Requester::current();
     requester.stamp(&mut entry);
-    entry
-        .audit
-        .push(requester.record(None, Kind::Member, &text));
+    let mut record = requester.record(None, Kind::Member, &text);
+    record.event = Some(crate::events::member_change(&text));
+    entry.audit.push(record);
     if let Err(error) = master.store.propose(encode(&master.store, entry)).await {
         tracing::warn!(%error, ?requester, change = %text, "audit record may have been lost");
     }

@@ -11,6 +11,7 @@ use caprock_leader::{
 use caprock_master_api::NO_LEADER;
 use caprock_model::Millis;
 use caprock_process::clock;
+use caprock_proto::caprock::registry::{AuditRecord, RequestKill, entry};
 use caprock_proto::caprock::session;
 use caprock_proto::mesos::v1::scheduler::{self, Event};
 use caprock_raft_store::Leadership;
@@ -267,6 +268,7 @@ impl Driver {
         let requester = match &command {
             Command::Subscribe { requester, .. }
             | Command::Call { requester, .. }
+            | Command::KillTask { requester, .. }
             | Command::Operator { requester, .. } => Some(Arc::clone(requester)),
             Command::AgentMessage { session, .. } => self.agents.requester(*session),
             _ => None,
@@ -306,6 +308,7 @@ impl Driver {
             }
             Command::Subscribe { answer, .. }
             | Command::Call { answer, .. }
+            | Command::KillTask { answer, .. }
             | Command::Operator { answer, .. }
                 if self.term.is_none() =>
             {
@@ -335,6 +338,13 @@ impl Driver {
                     call: *call,
                 });
             }
+            Command::KillTask {
+                principal,
+                kill,
+                event,
+                answer,
+                ..
+            } => self.kill_task(principal, kill, &event, answer),
             Command::Operator {
                 principal,
                 idempotency_key,
@@ -375,6 +385,31 @@ impl Driver {
             framework_id,
             subscribe,
         });
+    }
+
+    /// The event becomes part of the kill's entry, so it is recorded exactly if the kill is.
+    fn kill_task(
+        &mut self,
+        principal: Option<String>,
+        kill: RequestKill,
+        event: &AuditRecord,
+        answer: oneshot::Sender<super::Answer>,
+    ) {
+        let request = self.request();
+        self.sessions.wait(request, answer);
+        let earlier = self.effects.len();
+        self.step(Input::KillTask {
+            request,
+            principal,
+            kill,
+        });
+        for effect in &mut self.effects[earlier..] {
+            if let Effect::Propose { entry, .. } = effect
+                && matches!(entry.command, Some(entry::Command::RequestKill(_)))
+            {
+                entry.audit.push(event.clone());
+            }
+        }
     }
 
     fn request(&mut self) -> RequestId {
@@ -532,7 +567,8 @@ impl Driver {
                     serial: self.serial,
                     term: self.known_term(),
                 };
-                let command = audit::encode(&self.store, *entry);
+                let registry = self.published.registry();
+                let command = audit::encode_with_events(&self.store, &registry, *entry);
                 self.proposer.propose(leadership, proposal, command);
             }
             Effect::Reply { request, reply } => self.sessions.reply(request, reply),

@@ -21,6 +21,7 @@ use caprock_explain::ClusterView;
 use caprock_http::backlog::Backlog;
 use caprock_leader::{AgentSessionId, Caller, Reply};
 use caprock_master_api::NO_LEADER;
+use caprock_proto::caprock::registry::{AuditRecord, RequestKill};
 use caprock_proto::caprock::session::{Hello, from_agent};
 use caprock_proto::mesos::v1::{master, scheduler};
 use futures::future::BoxFuture;
@@ -54,6 +55,13 @@ pub(crate) enum Command {
         principal: Option<String>,
         idempotency_key: Option<String>,
         call: Box<master::Call>,
+        requester: Arc<Requester>,
+        answer: oneshot::Sender<Answer>,
+    },
+    KillTask {
+        principal: Option<String>,
+        kill: RequestKill,
+        event: Box<AuditRecord>,
         requester: Arc<Requester>,
         answer: oneshot::Sender<Answer>,
     },
@@ -142,6 +150,23 @@ impl DriverHandle {
             principal,
             idempotency_key,
             call,
+            requester: Requester::current(),
+            answer,
+        })
+        .await
+    }
+
+    /// Kills a task for an operator, and records this event with the kill.
+    pub async fn kill_task(
+        &self,
+        principal: Option<String>,
+        kill: RequestKill,
+        event: AuditRecord,
+    ) -> Answer {
+        self.ask(|answer| Command::KillTask {
+            principal,
+            kill,
+            event: Box::new(event),
             requester: Requester::current(),
             answer,
         })

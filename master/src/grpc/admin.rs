@@ -133,6 +133,7 @@ impl Admin for AdminService {
         request: Request<TransferLeaderRequest>,
     ) -> Result<Response<TransferLeaderResponse>, Status> {
         let to = Some(request.into_inner().to_member_id).filter(|id| *id != 0);
+        crate::events::announce_transfer(&self.master, "an operator requested it").await;
         let new_leader = self
             .master
             .store

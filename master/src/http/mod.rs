@@ -6,8 +6,10 @@
 mod answer;
 mod event_body;
 mod explain;
+mod kill_task;
 mod leadership;
 mod legacy;
+mod log;
 mod operator;
 mod scheduler;
 mod server;

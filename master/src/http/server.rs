@@ -145,6 +145,12 @@ impl Server {
                 Box::pin(console::handle(master, endpoint, principal, parts, body)).await?
             }
             Endpoint::Audit => audit::http::handle(master, principal.as_deref(), parts),
+            Endpoint::Events => crate::events::http::handle(master, principal, parts),
+            Endpoint::Log => super::log::handle(parts),
+            Endpoint::KillTask => {
+                let body = body::read(&parts.headers, body, limits).await?;
+                super::kill_task::handle(master, principal, &body).await
+            }
             endpoint @ (Endpoint::Explain | Endpoint::Simulate) => {
                 let body = body::read(&parts.headers, body, limits).await?;
                 explain::handle(master, endpoint, principal, parts, body).await

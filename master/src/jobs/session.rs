@@ -368,8 +368,9 @@ async fn write(
     master: &Master,
     term: u64,
     records: Vec<Record>,
-    audit: Vec<AuditRecord>,
+    mut audit: Vec<AuditRecord>,
 ) -> Result<(), Failure> {
+    crate::events::jobs::annotate(&master.published.registry_to_keep(), &records, &mut audit);
     let record = |record: Record| JobRecord {
         key: record.key,
         value: record.value.into(),

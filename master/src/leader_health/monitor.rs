@@ -12,6 +12,7 @@ use tonic::transport::Endpoint;
 
 use super::policy::{Candidate, Cause, Limits, Policy, Reading};
 use crate::context::Master;
+use crate::events;
 
 /// The interval between checks.
 const TICK: Duration = Duration::from_millis(250);
@@ -52,6 +53,7 @@ pub async fn monitor(master: Arc<Master>, limits: Limits) {
             target_member = target,
             "this leader's {problem}; transferring leadership"
         );
+        events::announce_transfer(&master, &format!("its {wrong} ms")).await;
         if let Err(error) = master.store.transfer_leadership(Some(target)).await {
             tracing::warn!(%error, "leadership transfer failed");
         }

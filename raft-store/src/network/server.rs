@@ -18,7 +18,6 @@ use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::snapshot::{receive_snapshot, start_of};
-use crate::MemberId;
 use crate::convert::{
     ConvertError, entry_from_proto, log_id_from_proto, log_id_to_proto, vote_from_proto,
     vote_to_proto,
@@ -28,7 +27,8 @@ use crate::identity::Identity;
 use crate::rollback::Rollback;
 use crate::snapshot::{Generation, SnapshotStore};
 use crate::state::snapshot_meta;
-use crate::types::{Raft, TypeConfig};
+use crate::types::{Raft, TypeConfig, Vote};
+use crate::{Departure, MemberId};
 
 type Snapshot = openraft::alias::SnapshotOf<TypeConfig, Arc<Generation>>;
 
@@ -276,6 +276,10 @@ impl pb::raft_server::Raft for Service {
         let first = messages.message().await?;
         let first = first.ok_or_else(|| Status::invalid_argument("the stream is empty"))?;
         self.check(first.header.as_ref())?;
+        if let Ok(Vote { leader_id, .. }) = vote_from_proto(first.vote.as_ref()) {
+            let departures = &self.contact.departures;
+            departures.arrived(leader_id.term, leader_id.voted_for);
+        }
         let responses = self
             .raft
             .stream_append(understood(first, messages, self.contact.clone()));
@@ -351,6 +355,13 @@ impl pb::raft_server::Raft for Service {
         let last = request.last_log_id.as_ref().map(log_id_from_proto);
         let engine = TransferLeaderRequest::new(from, request.to, last);
         let resigns = request.to == from.leader_id.voted_for;
+        self.contact.departures.left(
+            from.leader_id.voted_for,
+            match resigns {
+                true => Departure::Exited,
+                false => Departure::Transferred,
+            },
+        );
         let result = self
             .raft
             .handle_transfer_leader(engine)

@@ -97,6 +97,7 @@ fn route(row: &Row, sandbox: &str) -> Sample {
             path.push_str("/r");
             json!({"role": "r"}).to_string()
         }
+        "/kill-task" => json!({"framework_id": FRAMEWORK, "task_id": "t"}).to_string(),
         "/teardown" => format!("frameworkId={FRAMEWORK}"),
         "/reserve" | "/unreserve" => format!("slaveId=a&resources={resources}"),
         "/create-volumes" | "/destroy-volumes" => format!("slaveId=a&volumes={resources}"),

@@ -10,6 +10,7 @@ use caprock_proto::mesos::v1::scheduler::call::{Kill, reconcile};
 
 use crate::call::Admitted;
 use crate::context::StepContext;
+use crate::effect::Reply;
 use crate::input::RequestId;
 use crate::proposals::{Pending, Verdict};
 use crate::tasks::{TaskHandler, stop_delay};
@@ -22,6 +23,8 @@ pub(crate) struct PendingKill {
     task: TaskId,
     /// As the scheduler named it.
     agent: Option<AgentId>,
+    /// An operator gets a rejection as the reply, and the scheduler gets no status for it.
+    by_operator: bool,
 }
 
 impl TaskHandler<'_> {
@@ -57,9 +60,30 @@ impl TaskHandler<'_> {
             framework: framework.id.clone(),
             task,
             agent,
+            by_operator: false,
         };
         let principal = admitted.principal.clone();
         let command = Command::RequestKill(command);
+        self.proposals
+            .propose_for(cx, principal, command, Pending::Kill(pending));
+    }
+
+    /// Kills a task as its scheduler would, so the scheduler receives TASK_KILLED.
+    pub(crate) fn kill_for_operator(
+        &mut self,
+        cx: &mut StepContext<'_>,
+        request: RequestId,
+        principal: String,
+        kill: RequestKill,
+    ) {
+        let pending = PendingKill {
+            request,
+            framework: FrameworkId::from(kill.framework_id.as_str()),
+            task: TaskId::from(kill.task_id.as_str()),
+            agent: None,
+            by_operator: true,
+        };
+        let command = Command::RequestKill(kill);
         self.proposals
             .propose_for(cx, principal, command, Pending::Kill(pending));
     }
@@ -79,6 +103,9 @@ impl TaskHandler<'_> {
                 if task.kill.is_some() {
                     stop_delay::order_kill(cx, self.agents, task);
                 }
+            }
+            Verdict::Rejected(rejection) if pending.by_operator => {
+                cx.reply(pending.request, Reply::Conflict(rejection.to_string()));
             }
             Verdict::Rejected(_) => {
                 cx.accepted(pending.request);

@@ -9,6 +9,7 @@ use caprock_proto::caprock::registry::{AdmitAgent, MarkAgentUnreachable, RemoveA
 use caprock_proto::mesos::v1::TaskState;
 use caprock_proto::mesos::v1::task_status::Reason;
 
+use super::Moment;
 use super::loss::Loss;
 use crate::outcome::{Outcome, Rejection};
 use crate::removed::RemovedAgent;
@@ -72,9 +73,10 @@ impl Registry {
 /// again when it returns, and its resources are no longer offered.
 pub(super) fn mark_unreachable(
     registry: &mut Registry,
-    now: Millis,
+    moment: Moment,
     mark: &MarkAgentUnreachable,
 ) -> Result<Outcome, Rejection> {
+    let now = moment.now;
     let id = registry
         .reachable_agent(&AgentId::from(mark.agent_id.as_str()))?
         .id
@@ -97,6 +99,7 @@ pub(super) fn mark_unreachable(
         let capabilities = registry.capabilities(framework_id);
         let status = loss.status(&task, capabilities);
         Arc::make_mut(&mut task).become_unreachable(status, loss.state_for(capabilities));
+        registry.record_loss(moment, &task);
         tasks.push(task.clone());
         registry.add_unreachable_task(task, now);
     }
@@ -107,9 +110,10 @@ pub(super) fn mark_unreachable(
 /// Permanently removes an agent, reachable or not, and completes its tasks.
 pub(super) fn remove(
     registry: &mut Registry,
-    now: Millis,
+    moment: Moment,
     remove: &RemoveAgent,
 ) -> Result<Outcome, Rejection> {
+    let now = moment.now;
     let agent = registry
         .known_agent(&AgentId::from(remove.agent_id.as_str()))?
         .clone();
@@ -136,6 +140,9 @@ pub(super) fn remove(
     let mut tasks = Vec::with_capacity(agent.tasks.size());
     for (framework_id, task_id) in &agent.tasks {
         tasks.extend(registry.lose_task(framework_id, task_id, &loss));
+    }
+    for task in &tasks {
+        registry.record_loss(moment, task);
     }
     registry.take_executors_of(&agent.id);
     if removal == Removal::Gone && !faults::is(Fault::KeepCertificates) {

@@ -9,17 +9,19 @@ use caprock_proto::caprock::registry::{
 };
 use caprock_proto::mesos::v1::TaskState;
 
+use super::Moment;
 use crate::outcome::{Outcome, Rejection};
 use crate::{Kill, Registry, Task};
 
 /// Records updates individually. The outcome lists those that were ignored.
 pub(super) fn record_updates(
     registry: &mut Registry,
+    moment: Moment,
     record: &RecordUpdates,
 ) -> Result<Outcome, Rejection> {
     let mut ignored = Vec::new();
     for update in &record.updates {
-        if let Err(rejection) = record_update(registry, update) {
+        if let Err(rejection) = record_update(registry, moment, update) {
             let task_id = update
                 .status
                 .as_ref()
@@ -31,7 +33,11 @@ pub(super) fn record_updates(
     Ok(Outcome::Recorded { ignored })
 }
 
-fn record_update(registry: &mut Registry, update: &RecordedUpdate) -> Result<(), Rejection> {
+fn record_update(
+    registry: &mut Registry,
+    moment: Moment,
+    update: &RecordedUpdate,
+) -> Result<(), Rejection> {
     let malformed = |text: &str| Rejection::Malformed(text.to_owned());
     let status = update
         .status
@@ -56,6 +62,9 @@ fn record_update(registry: &mut Registry, update: &RecordedUpdate) -> Result<(),
     after.record(status.clone(), state, latest_state)?;
     let frees = after.has_ended() && !before.has_ended();
     let ends = is_terminal(state) && after.status_uuid.is_empty();
+    if after.end_was_told() && !before.end_was_told() {
+        registry.record_failure(moment, &after, status);
+    }
     if let Some(framework) = registry.framework_mut(&framework_id) {
         framework
             .tasks

@@ -92,6 +92,9 @@ pub async fn handle(
         | Endpoint::Simulate
         | Endpoint::Audit
         | Endpoint::Services
+        | Endpoint::Events
+        | Endpoint::KillTask
+        | Endpoint::Log
         | Endpoint::AgentProxy
         | Endpoint::Jobs
         | Endpoint::JobQueue => reply::status_line(StatusCode::NOT_FOUND),

@@ -71,6 +71,32 @@ fn version_that_crashes_after_a_health_check_is_rolled_back() {
 }
 
 #[test]
+fn deployments_and_rollbacks_are_reported_once_across_failovers() {
+    use crate::changes::Change::{Deployed, Deploying, RolledBack};
+
+    let mut world = World::new(&[8]);
+    for (command, count) in [
+        ("ok 9000", 2),
+        ("fail 8", 2),
+        ("ok 9000", 3),
+        ("ok 9001", 3),
+    ] {
+        deploy(&mut world, web(command, count));
+        world.elect();
+    }
+    world.run(60);
+    let Some(RolledBack { version: 1, cause }) = world.changes.get(3) else {
+        panic!("no rollback in {:?}", world.changes);
+    };
+    assert!(cause.contains("version 2"), "{cause}");
+    assert_eq!(
+        world.changes[..3],
+        [Deploying(1), Deployed(1), Deploying(2)]
+    );
+    assert_eq!(world.changes[4..], [Deploying(3), Deployed(3)]);
+}
+
+#[test]
 fn version_that_never_becomes_healthy_is_rolled_back_at_the_deadline() {
     let mut world = World::new(&[8]);
     let id = deploy(&mut world, web("ok 9000", 2));

@@ -35,6 +35,8 @@ pub struct World {
     pub now: Millis,
     pub jobs: Jobs,
     pub records: BTreeMap<String, Vec<u8>>,
+    /// What the event timeline would show.
+    pub changes: Vec<crate::changes::Change>,
     pub agents: BTreeMap<String, Host>,
     pub quota: Quota,
     /// Offers arrive one agent per second instead of together.
@@ -75,6 +77,7 @@ impl World {
             now: Millis(1_020_000),
             jobs: Jobs::default(),
             records: BTreeMap::new(),
+            changes: Vec::new(),
             agents: agents.collect(),
             quota: Quota::default(),
             staggered: false,
@@ -353,6 +356,13 @@ impl World {
 
     pub fn apply_effects(&mut self) {
         let Effects { records, calls } = self.jobs.take_effects();
+        let stored = &|key: &str| self.records.get(key).map(Vec::as_slice);
+        let changes = crate::changes::Write {
+            records: &records,
+            stored,
+        }
+        .changes();
+        self.changes.extend(changes.into_iter().map(|it| it.2));
         for record in records {
             match record.value.is_empty() {
                 true => self.records.remove(&record.key),

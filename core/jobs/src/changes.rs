@@ -1,0 +1,115 @@
+//! Finds the deployments, rollbacks and failures in a write of job records, for the event timeline.
+//! Comparing stored records means that each change is reported once, by the leader that writes it.
+
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+
+use crate::record::Key;
+use crate::{JobId, Record};
+
+/// What happened to a job.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Change {
+    /// A service started to deploy this version.
+    Deploying(u32),
+    /// All instances run this version.
+    Deployed(u32),
+    /// A service returned to this version. The cause is empty if a user asked for it.
+    RolledBack { version: u32, cause: String },
+    /// The job failed for this reason.
+    Failed(String),
+}
+
+/// The name and the user of a job.
+#[derive(Clone, Debug, Deserialize)]
+pub struct Label {
+    pub name: String,
+    pub user: String,
+    #[serde(default)]
+    service: Option<IgnoredAny>,
+}
+
+/// The fields of a job's record that matter here. Stored fields are never renamed or retyped.
+#[derive(Deserialize)]
+struct JobFields {
+    spec: Label,
+    phase: String,
+    #[serde(default)]
+    version: u32,
+    #[serde(default)]
+    update_failed: String,
+    #[serde(default)]
+    reason: String,
+}
+
+#[derive(Deserialize)]
+struct VersionFields {
+    deployed: bool,
+}
+
+/// Records that are about to be written, and a lookup of those that are stored now.
+pub struct Write<'a> {
+    pub records: &'a [Record],
+    pub stored: &'a dyn Fn(&str) -> Option<&'a [u8]>,
+}
+
+impl std::fmt::Debug for Write<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Write").finish_non_exhaustive()
+    }
+}
+
+/// None for a record that is absent or deleted. The runner reports corrupt ones when it starts.
+fn read<'a, T: Deserialize<'a>>(value: Option<&'a [u8]>) -> Option<T> {
+    serde_json::from_slice(value?).ok()
+}
+
+impl Write<'_> {
+    /// The changes that the write makes, in the order of its records.
+    pub fn changes(&self) -> Vec<(JobId, Label, Change)> {
+        let change = |record: &Record| {
+            let (before, after) = (|| (self.stored)(&record.key), Some(&record.value[..]));
+            match Key::parse(&record.key)? {
+                Key::Job(id) => {
+                    let after: JobFields = read(after)?;
+                    let change = job_change(|| read(before()), &after)?;
+                    Some((id, after.spec, change))
+                }
+                Key::Version(id, number) => {
+                    let [before, after] = [before(), after].map(read::<VersionFields>);
+                    let is_new = after?.deployed && !before?.deployed;
+                    is_new.then_some((id, self.label(id)?, Change::Deployed(number)))
+                }
+                _ => None,
+            }
+        };
+        self.records.iter().filter_map(change).collect()
+    }
+
+    /// The name and the user of a job after the write.
+    pub fn label(&self, id: JobId) -> Option<Label> {
+        let key = Key::Job(id).text();
+        let written = self.records.iter().find(|record| record.key == key);
+        let written = read::<JobFields>(written.map(|record| &record.value[..]));
+        Some(written.or_else(|| read((self.stored)(&key)))?.spec)
+    }
+}
+
+fn job_change(before: impl FnOnce() -> Option<JobFields>, after: &JobFields) -> Option<Change> {
+    if after.phase == "failed" {
+        let is_new = before().is_none_or(|before| before.phase != after.phase);
+        return is_new.then(|| Change::Failed(after.reason.clone()));
+    }
+    if after.spec.service.is_none() || after.phase != "active" {
+        return None;
+    }
+    let version = after.version;
+    match before().filter(|before| before.phase == after.phase) {
+        Some(before) if before.version == version => None,
+        Some(before) if before.version > version => Some(Change::RolledBack {
+            version,
+            cause: after.update_failed.clone(),
+        }),
+        Some(_) | None => Some(Change::Deploying(version)),
+    }
+}

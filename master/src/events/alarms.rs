@@ -1,0 +1,231 @@
+//! The leader checks the cluster every second, and records when a problem starts and ends. The
+//! recorded events are the only state, so a new leader neither repeats nor forgets an alarm.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use caprock_http::clock;
+use caprock_http::metrics::Values;
+use caprock_proto::caprock::registry::event_details::Severity;
+use caprock_proto::caprock::registry::{CertificateRecord, IdentityRole};
+use caprock_registry::{EVENTS_REVISION, Registry};
+
+use super::KIND_PREFIX;
+use super::notice::{self, Notice};
+use crate::context::Master;
+
+const TICK: Duration = Duration::from_secs(1);
+/// A problem must be present, or absent, in so many checks in a row.
+const CHECKS: u32 = 3;
+/// A member that has not answered for so long is down.
+const SILENCE_MAX: Duration = Duration::from_secs(5);
+/// Reading all certificates takes too long for every check.
+const CERTIFICATES_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The current problems by the name of their alarm.
+type Problems = BTreeMap<String, (Severity, String)>;
+
+/// Decides which alarms to raise and to clear.
+#[derive(Debug, Default)]
+struct Alarms {
+    /// The messages of the raised alarms, by name.
+    raised: BTreeMap<String, String>,
+    /// For how many checks each alarm has differed from the facts.
+    differing: BTreeMap<String, u32>,
+}
+
+impl Alarms {
+    fn recorded(registry: &Registry) -> Self {
+        let mut alarms = Self::default();
+        let kinds = registry.audit_kinds();
+        let own = kinds.filter(|(kind, _)| kind.strip_prefix(KIND_PREFIX) == Some("alarm"));
+        for record in own.flat_map(|(_, records)| records.iter()) {
+            if let Some(event) = &record.event
+                && let Some(name) = event.attributes.get("alarm")
+            {
+                match event.action == "raised" {
+                    true => alarms.raised.insert(name.clone(), record.text.clone()),
+                    false => alarms.raised.remove(name),
+                };
+            }
+        }
+        alarms
+    }
+
+    /// Returns the events to record after one check.
+    fn check(&mut self, problems: &Problems) -> Vec<Notice> {
+        let names: BTreeSet<&String> = problems.keys().chain(self.raised.keys()).collect();
+        let earlier = std::mem::take(&mut self.differing);
+        let mut notices = Vec::new();
+        for name in names {
+            let notice = match (problems.get(name), self.raised.get(name)) {
+                (Some((severity, message)), None) => {
+                    Notice::new("alarm", "raised", message).severity(*severity)
+                }
+                (None, Some(message)) => {
+                    Notice::new("alarm", "cleared", format!("resolved: {message}"))
+                }
+                _ => continue,
+            };
+            let checks = earlier.get(name).unwrap_or(&0) + 1;
+            self.differing.insert(name.clone(), checks);
+            if checks >= CHECKS {
+                notices.push(notice.with("alarm", name));
+            }
+        }
+        notices
+    }
+}
+
+pub(super) async fn run(master: &Master) {
+    let mut leadership = master.store.leadership();
+    loop {
+        let leading = leadership.wait_for(|now| now.leading_term().is_some());
+        let Ok(Some(own)) = leading.await.map(|now| now.own()) else {
+            return;
+        };
+        let deposed = async {
+            leadership
+                .wait_for(|now| now.own() != Some(own))
+                .await
+                .is_ok()
+        };
+        tokio::select! {
+            () = lead(master, own.0) => {}
+            _ = deposed => {}
+        }
+    }
+}
+
+async fn lead(master: &Master, term: u64) {
+    // By then every member that is up has answered this leader.
+    tokio::time::sleep(SILENCE_MAX).await;
+    let mut alarms = Alarms::recorded(&master.published.registry_to_keep());
+    let (mut certificates, mut certificates_due) = (Problems::new(), Instant::now());
+    loop {
+        tokio::time::sleep(TICK).await;
+        // Older members do not keep the names of alarms.
+        if master.store.common_revision() < EVENTS_REVISION {
+            continue;
+        }
+        if Instant::now() >= certificates_due {
+            certificates_due = Instant::now() + CERTIFICATES_INTERVAL;
+            certificates = of_certificates(&master.published.registry_to_keep(), clock::wall().0);
+        }
+        let mut problems = of_members(master);
+        problems.extend(of_leader(master));
+        problems.extend(certificates.clone());
+        let notices = alarms.check(&problems);
+        if notices.is_empty() {
+            continue;
+        }
+        let records = notices.into_iter().map(|it| it.record(None)).collect();
+        if let Err(error) = notice::write(master, term, records).await {
+            tracing::warn!(%error, "cannot record an alarm");
+        }
+        alarms.raised = Alarms::recorded(&master.published.registry_to_keep()).raised;
+    }
+}
+
+fn of_members(master: &Master) -> Problems {
+    let contacts = master.store.contacts();
+    let is_up = |id| {
+        id == master.identity.member_id || contacts.get(&id).is_some_and(|ago| *ago <= SILENCE_MAX)
+    };
+    let mut problems = Problems::new();
+    for member in master.store.status().members {
+        if member.voter && !is_up(member.id) {
+            let mut message = format!("member {} ({}) is down", member.id, member.address);
+            let mut severity = Severity::Warning;
+            if master.store.failure_tolerance() == Some(0) {
+                message += ", and one more failure would lose the quorum";
+                severity = Severity::Error;
+            }
+            problems.insert(format!("member_down/{}", member.id), (severity, message));
+        }
+    }
+    problems
+}
+
+fn of_leader(master: &Master) -> Problems {
+    let mut problems = Problems::new();
+    let mut add = |name: &str, severity, message| {
+        problems.insert(name.to_owned(), (severity, message));
+    };
+    let (member, config) = (master.identity.member_id, &master.config);
+    if let Some(count) = master.published.view().mass_loss {
+        let message = format!("{count} agents went missing at the same time");
+        add("agents_missing", Severity::Error, message);
+    }
+    let fsync_ms = master.store.fsync_p99().as_millis();
+    if config.leader_max_fsync_ms > 0 && fsync_ms > config.leader_max_fsync_ms.into() {
+        let message = format!("the disk of leader {member} is slow: fsync takes {fsync_ms} ms");
+        add("slow_disk", Severity::Warning, message);
+    }
+    let mut values = Values::default();
+    master.jobs.gauges(&mut values);
+    master.backups.gauges(&config.backups, &mut values);
+    let value = |name: &str| values.named.get(name).copied().unwrap_or_default();
+    if config.job_runner && value("caprock/jobs/runner_disabled") > 0.0 {
+        let message = format!("the job runner has crashed: see the log of member {member}");
+        add("job_runner_down", Severity::Error, message);
+    }
+    let interval = value("caprock/snapshots/interval_secs");
+    let since_saved = clock::wall().seconds_f64() - value("caprock/snapshots/last_success_secs");
+    let since_started = clock::now().seconds_f64() - master.started_at.seconds_f64();
+    if interval > 0.0 && since_saved.min(since_started) > 2.0 * interval {
+        let message = format!("member {member} has written no snapshot for two intervals");
+        add("snapshots_overdue", Severity::Warning, message);
+    }
+    problems
+}
+
+/// Processes renew at half of a certificate's lifetime, so with a quarter left that has failed.
+fn of_certificates(registry: &Registry, now_ms: i64) -> Problems {
+    let mut newest: BTreeMap<(i32, &str), &CertificateRecord> = BTreeMap::new();
+    for record in registry.identities().certificates() {
+        if record.revoked_ms.is_none() && record.role() != IdentityRole::Operator {
+            let kept = newest.entry((record.role, &record.id)).or_insert(record);
+            if record.ends_ms > kept.ends_ms {
+                *kept = record;
+            }
+        }
+    }
+    let is_overdue =
+        |it: &&&CertificateRecord| (it.ends_ms - now_ms) * 4 < it.ends_ms - it.issued_ms;
+    let overdue: Vec<_> = newest.values().filter(is_overdue).collect();
+    let first = overdue.iter().min_by_key(|it| it.ends_ms).map(|first| {
+        let role = first.role().as_str_name().to_lowercase();
+        let (count, id) = (overdue.len(), &first.id);
+        let message = format!("certificates overdue for renewal: {count}, first {role}/{id}");
+        (
+            "certificates_overdue".to_owned(),
+            (Severity::Warning, message),
+        )
+    });
+    first.into_iter().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_alarm_changes_only_after_several_checks_in_a_row() {
+        let down = Problems::from([("down".to_owned(), (Severity::Error, "it is".to_owned()))]);
+        let fine = Problems::new();
+        let mut alarms = Alarms::default();
+        let check = |alarms: &mut Alarms, problems: &[&Problems]| {
+            let notices = problems.iter().flat_map(|problems| alarms.check(problems));
+            notices.map(|it| it.details().action).collect::<Vec<_>>()
+        };
+        assert_eq!(
+            check(&mut alarms, &[&down, &down, &fine, &down, &down]),
+            [""; 0]
+        );
+        assert_eq!(check(&mut alarms, &[&down]), ["raised"]);
+        alarms.raised.insert("down".to_owned(), "it is".to_owned());
+        assert_eq!(check(&mut alarms, &[&down, &fine, &fine]), [""; 0]);
+        assert_eq!(check(&mut alarms, &[&fine]), ["cleared"]);
+    }
+}

@@ -1,0 +1,104 @@
+//! `GET /events`: one page, or with `follow` a stream of pages, one per line.
+//!
+//! A stream polls the published registry instead of being notified. Applying entries therefore
+//! costs the same with any number of streams, and a slow client holds no backlog.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use caprock_http::{Reply, clock, reply, stream};
+use caprock_raft_store::Leadership;
+use http::StatusCode;
+use http::request::Parts;
+use tokio::sync::Semaphore;
+
+use super::page::Page;
+use super::query::Query;
+use super::visibility::Reader;
+use crate::context::Master;
+
+const POLL: Duration = Duration::from_millis(200);
+const HEARTBEAT: Duration = Duration::from_secs(2);
+/// A member that is cut off ends its streams after this time, so that clients try another one.
+const LEADERLESS_MAX: Duration = Duration::from_secs(5);
+/// A client that does not read for so long is disconnected.
+const SEND_TIMEOUT: Duration = Duration::from_secs(60);
+const STREAMS_MAX: usize = 1_000;
+
+static STREAMS: Semaphore = Semaphore::const_new(STREAMS_MAX);
+
+pub(crate) fn handle(master: &Arc<Master>, principal: Option<String>, parts: &Parts) -> Reply {
+    let query = match Query::parse(parts.uri.query().unwrap_or_default(), clock::wall()) {
+        Ok(query) => query,
+        Err(error) => return reply::bad_request(error.to_string()),
+    };
+    let epoch = master.store.epoch();
+    if epoch == 0 {
+        let text = "This member has not joined the cluster yet";
+        return reply::text(StatusCode::SERVICE_UNAVAILABLE, text);
+    }
+    if let Some(wanted) = query.epoch.filter(|wanted| *wanted != epoch) {
+        let text = format!(
+            "The cluster is in epoch {epoch}, not {wanted}: it was restored or recovered, so \
+             indexes may have been reused. Start again without 'after'"
+        );
+        return reply::text(StatusCode::CONFLICT, text);
+    }
+    if !query.follow {
+        let page = read(master, principal.as_deref(), &query);
+        return reply::json(&parts.headers, None, encode(&page));
+    }
+    let Ok(permit) = STREAMS.try_acquire() else {
+        let text = format!("This member already serves {STREAMS_MAX} event streams");
+        return reply::text(StatusCode::SERVICE_UNAVAILABLE, text);
+    };
+    let (sender, reply) = stream::open("application/x-ndjson", 1);
+    let master = Arc::clone(master);
+    tokio::spawn(async move {
+        follow(&master, principal.as_deref(), query, &sender).await;
+        drop(permit);
+    });
+    reply
+}
+
+fn encode(page: &Page) -> String {
+    serde_json::to_string(page).expect("a page is plain data")
+}
+
+fn read(master: &Master, principal: Option<&str>, query: &Query) -> Page {
+    let reader = Reader::new(&master.acls.common, principal);
+    Page {
+        epoch: master.store.epoch(),
+        member: master.identity.member_id,
+        has_leader: master.store.readiness().is_ok(),
+        ..query.page(&master.published.registry_to_keep(), &reader)
+    }
+}
+
+async fn follow(master: &Master, principal: Option<&str>, mut query: Query, to: &stream::Sender) {
+    let mut led_at = Instant::now();
+    let mut sent: Option<(Instant, bool)> = None;
+    while !to.is_closed() && master.leadership() != Leadership::Stopped {
+        let page = read(master, principal, &query);
+        let is_behind = page.more && query.after.is_some();
+        query.after = Some(page.index);
+        let is_due = |(at, had_leader): (Instant, bool)| {
+            at.elapsed() >= HEARTBEAT || had_leader != page.has_leader
+        };
+        if !page.events.is_empty() || !page.incomplete.is_empty() || sent.is_none_or(is_due) {
+            let line = encode(&page) + "\n";
+            if to.send_timeout(line.into(), SEND_TIMEOUT).await.is_err() {
+                return;
+            }
+            sent = Some((Instant::now(), page.has_leader));
+        }
+        if page.has_leader {
+            led_at = Instant::now();
+        } else if led_at.elapsed() >= LEADERLESS_MAX {
+            return;
+        }
+        if !is_behind {
+            tokio::time::sleep(POLL).await;
+        }
+    }
+}

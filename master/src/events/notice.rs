@@ -1,0 +1,93 @@
+//! Builds the stored form of an event, and writes events that no command carries.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+
+use caprock_http::clock;
+use caprock_proto::caprock::registry::entry::Command;
+use caprock_proto::caprock::registry::event_details::Severity;
+use caprock_proto::caprock::registry::{AuditRecord, EventDetails, RecordUpdates};
+use caprock_proto::mesos::v1::FrameworkInfo;
+use caprock_raft_store::ProposeError;
+
+use super::KIND_PREFIX;
+use crate::audit::{self, Requester, clipped};
+use crate::context::Master;
+
+/// An event that is about to be recorded.
+#[derive(Debug, Clone)]
+pub(crate) struct Notice {
+    /// The history that it counts against.
+    history: &'static str,
+    details: EventDetails,
+}
+
+impl Notice {
+    pub fn new(kind: &'static str, action: &str, message: impl AsRef<str>) -> Self {
+        let details = EventDetails {
+            kind: kind.to_owned(),
+            action: action.to_owned(),
+            severity: Severity::Info.into(),
+            message: clipped(message.as_ref()),
+            attributes: BTreeMap::new(),
+        };
+        Self {
+            history: kind,
+            details,
+        }
+    }
+
+    pub fn severity(mut self, severity: Severity) -> Self {
+        self.details.severity = severity.into();
+        self
+    }
+
+    /// Adds an attribute, unless its value is empty.
+    pub fn with(mut self, name: &str, value: &(impl Display + ?Sized)) -> Self {
+        let value = clipped(&value.to_string());
+        if !value.is_empty() {
+            self.details.attributes.insert(name.to_owned(), value);
+        }
+        self
+    }
+
+    /// Names a framework, and so hides the event from callers who may not see that framework.
+    pub fn of_framework(self, id: &str, info: &FrameworkInfo) -> Self {
+        self.with("framework_id", id)
+            .with("framework", &info.name)
+            .with("framework_user", &info.user)
+    }
+
+    pub fn stored_as(self, history: &'static str) -> Self {
+        Self { history, ..self }
+    }
+
+    /// The details for an audit record that describes the same change.
+    pub fn details(self) -> EventDetails {
+        self.details
+    }
+
+    /// A record of its own, attributed to the current request if there is one.
+    pub fn record(mut self, principal: Option<&str>) -> AuditRecord {
+        // The message is in the text, which members keep even during an upgrade from 0.2.0.
+        let text = std::mem::take(&mut self.details.message);
+        AuditRecord {
+            kind: format!("{KIND_PREFIX}{}", self.history),
+            event: Some(self.details),
+            ..Requester::current().record(principal, audit::Kind::Member, &text)
+        }
+    }
+}
+
+/// Writes events in an entry of their own, in this term or not at all.
+pub(super) async fn write(
+    master: &Master,
+    term: u64,
+    records: Vec<AuditRecord>,
+) -> Result<(), ProposeError> {
+    let nothing = Command::RecordUpdates(RecordUpdates::default());
+    let mut entry = caprock_registry::entry(clock::now(), nothing);
+    entry.audit = records;
+    let entry = audit::encode(&master.store, entry);
+    master.store.propose_in_term(term, entry).await.map(drop)
+}

@@ -1,0 +1,292 @@
+//! Selects a page of events from the audit trail.
+
+use caprock_model::{Millis, parse_duration};
+use caprock_registry::{AUDIT_RECORDS_MAX, Registry};
+use clap::ValueEnum;
+
+use super::page::{Incomplete, Page, Severity, Stored};
+use super::visibility::Reader;
+
+const LIMIT_DEFAULT: usize = 1_000;
+const LIMIT_MAX: usize = 10_000;
+/// The audit trail's kind for launches and for kills by frameworks, which are too frequent for a
+/// timeline.
+const LAUNCHES_KIND: &str = "task";
+
+/// The parameters that name an object, and the attributes that hold its ID and its name.
+const OBJECTS: [(&str, [&str; 2]); 4] = [
+    ("agent", ["agent_id", "hostname"]),
+    ("framework", ["framework_id", "framework"]),
+    ("task", ["task_id", "task"]),
+    ("job", ["job_id", "job"]),
+];
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum InvalidQuery {
+    #[error("Invalid value '{value}' for '{name}': expecting {expected}")]
+    Value {
+        name: String,
+        value: String,
+        expected: String,
+    },
+    #[error(
+        "Unknown parameter '{0}': expecting after, before, since, until, kind, severity, agent, \
+         framework, task, job, search, limit, epoch or follow"
+    )]
+    Unknown(String),
+    #[error("'follow' cannot be combined with 'before' or 'until'")]
+    BoundedStream,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Query {
+    /// With it, a page holds the oldest matching events; without it, the newest.
+    pub after: Option<u64>,
+    before: Option<u64>,
+    since_ms: Option<i64>,
+    until_ms: Option<i64>,
+    kinds: Vec<String>,
+    severity: Severity,
+    objects: Vec<([&'static str; 2], String)>,
+    /// In lower case.
+    search: Option<String>,
+    limit: Option<usize>,
+    pub epoch: Option<u64>,
+    pub follow: bool,
+}
+
+impl Query {
+    pub fn parse(text: &str, now: Millis) -> Result<Self, InvalidQuery> {
+        let mut query = Self::default();
+        for (name, value) in caprock_http::query::parse(text) {
+            let invalid = |expected: &str| InvalidQuery::Value {
+                name: name.clone(),
+                value: value.clone(),
+                expected: expected.to_owned(),
+            };
+            let number = || value.parse().map_err(|_| invalid("a number"));
+            let time = || match parse_duration(&value) {
+                Ok(age) if age.0 >= 0 => Ok((now - age).0),
+                _ => Err(invalid("a duration, such as 12h")),
+            };
+            match name.as_str() {
+                "after" => query.after = Some(number()?),
+                "before" => query.before = Some(number()?),
+                "epoch" => query.epoch = Some(number()?),
+                "since" => query.since_ms = Some(time()?),
+                "until" => query.until_ms = Some(time()?),
+                "limit" => {
+                    let limit = value.parse().ok().filter(|n| (1..=LIMIT_MAX).contains(n));
+                    query.limit = Some(limit.ok_or_else(|| invalid(&format!("1 to {LIMIT_MAX}")))?);
+                }
+                "kind" => {
+                    query.kinds = value.split(',').map(str::to_lowercase).collect();
+                    let known = super::kinds();
+                    if !query.kinds.iter().all(|kind| known.contains(kind)) {
+                        return Err(invalid(&known.join(", ")));
+                    }
+                }
+                "severity" => {
+                    let severity = Severity::from_str(&value, true);
+                    query.severity = severity.map_err(|_| invalid("info, warning or error"))?;
+                }
+                "search" => query.search = Some(value.to_lowercase()),
+                "follow" => query.follow = !matches!(value.as_str(), "false" | "0"),
+                // Every member answers from its own copy anyway.
+                "local" => {}
+                other => match OBJECTS.iter().find(|(object, _)| *object == other) {
+                    Some((_, attributes)) => query.objects.push((*attributes, value)),
+                    None => return Err(InvalidQuery::Unknown(name)),
+                },
+            }
+        }
+        match query.follow && (query.before.is_some() || query.until_ms.is_some()) {
+            true => Err(InvalidQuery::BoundedStream),
+            false => Ok(query),
+        }
+    }
+
+    fn wants_kind(&self, event: Stored<'_>) -> bool {
+        self.kinds.is_empty() || self.kinds.iter().any(|kind| kind == event.kind())
+    }
+
+    fn matches(&self, event: Stored<'_>) -> bool {
+        let record = event.0;
+        let is_about = |([id, name], wanted): &([&str; 2], String)| {
+            // Job IDs are short numbers, of which one is often a prefix of another.
+            let by_prefix = *id != "job_id" && *id != "task_id" && !wanted.is_empty();
+            let id = event.attribute(id);
+            id.is_some_and(|id| id == wanted || by_prefix && id.starts_with(wanted))
+                || event.attribute(name) == Some(wanted.as_str())
+        };
+        let mentions = |word: &String| {
+            let contains = |text: &str| text.to_lowercase().contains(word);
+            contains(&event.message()) || event.values().any(|value| contains(value))
+        };
+        self.before.is_none_or(|before| record.index < before)
+            && self.since_ms.is_none_or(|since| record.time_ms >= since)
+            && self.until_ms.is_none_or(|until| record.time_ms <= until)
+            && self.wants_kind(event)
+            && event.severity() >= self.severity
+            && self.objects.iter().all(is_about)
+            && self.search.as_ref().is_none_or(mentions)
+    }
+
+    /// Selects the events. The caller fills in what the page says about the member.
+    pub fn page(&self, registry: &Registry, reader: &Reader<'_>) -> Page {
+        let after = self.after.unwrap_or(0);
+        let (mut found, mut incomplete) = (Vec::new(), Vec::new());
+        for (_, records) in registry.audit_kinds().filter(|it| it.0 != LAUNCHES_KIND) {
+            let newer = records.iter().rev().take_while(|it| it.index > after);
+            let start = found.len();
+            let visible = newer.map(Stored).filter(|event| reader.sees(*event));
+            found.extend(visible.filter(|event| self.matches(*event)));
+            found[start..].reverse();
+            if let Some(oldest) = records.iter().next()
+                && records.len() >= AUDIT_RECORDS_MAX
+                && oldest.index > after
+                && self.since_ms.is_none_or(|since| oldest.time_ms >= since)
+                && self.wants_kind(Stored(oldest))
+            {
+                incomplete.push(Incomplete {
+                    kind: Stored(oldest).kind().to_owned(),
+                    before_index: oldest.index,
+                    before_ms: oldest.time_ms,
+                });
+            }
+        }
+        // Within an entry, the cause comes before the events that follow from it.
+        found.sort_by_key(|it| (it.0.index, it.0.kind.starts_with(super::KIND_PREFIX)));
+        let kept = self.within_limit(&found);
+        let more = kept.len() < found.len();
+        let mut index = registry.applied().max(after);
+        match (self.after, kept.first(), kept.last()) {
+            (Some(_), _, Some(last)) if more => index = last.0.index,
+            (None, Some(first), _) if more => {
+                incomplete.retain(|it| it.before_index >= first.0.index);
+            }
+            _ => {}
+        }
+        let show = |event: &Stored<'_>| event.show(reader.reads_audit_trail);
+        Page {
+            events: kept.iter().map(show).collect(),
+            index,
+            more,
+            incomplete,
+            ..Page::default()
+        }
+    }
+
+    /// Never splits the events of one index, because the index is all that a client resumes from.
+    fn within_limit<'a, 'r>(&self, found: &'a [Stored<'r>]) -> &'a [Stored<'r>] {
+        let limit = self.limit.unwrap_or(LIMIT_DEFAULT);
+        if found.len() <= limit {
+            found
+        } else if self.after.is_some() {
+            let last = found[limit - 1].0.index;
+            &found[..found.partition_point(|it| it.0.index <= last)]
+        } else {
+            let first = found[found.len() - limit].0.index;
+            &found[found.partition_point(|it| it.0.index < first)..]
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use caprock_http::acl::{self, Common};
+    use caprock_proto::caprock::registry::entry::Command;
+    use caprock_proto::caprock::registry::{AuditRecord, RecordUpdates};
+    use caprock_registry::Limits;
+
+    use super::*;
+    use crate::events::Notice;
+
+    fn add(registry: &mut Registry, records: Vec<AuditRecord>) {
+        let nothing = Command::RecordUpdates(RecordUpdates::default());
+        let mut entry = caprock_registry::entry(Millis(1), nothing);
+        entry.audit = records;
+        registry.apply(registry.applied() + 1, &entry).unwrap();
+    }
+
+    fn event(kind: &'static str, user: &str) -> AuditRecord {
+        let notice = Notice::new(kind, "did", kind).with("user", user);
+        notice.with("framework_user", user).record(Some("root"))
+    }
+
+    fn page(registry: &Registry, query: &str) -> Page {
+        let query = Query::parse(query, Millis(0)).unwrap();
+        query.page(registry, &Reader::new(&Common::default(), None))
+    }
+
+    fn indexes(page: &Page) -> Vec<u64> {
+        page.events.iter().map(|event| event.index).collect()
+    }
+
+    #[test]
+    fn pages_continue_without_gaps_and_never_split_an_index() {
+        let mut registry = Registry::new(Limits::default());
+        for kinds in [&["job"][..], &["task", "alarm", "task"], &[], &["job"], &[]] {
+            add(
+                &mut registry,
+                kinds.iter().map(|it| event(it, "")).collect(),
+            );
+        }
+        let first = page(&registry, "after=0&limit=2");
+        assert_eq!(
+            (indexes(&first), first.index, first.more),
+            (vec![1, 2, 2, 2], 2, true)
+        );
+        let next = page(&registry, "after=2&limit=2");
+        assert_eq!((indexes(&next), next.index, next.more), (vec![4], 5, false));
+        assert_eq!(indexes(&page(&registry, "limit=2")), [2, 2, 2, 4]);
+        assert_eq!(indexes(&page(&registry, "limit=1&before=2")), [1]);
+        assert_eq!(page(&registry, "after=9").index, 9, "this member lags");
+    }
+
+    #[test]
+    fn a_flood_evicts_only_its_own_kind_and_is_reported() {
+        let mut registry = Registry::new(Limits::default());
+        add(&mut registry, vec![event("election", "")]);
+        for _ in 0..=AUDIT_RECORDS_MAX {
+            add(&mut registry, vec![event("task", "")]);
+        }
+        let elections = page(&registry, "kind=election");
+        assert_eq!(
+            (indexes(&elections), elections.incomplete),
+            (vec![1], vec![])
+        );
+        assert_eq!(page(&registry, "after=1").incomplete[0].before_index, 3);
+        assert_eq!(page(&registry, "after=3").incomplete, []);
+        assert_eq!(page(&registry, "limit=10").incomplete, []);
+    }
+
+    #[test]
+    fn acls_hide_other_users_events_and_all_requesters() {
+        let mut registry = Registry::new(Limits::default());
+        for kind in ["task", "framework", "deployment", "token", "election"] {
+            add(&mut registry, vec![event(kind, "ann"), event(kind, "bob")]);
+        }
+        let own = r#"[{"principals": {"values": ["ann"]}, "users": {"values": ["ann"]}}]"#;
+        let acls =
+            format!(r#"{{"permissive": false, "view_tasks": {own}, "view_frameworks": {own}}}"#);
+        let acls: Common = acl::read(Some(&acls)).unwrap();
+        let seen = Query::default().page(&registry, &Reader::new(&acls, Some("ann")));
+        assert_eq!(indexes(&seen), [1, 2, 3, 5, 5]);
+        assert!(
+            seen.events[..3]
+                .iter()
+                .all(|it| it.attributes["user"] == "ann")
+        );
+        assert!(seen.events.iter().all(|it| it.who.is_empty()));
+        assert_eq!(page(&registry, "kind=token").events[0].who, "root");
+    }
+
+    #[test]
+    fn invalid_parameters_are_named() {
+        for query in ["limit=0", "kind=tasks", "since=-1h", "after=x", "snice=1h"] {
+            let error = Query::parse(query, Millis(0)).unwrap_err().to_string();
+            assert!(error.contains(query.split('=').next().unwrap()), "{error}");
+        }
+    }
+}

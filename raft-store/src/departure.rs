@@ -1,0 +1,62 @@
+//! Remembers how the previous leader left, so that the next one can report why it was elected.
+
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+/// How a leader left. A later variant explains the earlier ones: a leader that shuts down transfers
+/// leadership, exits and closes its connections.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Departure {
+    /// Its connection was closed.
+    Disconnected,
+    /// Its watchdog reported that its process had exited.
+    Exited,
+    /// It asked another member to take over.
+    Transferred,
+}
+
+/// The last contact with another leader.
+#[derive(Clone, Copy, Debug)]
+pub struct LastContact {
+    /// The term of that leader.
+    pub term: u64,
+    /// Its member ID.
+    pub leader: crate::MemberId,
+    /// The time since its last message.
+    pub silence: Duration,
+    /// None if it only fell silent.
+    pub departure: Option<Departure>,
+}
+
+/// The newest leader that has sent entries or heartbeats to this member.
+#[derive(Debug, Default)]
+pub(crate) struct Departures(Mutex<Option<LastContact>>);
+
+impl Departures {
+    /// Notes that a leader has opened a stream. If it did so before, it has not left after all.
+    pub(crate) fn arrived(&self, term: u64, leader: crate::MemberId) {
+        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(known) = last.as_mut().filter(|known| known.term >= term) {
+            known.departure.take_if(|it| *it == Departure::Disconnected);
+            return;
+        }
+        *last = Some(LastContact {
+            term,
+            leader,
+            silence: Duration::ZERO,
+            departure: None,
+        });
+    }
+
+    pub(crate) fn left(&self, leader: crate::MemberId, departure: Departure) {
+        let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(known) = last.as_mut().filter(|known| known.leader == leader) {
+            known.departure = known.departure.max(Some(departure));
+        }
+    }
+
+    pub(crate) fn last(&self, silence: Duration) -> Option<LastContact> {
+        let last = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        last.map(|last| LastContact { silence, ..last })
+    }
+}
