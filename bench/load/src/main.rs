@@ -7,7 +7,7 @@
 //!
 //! Every measurement starts its own cluster, with fsync on. Reading order: [`bench`],
 //! [`throughput`], [`latency`], [`reoffer`], [`failover`], [`transfer`],
-//! [`memory`], [`containers`], [`figures`].
+//! [`memory`], [`observers`], [`containers`], [`figures`].
 
 mod bench;
 mod containers;
@@ -16,6 +16,7 @@ mod failover;
 mod figures;
 mod latency;
 mod memory;
+mod observers;
 mod reoffer;
 mod throughput;
 mod transfer;
@@ -59,6 +60,17 @@ enum Command {
         in_flight: usize,
         /// How long to measure
         #[arg(long, default_value_t = 10)]
+        seconds: u64,
+    },
+    /// The launch rate with and without `caprock events -f` and the requests of an open console
+    Observers {
+        #[command(flatten)]
+        size: Size,
+        /// Number of phases of each kind
+        #[arg(long, default_value_t = 6)]
+        rounds: usize,
+        /// Length of each phase
+        #[arg(long, default_value_t = 4)]
         seconds: u64,
     },
     /// ACCEPT to RUNNING, one task at a time, with a custom executor
@@ -141,6 +153,14 @@ async fn measure(command: Command) -> Result<Figures> {
         } => {
             let duration = Duration::from_secs(seconds);
             throughput::measure(size.masters, size.agents, in_flight, duration).await
+        }
+        Command::Observers {
+            size,
+            rounds,
+            seconds,
+        } => {
+            let phase = Duration::from_secs(seconds);
+            Box::pin(observers::measure(size.masters, size.agents, rounds, phase)).await
         }
         Command::Latency { size, tasks } => latency::custom(size.masters, size.agents, tasks).await,
         Command::Commands { size, tasks } => {

@@ -19,58 +19,75 @@ pub async fn measure(
     in_flight: usize,
     duration: Duration,
 ) -> Result<Figures> {
-    let mut bench = Bench::start(masters, agents, Kind::Custom).await?;
-    let mut finished = 0;
-    let mut under_way = 0;
-    let mut started: Option<Instant> = None;
-    let mut counted = 0;
-    loop {
+    let bench = Bench::start(masters, agents, Kind::Custom).await?;
+    let mut load = Load::start(bench, in_flight).await?;
+    let (finished, took) = load.run_for(duration).await?;
+    let mut figures = Figures::default();
+    let what = format!(
+        "tasks/s, custom executor, {masters} masters, {agents} agents, {in_flight} in flight"
+    );
+    figures.push(what, finished as f64 / took.as_secs_f64(), "/s");
+    Ok(figures)
+}
+
+/// The greedy scheduler.
+pub struct Load {
+    pub bench: Bench,
+    in_flight_max: usize,
+    in_flight: usize,
+    finished: usize,
+}
+
+impl Load {
+    /// Starts launching, and returns when the cluster is warm.
+    pub async fn start(bench: Bench, in_flight_max: usize) -> Result<Self> {
+        let mut load = Self {
+            bench,
+            in_flight_max,
+            in_flight: 0,
+            finished: 0,
+        };
+        while load.finished < WARM_UP_TASKS {
+            load.step().await?;
+        }
+        Ok(load)
+    }
+
+    /// Launches for at least this long. Returns how many tasks finished, and in what time.
+    pub async fn run_for(&mut self, duration: Duration) -> Result<(usize, Duration)> {
+        let (started, before) = (Instant::now(), self.finished);
+        while started.elapsed() < duration {
+            self.step().await?;
+        }
+        Ok((self.finished - before, started.elapsed()))
+    }
+
+    async fn step(&mut self) -> Result<()> {
+        let bench = &mut self.bench;
         let event = bench.next().await?;
-        match event.r#type() {
-            event::Type::Offers => {
-                for offer in event.offers.unwrap_or_default().offers {
-                    let count = bench.room(&offer).min(in_flight - under_way);
-                    if count == 0 {
-                        bench.decline(&offer);
-                        continue;
-                    }
-                    under_way += count;
-                    let tasks = bench.tasks(&offer, count);
-                    bench.launch_soon(&offer, tasks);
-                }
-            }
-            event::Type::Update => {
-                let Some(update) = event.update else { continue };
-                let state = update.status.state();
-                bench.acknowledge(update.status);
-                if !is_terminal(state) {
+        if event.r#type() == event::Type::Offers {
+            for offer in event.offers.unwrap_or_default().offers {
+                let count = bench.room(&offer).min(self.in_flight_max - self.in_flight);
+                if count == 0 {
+                    bench.decline(&offer);
                     continue;
                 }
+                self.in_flight += count;
+                let tasks = bench.tasks(&offer, count);
+                bench.launch_soon(&offer, tasks);
+            }
+        } else if let Some(update) = event.update {
+            let state = update.status.state();
+            bench.acknowledge(update.status);
+            if is_terminal(state) {
                 anyhow::ensure!(
                     state == TaskState::TaskFinished,
                     "a task ended as {state:?}"
                 );
-                finished += 1;
-                under_way -= 1;
+                self.finished += 1;
+                self.in_flight -= 1;
             }
-            _ => {}
         }
-        match started {
-            None if finished >= WARM_UP_TASKS => {
-                started = Some(Instant::now());
-                counted = finished;
-            }
-            Some(start) if start.elapsed() >= duration => {
-                let rate = (finished - counted) as f64 / start.elapsed().as_secs_f64();
-                let mut figures = Figures::default();
-                let what = format!(
-                    "tasks/s, custom executor, {masters} masters, {agents} agents, \
-                     {in_flight} in flight"
-                );
-                figures.push(what, rate, "/s");
-                return Ok(figures);
-            }
-            _ => {}
-        }
+        Ok(())
     }
 }
