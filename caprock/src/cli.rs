@@ -4,6 +4,7 @@
 mod agent;
 mod bench;
 mod context;
+pub mod diagnose;
 mod explain;
 mod gateway;
 mod identity;
@@ -34,7 +35,7 @@ pub use identity::{
 };
 pub use job::{JobCommand, JobFlags, JobTarget, LogsFlags, Policy, SubmitFlags};
 pub use master::MasterFlags;
-pub use quorum::{AddFlags, QuorumCommand, QuorumFlags, RecoverFlags};
+pub use quorum::{QuorumCommand, QuorumFlags, RecoverFlags, ReplaceFlags};
 pub use service::{ServiceCommand, ServiceFlags};
 pub use snapshot::{RestoreFlags, SaveFlags, SnapshotCommand, SnapshotFlags};
 pub use ui::UiFlags;
@@ -117,6 +118,20 @@ pub enum Command {
     ///
     /// For example: caprock audit --since 1h --what quota
     Audit(AuditFlags),
+    /// Show what happened: elections, lost agents, failed tasks, deployments, drains and alarms
+    ///
+    /// For example: caprock events --since 12h --severity warning
+    Events(Box<diagnose::EventsFlags>),
+    /// Write a support bundle with the state, log, metrics, flags and version of every master
+    ///
+    /// Works without a leader. Commands, environments, labels and credentials in URLs are removed.
+    Debug(diagnose::DebugFlags),
+    /// Check whether this machine is ready for production, and show what to change
+    ///
+    /// Measures fsync latency, round trips to the masters and clock skew, and checks disk space,
+    /// the limit of open files, cgroups and the container runtime. The exit status is 0 if all is
+    /// well, 1 for a warning, 2 for a critical problem and 3 if a check could not run.
+    Doctor(diagnose::DoctorFlags),
     /// Save, inspect and restore snapshots of the cluster state
     Snapshot(SnapshotFlags),
     /// List the agents
@@ -283,7 +298,7 @@ pub struct TasksFlags {
     /// Include completed tasks
     #[arg(long)]
     pub all: bool,
-    /// Show only the tasks of this framework, given by ID or name
+    /// Show only the tasks of this framework, given by ID, name or ID prefix
     #[arg(long, value_name = "FRAMEWORK")]
     pub framework: Option<String>,
 }

@@ -10,6 +10,7 @@ use std::sync::OnceLock;
 use anyhow::{Context as _, bail};
 use caprock_client::{AccessProblem, ClientError, Masters};
 use clap::builder::Resettable;
+use clap::error::{ContextKind, ContextValue};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Command, FromArgMatches, value_parser};
 
@@ -23,11 +24,15 @@ const WATCH: &str = "watch_output";
 /// The password has no flag, because other users can read the arguments of a process.
 const SECRET_VARIABLE: &str = "CAPROCK_SECRET";
 /// The commands that only display something and so can be repeated with `--watch`.
-const WATCHABLE: [&str; 8] = [
+const WATCHABLE: [&str; 12] = [
     "agents",
+    "explain",
+    "files",
     "frameworks",
+    "history",
     "list",
     "offers",
+    "quota",
     "roles",
     "status",
     "tasks",
@@ -238,6 +243,22 @@ fn with_masters(command: Command, masters: &str, environment: bool) -> Command {
             .default_value(masters.to_owned())
             .env(Resettable::Reset),
     })
+}
+
+/// Keeps a password in an invalid address, such as `ann:PASSWORD@master:5050`, out of the error.
+pub fn hide_password(mut error: clap::Error) -> clap::Error {
+    if let Some(ContextValue::String(value)) = error.get(ContextKind::InvalidValue) {
+        let hidden = caprock_client::masters::without_password(value);
+        if hidden != *value {
+            error.insert(ContextKind::InvalidValue, ContextValue::String(hidden));
+            let tip = "pass credentials with --principal and --secret-file, not in an address";
+            error.insert(
+                ContextKind::Suggested,
+                ContextValue::StyledStrs(vec![tip.into()]),
+            );
+        }
+    }
+    error
 }
 
 /// Puts what the user has to do in front of an authentication or TLS error.

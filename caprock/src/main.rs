@@ -47,7 +47,7 @@ fn main() -> ExitCode {
     }
     let cli = match config_file::parse_with_file(std::env::args_os()) {
         Ok(matches) => matches,
-        Err(config_file::Failure::Usage(error)) => error.exit(),
+        Err(config_file::Failure::Usage(error)) => connection::hide_password(error).exit(),
         Err(config_file::Failure::File(error)) => return failure(&error),
     };
     cli.connection.install();
@@ -106,6 +106,9 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Command::Context(flags) => cmd::context::run(&flags),
         Command::Token(flags) => cmd::token::run(&flags),
         Command::Audit(flags) => cmd::audit::run(&flags),
+        Command::Events(flags) => cmd::events::run(&flags),
+        Command::Debug(flags) => cmd::debug::run(&flags),
+        Command::Doctor(flags) => cmd::doctor::run(&flags),
         Command::Cert(flags) => cmd::cert::run(&flags),
         Command::Snapshot(flags) => cmd::snapshot::run(&flags),
         Command::Agents(flags) => cmd::agents::run(&flags),

@@ -26,6 +26,7 @@ pub mod credentials;
 pub mod error;
 pub mod executor;
 pub mod http;
+pub mod lines;
 pub mod masters;
 pub mod operator;
 pub mod sandbox;

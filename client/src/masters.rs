@@ -43,6 +43,14 @@ impl Masters {
     }
 }
 
+/// Hides everything before the last `@`, for error messages. A password may contain any character.
+pub fn without_password(text: &str) -> String {
+    match text.rsplit_once('@') {
+        Some((before, rest)) if before.contains(':') => format!("***@{rest}"),
+        _ => text.to_owned(),
+    }
+}
+
 impl FromStr for Masters {
     type Err = ClientError;
 
@@ -55,13 +63,16 @@ impl FromStr for Masters {
             .collect();
         let valid = |a: &String| {
             let address = a.strip_prefix(HTTPS).unwrap_or(a);
-            let parts = address.rsplit_once(':');
+            let has_password = address
+                .rsplit_once('@')
+                .is_some_and(|it| it.0.contains(':'));
+            let parts = address.rsplit_once(':').filter(|_| !has_password);
             parts.is_some_and(|(host, port)| {
                 !host.is_empty() && !host.contains('/') && port.parse::<u16>().is_ok()
             })
         };
         if addresses.is_empty() || !addresses.iter().all(valid) {
-            return Err(ClientError::BadAddress(text.to_owned()));
+            return Err(ClientError::BadAddress(without_password(text)));
         }
         Ok(Masters {
             addresses,
@@ -106,6 +117,18 @@ mod tests {
             "ftp://a:1",
         ] {
             assert!(bad.parse::<Masters>().is_err(), "{bad:?} was accepted");
+        }
+    }
+
+    #[test]
+    fn a_password_is_rejected_and_not_repeated() {
+        for bad in [
+            "ann:s3cret@a:1",
+            "https://ann:s3,cret@a:1,b:2",
+            "ann:s3@cret@a",
+        ] {
+            let error = bad.parse::<Masters>().unwrap_err().to_string();
+            assert!(!error.contains("s3") && !error.contains("cret"), "{error}");
         }
     }
 

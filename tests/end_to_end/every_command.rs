@@ -51,7 +51,7 @@ const CASES: &[Case] = &[
     Prints("caprock task logs once", "done"),
     Prints("caprock job submit --service --name web --user $ME --cpus 0.1 \
             --command 'echo up; echo oops >&2; exec sleep 1000'", ""),
-    Until("caprock tasks", "TASK_RUNNING"),
+    Until("caprock tasks | grep node-", "TASK_RUNNING"),
     Prints("caprock job list", "web"),
     Prints("caprock job status web", "running"),
     Until("caprock service list", "1/1"),
@@ -64,7 +64,7 @@ const CASES: &[Case] = &[
     Prints("caprock task cp web stdout . && cat stdout", "up"),
     Prints("echo piped | caprock exec -i web cat", "piped"),
     Prints("caprock ui --no-open --ttl 1s", "/#/?code="),
-    Prints("caprock top", "node-"),
+    Prints("caprock top -o json", "\"cpus_allocated\": 0.1,"),
     Prints("caprock frameworks", "connected"),
     Prints("caprock tasks --watch | head -n 3 | grep -c FRAMEWORK", "2"),
     Prints("caprock explain agent node-a", "node-a"),
@@ -117,6 +117,10 @@ const CASES: &[Case] = &[
     Prints("caprock maintenance finish node-b", "no machines"),
     Prints("caprock status; echo exit $?", "exit 1"),
     Prints("caprock audit --who ann", "db"),
+    Prints("caprock events --since 1h --kind drain --agent node-a", "node-a is drained"),
+    Prints("caprock events --job web --kind deployment $ANN", "has deployed version 2"),
+    Prints("caprock debug bundle.tgz && tar tzf bundle.tgz", "member-3/log.txt"),
+    Prints("caprock doctor master --data-dir . | grep -c 'clock of.* ok '", "3"),
 
     Prints("caprock snapshot save backup", ""),
     Prints("caprock snapshot inspect backup", "agents"),
@@ -127,6 +131,7 @@ const CASES: &[Case] = &[
     StartSpareMaster,
     Prints("caprock quorum add 4=$SPARE --learner", ""),
     Prints("caprock quorum promote 4", ""),
+    Prints("caprock quorum replace 3 --with $SPARE --yes", "member 4"),
     Prints("caprock quorum remove 4", ""),
     Prints("caprock cert rotate-ca", ""),
 ];

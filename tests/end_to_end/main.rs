@@ -22,6 +22,7 @@ mod containers;
 mod disaster_drill;
 mod discovery;
 mod endpoints;
+mod events;
 mod every_command;
 mod explain;
 mod failover;

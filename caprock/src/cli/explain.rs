@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
 
-use super::{QueryFlags, Target};
+use super::QueryFlags;
 
 /// The kind of object to explain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -23,7 +23,7 @@ pub struct ExplainFlags {
     /// Kind of object to explain
     #[arg(value_enum)]
     pub kind: Kind,
-    /// ID or name of the object
+    /// ID, name or unique ID prefix of the object
     pub name: String,
     /// Framework of the task; required if several frameworks have a task with this ID
     #[arg(long, value_name = "FRAMEWORK")]
@@ -94,12 +94,12 @@ pub enum QuotaCommand {
         #[arg(long)]
         force: bool,
         #[command(flatten)]
-        target: Target,
+        query: QueryFlags,
     },
     /// Remove the quota of a role
     Remove {
         role: String,
         #[command(flatten)]
-        target: Target,
+        query: QueryFlags,
     },
 }

@@ -7,6 +7,7 @@ use caprock_identity::JoinFlags;
 use caprock_tls::Role;
 use clap::{Args, Subcommand};
 
+use super::operate::Confirmation;
 use super::{QueryFlags, Target, duration};
 use crate::output::Format;
 
@@ -28,7 +29,7 @@ pub enum TokenCommand {
     /// Revoke a join token. Certificates already issued stay valid
     Revoke {
         #[command(flatten)]
-        target: Target,
+        query: QueryFlags,
         /// The id that `caprock token list` shows, or the token itself
         #[arg(value_name = "ID")]
         id: String,
@@ -81,10 +82,12 @@ pub enum CertCommand {
     /// The process can join again with a new token.
     Revoke {
         #[command(flatten)]
-        target: Target,
+        query: QueryFlags,
         /// ROLE/ID, such as agent/1f0a-S3 or master/4, or a serial number
         #[arg(value_name = "ROLE/ID|SERIAL")]
         whose: String,
+        #[command(flatten)]
+        confirmation: Confirmation,
     },
     /// Replace the cluster's CA and every certificate
     ///
@@ -92,11 +95,13 @@ pub enum CertCommand {
     /// trusted until every certificate is replaced, including those of unreachable agents.
     RotateCa {
         #[command(flatten)]
-        target: Target,
+        query: QueryFlags,
         /// Maximum time for which the old CA stays trusted. Processes that are offline for longer
         /// need a new join token
         #[arg(long, default_value = "7days", value_parser = duration, value_name = "DURATION")]
         keep_old: Duration,
+        #[command(flatten)]
+        confirmation: Confirmation,
     },
 }
 

@@ -89,13 +89,16 @@ pub enum TaskCommand {
     },
     /// Print the output of a running or terminal task
     Logs(TaskLogsFlags),
-    /// Send SIGTERM to a task, and SIGKILL if it does not exit. Its framework may restart it
+    /// Kill a task and wait until it is terminal. Its framework may restart it
     Kill {
         #[command(flatten)]
         task: OneTask,
-        /// Time between SIGTERM and SIGKILL
-        #[arg(long, default_value = "10secs", value_parser = duration, value_name = "DURATION")]
-        grace_period: Duration,
+        /// Time between SIGTERM and SIGKILL [default: that of the task's kill policy]
+        #[arg(long, value_parser = duration, value_name = "DURATION")]
+        grace_period: Option<Duration>,
+        /// Stop waiting after this time, with exit status 124. The kill stays in effect
+        #[arg(long, default_value = "5mins", value_parser = duration, value_name = "DURATION")]
+        deadline: Duration,
         #[command(flatten)]
         confirmation: Confirmation,
         #[command(flatten)]

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
-use super::{QueryFlags, Target, duration};
+use super::operate::Confirmation;
+use super::{QueryFlags, duration};
 use crate::output::Format;
 
 #[derive(Debug, Args)]
@@ -24,7 +25,7 @@ pub enum QuorumCommand {
     /// leadership automatically.
     TransferLeader {
         #[command(flatten)]
-        target: Target,
+        query: QueryFlags,
         /// ID of the new leader; defaults to the member with the most up-to-date log
         #[arg(long, value_name = "MEMBER ID")]
         to: Option<u64>,
@@ -41,7 +42,7 @@ pub enum QuorumCommand {
     /// Promote a learner to voter, waiting until it has caught up
     Promote {
         #[command(flatten)]
-        target: Target,
+        query: QueryFlags,
         /// ID of the member to promote
         #[arg(value_name = "MEMBER ID")]
         id: u64,
@@ -55,7 +56,7 @@ pub enum QuorumCommand {
     /// it transfers leadership first.
     Remove {
         #[command(flatten)]
-        target: Target,
+        query: QueryFlags,
         /// ID of the member to remove
         #[arg(value_name = "MEMBER ID")]
         id: u64,
@@ -63,7 +64,16 @@ pub enum QuorumCommand {
         /// cluster may lose quorum
         #[arg(long)]
         force: bool,
+        #[command(flatten)]
+        confirmation: Confirmation,
     },
+    /// Replace a member: add a new one, wait until it votes, and remove the old one
+    ///
+    /// First start the new master as for `caprock quorum add`. The old member may be running or
+    /// down. If the command is interrupted, run it again to resume.
+    ///
+    /// For example: caprock quorum replace 3 --with 10.0.0.4:5050
+    Replace(ReplaceFlags),
     /// Recover from quorum loss, using the data directory of a surviving member
     ///
     /// Use this when a majority of the members has permanently lost its data. Stop the surviving
@@ -77,7 +87,7 @@ pub enum QuorumCommand {
 #[derive(Debug, Args)]
 pub struct AddFlags {
     #[command(flatten)]
-    pub target: Target,
+    pub query: QueryFlags,
     /// ID and address of the new member, such as 4=10.0.0.4:5050
     #[arg(value_name = "ID=HOST:PORT", value_parser = member)]
     pub member: (u64, String),
@@ -87,6 +97,22 @@ pub struct AddFlags {
     /// Maximum time to wait for the member to catch up
     #[arg(long, default_value = "10mins", value_parser = duration, value_name = "DURATION")]
     pub wait: Duration,
+}
+
+#[derive(Debug, Args)]
+pub struct ReplaceFlags {
+    /// ID, address or host of the member to remove
+    pub old: String,
+    /// Address of the new master, which must be running
+    #[arg(long, value_name = "[ID=]HOST:PORT", value_parser = new_member)]
+    pub with: (Option<u64>, String),
+    /// Maximum time to wait for the new member to catch up
+    #[arg(long, default_value = "10mins", value_parser = duration, value_name = "DURATION")]
+    pub wait: Duration,
+    #[command(flatten)]
+    pub confirmation: Confirmation,
+    #[command(flatten)]
+    pub query: QueryFlags,
 }
 
 #[derive(Debug, Args)]
@@ -109,4 +135,14 @@ fn member(text: &str) -> Result<(u64, String), String> {
         Some(member) if !text.contains(',') => Ok(member),
         _ => Err("only one member can be added at a time".to_owned()),
     }
+}
+
+/// Parses a member whose ID is optional.
+fn new_member(text: &str) -> Result<(Option<u64>, String), String> {
+    if text.contains('=') {
+        return member(text).map(|(id, address)| (Some(id), address));
+    }
+    let parsed = member(&format!("1={text}"));
+    let (_, address) = parsed.map_err(|_| "expected HOST:PORT, such as 10.0.0.4:5050")?;
+    Ok((None, address))
 }

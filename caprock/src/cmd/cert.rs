@@ -12,9 +12,10 @@ use caprock_proto::caprock::registry::{AuthorityRecord, CertificateRecord};
 use caprock_tls::{Role, Serial};
 use serde::Serialize;
 
-use crate::cli::{CertCommand, CertFlags, QueryFlags, Target};
+use super::interaction::confirm_on_terminal;
+use crate::cli::{CertCommand, CertFlags, QueryFlags};
 use crate::operator;
-use crate::output::{self, Row};
+use crate::output::{self, Format, Row};
 
 #[derive(Serialize)]
 struct CertificateRow {
@@ -94,8 +95,22 @@ impl From<AuthorityRecord> for AuthorityRow {
 pub fn run(flags: &CertFlags) -> anyhow::Result<ExitCode> {
     match &flags.command {
         CertCommand::List { query, authorities } => list(query, *authorities),
-        CertCommand::Revoke { target, whose } => revoke(target, whose),
-        CertCommand::RotateCa { target, keep_old } => rotate(target, *keep_old),
+        CertCommand::Revoke {
+            query,
+            whose,
+            confirmation,
+        } => {
+            confirm_on_terminal(confirmation.yes, &format!("revoke {whose}"))?;
+            revoke(query, whose)
+        }
+        CertCommand::RotateCa {
+            query,
+            keep_old,
+            confirmation,
+        } => {
+            confirm_on_terminal(confirmation.yes, "replace the CA and every certificate")?;
+            rotate(query, *keep_old)
+        }
     }
 }
 
@@ -144,12 +159,15 @@ fn whose(text: &str) -> anyhow::Result<RevokeCertificatesRequest> {
     }
 }
 
-fn revoke(target: &Target, text: &str) -> anyhow::Result<ExitCode> {
+fn revoke(query: &QueryFlags, text: &str) -> anyhow::Result<ExitCode> {
     let request = whose(text)?;
-    operator::ask(target, &request, |mut client, request| async move {
+    operator::ask(&query.target, &request, |mut client, request| async move {
         client.revoke_certificates(request).await
     })?;
-    println!("{text} is revoked");
+    match query.output {
+        Format::Json => output::print_one(&serde_json::json!({"id": text, "result": "revoked"}))?,
+        Format::Table => println!("{text} is revoked"),
+    }
     if request.role() == caprock_proto::caprock::registry::IdentityRole::Master {
         eprintln!(
             "A master also holds the CA key. If its disk may be compromised, remove it \
@@ -159,15 +177,19 @@ fn revoke(target: &Target, text: &str) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn rotate(target: &Target, keep_old: Duration) -> anyhow::Result<ExitCode> {
+fn rotate(query: &QueryFlags, keep_old: Duration) -> anyhow::Result<ExitCode> {
     let request = RotateAuthorityRequest {
         keep_old_ms: u64::try_from(keep_old.as_millis()).unwrap_or(u64::MAX),
     };
-    let answer = operator::ask(target, &request, |mut client, request| async move {
+    let answer = operator::ask(&query.target, &request, |mut client, request| async move {
         client.rotate_authority(request).await
     })?;
     let authority = answer.authority.unwrap_or_default();
-    println!("{} signs from now on", fingerprint(&authority.certificate));
+    let signer = fingerprint(&authority.certificate);
+    match query.output {
+        Format::Json => output::print_one(&serde_json::json!({ "authority": signer }))?,
+        Format::Table => println!("{signer} signs from now on"),
+    }
     eprintln!(
         "Processes are renewing their certificates; `caprock cert list` shows the progress. Log \
          in again and save a new snapshot: older snapshots contain the previous CA."

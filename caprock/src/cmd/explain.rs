@@ -4,7 +4,7 @@ use std::fmt::Write;
 use std::process::ExitCode;
 
 use anyhow::Context;
-use caprock_client::Operator;
+use caprock_client::{ClientError, Operator};
 use caprock_explain::Answer;
 use caprock_explain::answer::{
     AgentAnswer, Amounts, FrameworkAnswer, OfferLine, QuotaLine, ReasonLine, RoleAnswer,
@@ -12,6 +12,7 @@ use caprock_explain::answer::{
 };
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
+use super::lookup::{self, Named, NoMatch, State};
 use crate::block_on;
 use crate::cli::{ExplainFlags, Kind};
 use crate::output::{Format, number, visible_lines, write_out};
@@ -22,7 +23,7 @@ const LINES: usize = 10;
 pub fn run(flags: &ExplainFlags) -> anyhow::Result<ExitCode> {
     let target = &flags.query.target;
     let operator = Operator::new(target.masters.clone(), target.timeout);
-    let body = block_on(operator.get_path(&path(flags)))??;
+    let body = block_on(Box::pin(fetch(&operator, flags)))??;
     match flags.query.output {
         Format::Json => write_out(&[&body[..], b"\n"].concat())?,
         Format::Table => {
@@ -36,14 +37,36 @@ pub fn run(flags: &ExplainFlags) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn path(flags: &ExplainFlags) -> String {
+/// The master knows objects by ID and by name. Anything else is looked up as a prefix of an ID.
+async fn fetch(operator: &Operator, flags: &ExplainFlags) -> anyhow::Result<bytes::Bytes> {
+    let unknown = match operator.get_path(&path(flags, &flags.name)).await {
+        Err(error @ ClientError::Status { status: 404, .. }) => error,
+        answer => return Ok(answer?),
+    };
+    let (cluster, word) = (State::fetch(operator).await?, &flags.name);
+    let id = match flags.kind {
+        Kind::Framework => lookup::find("framework", word, &cluster.frameworks).map(Named::id),
+        Kind::Agent => lookup::find("agent", word, &cluster.agents).map(Named::id),
+        Kind::Task => cluster
+            .task("task", word, flags.framework.as_deref(), |_| true)
+            .map(Named::id),
+        Kind::Role => return Err(unknown.into()),
+    };
+    match id {
+        Ok(id) => Ok(operator.get_path(&path(flags, id)).await?),
+        Err(NoMatch::Unknown { .. }) => Err(unknown.into()),
+        Err(ambiguous) => Err(ambiguous.into()),
+    }
+}
+
+fn path(flags: &ExplainFlags, name: &str) -> String {
     let kind = match flags.kind {
         Kind::Framework => "framework",
         Kind::Role => "role",
         Kind::Agent => "agent",
         Kind::Task => "task",
     };
-    let name = utf8_percent_encode(&flags.name, NON_ALPHANUMERIC);
+    let name = utf8_percent_encode(name, NON_ALPHANUMERIC);
     let mut path = format!("/explain?{kind}={name}");
     if let (Kind::Task, Some(framework)) = (flags.kind, &flags.framework) {
         let framework = utf8_percent_encode(framework, NON_ALPHANUMERIC);

@@ -23,6 +23,13 @@ pub fn confirm(yes: bool, action: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Like [`confirm`], for commands that released versions ran without asking. Scripts that do not
+/// pass `--yes` must keep working, so this asks only a user at a terminal.
+pub fn confirm_on_terminal(yes: bool, action: &str) -> anyhow::Result<()> {
+    let is_interactive = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
+    confirm(yes || !is_interactive, action)
+}
+
 /// Reports what happened to an object. People see its name; JSON has its id as well.
 pub fn report(format: Format, id: &str, name: &str, result: &str) -> anyhow::Result<ExitCode> {
     match format {

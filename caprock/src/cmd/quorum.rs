@@ -3,6 +3,7 @@
 
 mod members;
 mod recover;
+mod replace;
 mod status;
 
 use std::process::ExitCode;
@@ -10,31 +11,58 @@ use std::process::ExitCode;
 use caprock_client::Admin;
 
 use crate::block_on;
-use crate::cli::{QuorumCommand, QuorumFlags, Target};
+use crate::cli::{QueryFlags, QuorumCommand, QuorumFlags};
+use crate::cmd::interaction::confirm_on_terminal;
 use crate::cmd::patience::patiently;
+use crate::output::{self, Format};
 
 pub fn run(flags: &QuorumFlags) -> anyhow::Result<ExitCode> {
     match &flags.command {
         QuorumCommand::Status(query) => status::run(query),
-        QuorumCommand::TransferLeader { target, to, member } => {
-            transfer_leader(target, to.or(*member))
+        QuorumCommand::TransferLeader { query, to, member } => {
+            transfer_leader(query, to.or(*member))
         }
-        QuorumCommand::Add(flags) => members::print(&block_on(members::add(flags))??),
-        QuorumCommand::Promote { target, id, force } => {
-            members::print(&block_on(members::promote(target, *id, *force))??)
+        QuorumCommand::Add(flags) => {
+            let ((id, address), query) = (&flags.member, &flags.query);
+            let wait = Some(flags.wait).filter(|_| !flags.learner);
+            let added = block_on(members::add(&query.target, (*id, address), wait))??;
+            members::print(query.output, &added)
         }
-        QuorumCommand::Remove { target, id, force } => {
-            members::print(&block_on(members::remove(target, *id, *force))??)
+        QuorumCommand::Promote { query, id, force } => {
+            let promoted = block_on(members::promote(&query.target, *id, *force))??;
+            members::print(query.output, &promoted)
         }
+        QuorumCommand::Remove {
+            query,
+            id,
+            force,
+            confirmation,
+        } => {
+            confirm_on_terminal(confirmation.yes, &format!("remove member {id} permanently"))?;
+            let left = block_on(members::remove(&query.target, *id, *force))??;
+            members::print(query.output, &left)
+        }
+        QuorumCommand::Replace(flags) => members::print(
+            flags.query.output,
+            &block_on(Box::pin(replace::run(flags)))??,
+        ),
         QuorumCommand::Recover(flags) => recover::run(flags),
     }
 }
 
-fn transfer_leader(target: &Target, to: Option<u64>) -> anyhow::Result<ExitCode> {
+fn transfer_leader(query: &QueryFlags, to: Option<u64>) -> anyhow::Result<ExitCode> {
+    let target = &query.target;
     let admin = Admin::new(target.masters.clone());
     let answer = patiently(target, async || admin.transfer_leader(to).await);
     let answer = block_on(answer)??;
     match answer.leader {
+        Some(leader) if query.output == Format::Json => {
+            let (id, address, term) = (leader.member_id, leader.address, answer.term);
+            output::print_one(
+                &serde_json::json!({"member_id": id, "address": address, "term": term}),
+            )?;
+            Ok(ExitCode::SUCCESS)
+        }
         Some(leader) => {
             println!(
                 "member {} at {} leads term {}",

@@ -14,8 +14,8 @@ use serde::Serialize;
 
 use super::explain::amounts;
 use crate::block_on;
-use crate::cli::{QueryFlags, QuotaCommand, QuotaFlags, Target};
-use crate::output::{self, Row};
+use crate::cli::{QueryFlags, QuotaCommand, QuotaFlags};
+use crate::output::{self, Format, Row};
 
 /// The quota of one role.
 #[derive(Debug, Serialize)]
@@ -45,21 +45,21 @@ pub fn run(flags: &QuotaFlags) -> anyhow::Result<ExitCode> {
             guarantees,
             limits,
             force,
-            target,
+            query,
         }) => {
             let config = QuotaConfig {
                 role: role.clone(),
                 guarantees: scalars(guarantees)?,
                 limits: scalars(limits)?,
             };
-            update(target, config, *force)
+            update(query, config, *force)
         }
-        Some(QuotaCommand::Remove { role, target }) => {
+        Some(QuotaCommand::Remove { role, query }) => {
             let config = QuotaConfig {
                 role: role.clone(),
                 ..QuotaConfig::default()
             };
-            update(target, config, true)
+            update(query, config, true)
         }
     }
 }
@@ -68,19 +68,22 @@ fn list(flags: &QueryFlags) -> anyhow::Result<ExitCode> {
     let operator = Operator::new(flags.target.masters.clone(), flags.target.timeout);
     let response = block_on(operator.get(call::Type::GetQuota))??;
     let status = response.get_quota.unwrap_or_default().status;
+    let rows: Vec<_> = status.configs.iter().map(row).collect();
+    output::print(flags.output, &rows, "quota")?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn row(config: &QuotaConfig) -> QuotaRow {
     let numbers = |map: &BTreeMap<String, Scalar>| -> Amounts {
         map.iter()
             .map(|(name, amount)| (name.clone(), amount.value))
             .collect()
     };
-    let row = |config: &QuotaConfig| QuotaRow {
+    QuotaRow {
         role: config.role.clone(),
         guarantees: numbers(&config.guarantees),
         limits: numbers(&config.limits),
-    };
-    let rows: Vec<_> = status.configs.iter().map(row).collect();
-    output::print(flags.output, &rows, "quota")?;
-    Ok(ExitCode::SUCCESS)
+    }
 }
 
 /// `cpus:10;mem:4096` as the API has it. A limit of zero is one, so zeros stay.
@@ -94,7 +97,8 @@ fn scalars(text: &str) -> anyhow::Result<BTreeMap<String, Scalar>> {
     Ok(named.collect())
 }
 
-fn update(target: &Target, config: QuotaConfig, force: bool) -> anyhow::Result<ExitCode> {
+fn update(query: &QueryFlags, config: QuotaConfig, force: bool) -> anyhow::Result<ExitCode> {
+    let (target, updated) = (&query.target, row(&config));
     let operator = Operator::new(target.masters.clone(), target.timeout);
     let call = Call {
         r#type: Some(call::Type::UpdateQuota as i32),
@@ -105,6 +109,9 @@ fn update(target: &Target, config: QuotaConfig, force: bool) -> anyhow::Result<E
         ..Call::default()
     };
     block_on(operator.call(call))??;
+    if query.output == Format::Json {
+        output::print_one(&updated)?;
+    }
     Ok(ExitCode::SUCCESS)
 }
 

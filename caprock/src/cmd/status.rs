@@ -29,7 +29,7 @@ const LIFETIME_LEFT_MIN: f64 = 0.25;
 /// The values are the exit statuses of a monitoring plugin.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
-enum Health {
+pub(super) enum Health {
     Ok = 0,
     Warning = 1,
     Critical = 2,

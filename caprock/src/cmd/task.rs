@@ -6,12 +6,11 @@ mod logs;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail};
+use anyhow::Context;
 use caprock_client::{Agent, ClientError, Operator};
 use caprock_model::task::is_terminal;
 use caprock_proto::mesos::v1::master::call;
 use caprock_proto::mesos::v1::{Task, TaskStatus};
-use rustix::process::Signal;
 use serde::Serialize;
 
 use super::agents::summary;
@@ -24,8 +23,9 @@ use crate::cli::{QueryFlags, Target};
 use crate::output::{self, Fact, Format, Row};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// How long a task may take to become terminal after SIGKILL.
-const KILL_TIMEOUT: Duration = Duration::from_secs(30);
+/// A kill that takes longer reports that it is waiting.
+const QUIET: Duration = Duration::from_secs(2);
+const DEADLINE_PASSED: u8 = 124;
 
 pub fn run(flags: &TaskFlags) -> anyhow::Result<ExitCode> {
     match &flags.command {
@@ -34,9 +34,16 @@ pub fn run(flags: &TaskFlags) -> anyhow::Result<ExitCode> {
         TaskCommand::Kill {
             task,
             grace_period,
+            deadline,
             confirmation,
             query,
-        } => block_on(kill(task, *grace_period, confirmation.yes, query))?,
+        } => block_on(kill(
+            task,
+            *grace_period,
+            *deadline,
+            confirmation.yes,
+            query,
+        ))?,
         TaskCommand::Files {
             task,
             directory,
@@ -119,37 +126,50 @@ impl Found {
 
 async fn kill(
     named: &OneTask,
-    grace_period: Duration,
+    grace_period: Option<Duration>,
+    deadline: Duration,
     yes: bool,
     query: &QueryFlags,
 ) -> anyhow::Result<ExitCode> {
-    let mut found = Found::new(named, &query.target).await?;
+    let found = Found::new(named, &query.target).await?;
     let (task, id) = (&found.task, found.task.id().to_owned());
     if is_terminal(task.state()) {
         return report(query.output, &id, &id, "already terminal");
     }
-    let container = container_of(task).cloned();
-    let container = container.context("the task has not reported its container yet; try again")?;
     let host = found.cluster.hostname(&task.agent_id.value);
-    let action = match task.executor_id.is_some() && container.parent.is_none() {
-        true => format!("kill the executor of task {id} on {host}, with all its tasks"),
-        false => format!("kill task {id} on {host}"),
-    };
-    confirm(yes, &action)?;
-    for (signal, timeout) in [(Signal::TERM, grace_period), (Signal::KILL, KILL_TIMEOUT)] {
-        match found.agent.signal(container.clone(), signal.as_raw()).await {
-            Err(error) if !is_not_found(&error) => return Err(error.into()),
-            _ => {}
+    confirm(yes, &format!("kill task {id} on {host}"))?;
+    let grace_ms = grace_period.map(|it| u32::try_from(it.as_millis()));
+    let grace_ms = grace_ms
+        .transpose()
+        .ok()
+        .context("the grace period is limited to 49 days")?;
+    let request = serde_json::json!({
+        "framework_id": task.framework_id.value, "task_id": id, "grace_period_ms": grace_ms,
+    });
+    match found
+        .operator
+        .post_path("/kill-task", request.to_string())
+        .await
+    {
+        Ok(_) => {}
+        Err(ClientError::Status { status: 409, .. }) if found.has_ended().await? => {
+            return report(query.output, &id, &id, "already terminal");
         }
-        let started = Instant::now();
-        while started.elapsed() < timeout {
-            if found.has_ended().await? {
-                return report(query.output, &id, &id, "killed");
-            }
-            tokio::time::sleep(POLL_INTERVAL).await;
-        }
+        Err(error) => return Err(error).context(format!("cannot kill task {id}")),
     }
-    bail!("task {id} was sent SIGKILL but is not terminal yet: see `caprock task status {id}`")
+    let (started, mut has_reported) = (Instant::now(), false);
+    while !found.has_ended().await? {
+        if started.elapsed() >= deadline {
+            let id = output::visible(&id);
+            eprintln!("caprock: task {id} is not terminal yet: see `caprock task status {id}`");
+            return Ok(ExitCode::from(DEADLINE_PASSED));
+        }
+        if started.elapsed() >= QUIET && !std::mem::replace(&mut has_reported, true) {
+            eprintln!("waiting for the task to exit within its grace period");
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+    report(query.output, &id, &id, "killed")
 }
 
 #[derive(Serialize)]

@@ -21,6 +21,8 @@ struct TaskRow {
     framework_id: String,
     framework_name: String,
     agent_id: String,
+    /// Absent if the agent is unreachable or removed.
+    hostname: Option<String>,
     state: &'static str,
     resources: String,
     message: Option<String>,
@@ -40,7 +42,7 @@ impl Row for TaskRow {
         vec![
             self.id.clone(),
             self.framework_name.clone(),
-            self.agent_id.clone(),
+            self.hostname.as_ref().unwrap_or(&self.agent_id).clone(),
             self.state.to_owned(),
             self.resources.clone(),
             first_paragraph(self.message.as_deref().unwrap_or_default()).to_owned(),
@@ -51,25 +53,31 @@ impl Row for TaskRow {
 pub fn run(flags: &TasksFlags) -> anyhow::Result<ExitCode> {
     let target = &flags.query.target;
     let operator = Operator::new(target.masters.clone(), target.timeout);
-    let (tasks, names) = block_on(fetch(&operator, flags.all))??;
+    let (tasks, names, hosts) = block_on(fetch(&operator, flags.all))??;
     let wanted = |row: &TaskRow| match &flags.framework {
-        Some(f) => *f == row.framework_id || *f == row.framework_name,
+        Some(f) => match names.iter().any(|(id, name)| id == f || name == f) {
+            true => *f == row.framework_id || *f == row.framework_name,
+            false => row.framework_id.starts_with(f),
+        },
         None => true,
     };
     let rows: Vec<TaskRow> = tasks
         .iter()
-        .map(|t| row(t, &names))
+        .map(|t| row(t, &names, &hosts))
         .filter(wanted)
         .collect();
     output::print(flags.query.output, &rows, "tasks")?;
     Ok(ExitCode::SUCCESS)
 }
 
-/// The tasks, and the names of their frameworks by id.
+/// Names by id.
+type Names = BTreeMap<String, String>;
+
+/// The tasks, the names of their frameworks, and the host names of their agents.
 async fn fetch(
     operator: &Operator,
     all: bool,
-) -> Result<(Vec<Task>, BTreeMap<String, String>), caprock_client::ClientError> {
+) -> Result<(Vec<Task>, Names, Names), caprock_client::ClientError> {
     let state = operator
         .get(call::Type::GetState)
         .await?
@@ -88,10 +96,14 @@ async fn fetch(
         .chain(frameworks.completed_frameworks)
         .filter_map(|f| Some((f.framework_info.id?.value, f.framework_info.name)))
         .collect();
-    Ok((tasks, names))
+    let agents = state.get_agents.unwrap_or_default();
+    let infos = agents.agents.into_iter().map(|agent| agent.agent_info);
+    let infos = infos.chain(agents.recovered_agents);
+    let hosts = infos.filter_map(|info| Some((info.id?.value, info.hostname)));
+    Ok((tasks, names, hosts.collect()))
 }
 
-fn row(task: &Task, names: &BTreeMap<String, String>) -> TaskRow {
+fn row(task: &Task, names: &Names, hosts: &Names) -> TaskRow {
     let framework_id = task.framework_id.value.clone();
     let message = task.statuses.last().and_then(|s| s.message.clone());
     TaskRow {
@@ -100,6 +112,7 @@ fn row(task: &Task, names: &BTreeMap<String, String>) -> TaskRow {
         framework_name: names.get(&framework_id).unwrap_or(&framework_id).clone(),
         framework_id,
         agent_id: task.agent_id.value.clone(),
+        hostname: hosts.get(&task.agent_id.value).cloned(),
         state: task.state().as_str_name(),
         resources: summary(&task.resources),
         message: message.filter(|m| !m.is_empty()),

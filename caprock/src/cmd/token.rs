@@ -8,7 +8,7 @@ use caprock_proto::caprock::identity::{CreateTokenRequest, ListTokensRequest, Re
 use caprock_proto::caprock::registry::JoinTokenRecord;
 use serde::Serialize;
 
-use crate::cli::{CreateTokenFlags, QueryFlags, Target, TokenCommand, TokenFlags};
+use crate::cli::{CreateTokenFlags, QueryFlags, TokenCommand, TokenFlags};
 use crate::operator;
 use crate::output::{self, Format, Row};
 
@@ -63,7 +63,7 @@ pub fn run(flags: &TokenFlags) -> anyhow::Result<ExitCode> {
         TokenCommand::Create(flags) if flags.new_cluster => create_for_new_cluster(flags),
         TokenCommand::Create(flags) => create(flags),
         TokenCommand::List(query) => list(query),
-        TokenCommand::Revoke { target, id } => revoke(target, id),
+        TokenCommand::Revoke { query, id } => revoke(query, id),
     }
 }
 
@@ -128,15 +128,18 @@ fn list(query: &QueryFlags) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn revoke(target: &Target, id: &str) -> anyhow::Result<ExitCode> {
+fn revoke(query: &QueryFlags, id: &str) -> anyhow::Result<ExitCode> {
     let id = match id.parse() {
         Ok(AnyToken::Join(token)) => token.id(),
         _ => id.trim().to_ascii_lowercase(),
     };
     let request = RevokeTokenRequest { id: id.clone() };
-    operator::ask(target, &request, |mut client, request| async move {
+    operator::ask(&query.target, &request, |mut client, request| async move {
         client.revoke_token(request).await
     })?;
-    println!("revoked join token {id}");
+    match query.output {
+        Format::Json => output::print_one(&serde_json::json!({"id": id, "result": "revoked"}))?,
+        Format::Table => println!("revoked join token {id}"),
+    }
     Ok(ExitCode::SUCCESS)
 }

@@ -1,5 +1,6 @@
 //! `caprock top`: the CPU and memory that containers use, measured by their agents.
 
+use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -91,6 +92,7 @@ async fn top(flags: &TopFlags) -> anyhow::Result<ExitCode> {
         Some(word) => vec![lookup::find("agent", word, &cluster.agents)?],
         None => cluster.agents.iter().filter(is_busy).collect(),
     };
+    let task_cpus = command_task_cpus(&cluster);
     let http = Http::default();
     let mut sampling = JoinSet::new();
     let mut rows = Vec::new();
@@ -108,7 +110,7 @@ async fn top(flags: &TopFlags) -> anyhow::Result<ExitCode> {
         };
         match sampled? {
             (id, Ok([before, after])) => {
-                let usage = |now: &Container| row(&cluster, &id, &before, now);
+                let usage = |now: &Container| row(&cluster, &task_cpus, &id, &before, now);
                 rows.extend(after.iter().filter_map(usage));
             }
             (id, Err(error)) => {
@@ -133,12 +135,34 @@ async fn sample(mut agent: Agent) -> Result<[Vec<Container>; 2], ClientError> {
     Ok([before, agent.get_json("/containers").await?])
 }
 
-fn row(cluster: &State, agent: &str, before: &[Container], now: &Container) -> Option<UsageRow> {
+/// CPUs by framework id and task id.
+type TaskCpus<'a> = BTreeMap<(&'a str, &'a str), f64>;
+
+/// The container of a command task also counts an allowance for its executor, as in Mesos, which is
+/// not allocated.
+fn command_task_cpus(cluster: &State) -> TaskCpus<'_> {
+    let mut all = TaskCpus::new();
+    for task in cluster.live_tasks().filter(|it| it.executor_id.is_none()) {
+        let cpus = task.resources.iter().filter(|it| it.name == "cpus");
+        let cpus = cpus.filter_map(|it| Some(it.scalar.as_ref()?.value)).sum();
+        all.insert((task.framework_id.value.as_str(), task.id()), cpus);
+    }
+    all
+}
+
+fn row(
+    cluster: &State,
+    task_cpus: &TaskCpus<'_>,
+    agent: &str,
+    before: &[Container],
+    now: &Container,
+) -> Option<UsageRow> {
     let used = now.statistics.as_ref()?;
     let before = before.iter().find(|it| it.container_id == now.container_id);
     let before = before.and_then(|before| before.statistics.as_ref());
     let before = before.filter(|before| before.timestamp < used.timestamp);
     let seconds = |of: &Statistics| of.cpus_user_time_secs + of.cpus_system_time_secs;
+    let of_task = task_cpus.get(&(now.framework_id.as_str(), now.executor_id.as_str()));
     Some(UsageRow {
         id: now.executor_id.clone(),
         framework_id: now.framework_id.clone(),
@@ -148,7 +172,7 @@ fn row(cluster: &State, agent: &str, before: &[Container], now: &Container) -> O
         cpus_used: before.map(|before| {
             (seconds(used) - seconds(before)).max(0.0) / (used.timestamp - before.timestamp)
         }),
-        cpus_allocated: used.cpus_soft_limit,
+        cpus_allocated: *of_task.unwrap_or(&used.cpus_soft_limit),
         mem_used_mb: used.mem_rss_bytes / BYTES_PER_MB,
         mem_limit_mb: used.mem_limit_bytes / BYTES_PER_MB,
     })

@@ -7,14 +7,23 @@ use caprock_client::{Admin, ClientError};
 use caprock_proto::caprock::admin::Member;
 
 use super::status::vote_change;
-use crate::cli::{AddFlags, Target};
+use crate::cli::Target;
 use crate::cmd::patience::{PAUSE, patiently};
+use crate::output::{self, Format};
 
 /// An unchanged reason to wait is printed again after this time.
 const REPEAT: Duration = Duration::from_secs(10);
 
 /// Prints all members, as they are after a change.
-pub fn print(members: &[Member]) -> anyhow::Result<ExitCode> {
+pub fn print(format: Format, members: &[Member]) -> anyhow::Result<ExitCode> {
+    if format == Format::Json {
+        let object = |it: &Member| {
+            let (id, address, voter) = (it.member_id, &it.address, it.voter);
+            serde_json::json!({"member_id": id, "address": address, "voter": voter})
+        };
+        output::print_one(&members.iter().map(object).collect::<Vec<_>>())?;
+        return Ok(ExitCode::SUCCESS);
+    }
     for member in members {
         let vote = match (member.vote_changes, member.voter) {
             (true, voter) => vote_change(voter),
@@ -26,28 +35,32 @@ pub fn print(members: &[Member]) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Adds a member, and gives it a vote once it has caught up.
-pub async fn add(flags: &AddFlags) -> anyhow::Result<Vec<Member>> {
-    let (id, address) = &flags.member;
-    let admin = Admin::new(flags.target.masters.clone());
-    let added = patiently(&flags.target, async || {
-        admin.add_member(*id, address.clone()).await
+/// Adds a member, and gives it a vote if it catches up within `wait`. Without `wait` it stays a
+/// learner.
+pub async fn add(
+    target: &Target,
+    (id, address): (u64, &str),
+    wait: Option<Duration>,
+) -> anyhow::Result<Vec<Member>> {
+    let admin = Admin::new(target.masters.clone());
+    let added = patiently(target, async || {
+        admin.add_member(id, address.to_owned()).await
     });
     let members = added.await?;
-    if flags.learner {
+    let Some(wait) = wait else {
         return Ok(members);
-    }
+    };
     eprintln!("member {id} at {address} is added; it gets a vote when it has caught up");
     let started = Instant::now();
     let mut progress = Progress::default();
     loop {
-        match admin.promote_member(*id, false).await {
+        match admin.promote_member(id, false).await {
             Ok(members) => return Ok(members),
-            Err(error) if started.elapsed() >= flags.wait => {
+            Err(error) if started.elapsed() >= wait => {
                 anyhow::bail!(
                     "member {id} has no vote after {} s ({}); it stays a member without one: see \
                      `caprock quorum status`, then `caprock quorum promote {id}`, or `remove {id}`",
-                    flags.wait.as_secs(),
+                    wait.as_secs(),
                     text(&error)
                 );
             }

@@ -1,0 +1,121 @@
+//! The checks of this machine: its disk, its limits, and its support for containers.
+
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use caprock_runtime::Runtime;
+use rustix::process::{Resource, getrlimit};
+
+use super::{Check, Health, grade};
+
+const SYNCS: usize = 200;
+const SYNC_TIME_MAX: Duration = Duration::from_secs(3);
+/// Every launch waits for a sync. At the second limit, a leader steps down by default.
+const SYNC_LIMITS: [Duration; 2] = [Duration::from_millis(25), Duration::from_millis(500)];
+/// Free space in MB below which the check is a warning, and critical.
+const SPACE_LIMITS_MB: [u64; 2] = [10_000, 1_000];
+/// Hard limits of open files below which the check is a warning, and critical.
+const FILE_LIMITS: [u64; 2] = [16_384, 1_025];
+/// The `f_type` of tmpfs and of ramfs.
+const IN_MEMORY: [u32; 2] = [0x0102_1994, 0x8584_58f6];
+
+/// Grades a measurement for which more is better.
+fn at_least(value: u64, limits: [u64; 2]) -> Health {
+    grade(u64::MAX - value, limits.map(|limit| u64::MAX - limit + 1))
+}
+
+/// Checks the filesystem that holds the directory, or will hold it.
+pub(super) fn disk(wanted: &Path, is_for_master: bool) -> Vec<Check> {
+    let absolute = std::path::absolute(wanted).unwrap_or_else(|_| PathBuf::from(wanted));
+    let dir = absolute
+        .ancestors()
+        .find(|it| it.exists())
+        .unwrap_or(wanted);
+    let failed = |name: &str, error: std::io::Error| {
+        let detail = format!("cannot use {}: {error}", dir.display());
+        let advice = "run this as the user of the service, or pass its --data-dir";
+        Check::new(name, Health::Unknown, detail, advice)
+    };
+    let mut checks = vec![space(dir).unwrap_or_else(|error| failed("disk space", error))];
+    if is_for_master {
+        checks.push(fsync(dir).unwrap_or_else(|error| failed("fsync", error)));
+    }
+    checks
+}
+
+fn space(dir: &Path) -> std::io::Result<Check> {
+    let stat = rustix::fs::statvfs(dir)?;
+    let free_mb = stat.f_bavail.saturating_mul(stat.f_frsize) / 1_000_000;
+    let detail = format!("{:.1} GB free in {}", free_mb as f64 / 1e3, dir.display());
+    let advice = "keep at least 10 GB free. A master with a full disk is suspended, and an agent \
+                  cannot start tasks";
+    Ok(Check::new(
+        "disk space",
+        at_least(free_mb, SPACE_LIMITS_MB),
+        detail,
+        advice,
+    ))
+}
+
+/// Appends and syncs small blocks, as the log does.
+fn fsync(dir: &Path) -> std::io::Result<Check> {
+    // The width of the field depends on the architecture; the values have 32 bits.
+    if IN_MEMORY.contains(&(rustix::fs::statfs(dir)?.f_type as u32)) {
+        let detail = format!("{} is in memory, and is lost at a reboot", dir.display());
+        let advice = "put the master's --data-dir on a local disk";
+        return Ok(Check::new("fsync", Health::Critical, detail, advice));
+    }
+    let mut file = tempfile::tempfile_in(dir)?;
+    let (started, mut times) = (Instant::now(), Vec::new());
+    while times.is_empty() || times.len() < SYNCS && started.elapsed() < SYNC_TIME_MAX {
+        let begun = Instant::now();
+        file.write_all(&[0xa5; 4096])?;
+        file.sync_data()?;
+        times.push(begun.elapsed());
+    }
+    times.sort();
+    let [median, p99] = [50, 99].map(|percent| times[(times.len() - 1) * percent / 100]);
+    let detail = format!("median {median:.1?}, p99 {p99:.1?} in {}", dir.display());
+    let advice = "every launch waits for an fsync. Put the master's --data-dir on a local SSD that \
+                  tasks do not write to";
+    Ok(Check::new("fsync", grade(p99, SYNC_LIMITS), detail, advice))
+}
+
+pub(super) fn open_files() -> Check {
+    let limit = getrlimit(Resource::Nofile).maximum.unwrap_or(u64::MAX);
+    let detail = format!("the hard limit of this shell is {limit}");
+    let advice = "each agent, scheduler and executor needs a file. Raise the limit to at least \
+                  16384 with ulimit -Hn, or with LimitNOFILE= in a systemd unit";
+    Check::new("open files", at_least(limit, FILE_LIMITS), detail, advice)
+}
+
+pub(super) fn cgroups() -> Check {
+    let (status, detail) = match caprock_agent::can_limit_containers() {
+        true => (Health::Ok, "CPU and memory limits can be enforced"),
+        false => (Health::Warning, "this user cannot create cgroups"),
+    };
+    let advice = "tasks would run without CPU and memory limits. Run the agent and this check as \
+                  root, with a writable /sys/fs/cgroup that has the cpu and memory controllers";
+    Check::new("cgroups", status, detail.to_owned(), advice)
+}
+
+pub(super) fn runtime() -> Check {
+    let version = Runtime::find(None, PathBuf::new()).and_then(|runtime| {
+        let name = runtime.program.display();
+        let output = std::process::Command::new(&runtime.program)
+            .arg("--version")
+            .output();
+        let output = output.map_err(|error| format!("cannot run {name}: {error}"))?;
+        let text = String::from_utf8_lossy(&output.stdout);
+        match text.lines().next().filter(|_| output.status.success()) {
+            Some(version) => Ok(format!("{version} at {name}")),
+            None => Err(format!("{name} --version failed: {}", output.status)),
+        }
+    });
+    let advice = "tasks with an image cannot start. Install crun or runc";
+    match version {
+        Ok(detail) => Check::new("runtime", Health::Ok, detail, advice),
+        Err(detail) => Check::new("runtime", Health::Warning, detail, advice),
+    }
+}

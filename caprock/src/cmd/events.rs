@@ -1,0 +1,226 @@
+//! `caprock events`: what happened in the cluster.
+
+use std::collections::BTreeSet;
+use std::process::ExitCode;
+use std::time::{Duration, Instant};
+
+use anyhow::Context;
+use caprock_client::ClientError;
+use caprock_client::http::{Http, body_of, expect_status};
+use caprock_client::lines::Lines;
+use caprock_master::events::{Event, Incomplete, Page};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+
+use super::patience::PAUSE;
+use crate::block_on;
+use crate::cli::Target;
+use crate::cli::diagnose::EventsFlags;
+use crate::output::{self, Format, visible};
+
+/// How many events are shown without `--since` and `--after`.
+const RECENT: usize = 100;
+/// Masters send a heartbeat every 2 seconds.
+const SILENCE_MAX: Duration = Duration::from_secs(7);
+const TITLES: [&str; 4] = ["TIME", "KIND", "SEVERITY", "MESSAGE"];
+
+pub fn run(flags: &EventsFlags) -> anyhow::Result<ExitCode> {
+    block_on(Box::pin(show(flags)))??;
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn show(flags: &EventsFlags) -> anyhow::Result<()> {
+    let format = flags.query.output;
+    let history = history(flags).await?;
+    history.incomplete.iter().for_each(warn_of_evictions);
+    if !history.has_leader {
+        let member = history.member;
+        eprintln!("warning: no master that answers has a leader; showing what member {member} has");
+    }
+    if history.more {
+        eprintln!(
+            "showing the last {} events; use --since for more",
+            history.events.len()
+        );
+    }
+    match format {
+        Format::Json if !flags.follow => return output::print_one(&history.events),
+        Format::Table if !flags.follow && history.events.is_empty() => eprintln!("no events"),
+        Format::Table => output::write_out(line(TITLES).as_bytes())?,
+        Format::Json => {}
+    }
+    print(format, &history.events)?;
+    match flags.follow {
+        true => follow(flags, history).await,
+        false => Ok(()),
+    }
+}
+
+/// The columns have fixed widths, so that lines that come later align with them.
+fn line([time, kind, severity, message]: [&str; 4]) -> String {
+    let (kind, message) = (visible(kind), visible(message));
+    format!(" {time:<23}  {kind:<11}  {severity:<8}  {message}\n")
+}
+
+fn print(format: Format, events: &[Event]) -> anyhow::Result<()> {
+    let mut text = String::new();
+    for event in events {
+        let mut message = event.message.clone();
+        if !event.who.is_empty() {
+            message += &format!(" (by {})", event.who);
+        }
+        let (time, severity) = (output::utc(event.time_ms), event.severity.to_string());
+        text += &match format {
+            Format::Json => serde_json::to_string(event)? + "\n",
+            Format::Table => line([&time, &event.kind, &severity, &message]),
+        };
+    }
+    output::write_out(text.as_bytes())
+}
+
+fn warn_of_evictions(
+    Incomplete {
+        kind, before_ms, ..
+    }: &Incomplete,
+) {
+    let (kind, time) = (visible(kind), output::utc(*before_ms));
+    eprintln!("warning: {kind} events before {time} may be missing: the history is full");
+}
+
+/// The path of a request with the user's filters, and with these parameters.
+fn path(flags: &EventsFlags, mut parameters: Vec<String>) -> String {
+    let age = |age: Duration| format!("{}ms", age.as_millis());
+    let filters = [
+        (
+            "kind",
+            Some(flags.kind.join(",")).filter(|it| !it.is_empty()),
+        ),
+        ("severity", flags.severity.map(|it| it.to_string())),
+        ("until", flags.until.map(age)),
+        ("agent", flags.agent.clone()),
+        ("framework", flags.framework.clone()),
+        ("task", flags.task.clone()),
+        ("job", flags.job.clone()),
+        ("search", flags.search.clone()),
+    ];
+    for (name, value) in filters {
+        let encoded = value
+            .iter()
+            .map(|it| utf8_percent_encode(it, NON_ALPHANUMERIC));
+        parameters.extend(encoded.map(|value| format!("{name}={value}")));
+    }
+    format!("/events?{}", parameters.join("&"))
+}
+
+/// All requested events up to now, as one page.
+async fn history(flags: &EventsFlags) -> anyhow::Result<Page> {
+    let target = &flags.query.target;
+    if flags.since.is_none() && flags.after.is_none() {
+        return read(target, &path(flags, vec![format!("limit={RECENT}")])).await;
+    }
+    let mut whole = Page {
+        index: flags.after.unwrap_or(0),
+        more: true,
+        ..Page::default()
+    };
+    while whole.more {
+        let mut parameters = vec![format!("after={}&limit=10000", whole.index)];
+        parameters.extend(flags.since.map(|it| format!("since={}ms", it.as_millis())));
+        let mut page = read(target, &path(flags, parameters)).await?;
+        whole.events.append(&mut page.events);
+        whole.incomplete.append(&mut page.incomplete);
+        let mut seen = BTreeSet::new();
+        whole.incomplete.retain(|it| seen.insert(it.kind.clone()));
+        (page.events, page.incomplete) = (whole.events, whole.incomplete);
+        whole = page;
+    }
+    Ok(whole)
+}
+
+/// Reads a page from a master that has a leader, or else from the one that knows the most.
+async fn read(target: &Target, path: &str) -> anyhow::Result<Page> {
+    let (started, http) = (Instant::now(), Http::default());
+    loop {
+        let (mut best, mut failure): (Option<Page>, _) = (None, None);
+        for address in target.masters.addresses() {
+            match get(&http, address, path).await {
+                Ok(body) => {
+                    let page = parse(address, &body)?;
+                    if page.has_leader {
+                        return Ok(page);
+                    }
+                    best = best.into_iter().chain([page]).max_by_key(|it| it.index);
+                }
+                Err(error) if is_passing(&error) => failure = Some(error),
+                Err(error) => return Err(error.into()),
+            }
+        }
+        match (best, failure) {
+            (Some(page), _) => return Ok(page),
+            (None, Some(error @ ClientError::Status { status: 404, .. })) => {
+                return Err(error).context("events need masters and gateways of 0.3.0 or later");
+            }
+            (None, Some(error)) if started.elapsed() >= target.timeout => {
+                return Err(error).context("cannot reach any master");
+            }
+            (None, _) => tokio::time::sleep(PAUSE).await,
+        }
+    }
+}
+
+async fn get(http: &Http, address: &str, path: &str) -> Result<bytes::Bytes, ClientError> {
+    let response = tokio::time::timeout(SILENCE_MAX, http.get(address, path)).await;
+    let (address, response) = response.map_err(|_| ClientError::Broken {
+        address: address.to_owned(),
+        reason: "the request timed out".to_owned(),
+    })??;
+    let response = expect_status(&address, response, &[http::StatusCode::OK]).await?;
+    body_of(&address, response).await
+}
+
+fn parse(address: &str, body: &[u8]) -> anyhow::Result<Page> {
+    serde_json::from_slice(body).with_context(|| format!("cannot parse the events of {address}"))
+}
+
+/// Whether another master may do better. During an upgrade, older ones respond with 404.
+fn is_passing(error: &ClientError) -> bool {
+    let is_older = matches!(error, ClientError::Status { status: 404, .. });
+    is_older || error.is_retryable() && error.access_problem().is_none()
+}
+
+/// Prints new events, and continues at the next master whenever a stream ends.
+async fn follow(flags: &EventsFlags, mut last: Page) -> anyhow::Result<()> {
+    let mut is_current = last.has_leader;
+    for address in flags.query.target.masters.addresses().iter().cycle() {
+        let position = format!("follow&after={}&epoch={}", last.index, last.epoch);
+        let mut lines = Lines::open(address, &path(flags, vec![position]), SILENCE_MAX).await;
+        let error = loop {
+            let line = match &mut lines {
+                Ok(lines) => lines.next().await,
+                Err(_) => break lines.err(),
+            };
+            match line {
+                Ok(Some(line)) => last = parse(address, &line)?,
+                Ok(None) => break None,
+                Err(error) => break Some(error),
+            }
+            if last.has_leader && !std::mem::replace(&mut is_current, true) {
+                eprintln!("continuing with member {}", last.member);
+            }
+            last.incomplete.iter().for_each(warn_of_evictions);
+            print(flags.query.output, &last.events)?;
+            if output::is_closed() {
+                return Ok(());
+            }
+        };
+        let cause = match error {
+            Some(error) if !is_passing(&error) => return Err(error.into()),
+            Some(error) => error.to_string(),
+            None => format!("{address} has ended the stream"),
+        };
+        if std::mem::take(&mut is_current) {
+            eprintln!("reconnecting: {}", visible(&cause));
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+    Ok(())
+}

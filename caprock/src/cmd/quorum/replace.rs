@@ -1,0 +1,87 @@
+//! `caprock quorum replace`: adds a member, waits until it votes, and then removes another. Each
+//! step follows from the current members, so running the command again resumes it.
+
+use anyhow::{Context, bail, ensure};
+use caprock_client::Admin;
+use caprock_proto::caprock::admin::Member;
+
+use super::members;
+use crate::cli::ReplaceFlags;
+use crate::cmd::interaction::confirm;
+use crate::cmd::patience::patiently;
+
+pub async fn run(flags: &ReplaceFlags) -> anyhow::Result<Vec<Member>> {
+    let target = &flags.query.target;
+    let admin = Admin::new(target.masters.clone());
+    let leader = patiently(target, async || {
+        admin.status(&admin.leader_address().await?).await
+    });
+    let leader = leader.await?;
+    let (given_id, address) = &flags.with;
+    // An old member must never be removed for a new one that is not there.
+    let status = patiently(target, async || admin.status(address).await).await;
+    let status = status.with_context(|| {
+        format!("cannot reach the new master at {address}: start it first, with an unused --id")
+    })?;
+    let id = status.member.map_or(0, |member| member.member_id);
+    if let Some(given) = given_id.filter(|given| *given != id) {
+        bail!("the master at {address} has the id {id}, not {given}");
+    }
+    ensure!(
+        status.cluster_id.is_empty() || status.cluster_id == leader.cluster_id,
+        "the master at {address} belongs to another cluster: start it with an empty --data-dir \
+         and a --quorum that lists the current members and itself"
+    );
+    let old = find_old(&leader.members, &flags.old, id)?;
+    if let Some(old) = old {
+        let (old, at) = (old.member_id, &old.address);
+        let action = format!("replace member {old} at {at} with member {id} at {address}");
+        confirm(flags.confirmation.yes, &action)?;
+    }
+    // Two members cannot have one address. The old one is down, so it counts for no quorum.
+    let (first, last) = match old {
+        Some(old) if old.address == *address => (Some(old), None),
+        old => (None, old),
+    };
+    if let Some(old) = first {
+        eprintln!(
+            "removing member {}, which had the same address",
+            old.member_id
+        );
+        members::remove(target, old.member_id, false).await?;
+    }
+    let added = members::add(target, (id, address), Some(flags.wait)).await;
+    let added = added.context("the replacement is not complete; run this again to resume it")?;
+    let Some(old) = last else {
+        return Ok(added);
+    };
+    eprintln!("member {id} has a vote; removing member {}", old.member_id);
+    let removed = members::remove(target, old.member_id, false).await;
+    removed.context("the old member is not removed yet; run this again to resume")
+}
+
+/// The member to remove, or none if an earlier run has removed it.
+fn find_old<'a>(members: &'a [Member], word: &str, new: u64) -> anyhow::Result<Option<&'a Member>> {
+    ensure!(
+        word != new.to_string(),
+        "member {new} cannot replace itself: start the new master with an id that was never used"
+    );
+    let is_named = |member: &&Member| {
+        let host = member.address.rsplit_once(':').map(|(host, _)| host);
+        member.member_id.to_string() == word || member.address == word || host == Some(word)
+    };
+    let others = members.iter().filter(|member| member.member_id != new);
+    let joined = members.iter().find(|member| member.member_id == new);
+    match (&others.filter(is_named).collect::<Vec<_>>()[..], joined) {
+        ([old], _) => Ok(Some(old)),
+        ([], Some(_)) => {
+            eprintln!("'{word}' is not a member, so there is nothing to remove");
+            Ok(None)
+        }
+        ([], None) => bail!(
+            "'{word}' is not a member: see `caprock quorum status`. If it has been removed \
+             already, add member {new} with `caprock quorum add`"
+        ),
+        _ => bail!("several members are on {word}: name one by its id"),
+    }
+}
