@@ -12,7 +12,7 @@ use caprock_proto::mesos::v1::task_status::Reason;
 use caprock_proto::mesos::v1::{TaskState, TaskStatus};
 
 use crate::apply::Moment;
-use crate::{Registry, Task, user_of};
+use crate::{Registry, Task};
 
 /// The audit trail's kind for task failures. Each kind has its own limit, so a flood of failures
 /// evicts only other failures.
@@ -44,7 +44,7 @@ impl Registry {
         let Some(framework) = self.framework(&task.framework_id) else {
             return;
         };
-        let info = task.info.without_resources();
+        let (name, user) = (task.info.name(), task.info.user());
         let agent = self.agent(&task.agent_id);
         let reason = match (status.reason, status.state()) {
             (None, TaskState::TaskKilled) => Reason::TaskHealthCheckStatusUpdated.as_str_name(),
@@ -53,7 +53,7 @@ impl Registry {
         };
         let facts = [
             ("task_id", task.id.as_str()),
-            ("task", &info.name),
+            ("task", &name),
             ("framework_id", task.framework_id.as_str()),
             ("framework", &framework.info.name),
             ("agent_id", task.agent_id.as_str()),
@@ -62,7 +62,7 @@ impl Registry {
             ("reason", reason),
             // Statistics follow the first paragraph.
             ("cause", status.message().split("\n\n").next().unwrap_or("")),
-            ("user", user_of(&info).unwrap_or(&framework.info.user)),
+            ("user", user.as_ref().unwrap_or(&framework.info.user)),
             ("framework_user", &framework.info.user),
         ];
         let mut attributes = BTreeMap::new();

@@ -79,7 +79,7 @@ pub use quota::{DEFAULT_WEIGHT, Quota, amounts_text};
 pub use registry::{Registry, entry};
 pub use removed::RemovedAgent;
 pub use snapshot::{Chunks, RestoreError};
-pub use task::{Kill, Task, user_of};
+pub use task::{Kill, Task};
 pub use task_info::PackedTaskInfo;
 pub use upgrade::{Unsupported, to_revision};
 

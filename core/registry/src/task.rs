@@ -41,13 +41,6 @@ pub struct Task {
     pub is_command: bool,
 }
 
-/// Returns the user that a task or its executor names. Other tasks run as their framework's user.
-pub fn user_of(task: &TaskInfo) -> Option<&str> {
-    let of_executor = task.executor.as_ref().and_then(|it| it.command.as_ref());
-    let mut commands = task.command.iter().chain(of_executor);
-    commands.find_map(|command| command.user.as_deref())
-}
-
 /// The scheduler asked for the task to be killed.
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct Kill {

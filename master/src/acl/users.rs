@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use caprock_auth::acl::Action;
 use caprock_model::TaskId;
-use caprock_proto::mesos::v1::ExecutorInfo;
 use caprock_proto::mesos::v1::offer::Operation;
-use caprock_registry::{Executor, Framework, Task, user_of};
+use caprock_proto::mesos::v1::{ExecutorInfo, TaskInfo};
+use caprock_registry::{Executor, Framework, Task};
 
 use super::Acls;
 
@@ -69,6 +69,15 @@ impl Acls {
             principal: principal.map(str::to_owned),
         })
     }
+}
+
+/// The user that a task names itself.
+fn user_of(task: &TaskInfo) -> Option<&str> {
+    let of_executor = task.executor.as_ref().and_then(executor_user);
+    let command = task.command.as_ref();
+    command
+        .and_then(|command| command.user.as_deref())
+        .or(of_executor)
 }
 
 fn executor_user(info: &ExecutorInfo) -> Option<&str> {

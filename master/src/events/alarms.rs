@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use caprock_http::clock;
-use caprock_http::metrics::Values;
+use caprock_process::clock;
+use caprock_process::metrics::Values;
 use caprock_proto::caprock::registry::event_details::Severity;
 use caprock_proto::caprock::registry::{CertificateRecord, IdentityRole};
 use caprock_registry::{EVENTS_REVISION, Registry};

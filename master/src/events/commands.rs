@@ -1,7 +1,7 @@
 //! Describes the leader's commands as events, with host names and framework names instead of IDs.
 
-use caprock_http::clock;
 use caprock_model::{AgentId, FrameworkId};
+use caprock_process::clock;
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::event_details::Severity;
 use caprock_proto::caprock::registry::remove_agent::Removal;

@@ -6,7 +6,8 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use caprock_http::{Reply, clock, reply, stream};
+use caprock_http::{Reply, reply, stream};
+use caprock_process::clock;
 use caprock_raft_store::Leadership;
 use http::StatusCode;
 use http::request::Parts;

@@ -53,9 +53,13 @@ pub(crate) async fn watch(master: Arc<Master>) {
     tokio::join!(elections::run(&master), alarms::run(&master));
 }
 
-/// The details for a membership change, whose text is a verb, an ID and perhaps an address.
+/// The details for a membership change, whose text is a verb, an ID and perhaps an address, or for
+/// a requested transfer of leadership.
 pub(crate) fn member_change(text: &str) -> EventDetails {
     let (verb, rest) = text.split_once(' ').unwrap_or_default();
+    if verb == "requested" {
+        return Notice::new("election", "transferring", format!("an operator {text}")).details();
+    }
     let notice = Notice::new("member", verb, format!("member {rest} was {verb}"));
     let id = rest.split(' ').next().unwrap_or_default();
     notice.with("member", id).details()

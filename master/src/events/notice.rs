@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
-use caprock_http::clock;
+use caprock_process::clock;
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::event_details::Severity;
 use caprock_proto::caprock::registry::{AuditRecord, EventDetails, RecordUpdates};

@@ -194,7 +194,7 @@ impl Query {
 
 #[cfg(test)]
 mod tests {
-    use caprock_http::acl::{self, Common};
+    use caprock_auth::acl::{self, Common};
     use caprock_proto::caprock::registry::entry::Command;
     use caprock_proto::caprock::registry::{AuditRecord, RecordUpdates};
     use caprock_registry::Limits;

@@ -1,7 +1,7 @@
 //! Which events a caller may see. An event is visible to those who may see its object; one that
 //! names no user is visible only to those who may read the audit trail.
 
-use caprock_http::acl::{Action, Common};
+use caprock_auth::acl::{Action, Common};
 
 use super::page::Stored;
 

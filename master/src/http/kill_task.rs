@@ -1,11 +1,10 @@
 //! `POST /kill-task`: an operator kills a task in the same way as its scheduler would.
 
-use caprock_http::acl::Action;
+use caprock_auth::acl::Action;
 use caprock_http::{Reply, reply};
 use caprock_model::{FrameworkId, TaskId};
 use caprock_proto::caprock::registry::{AuditRecord, RequestKill};
 use caprock_proto::mesos::v1::{DurationInfo, KillPolicy};
-use caprock_registry::user_of;
 use http::StatusCode;
 use serde::Deserialize;
 
@@ -79,8 +78,8 @@ fn admit(
         let text = format!("Framework {} has no task {id}", request.framework_id);
         return Err((StatusCode::NOT_FOUND, text));
     };
-    let info = task.info.without_resources();
-    let user = user_of(&info).unwrap_or(&framework.info.user);
+    let user = task.info.user();
+    let user = user.as_deref().unwrap_or(&framework.info.user);
     if !acls.allows(Action::KillNestedContainers, principal, Some(user)) {
         return forbidden();
     }
@@ -101,7 +100,7 @@ fn admit(
     let message = format!("task {id} of {name} on {hostname} was killed by an operator");
     let notice = Notice::new("task", "killed", message)
         .with("task_id", &id)
-        .with("task", &info.name)
+        .with("task", &task.info.name())
         .with("user", user)
         .with("agent_id", &task.agent_id)
         .with("hostname", hostname)

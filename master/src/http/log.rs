@@ -1,17 +1,18 @@
 //! `GET /log`: the end of this master's log. Unlike READ_LOG, it needs no leader.
 
-use caprock_http::{Reply, own_log, reply};
+use caprock_http::{Reply, reply};
+use caprock_process::log_tail;
 use http::request::Parts;
 
 /// The process keeps no more than this.
 const TAIL_BYTES: u64 = 1 << 20;
 
 pub(super) fn handle(parts: &Parts) -> Reply {
-    let (size, _) = own_log::read(0, Some(0));
+    let (size, _) = log_tail::read(0, Some(0));
     let mut offset = size.saturating_sub(TAIL_BYTES);
     let mut text = Vec::new();
     while offset < size {
-        let (_, piece) = own_log::read(offset, Some(size - offset));
+        let (_, piece) = log_tail::read(offset, Some(size - offset));
         offset += piece.len() as u64;
         text.extend_from_slice(&piece);
     }
