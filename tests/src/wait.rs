@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 
 /// How long anything may take on a busy machine before a test gives up.
 pub const PATIENCE: Duration = Duration::from_secs(60);
-const PAUSE: Duration = Duration::from_millis(20);
+const PAUSE_MIN: Duration = Duration::from_millis(20);
+const PAUSE_MAX: Duration = Duration::from_millis(200);
 
 /// Polls until `ask` succeeds.
 ///
@@ -21,6 +22,7 @@ pub async fn eventually<T, E: Debug>(what: &str, mut ask: impl AsyncFnMut() -> R
                 "gave up waiting for {what}; last: {reason:?}"
             ),
         }
-        tokio::time::sleep(PAUSE).await;
+        // Many polls start a process, so a long wait would otherwise occupy a whole CPU.
+        tokio::time::sleep((started.elapsed() / 20).clamp(PAUSE_MIN, PAUSE_MAX)).await;
     }
 }

@@ -403,6 +403,8 @@ fn consecutive_revives_share_spaced_out_runs() {
         batch_delay: DurationMs(1),
         ..config()
     });
+    // Checking the invariants after each of these steps would take quadratic time.
+    harness.is_checked = false;
     for number in 0..400 {
         agent(
             &mut harness,
@@ -412,6 +414,7 @@ fn consecutive_revives_share_spaced_out_runs() {
             None,
         );
     }
+    harness.is_checked = true;
     let scheduler = harness.subscribe(in_roles(&["eng"], &[]));
     harness.pass(900);
     let before = runs(&harness);
