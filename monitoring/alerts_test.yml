@@ -1,5 +1,5 @@
-# promtool test rules monitoring/alerts_test.yml
-# Each test has one thing go wrong, and asks which alerts fire before and after: no others may.
+# Run with: promtool test rules monitoring/alerts_test.yml
+# Each test injects one problem, and checks exactly which alerts fire before and after it.
 rule_files: [alerts.yml]
 evaluation_interval: 15s
 
@@ -145,7 +145,7 @@ tests:
         values: '0x60'
       - series: 'caprock_master_framework_role_suppressed{framework="late", framework_id="5", role="a"}'
         values: '_x30 0x30'
-      # It got offers for ten minutes.
+      # It received offers for ten minutes.
       - series: 'caprock_master_framework_events_total{framework="starved", framework_id="1", type="offers"}'
         values: '0+1x10 10x50'
       - series: 'caprock_master_framework_events_total{framework="starved", framework_id="1", type="heartbeat"}'

@@ -1,6 +1,6 @@
-# An example for Prometheus: put in the addresses of your masters and agents. The alerts and the
-# dashboard know them by the names of these two jobs. With several clusters in one Prometheus, give
-# the targets of each a label `cluster`.
+# An example Prometheus configuration: fill in the addresses of your masters and agents. The alerts
+# and the dashboard rely on the names of these two jobs. With several clusters in one Prometheus,
+# give the targets of each a `cluster` label.
 global:
   scrape_interval: 15s
   evaluation_interval: 15s

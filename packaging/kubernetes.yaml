@@ -7,10 +7,10 @@ kind: Namespace
 metadata:
   name: caprock
   labels:
-    # For the agents; the masters keep to "restricted".
+    # The agents need this level; the masters comply with "restricted".
     pod-security.kubernetes.io/enforce: privileged
 ---
-# Gives each master a name of its own: caprock-master-1.caprock-masters.caprock.svc.
+# Gives each master a stable DNS name: caprock-master-1.caprock-masters.caprock.svc.
 apiVersion: v1
 kind: Service
 metadata:
@@ -19,13 +19,13 @@ metadata:
   labels: {app: caprock-master}
 spec:
   clusterIP: None
-  # They have to find each other before they are ready.
+  # Masters must find each other before they are ready.
   publishNotReadyAddresses: true
   selector: {app: caprock-master}
   ports:
     - {name: http, port: 5050}
 ---
-# For clients: any master answers, and forwards to the leader.
+# The service for clients. Any master accepts requests and forwards them to the leader.
 apiVersion: v1
 kind: Service
 metadata:
@@ -55,12 +55,12 @@ metadata:
   namespace: caprock
   labels: {app: caprock-master}
 spec:
-  # For five, add two to CAPROCK_QUORUM as well, and `caprock quorum add` them.
+  # For five masters, also add two entries to CAPROCK_QUORUM and run `caprock quorum add`.
   replicas: 3
-  # Ids of members begin with 1.
+  # Member ids start at 1.
   ordinals: {start: 1}
   serviceName: caprock-masters
-  # The first one needs the second to form a cluster.
+  # The first master needs the second to form a cluster.
   podManagementPolicy: Parallel
   selector:
     matchLabels: {app: caprock-master}
@@ -79,7 +79,7 @@ spec:
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
-          # DoNotSchedule makes sure that the loss of a node is the loss of one master.
+          # Use DoNotSchedule to guarantee that losing a node loses at most one master.
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
             matchLabels: {app: caprock-master}
@@ -134,7 +134,7 @@ spec:
           secret: {secretName: caprock-masters, defaultMode: 0440}
         - name: tmp
           emptyDir: {}
-  # Kept when the set is deleted: a member cannot come back without its data.
+  # Volumes are kept when the set is deleted, because a member cannot rejoin without its data.
   volumeClaimTemplates:
     - metadata:
         name: data
@@ -152,7 +152,8 @@ metadata:
 spec:
   selector:
     matchLabels: {app: caprock-agent}
-  # Tasks end with the pod of their agent: delete each pod when `caprock tasks` has none on its node.
+  # Tasks die with their agent's pod, so delete each pod only when `caprock tasks` shows none on its
+  # node.
   updateStrategy: {type: OnDelete}
   template:
     metadata:
@@ -182,7 +183,7 @@ spec:
             - name: CAPROCK_HOSTNAME
               valueFrom:
                 fieldRef: {fieldPath: spec.nodeName}
-            # What Kubernetes leaves to it. Without this, it offers the whole node.
+            # The resources to offer. Without this setting, the agent offers the whole node.
             - name: CAPROCK_RESOURCES
               value: cpus:1;mem:1024
           ports:

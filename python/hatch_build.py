@@ -1,6 +1,6 @@
-"""Puts the program `caprock` into the wheel if CAPROCK_PROGRAM names it: script/package does that.
+"""Adds the `caprock` binary to the wheel if CAPROCK_PROGRAM names it, as script/package does.
 
-Without it the wheel has the library alone, which runs everywhere.
+Without it, the wheel contains only the library, which is platform-independent.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-//! The style of the project, as a test: what a reader relies on in every file.
+//! Enforces the project's style rules.
 
 use std::path::{Path, PathBuf};
 
@@ -38,8 +38,8 @@ fn sources() -> Vec<(String, String)> {
     found
 }
 
-/// The lines of a file that are in the product, with their numbers: all but the items that
-/// `#[cfg(test)]` stands before, wherever they are.
+/// Returns the numbered lines of a file that are compiled into the product, omitting every
+/// `#[cfg(test)]` item.
 fn product_lines(text: &str) -> Vec<(usize, &str)> {
     let mut kept = Vec::new();
     // The indentation of the test item that is being skipped.
@@ -63,7 +63,7 @@ fn product_lines(text: &str) -> Vec<(usize, &str)> {
 }
 
 #[test]
-fn what_stands_behind_tests_is_read_too() {
+fn product_code_after_a_test_item_is_checked() {
     let text =
         "use a;\n#[cfg(test)]\nmod tests {\n    b();\n}\n\nfn c() {}\n#[cfg(test)]\nmod d;\ne";
     let kept: Vec<usize> = product_lines(text).into_iter().map(|(n, _)| n).collect();
@@ -103,7 +103,7 @@ fn lines_are_short() {
 }
 
 #[test]
-fn every_module_says_what_it_is() {
+fn every_module_has_a_header_comment() {
     let silent = |(path, text): &(String, String)| {
         (!text.trim_start().starts_with("//!")).then(|| path.clone())
     };
@@ -114,7 +114,7 @@ fn every_module_says_what_it_is() {
 }
 
 #[test]
-fn the_core_is_pure() {
+fn core_crates_use_no_io_clock_or_randomness() {
     let banned = [
         "tokio",
         "std::time::",
@@ -165,7 +165,7 @@ fn nothing_unwraps_outside_tests() {
 }
 
 #[test]
-fn only_the_store_names_openraft() {
+fn only_the_raft_store_uses_openraft() {
     let names = |(path, text): &(String, String)| {
         let outside = !path.starts_with("raft-store/") && !path.starts_with("tests/");
         (outside && text.contains("openraft::")).then(|| path.clone())

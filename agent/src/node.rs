@@ -12,7 +12,7 @@ use caprock_agent_core::{Agent, Input};
 use caprock_auth::acl;
 use caprock_http::server;
 use caprock_identity::keeper::Start;
-use caprock_identity::{Applicant, Folder, Keeper, MasterList};
+use caprock_identity::{Applicant, CertificateDir, Keeper, MasterList};
 use caprock_model::attribute;
 use caprock_process::{open_files, version};
 use caprock_proto::mesos::v1::AgentInfo;
@@ -168,7 +168,7 @@ fn own_identity(
     // Whose identity is damaged starts as a new agent.
     let id = recovery::agent_id_in(&restored.records).ok().flatten();
     Ok(Start {
-        folder: Folder::new(config.work_dir.join("tls")),
+        folder: CertificateDir::new(config.work_dir.join("tls")),
         token: config.join.token()?,
         applicant: Applicant {
             role: Role::Agent,

@@ -1,4 +1,4 @@
-"""Clusters of both kinds on this machine: a master or three, and agents, a process each."""
+"""Local Mesos and Caprock clusters: one or three masters, and agents, each in its own process."""
 import json
 import os
 import shutil
@@ -15,7 +15,7 @@ PATIENCE = 60
 
 
 def free_ports(count):
-    """Ports that nobody uses, below those that the system gives to clients."""
+    """Returns unused ports below the system's ephemeral range."""
     ports, port = [], 5200 + os.getpid() % 1000 * 20
     while len(ports) < count:
         port += 1
@@ -27,7 +27,7 @@ def free_ports(count):
 
 
 def resident_pages(pid):
-    """All pages of a process in memory, and those that are not mapped from files."""
+    """Returns a process's resident memory: the total, and the part that is not file-backed."""
     with open(f'/proc/{pid}/statm') as file:
         resident, of_files = map(int, file.read().split()[1:3])
     return resident, resident - of_files
@@ -44,7 +44,7 @@ def children(pid):
 
 
 class Cluster:
-    """What both have in common. The same API on the same paths tells when they are ready."""
+    """The base of both cluster types, which report readiness through the same API."""
 
     def __init__(self, agents):
         self.dir = tempfile.mkdtemp(prefix='compare-')
@@ -79,7 +79,7 @@ class Cluster:
             time.sleep(0.1)
 
     def leader(self):
-        """Where both say that their leader is."""
+        """Returns the leader's address."""
         connection = socket.create_connection(self.masters[0].split(':'), PATIENCE)
         with connection, connection.makefile('rb') as answer:
             connection.sendall(b'GET /redirect HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n')
@@ -89,12 +89,12 @@ class Cluster:
         raise OSError('nobody leads')
 
     def follower(self):
-        """A master that does not lead, if there is one. The leader is named with its hostname."""
+        """Returns a follower, if there is one. The leader is identified by its hostname."""
         port = self.leader().rsplit(':', 1)[1]
         return next((one for one in self.masters if not one.endswith(f':{port}')), None)
 
     def cpu_seconds(self):
-        """What the masters and agents have used so far."""
+        """Returns the CPU time that the masters and agents have used so far."""
         total = 0.0
         for process in self.processes:
             with open(f'/proc/{process.pid}/stat') as file:
@@ -103,9 +103,10 @@ class Cluster:
         return total
 
     def master_megabytes(self):
-        """The resident memory of the largest master: all, and what is not mapped from files.
+        """Returns the resident memory of the largest master: total, and not file-backed.
 
-        A leader's watchdog counts with the latter, as it runs the same program."""
+        A leader's watchdog counts towards the latter, because it runs the same binary.
+        """
         pages = 0, 0
         for process in self.processes[:len(self.masters)]:
             resident, own = resident_pages(process.pid)
@@ -117,7 +118,7 @@ class Cluster:
         for process in self.processes:
             process.kill()
             process.wait()
-        # Executors and tasks have sessions of their own, but their sandbox tells whose they are.
+        # Executors and tasks run in their own sessions, but their sandbox path identifies them.
         mark = f'MESOS_SANDBOX={self.dir}/'.encode()
         for number in filter(str.isdigit, os.listdir('/proc')):
             try:
@@ -130,7 +131,7 @@ class Cluster:
 
 
 class Mesos(Cluster):
-    """One master with its registry on disk. It keeps no tasks there."""
+    """One Mesos master with its registry on disk. It does not store tasks there."""
     folder = None
 
     def start(self, agents):
@@ -157,7 +158,7 @@ class Mesos(Cluster):
 
 
 class Caprock(Cluster):
-    """Three masters that write each entry to three disks, or to what stands for them here."""
+    """Three Caprock masters, each of which syncs every entry to its own directory."""
     program = None
 
     def start(self, agents):

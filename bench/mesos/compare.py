@@ -13,7 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 import clusters
 import load
 
-# Name, unit, and whether more is better.
+# Each row has a name, a unit, and whether higher is better.
 ROWS = {
     'latency': ('one task at a time, ACCEPT to RUNNING, p50', 'ms', False),
     'one': ('64 tasks in flight, 1 agent', 'tasks/s', True),
@@ -32,14 +32,14 @@ ROWS = {
 
 
 def warm(host, agents, command=None):
-    """A scheduler whose executors run."""
+    """Returns a scheduler whose executors are running."""
     scheduler = load.Scheduler(host, command)
     scheduler.run('warm', 50 * agents, 10 * agents, agents)
     return scheduler
 
 
 def read_state(host, done):
-    """Reads without a pause; returns how many bytes."""
+    """Reads continuously, and returns the number of bytes read."""
     total = 0
     while not done.is_set():
         with urllib.request.urlopen(f'http://{host}/state') as answer:
@@ -84,7 +84,7 @@ def small_frameworks(host, count, at_a_time):
 
 
 def measure(kind, scale):
-    """All rows of one cluster of a kind."""
+    """Measures all rows for one type of cluster."""
     def tasks(count):
         return max(10, int(count * scale))
 
@@ -127,7 +127,7 @@ def measure(kind, scale):
 
 
 def table(results):
-    """Medians, with the range in which the ratios of the rounds are."""
+    """Formats the medians, with the range of the per-round ratios."""
     yield '| | Mesos 1.11.0 | Caprock, 3 masters | Ratio |'
     yield '|---|---|---|---|'
     for key, (name, unit, more_is_better) in ROWS.items():

@@ -1,8 +1,9 @@
-"""A scheduler and an executor that speak the Mesos v1 API, for measurements.
+"""A scheduler and an executor for benchmarks, which use the Mesos v1 API.
 
-The scheduler is greedy, as many are: it holds every offer, and as soon as it may launch, it spends all
-offers of an agent in one ACCEPT. Its calls follow each other on one connection without waiting for the
-answers; events have their own. `load.py executor` is what its tasks run on, one for each agent."""
+The scheduler is greedy, as many are: it holds every offer and, as soon as it may launch, uses all
+offers of an agent in one ACCEPT. It pipelines its calls on one connection, and receives events on
+another. Its tasks run on `load.py executor`, one per agent.
+"""
 import base64
 import getpass
 import json
@@ -16,7 +17,7 @@ from uuid import uuid4
 
 CPUS, MEMORY = 0.01, 1
 EXECUTOR_MEMORY = 32
-# A framework that is short of offers asks for them, but not more often than this.
+# The minimum interval between REVIVE calls of a framework that is short of offers.
 REVIVE_PAUSE = 0.005
 PATIENCE = 60
 ENDS = {'TASK_FINISHED', 'TASK_FAILED', 'TASK_KILLED', 'TASK_ERROR', 'TASK_LOST', 'TASK_DROPPED',
@@ -36,7 +37,7 @@ def connect(host):
 
 
 class Events:
-    """The events of one subscription: records in the chunks of an endless answer."""
+    """The events of one subscription, read as records from a chunked response."""
 
     def __init__(self, host, path, body):
         self.connection = connect(host)
@@ -59,7 +60,7 @@ class Events:
         self.chunks += data
 
     def take(self):
-        """All events that are there."""
+        """Returns all events that have arrived."""
         begin = 0
         while (end := self.chunks.find(b'\r\n', begin)) >= 0:
             size = int(self.chunks[begin:end], 16)
@@ -80,7 +81,7 @@ class Events:
 
 
 class Calls:
-    """Calls one after the other on a connection, sent together, whose answers only have to be good."""
+    """Pipelined calls on one connection, whose responses are only checked for success."""
 
     def __init__(self, host, path, headers=''):
         self.head = head(host, path, headers)
@@ -112,7 +113,7 @@ def resources(cpus, memory):
 
 
 class Scheduler:
-    """A framework that runs tasks which end at once: on executors of ours, or of a command."""
+    """A framework that runs tasks which exit immediately, on our executor or as commands."""
 
     def __init__(self, host, command=None):
         self.command, self.offers, self.rooms, self.executors = command, {}, {}, set()
@@ -134,9 +135,9 @@ class Scheduler:
         self.calls.add(json.dumps({'type': kind, 'framework_id': {'value': self.id}, **rest}))
 
     def next(self, patience):
-        """The next events; none if nothing comes in time."""
+        """Returns the next events, or none on timeout."""
         self.calls.flush()
-        # Some may have come together with the head of the answer.
+        # Some events may have arrived together with the response headers.
         if waiting := self.events.take():
             return waiting
         connections = [self.events.connection, self.calls.connection]
@@ -148,7 +149,7 @@ class Scheduler:
         return self.events.take()
 
     def room(self, agent):
-        """How many tasks the offers of an agent have room for."""
+        """Returns how many tasks fit into an agent's offers."""
         cpus, memory = self.rooms.get(agent, (0, 0))
         if not self.command and agent not in self.executors:
             cpus, memory = cpus - CPUS, memory - EXECUTOR_MEMORY
@@ -178,7 +179,7 @@ class Scheduler:
         self.calls.flush()
 
     def hear(self, event):
-        """Takes in an event; returns the status if it is one."""
+        """Processes an event, and returns its status if it is an update."""
         if event['type'] == 'OFFERS':
             for offer in event['offers']['offers']:
                 agent = offer['agent_id']['value']
@@ -186,7 +187,7 @@ class Scheduler:
                 cpus, memory = self.rooms.get(agent, (0, 0))
                 self.rooms[agent] = cpus + amount(offer, 'cpus'), memory + amount(offer, 'mem')
         elif event['type'] == 'RESCIND':
-            # The rest of the agent's offers is rescinded or not: it is asked for anew.
+            # The agent's other offers may have been rescinded too, so request them again.
             agent = self.offers.get(event['rescind']['offer_id']['value'])
             self.offers = {offer: owner for offer, owner in self.offers.items() if owner != agent}
             self.rooms.pop(agent, None)
@@ -195,7 +196,7 @@ class Scheduler:
         elif event['type'] == 'UPDATE':
             status = event['update']['status']
             if 'uuid' in status:
-                # Written by hand, as there are two for each task.
+                # Formatted directly for speed, because there are two per task.
                 agent, task = status['agent_id']['value'], status['task_id']['value']
                 self.calls.add(f'{{"type":"ACKNOWLEDGE","framework_id":{{"value":"{self.id}"}},'
                                f'"acknowledge":{{"agent_id":{{"value":"{agent}"}},"task_id":{{"value":'
@@ -204,7 +205,7 @@ class Scheduler:
         return None
 
     def run(self, name, tasks, in_flight, agents=1):
-        """Runs so many tasks; returns their rate, the ACCEPTs, and from ACCEPT to RUNNING in ms."""
+        """Runs tasks; returns their rate, the ACCEPT count, and ACCEPT-to-RUNNING times in ms."""
         sent, running, accepts, launched, ended = {}, [], 0, 0, 0
         revived = begun = last = time.perf_counter()
         while ended < tasks:
@@ -250,7 +251,7 @@ class Scheduler:
 
 
 def execute():
-    """Every task is RUNNING and FINISHED at once."""
+    """Reports every task as RUNNING and then FINISHED immediately."""
     host, path = os.environ['MESOS_AGENT_ENDPOINT'], '/api/v1/executor'
     framework, executor = os.environ['MESOS_FRAMEWORK_ID'], os.environ['MESOS_EXECUTOR_ID']
     own = f'"framework_id":{{"value":"{framework}"}},"executor_id":{{"value":"{executor}"}}'

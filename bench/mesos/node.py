@@ -13,7 +13,7 @@ import sys
 
 role, home = sys.argv[1:3]
 
-# The loader takes a library that is there already for one of the same name that is only a stand-in.
+# Preload the real libraries, so that the loader prefers them to stubs of the same name.
 for name in 'apr-1', 'aprutil-1', 'utf8proc', 'svn_subr-1', 'svn_delta-1':
     for path in glob.glob('%s/svn/lib%s.so.?' % (home, name)):
         ctypes.CDLL(path)

@@ -23,7 +23,7 @@ use crate::port::Port;
 use crate::task;
 use crate::world::World;
 
-/// What an agent offers.
+/// The resources of one agent.
 pub const RESOURCES: &str = "cpus:8;mem:8192;disk:65536;ports:[31000-32000]";
 /// The number of long-running tasks that fit on an agent alongside the launch load.
 pub const TASKS_MAX: usize = 60;
@@ -248,7 +248,8 @@ impl Simulated {
                 self.end(container, word);
             }
             Effect::Exit { .. } => self.over = true,
-            // No disk, no executors, no checks; and a thousand agents would log too much.
+            // There are no disks, executors or checks here, and logs from a thousand agents would
+            // be too much.
             _ => {}
         }
     }

@@ -249,7 +249,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// What each master and gateway has written.
+    /// Returns the log of each master and gateway.
     pub fn logs(&self) -> Vec<String> {
         let children = self.masters.iter().chain(&self.gateways);
         children.map(Process::log).collect()

@@ -20,7 +20,7 @@ pub enum Fault {
 }
 
 impl Fault {
-    /// As it is written in `--faults`.
+    /// Returns the name used in `--faults`.
     pub fn name(self) -> &'static str {
         match self {
             Self::Kill => "kill",

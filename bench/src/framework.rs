@@ -23,7 +23,7 @@ use crate::world::{World, count};
 use audit::{Audit, Probe};
 use calls::{Caller, Outcome};
 
-/// Offers that are held for launches to come; more are declined.
+/// The maximum number of offers held for future launches. Further ones are declined.
 const OFFERS_HELD: usize = 100;
 /// The filter duration for unwanted offers.
 pub const REFUSAL: Duration = Duration::from_secs(10);
@@ -44,7 +44,7 @@ pub enum Order {
     Probe,
     /// Reconcile all tasks and check the answers.
     Audit(oneshot::Sender<AuditResult>),
-    /// Launch nothing more.
+    /// Stop launching tasks.
     Calm,
 }
 
@@ -57,7 +57,7 @@ pub struct AuditResult {
     pub not_started: usize,
 }
 
-/// The part of one framework in the load.
+/// One framework's share of the load.
 #[derive(Debug, Clone)]
 pub struct Plan {
     pub number: usize,
@@ -87,7 +87,7 @@ impl Drop for Handle {
 #[derive(Debug)]
 struct Task {
     steady: bool,
-    /// When its launch was decided on.
+    /// The time at which it was launched.
     sent: Instant,
     /// Its launch was answered 202.
     accepted: bool,
@@ -306,7 +306,7 @@ impl Framework {
         self.ask_again();
     }
 
-    /// Uses offers for what is due.
+    /// Uses the held offers to launch the tasks that are due.
     fn launch(&mut self) {
         while !self.calm {
             let steady = self.plan.steady.saturating_sub(self.steady);

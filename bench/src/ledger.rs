@@ -57,17 +57,17 @@ impl Ledger {
         self.lock().lost.insert(task.to_owned())
     }
 
-    /// How many were lost.
+    /// Returns the number of lost tasks.
     pub fn lost(&self) -> usize {
         self.lock().lost.len()
     }
 
-    /// Those that were started more than once.
+    /// Returns the number of tasks that were started more than once.
     pub fn doubled(&self) -> usize {
         self.lock().doubled.len()
     }
 
-    /// How many run now.
+    /// Returns the number of running tasks.
     pub fn running(&self) -> usize {
         self.lock().running
     }

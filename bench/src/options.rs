@@ -34,7 +34,7 @@ pub struct Options {
     /// How long a short task runs.
     #[serde(rename = "load_task_ms", serialize_with = "as_ms")]
     pub load_task: Duration,
-    /// How long a paused or isolated leader stays so.
+    /// How long a leader stays paused or isolated.
     #[serde(rename = "away_ms", serialize_with = "as_ms")]
     pub away: Duration,
     /// The delay between a recovery and the next fault.
@@ -65,7 +65,7 @@ fn as_text<S: serde::Serializer>(mode: &Mode, serializer: S) -> Result<S::Ok, S:
 }
 
 impl Options {
-    /// A small run of this program.
+    /// Creates the options of a small run of this binary.
     pub fn new(program: PathBuf) -> Self {
         Self {
             program,

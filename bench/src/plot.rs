@@ -10,7 +10,7 @@ const LEFT: f64 = 190.0;
 const RIGHT: f64 = 30.0;
 const ROW: f64 = 34.0;
 const TOP: f64 = 74.0;
-/// Between the upper and the lower part.
+/// The gap between the upper and the lower plot.
 const GAP: f64 = 92.0;
 const SERIES: f64 = 280.0;
 const COLOURS: [&str; 6] = [
@@ -219,7 +219,7 @@ mod tests {
     use crate::watch::Marks;
 
     #[test]
-    fn each_measured_time_is_a_dot_and_a_point() {
+    fn plot_has_a_dot_and_a_point_for_each_measured_time() {
         let mark = |ms| Some(Duration::from_millis(ms));
         let marks = Marks {
             leader: mark(300),

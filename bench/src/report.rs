@@ -28,11 +28,11 @@ pub struct Report {
     pub notes: Vec<String>,
 }
 
-/// One thing that is awaited after each fault.
+/// An event that is measured after each fault.
 #[derive(Debug, Clone, Serialize)]
 pub struct Phase {
     pub name: &'static str,
-    /// In how many rounds it was seen.
+    /// The number of rounds in which it occurred.
     pub rounds: usize,
     pub p50_ms: f64,
     pub p99_ms: f64,
@@ -45,7 +45,7 @@ pub struct Counts {
     /// Tasks that were accepted with 202 and were then unknown, wrongly reported as lost, or never
     /// started.
     pub lost: u64,
-    /// Started more than once.
+    /// Tasks that were started more than once.
     pub doubled: u64,
     /// Framework event streams that closed, broke or restarted.
     pub streams_broken: u64,
@@ -66,7 +66,7 @@ pub struct Counts {
 pub struct Round {
     pub number: usize,
     pub fault: Fault,
-    /// Since the start of the run.
+    /// The time of the fault, since the start of the run.
     pub at_seconds: f64,
     pub complete: bool,
     /// In the order of [`PHASES`].
@@ -90,7 +90,7 @@ pub struct Times {
 /// How to get a phase from a round.
 pub type Get = fn(&Times) -> Option<f64>;
 
-/// All phases: what they are called, and where they are in a round.
+/// The name of each phase, and its accessor in a round.
 pub const PHASES: [(&str, Get); 6] = [
     ("new leader", |t| t.leader_ms),
     ("first offer", |t| t.offer_ms),

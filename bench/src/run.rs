@@ -26,7 +26,7 @@ const POLL: Duration = Duration::from_millis(5);
 /// CPUs that the first role is guaranteed, as a share of all.
 const GUARANTEE: f64 = 0.1;
 const CPUS_PER_AGENT: f64 = 8.0;
-/// Open files of this process beside the agents' sessions.
+/// The file descriptors that this process needs apart from the agents' sessions.
 const FILES_SPARE: u64 = 500;
 /// The number of declined offers that still counts as idle, because occasional launches move a few.
 const DECLINED_AT_REST: u64 = 200;

@@ -24,7 +24,7 @@ pub const FIGURES: [(&str, &str); 8] = [
     ("all agents attached first", "s"),
     ("memory of the leader", "MB"),
     ("memory of a follower", "MB"),
-    ("CPU of the masters at rest", "%"),
+    ("CPU of the idle masters", "%"),
     ("fault to new leader, p50", "ms"),
     ("fault to first offer, p50", "ms"),
     ("fault to first launch, p50", "ms"),
@@ -33,7 +33,7 @@ pub const FIGURES: [(&str, &str); 8] = [
 /// The failover phases to show, as indexes into [`PHASES`].
 const SHOWN: [usize; 4] = [0, 1, 2, 5];
 
-/// Runs the benchmark with so many agents.
+/// Runs the benchmark with this many agents.
 ///
 /// # Errors
 /// Returns the errors of [`run`].
@@ -173,7 +173,7 @@ mod tests {
     use crate::report::PHASES;
 
     #[test]
-    fn phases_are_those_that_the_titles_name() {
+    fn selected_phases_match_their_titles() {
         let named = SHOWN.map(|phase| PHASES[phase].0);
         let expected = [
             "new leader",
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn each_figure_that_was_measured_is_a_point() {
+    fn plot_has_a_point_for_each_measured_figure() {
         let size = |agents, value| Size {
             agents,
             tasks: 10 * agents,

@@ -6,16 +6,16 @@ use anyhow::Result;
 use caprock_local_cluster::Process;
 use serde::Serialize;
 
-/// For how long the masters are watched.
+/// How long the masters are sampled.
 const SPAN: Duration = Duration::from_secs(3);
 
 /// The startup time and the idle resource usage.
 #[derive(Debug, Clone, Copy, Default, Serialize)]
 pub struct Start {
-    /// Until all agents were attached.
+    /// The time until all agents were attached.
     pub attach_seconds: f64,
     pub leader_mb: f64,
-    /// The larger one of the followers.
+    /// The memory of the largest follower.
     pub follower_mb: f64,
     /// The combined CPU usage of all masters, as a percentage of one CPU.
     pub cpu_percent: f64,

@@ -9,8 +9,11 @@ use chrono::DateTime;
 pub const STEPS: [(&str, &str); 5] = [
     ("connections closed", "the leader's stream ended"),
     ("death reported", "the leader's process has ended"),
-    ("election begun", "asking for an election"),
-    ("first entry committed", "this member leads member="),
+    ("election begun", "starting an election"),
+    (
+        "first entry committed",
+        "this member is now the leader member=",
+    ),
     ("cluster taken over", "Leading since term"),
 ];
 
@@ -36,12 +39,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_step_is_the_first_line_after_the_kill_in_any_log() {
+    fn step_time_is_the_first_matching_line_after_the_kill() {
         let logs = [
-            "1970-01-01T00:00:00.9Z INFO asking for an election\n\
-             1970-01-01T00:00:01.3Z INFO asking for an election\n\
+            "1970-01-01T00:00:00.9Z INFO starting an election\n\
+             1970-01-01T00:00:01.3Z INFO starting an election\n\
              no time: Leading since term 2\n",
-            "1970-01-01T00:00:01.1Z INFO asking for an election\n",
+            "1970-01-01T00:00:01.1Z INFO starting an election\n",
         ];
         let kill = SystemTime::UNIX_EPOCH + Duration::from_secs(1);
         let election = Some(Duration::from_millis(100));

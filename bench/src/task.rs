@@ -7,10 +7,10 @@ use caprock_proto::mesos::v1::{CommandInfo, Offer, Resource, TaskInfo, resource,
 
 /// The resources of one task.
 pub const CPUS: f64 = 0.1;
-/// In MB.
+/// The memory of one task, in MB.
 pub const MEM: f64 = 32.0;
 
-/// The command of a task that runs so long, or for ever.
+/// Returns the command of a task that runs for this duration, or forever.
 pub fn command(runs: Option<Duration>) -> String {
     match runs {
         None => "sleep infinity".to_owned(),
@@ -18,7 +18,7 @@ pub fn command(runs: Option<Duration>) -> String {
     }
 }
 
-/// How long a task runs that [`command`] describes; None for ever.
+/// Returns the run time of a [`command`], or `None` if it runs forever.
 pub fn run_time(command: &CommandInfo) -> Option<DurationMs> {
     let seconds = command.value.as_ref()?.strip_prefix("sleep ")?;
     let span = Duration::try_from_secs_f64(seconds.parse().ok()?).ok()?;
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn the_scarcest_resource_limits_the_room() {
+    fn scarcest_resource_limits_the_task_count() {
         let scalar = |name: &str, value: f64| Resource {
             name: name.to_owned(),
             scalar: Some(value::Scalar { value }),

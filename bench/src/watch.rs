@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-/// Marks times from the fault on.
+/// Records event times relative to the fault.
 #[derive(Debug)]
 pub struct Watch {
     state: Mutex<State>,
@@ -37,7 +37,7 @@ struct Round {
     marks: Marks,
 }
 
-/// Times from the fault; None for what has not happened.
+/// The times since the fault, with `None` for events that have not happened.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Marks {
     /// An agent learns of a leader with a higher term.
@@ -84,7 +84,7 @@ impl Watch {
         }
     }
 
-    /// The fault happens now.
+    /// Starts a round at the time of the fault.
     pub fn begin(&self, now: Instant) {
         let mut state = self.lock();
         state.round = Some(Round {
@@ -105,7 +105,7 @@ impl Watch {
             .map_or_else(Marks::default, |round| round.marks)
     }
 
-    /// A master claims to lead.
+    /// Records that a master claims to be the leader.
     pub fn leads(&self, term: u64) {
         let mut state = self.lock();
         if term <= state.term {
@@ -145,7 +145,7 @@ impl Watch {
         self.lock().attached_now
     }
 
-    /// A session with a master works.
+    /// Records that a session with a master has opened.
     pub fn session_up(&self) {
         self.lock().sessions += 1;
     }
@@ -223,7 +223,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_comes_from_the_new_leader_counts() {
+    fn only_events_from_the_new_leader_are_counted() {
         let watch = Watch::new(1, 2);
         watch.leads(1);
         watch.attached(0, 1);

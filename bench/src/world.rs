@@ -1,4 +1,4 @@
-//! What agents, frameworks and the run share.
+//! The state that agents, frameworks and the run share.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,7 +26,7 @@ pub struct World {
     notes: Mutex<Option<Vec<String>>>,
 }
 
-/// What has happened, over the whole run.
+/// Event counts over the whole run.
 #[derive(Debug, Default)]
 pub struct Counts {
     /// Launches that were answered 202.
@@ -37,7 +37,7 @@ pub struct Counts {
     pub refused: AtomicU64,
     /// Offers that were declined.
     pub declined: AtomicU64,
-    /// Streams of frameworks that ended, broke or began anew.
+    /// Framework streams that closed, broke or restarted.
     pub streams_broken: AtomicU64,
     /// Calls of frameworks that got no success.
     pub calls_failed: AtomicU64,
@@ -70,7 +70,7 @@ impl World {
         }
     }
 
-    /// A task is lost; a task is lost only once.
+    /// Records a lost task. Each task is counted only once.
     pub fn lost(&self, task: &str, why: &str) {
         if self.ledger.lose(task) {
             self.note(format!("lost {task}: {why}"));

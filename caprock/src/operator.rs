@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime};
 use anyhow::Context;
 use caprock_client::AccessProblem;
 use caprock_client::credentials::authenticated;
-use caprock_identity::{Folder, IdentityError, Own};
+use caprock_identity::{CertificateDir, IdentityError, LocalCertificate};
 use caprock_proto::caprock::identity::identities_client::IdentitiesClient;
 use caprock_tls::files::Files;
 use caprock_tls::{Certificate, Mode, Peer, Tls};
@@ -21,7 +21,7 @@ use crate::{block_on, contexts};
 
 /// How often a running command checks for a new login.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
-/// Where the packages keep the data of a master.
+/// The data directory of a master that was installed from a package.
 pub const MASTER: &str = "/var/lib/caprock/master";
 
 /// The principal that this process authenticates as.
@@ -33,11 +33,11 @@ pub fn principal() -> Option<&'static str> {
 }
 
 /// The directory in which `caprock login` stores the certificate of this user.
-pub fn folder() -> anyhow::Result<Folder> {
+pub fn folder() -> anyhow::Result<CertificateDir> {
     let named = Connection::current().login.identity.clone();
     let path = named.or_else(|| Some(contexts::directory()?.join("identity")));
     let path = path.context("cannot store a certificate: set HOME, or pass --identity DIR")?;
-    Ok(Folder::new(path))
+    Ok(CertificateDir::new(path))
 }
 
 /// Whether `--identity none` turns stored certificates off.
@@ -47,7 +47,7 @@ fn is_anonymous() -> bool {
 }
 
 /// The certificate that `caprock login` stored, unless it has expired.
-fn of_login() -> anyhow::Result<Option<Own>> {
+fn of_login() -> anyhow::Result<Option<LocalCertificate>> {
     // `HOME` may be that of another user.
     let folder = folder().ok().filter(|it| it.path().exists());
     let Some(folder) = folder.filter(|_| !is_anonymous()) else {
@@ -64,7 +64,7 @@ fn of_login() -> anyhow::Result<Option<Own>> {
 }
 
 /// The certificate for calls about tokens and certificates.
-fn own() -> anyhow::Result<Option<Own>> {
+fn own() -> anyhow::Result<Option<LocalCertificate>> {
     if let Some(own) = of_login()? {
         return Ok(Some(own));
     }
@@ -85,7 +85,7 @@ fn own() -> anyhow::Result<Option<Own>> {
 }
 
 /// The TLS settings of a command: the stored certificate, and the files that flags name.
-fn tls(own: Option<&Own>) -> anyhow::Result<Tls> {
+fn tls(own: Option<&LocalCertificate>) -> anyhow::Result<Tls> {
     let Connection {
         login,
         requires_tls,
@@ -103,7 +103,7 @@ fn tls(own: Option<&Own>) -> anyhow::Result<Tls> {
         false => Mode::Allow,
     };
     let tls = Tls::new(mode)?;
-    let mut stored = own.map(Own::material).unwrap_or_default();
+    let mut stored = own.map(LocalCertificate::material).unwrap_or_default();
     // Otherwise a wrong password would silently fall back to the certificate.
     if login.principal.is_some() {
         stored.own = None;
@@ -139,7 +139,7 @@ pub fn share() -> anyhow::Result<()> {
 
 /// Follows new logins of the same user. Masters close a connection when its certificate expires or
 /// its CA is retired, and a command such as `caprock run` has to reconnect then.
-fn reload(folder: &Folder, tls: &Tls, mut current: Own) {
+fn reload(folder: &CertificateDir, tls: &Tls, mut current: LocalCertificate) {
     loop {
         std::thread::sleep(RELOAD_INTERVAL);
         // The current certificate stays in use while the stored one is missing or unreadable.
@@ -166,7 +166,7 @@ fn certified_principal(tls: &Tls) -> Option<String> {
 }
 
 /// Makes all clients of this process use this certificate, if there is one.
-pub fn share_own(own: Option<Own>) -> anyhow::Result<()> {
+pub fn share_own(own: Option<LocalCertificate>) -> anyhow::Result<()> {
     let Some(own) = own else {
         return Ok(());
     };

@@ -1,4 +1,4 @@
-//! Tables for people, JSON for programs.
+//! Output formats: tables for terminals, and JSON for scripts.
 
 use std::borrow::Cow;
 use std::fmt::Display;
@@ -9,7 +9,7 @@ use clap::ValueEnum;
 use comfy_table::{ContentArrangement, Table, presets};
 use serde::Serialize;
 
-/// What `-o` takes.
+/// The values of `-o`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
 pub enum Format {
     /// Columns for a terminal.
@@ -19,7 +19,7 @@ pub enum Format {
     Json,
 }
 
-/// Something that a command prints: a row of a table, and an object of the JSON form.
+/// An item that a command prints, as a table row or a JSON object.
 pub trait Row: Serialize {
     /// Column titles.
     const TITLES: &'static [&'static str];
@@ -44,7 +44,7 @@ pub fn print_one(thing: &impl Serialize) -> anyhow::Result<()> {
     write_out(format!("{}\n", serde_json::to_string_pretty(thing)?).as_bytes())
 }
 
-/// Writes to stdout. Whoever closes the pipe, as `head` does, has read enough.
+/// Writes to stdout. A closed pipe, as with `head`, is not an error.
 pub fn write_out(bytes: &[u8]) -> anyhow::Result<()> {
     let mut stdout = io::stdout().lock();
     match stdout.write_all(bytes).and_then(|()| stdout.flush()) {
@@ -64,8 +64,8 @@ pub fn is_closed() -> bool {
     IS_CLOSED.load(Ordering::Relaxed)
 }
 
-/// Text of users, for a terminal: it would obey control characters, and marks that turn the
-/// direction of what follows. They are shown as escapes.
+/// Escapes control characters and bidirectional marks in user-supplied text, which a terminal would
+/// otherwise interpret.
 pub fn visible(text: &str) -> Cow<'_, str> {
     let is_obeyed = |letter: char| {
         let turns = matches!(letter, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
@@ -84,18 +84,18 @@ pub fn visible(text: &str) -> Cow<'_, str> {
     shown.into()
 }
 
-/// The same for text of several lines.
+/// Like `visible`, but keeps line breaks.
 pub fn visible_lines(text: &str) -> String {
     let lines: Vec<Cow<'_, str>> = text.split('\n').map(visible).collect();
     lines.join("\n")
 }
 
-/// Why something happened, without the statistics that Mesos has after an empty line.
+/// Returns the first paragraph of a message, without the statistics that Mesos appends.
 pub fn first_paragraph(message: &str) -> &str {
     message.split("\n\n").next().unwrap_or_default()
 }
 
-/// A line of a description: what, and how much or which.
+/// One line of a description: a name and its value.
 #[derive(Debug, Serialize)]
 pub struct Fact {
     name: String,
@@ -103,7 +103,7 @@ pub struct Fact {
 }
 
 impl Fact {
-    /// A fact.
+    /// Creates a line from a name and a value.
     pub fn new(name: &str, value: &(impl Display + ?Sized)) -> Self {
         Self {
             name: name.to_owned(),
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn tables_show_what_a_terminal_would_obey_and_keep_wide_letters_in_line() {
+    fn tables_escape_control_characters_and_align_wide_characters() {
         let names = [
             "\u{1b}[2Jgone\n",
             "\u{65e5}\u{672c}",
@@ -212,7 +212,7 @@ mod tests {
         assert_eq!(lines.len(), 1 + names.len(), "{text}");
         assert!(lines[1].contains("\\u{1b}[2Jgone\\n"), "{text}");
         assert!(lines[3].contains("a\\u{202e}b"), "{text}");
-        // Two letters as wide as four.
+        // Two wide characters occupy four columns.
         let places = |line: &str| line.chars().count();
         assert_eq!(places(lines[2]) + 2, places(lines[1]), "{text}");
         assert_eq!(places(lines[4]) - 1, places(lines[1]), "{text}");
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn times_are_those_of_the_calendar() {
+    fn times_are_formatted_as_utc_dates() {
         assert_eq!(utc(0), "1970-01-01 00:00:00 UTC");
         assert_eq!(utc(951_782_400_000), "2000-02-29 00:00:00 UTC");
         assert_eq!(utc(1_795_226_399_999), "2026-11-21 01:59:59 UTC");

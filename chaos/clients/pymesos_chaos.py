@@ -76,7 +76,7 @@ class Chaos(Scheduler):
                 continue
             self.note(type="wanted", task=name, kind="command")
             self.calls += 1
-            # The library does not tell what the master answers.
+            # The library does not expose the master's response.
             self.note(type="invoke", call=10**15 + self.calls,
                       op={"op": "accept", "tasks": [name]})
             self.call(driver.launchTasks, offer["id"], [{
@@ -119,7 +119,7 @@ def main(master, history, starts):
     scheduler = Chaos(history, starts)
     framework = {"user": getpass.getuser(), "name": "pymesos", "checkpoint": True,
                  "failover_timeout": 604800}
-    # Acknowledged by hand, so that a 503 there can be caught, too; it comes again.
+    # Acknowledge explicitly, so that a 503 can be caught there too. The update is resent.
     driver = MesosSchedulerDriver(scheduler, framework, master, use_addict=False,
                                   implicit_acknowledgements=False)
     driver.start()

@@ -1,4 +1,4 @@
-//! Judges a history: one file per promise.
+//! Checks a history, with one file per property.
 
 mod digests;
 mod jobs;
@@ -25,22 +25,22 @@ use serde::Serialize;
 
 use crate::history::Record;
 
-/// Violations of one promise that are told; more are counted.
+/// The maximum number of violations listed per property. Further ones are only counted.
 const TOLD: usize = 10;
 
-/// What one checker found.
+/// The result of one checker.
 #[derive(Debug, Clone, Serialize)]
 pub struct Finding {
     pub promise: &'static str,
-    /// How many things were looked at; none means that nothing was proved.
+    /// The number of items checked. Zero means that nothing was proved.
     pub checked: u64,
     pub violations: Vec<String>,
-    /// How many there are, told or not.
+    /// The number of violations, including unlisted ones.
     pub count: usize,
 }
 
 impl Finding {
-    /// Of everything that was looked at and found wrong.
+    /// Creates a finding from the number of items checked and their violations.
     pub fn new(promise: &'static str, checked: u64, mut violations: Vec<String>) -> Self {
         let count = violations.len();
         violations.truncate(TOLD);
@@ -60,7 +60,7 @@ pub struct Verdict {
 }
 
 impl Verdict {
-    /// No promise was broken.
+    /// Whether no property was violated.
     pub fn is_clean(&self) -> bool {
         self.findings.iter().all(|f| f.count == 0)
     }
@@ -92,7 +92,7 @@ impl fmt::Display for Verdict {
     }
 }
 
-/// Judges a history that is in the order of its times.
+/// Checks a history that is sorted by time.
 pub fn check(records: &[Record]) -> Verdict {
     let findings = vec![
         registers::check(records),

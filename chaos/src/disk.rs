@@ -1,8 +1,8 @@
-//! A file system of its own for each master, so that its disk can be full or slow.
+//! A separate file system for each master, so that its disk can be made full or slow.
 //!
-//! It is an ext4 image on a loop device; that needs root. Full: a file takes all that is
-//! free. Slow: the file system is frozen (fsfreeze) for parts of a second again and again,
-//! so that each write and fsync waits, as on a disk that stalls. Each freeze ends by itself.
+//! It is an ext4 image on a loop device, which needs root. To fill it, a file takes all free space.
+//! To slow it, the file system is repeatedly frozen (fsfreeze) for fractions of a second, so that
+//! writes and syncs stall. Each freeze ends by itself.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -13,11 +13,11 @@ use anyhow::{Context, Result, ensure};
 const MEGABYTES: u64 = 768;
 const FILLER: &str = "filler";
 
-/// Where a master's data lies.
+/// The location of a master's data.
 #[derive(Debug, Clone)]
 pub struct Disk {
     pub path: PathBuf,
-    /// A file system of its own is mounted there.
+    /// Whether it has its own file system.
     pub own: bool,
 }
 
@@ -37,7 +37,7 @@ impl Disk {
         Ok(Disk { path, own })
     }
 
-    /// Takes all that is free.
+    /// Fills all free space.
     pub async fn fill(&self) -> Result<()> {
         ensure!(self.own, "no file system of its own");
         let filler = self.path.join(FILLER);
@@ -45,7 +45,7 @@ impl Disk {
         shell(script, text(&filler)).await
     }
 
-    /// Gives it back.
+    /// Frees the space again.
     pub fn empty(&self) -> Result<()> {
         match std::fs::remove_file(self.path.join(FILLER)) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(error.into()),
@@ -53,7 +53,7 @@ impl Disk {
         }
     }
 
-    /// Freezes it for this long; returns when it is free again.
+    /// Freezes the file system for this long, and returns when it is thawed.
     pub async fn stall(&self, milliseconds: u64) -> Result<()> {
         ensure!(self.own, "no file system of its own");
         let seconds = milliseconds as f64 / 1000.0;
@@ -74,7 +74,7 @@ impl Disk {
         Ok(())
     }
 
-    /// Ends the mount; the image is removed.
+    /// Unmounts the file system and removes the image.
     pub async fn remove(&self) -> Result<()> {
         if self.own {
             run("umount", &[text(&self.path)]).await?;

@@ -21,10 +21,10 @@ use crate::http::Http;
 
 const PATH: &str = "/api/v1/executor";
 const RETRY: Duration = Duration::from_millis(200);
-/// As an agent's --recovery-timeout: without an agent for longer it ends.
+/// How long the executor waits for its agent before it exits, like --recovery-timeout.
 const RECOVERY: Duration = Duration::from_secs(300);
 
-/// Data of a task: whether it ends by itself.
+/// The task data that marks a task which exits by itself.
 pub const ENDS: &str = "ends";
 pub const STAYS: &str = "stays";
 
@@ -52,7 +52,7 @@ struct Executor {
     id: String,
     starts: Arc<PathBuf>,
     open: Arc<Mutex<Open>>,
-    /// To the task that sends updates one after the other.
+    /// The queue of the task that sends updates in order.
     outbox: mpsc::UnboundedSender<Value>,
 }
 
@@ -157,7 +157,8 @@ impl Executor {
     async fn send_updates(self, mut inbox: mpsc::UnboundedReceiver<Value>) {
         while let Some(status) = inbox.recv().await {
             let call = self.call("UPDATE", "update", json!({"status": status}));
-            // An agent that has restarted is told with SUBSCRIBE, too, and knows it by uuid.
+            // A restarted agent also receives the update with SUBSCRIBE, and deduplicates it by
+            // uuid.
             while self.lock().updates.contains(&status) {
                 let answer = self.http.call(&self.agent, PATH, None, &call).await;
                 if answer.end.outcome == Outcome::Ok {

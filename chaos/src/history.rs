@@ -1,4 +1,4 @@
-//! What happened: one JSON line per call, event and fault, on disk while the run goes on.
+//! The history of a run: one JSON line per call, event and fault, written during the run.
 //!
 //! Times are nanoseconds of the machine's monotonic clock. A call has an `invoke` line and,
 //! unless the run ended before its answer, a `complete` line with the same number.
@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use crate::clock;
 
 pub const FILE: &str = "history.jsonl";
-/// The same of a third-party scheduler, which writes it itself.
+/// The history file that a third-party scheduler writes itself.
 pub const CLIENT_FILE: &str = "client.jsonl";
 /// Lines are on disk after this time at the latest.
 const FLUSH: Duration = Duration::from_millis(200);
@@ -27,7 +27,7 @@ const FLUSH: Duration = Duration::from_millis(200);
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Record {
     pub at: u64,
-    /// Who did or saw it: a scheduler, an operator, or a process of the cluster.
+    /// The source: a scheduler, an operator, or a process of the cluster.
     pub by: String,
     #[serde(flatten)]
     pub what: What,
@@ -74,7 +74,7 @@ pub enum What {
         #[serde(default, skip_serializing_if = "String::is_empty")]
         detail: String,
     },
-    /// A task was asked for at this time; its launch may wait for an offer.
+    /// A task was requested at this time. Its launch may wait for an offer.
     Wanted {
         task: String,
         kind: TaskKind,
@@ -92,12 +92,12 @@ pub enum What {
         #[serde(default, skip_serializing_if = "String::is_empty")]
         detail: String,
     },
-    /// Another member leads; `by` is its slot.
+    /// Another member became the leader; `by` is its slot.
     Leads {
         term: u64,
         member: u64,
     },
-    /// What was seen after the last fault, for the checkers.
+    /// An observation after the last fault, for the checkers.
     Final {
         fact: Fact,
     },
@@ -141,7 +141,7 @@ pub enum Op {
     Add {
         element: String,
     },
-    /// Takes it out.
+    /// Removes an element from the set.
     Take {
         element: String,
     },
@@ -155,9 +155,9 @@ pub enum Op {
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
     Ok,
-    /// Refused: certainly not done.
+    /// The call was rejected, and certainly had no effect.
     Fail,
-    /// No answer, or one that leaves it open.
+    /// There was no response, or the response leaves the outcome open.
     Unknown,
 }
 
@@ -171,13 +171,13 @@ pub enum Phase {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TaskKind {
-    /// Runs and ends at once, in the custom executor.
+    /// Exits immediately, in the custom executor.
     Short,
     /// Runs until it is killed, in the custom executor.
     Victim,
-    /// A shell command that ends at once.
+    /// A shell command that exits immediately.
     Command,
-    /// A shell command that has to outlive everything.
+    /// A shell command that must survive all faults.
     Long,
 }
 
@@ -195,26 +195,26 @@ pub struct Update {
     pub source: String,
 }
 
-/// Seen after the last fault.
+/// An observation after the last fault.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "fact", rename_all = "snake_case")]
 pub enum Fact {
     /// The last fault is over.
     FaultsOver,
-    /// All is at rest again, or is not in time.
+    /// Whether the cluster became idle in time.
     Settled { ok: bool, detail: String },
     /// A member's registry.
     Digest { index: u64, digest: String },
-    /// A start of a task that an executor or the task itself has written down.
+    /// A task start that an executor or the task itself has recorded.
     Start { task: String, pid: u32, at: u64 },
     /// The process of a long-lived task at the end.
     Alive { task: String, pid: u32, alive: bool },
-    /// What a set holds.
+    /// The elements of a set.
     Elements {
         family: String,
         elements: Vec<String>,
     },
-    /// Tasks that a scheduler believes to be running when it asks for all for the last time.
+    /// The tasks that a scheduler believes to be running at its final reconciliation.
     Believed { tasks: Vec<String> },
     /// What is active according to a scheduler that did not reconcile, and in the registry.
     View {
@@ -236,9 +236,9 @@ pub enum Fact {
         wanted: u64,
         /// Running tasks, according to the masters.
         reported: u64,
-        /// Processes of the latest version.
+        /// The number of processes with the latest version.
         current: u64,
-        /// Processes of previous versions.
+        /// The number of processes with previous versions.
         outdated: u64,
     },
     /// A third-party scheduler's own verdict.
@@ -247,9 +247,9 @@ pub enum Fact {
         finished: u64,
         detail: String,
     },
-    /// Counted, not recorded one by one.
+    /// A count of events that are not recorded individually.
     Count { what: String, count: u64 },
-    /// A line of a log that must not be there.
+    /// A log line that must never occur.
     LogLine { line: String },
 }
 
@@ -279,7 +279,7 @@ impl History {
         })
     }
 
-    /// Notes something at this moment.
+    /// Records an event at the current time.
     pub fn note(&self, by: &str, what: What) {
         let record = Record {
             at: clock::now(),
@@ -290,14 +290,14 @@ impl History {
         drop(self.lines.send(Some(record)));
     }
 
-    /// Notes the start of a call and returns its number.
+    /// Records the start of a call and returns its number.
     pub fn invoke(&self, by: &str, op: Op) -> u64 {
         let call = self.calls.fetch_add(1, Ordering::Relaxed);
         self.note(by, What::Invoke { call, op });
         call
     }
 
-    /// Notes the end of a call.
+    /// Records the end of a call.
     pub fn complete(&self, by: &str, call: u64, end: &Ended, read: Option<Registers>) {
         self.completed.fetch_add(1, Ordering::Relaxed);
         let what = What::Complete {
@@ -310,7 +310,7 @@ impl History {
         self.note(by, what);
     }
 
-    /// Notes a fact about the end.
+    /// Records an observation of the final state.
     pub fn fact(&self, by: &str, fact: Fact) {
         self.note(by, What::Final { fact });
     }
@@ -321,7 +321,7 @@ impl History {
         (load(&self.calls), load(&self.completed))
     }
 
-    /// Writes what is left; what is noted afterwards is lost.
+    /// Flushes the remaining lines. Later records are lost.
     pub fn close(&self) -> Result<()> {
         drop(self.lines.send(None));
         let mut writer = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
@@ -388,7 +388,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read_back() {
+    fn history_round_trips() {
         let dir = tempfile::tempdir().unwrap();
         let history = History::create(dir.path()).unwrap();
         let op = Op::Write {

@@ -1,4 +1,4 @@
-//! The v1 HTTP API in JSON, without the SDK: what any client could send.
+//! A plain JSON client of the v1 HTTP API, independent of the SDK.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use serde_json::Value;
 use crate::history::{Ended, Outcome};
 use crate::security;
 
-/// After this time an answer is no longer waited for: the outcome is unknown.
+/// The timeout of a call, after which its outcome is unknown.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 const STREAM_ID: &str = "mesos-stream-id";
 const JSON: &str = "application/json";
@@ -140,7 +140,7 @@ fn unknown(error: String) -> Answer {
 fn answer(status: u16, body: &Bytes) -> Answer {
     let outcome = match status {
         200..300 => Outcome::Ok,
-        // What is refused for what it is has certainly not been done.
+        // A request that is rejected as invalid certainly had no effect.
         408 => Outcome::Unknown,
         400..=499 | 501 => Outcome::Fail,
         _ => Outcome::Unknown,
@@ -205,7 +205,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn records_are_cut_at_their_lengths() {
+    fn records_are_split_at_their_lengths() {
         let mut unread = BytesMut::from("5\nhello2\nhi3\nx");
         assert_eq!(take_record(&mut unread).unwrap().unwrap(), "hello");
         assert_eq!(take_record(&mut unread).unwrap().unwrap(), "hi");
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_refusal_is_certain_not_to_have_been_done() {
+    fn only_a_rejection_counts_as_a_definite_failure() {
         let of = |status| answer(status, &Bytes::new()).end.outcome;
         assert_eq!(of(202), Outcome::Ok);
         assert_eq!(of(400), Outcome::Fail);

@@ -1,4 +1,5 @@
-//! `caprock-chaos`: breaks a cluster of real processes, and checks what its clients saw.
+//! `caprock-chaos`: injects faults into a cluster of real processes, and checks what its clients
+//! saw.
 //!
 //! ```text
 //!   schedulers, operators, pymesos ──► gateways ──► proxies ──► masters ◄── proxies ◄── agents
@@ -38,19 +39,20 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use crate::nemesis::Kind;
 use crate::settings::{Settings, TlsMode};
 
-/// Breaks a cluster of real processes on this machine and checks what its clients saw.
+/// Inject faults into a local cluster of real processes and check what its clients saw
 ///
-/// A run starts masters, agents, gateways and schedulers, injects faults while they work,
-/// waits until all is at rest, and writes a history of every call and event. Checkers judge
-/// it; the report shows faults against latency. Exits with 1 if a promise was broken.
+/// A run starts masters, agents, gateways and schedulers, injects faults under load, waits until
+/// the cluster is idle, and writes a history of every call and event. Checkers then verify the
+/// history, and the report plots faults against latency. Exits with status 1 if a property was
+/// violated.
 ///
 ///   caprock-chaos run --minutes 5 --dir /tmp/chaos
 ///   caprock-chaos run --minutes 1 --nemesis kill-leader,pause --seed 7 --dir /tmp/chaos7
 ///   caprock-chaos check /tmp/chaos
 ///   caprock-chaos report /tmp/chaos       (then open /tmp/chaos/report.html)
 ///
-/// As root each master gets a file system of its own, so that disks can be full and slow.
-/// Wall clocks jump if libfaketime is installed.
+/// As root, each master gets its own file system, so that disks can be made full or slow. Clock
+/// jumps need libfaketime.
 #[derive(Debug, Parser)]
 #[command(name = "caprock-chaos", version, verbatim_doc_comment)]
 struct Cli {
@@ -62,7 +64,7 @@ struct Cli {
 enum Command {
     /// Run, check and report
     Run(Box<RunFlags>),
-    /// Judge the history of a run again
+    /// Check the history of an earlier run again
     Check {
         /// The run's directory
         dir: PathBuf,
@@ -72,7 +74,7 @@ enum Command {
         /// The run's directory
         dir: PathBuf,
     },
-    /// What the agents run; not for people
+    /// Run the workload's executor (internal)
     #[command(hide = true)]
     Executor {
         #[arg(long)]
@@ -93,13 +95,13 @@ struct RunFlags {
         value_name = "all|KIND,..."
     )]
     nemesis: Vec<String>,
-    /// Where everything of the run goes: history, logs, data, report; new or empty
+    /// New or empty directory for the run's history, logs, data and report
     #[arg(long)]
     dir: PathBuf,
-    /// Decides the order of faults and launches; by default one at random, printed
+    /// Seed for the order of faults and launches; by default a random one, which is printed
     #[arg(long)]
     seed: Option<u64>,
-    /// Masters: three or five
+    /// Number of masters: three or five
     #[arg(long, default_value_t = 3)]
     masters: usize,
     #[arg(long, default_value_t = 3)]
@@ -116,25 +118,25 @@ struct RunFlags {
     /// Add batch jobs and services of `caprock job` to the workload
     #[arg(long)]
     jobs: bool,
-    /// The program under test; by default the one beside this one
+    /// Binary under test; by default the `caprock` next to this one
     #[arg(long, env = "CAPROCK")]
     caprock: Option<PathBuf>,
-    /// Instead of faults: replace all processes by this program, another version of Caprock
+    /// Upgrade all processes to this binary instead of injecting faults
     #[arg(long, value_name = "PROGRAM", conflicts_with_all = ["minutes", "nemesis"])]
     upgrade_to: Option<PathBuf>,
     /// Python interpreter with pymesos, for a third-party scheduler (not with --tls require)
     #[arg(long, env = "CAPROCK_TEST_PYTHON")]
     python: Option<PathBuf>,
-    /// Give masters no file systems of their own, although root could
+    /// Do not give masters their own file systems, even as root
     #[arg(long)]
     shared_disk: bool,
-    /// Partitions by network namespaces and nftables instead of proxies (root only)
+    /// Partition with network namespaces and nftables instead of proxies (root only)
     #[arg(long)]
     netns: bool,
-    /// Seconds without any acknowledged write that a fault may cost which leaves a majority
+    /// Maximum seconds without an acknowledged write during a fault that leaves a majority
     #[arg(long, default_value_t = 5.0)]
     stall_limit: f64,
-    /// A further flag of each master, such as --master-flag=--election-timeout-max=500ms
+    /// Additional flag for each master, such as --master-flag=--election-timeout-max=500ms
     #[arg(long, allow_hyphen_values = true)]
     master_flag: Vec<String>,
 }
@@ -151,7 +153,7 @@ impl RunFlags {
                 Kind::from_str(name, true).map_err(|_| {
                     let known: Vec<String> =
                         Kind::value_variants().iter().map(|k| k.name()).collect();
-                    anyhow::anyhow!("no nemesis {name}; there are {}", known.join(", "))
+                    anyhow::anyhow!("unknown nemesis {name}; available: {}", known.join(", "))
                 })
             };
             self.nemesis.iter().map(of).collect::<Result<_>>()?

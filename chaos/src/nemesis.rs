@@ -1,4 +1,4 @@
-//! What goes wrong, one file per sort of fault.
+//! Fault injection, with one file per type of fault.
 
 mod agent;
 mod agent_gone;
@@ -26,10 +26,10 @@ use tokio::time::Instant;
 use crate::history::What;
 use crate::world::World;
 
-/// A change waits for a leader and for the new member to catch up.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// The timeout of a change, which waits for a leader and for the new member to catch up.
+const TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY: Duration = Duration::from_millis(300);
-/// After a fault the quorum must be whole again within this time.
+/// The time within which the quorum must recover from a fault.
 const RECOVERY: Duration = Duration::from_secs(60);
 
 /// A fault that can be injected.
@@ -48,11 +48,11 @@ pub enum Kind {
     Restart,
     /// SIGTERM of one master after the other
     RollingRestart,
-    /// The leader hears from nobody but clients
+    /// The leader receives traffic only from clients
     IsolateLeader,
-    /// A minority, with or without the leader, apart from the others
+    /// A minority, with or without the leader, is partitioned from the others
     SplitMinority,
-    /// One direction between two masters passes nothing
+    /// Traffic between two masters is blocked in one direction
     OneWay,
     /// Two masters see each other only through a third
     Bridge,
@@ -62,9 +62,9 @@ pub enum Kind {
     GatewayPartition,
     /// Connections between masters, agents and gateways are reset
     Reset,
-    /// Delay, jitter and little bandwidth between masters
+    /// Latency, jitter and low bandwidth between masters
     SlowNetwork,
-    /// A master's disk stalls again and again (root only)
+    /// A master's disk stalls repeatedly (root only)
     SlowDisk,
     /// A master's disk is full (root only)
     FullDisk,
@@ -76,14 +76,14 @@ pub enum Kind {
     KillAgent,
     /// A spare agent is marked gone while a gateway is paused and the leader is killed
     AgentGone,
-    /// A scheduler dies and comes back as another process
+    /// A scheduler crashes and restarts as a new process
     KillScheduler,
-    /// Every certificate is replaced; agents and gateways have some if this is chosen
+    /// The CA is rotated; with this fault, agents and gateways get certificates too
     RotateCa,
 }
 
 impl Kind {
-    /// As on the command line.
+    /// Returns the name used on the command line.
     pub fn name(self) -> String {
         self.to_possible_value()
             .map(|v| v.get_name().to_owned())
@@ -171,7 +171,7 @@ enum Group {
     Disk,
     Clock,
     Client,
-    /// With no other fault.
+    /// The fault never overlaps another.
     Alone,
 }
 
@@ -184,11 +184,14 @@ pub async fn run(world: &World, random: &mut StdRng, until: Instant) -> Result<(
         .copied()
         .filter(|kind| kind.missing(world).is_none())
         .collect();
-    anyhow::ensure!(!possible.is_empty(), "no nemesis can work here");
+    anyhow::ensure!(
+        !possible.is_empty(),
+        "no selected nemesis is supported here"
+    );
     let mut deck: Vec<Kind> = Vec::new();
     while Instant::now() < until {
         if deck.is_empty() {
-            // All come before any comes again.
+            // Every fault is used once before any is repeated.
             deck = possible.clone();
             deck.shuffle(random);
         }
@@ -253,7 +256,7 @@ pub fn complain(world: &World, detail: &str) {
     world.history.note("nemesis", what);
 }
 
-/// The slot of the leader, or any if nobody leads.
+/// Returns the leader's slot, or any slot if there is no leader.
 fn leader_or_any(world: &World, random: &mut StdRng) -> String {
     world.leader().unwrap_or_else(|| any_master(world, random))
 }
@@ -264,7 +267,7 @@ fn any_master(world: &World, random: &mut StdRng) -> String {
     slot.map(|s| s.name.clone()).unwrap_or_default()
 }
 
-/// The leader half of the time, since there is most to break.
+/// Picks the leader half of the time, because it has the most to break.
 fn some_master(world: &World, random: &mut StdRng) -> String {
     if random.random_bool(0.5) {
         leader_or_any(world, random)
@@ -279,8 +282,8 @@ pub async fn eventually<T>(what: &str, mut change: impl AsyncFnMut() -> Result<T
     loop {
         match change().await {
             Ok(done) => return Ok(done),
-            Err(error) if started.elapsed() > PATIENCE => {
-                return Err(error.context(format!("{what} does not succeed")));
+            Err(error) if started.elapsed() > TIMEOUT => {
+                return Err(error.context(format!("timed out: {what}")));
             }
             Err(_) => tokio::time::sleep(RETRY).await,
         }

@@ -31,12 +31,12 @@ impl Net {
         self.kernel.as_ref()
     }
 
-    /// Serves the address of a master; connections go on to where it really listens.
+    /// Listens on a master's public address, and forwards connections to its real one.
     pub async fn serve(&self, name: &str, front: SocketAddr, real: SocketAddr) -> Result<()> {
         self.links.serve(name, front, real).await
     }
 
-    /// Tells under which name a process is known.
+    /// Registers the name of a process.
     pub fn know(&self, pid: u32, name: &str) {
         self.links.know(pid, name);
     }
@@ -59,7 +59,7 @@ impl Net {
         }
     }
 
-    /// All links are whole again. Connections that were held go on where they stood.
+    /// Repairs all links. Held connections resume where they stopped.
     pub fn heal(&self) {
         self.links.heal();
         for (from, to) in self.links.pairs() {

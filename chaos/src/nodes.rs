@@ -1,4 +1,4 @@
-//! The processes of a run: started, killed, paused, and started again when they end.
+//! The processes of a run, which are started, killed, paused, and restarted when they exit.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -11,10 +11,10 @@ use caprock_local_cluster::{Process, Signal, Spec};
 use crate::history::{History, What};
 use crate::net::Net;
 
-/// A process that has ended by itself is started again after this time.
+/// The delay before a process that exited by itself is restarted.
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
 const POLL: Duration = Duration::from_millis(50);
-/// A killed process is waited for.
+/// How long to wait for a killed process.
 const DEATH: Duration = Duration::from_secs(3);
 /// Time for an agent to kill its tasks.
 const SHUTDOWN: Duration = Duration::from_secs(15);
@@ -23,7 +23,7 @@ const SHUTDOWN: Duration = Duration::from_secs(15);
 struct Node {
     spec: Spec,
     process: Option<Process>,
-    /// It shall run: an end that nobody asked for is repaired.
+    /// Whether it should be running, so that an unexpected exit causes a restart.
     wanted: bool,
     ended: Option<Instant>,
 }
@@ -37,7 +37,7 @@ pub struct Nodes {
 }
 
 impl Nodes {
-    /// No processes yet.
+    /// Creates an empty set of processes.
     pub fn new(history: History, net: Net) -> Self {
         let nodes = Nodes {
             nodes: Arc::default(),
@@ -47,7 +47,7 @@ impl Nodes {
         let watched = nodes.clone();
         tokio::spawn(async move {
             loop {
-                watched.look_after();
+                watched.supervise();
                 tokio::time::sleep(POLL).await;
             }
         });
@@ -77,11 +77,11 @@ impl Nodes {
         self.start_node(name, node)
     }
 
-    /// From its next start on, a process runs another program.
+    /// Changes the binary that a process runs from its next start on.
     pub fn set_program(&self, name: &str, old: &Path, new: &Path) {
         if let Some(node) = self.lock().get_mut(name) {
             let spec = &mut node.spec;
-            // In a network namespace it is an argument of the program that enters it.
+            // In a network namespace, the binary is an argument of the command that enters it.
             let old = old.display().to_string();
             for argument in spec.arguments.iter_mut().filter(|word| **word == old) {
                 *argument = new.display().to_string();
@@ -103,8 +103,8 @@ impl Nodes {
         Ok(())
     }
 
-    /// SIGKILL; it stays away until it is started. Waits for its end, so that its port is
-    /// free, but not for long: while its disk hangs it cannot end.
+    /// Sends SIGKILL, without restarting the process. Waits briefly for its exit, so that its port
+    /// is free; it cannot exit while its disk is frozen.
     pub async fn kill(&self, name: &str) {
         let process = self.lock().get_mut(name).and_then(|node| {
             node.wanted = false;
@@ -113,13 +113,13 @@ impl Nodes {
         let Some(mut process) = process else { return };
         let pid = process.pid().unwrap_or_default();
         self.net.forget(pid);
-        // It may have ended at this moment.
+        // It may have just exited.
         drop(process.signal(Signal::KILL));
         self.process_event(name, "killed", pid, "");
         let started = Instant::now();
         while !matches!(process.take_end(), Ok(Some(_)) | Err(_)) {
             if started.elapsed() > DEATH {
-                // Somebody has to take its exit status.
+                // Reap the process in the background.
                 std::thread::spawn(move || drop(process));
                 return;
             }
@@ -127,13 +127,13 @@ impl Nodes {
         }
     }
 
-    /// SIGTERM, and waits for its end; SIGKILL if it takes too long.
-    pub async fn stop(&self, name: &str, patience: Duration) {
+    /// Sends SIGTERM and waits for the exit, then sends SIGKILL after the timeout.
+    pub async fn stop(&self, name: &str, timeout: Duration) {
         self.expect_exit(name);
         self.signal(name, Signal::TERM);
         let started = Instant::now();
         while self.pid(name).is_some() {
-            if started.elapsed() > patience {
+            if started.elapsed() > timeout {
                 let pid = self.pid(name).unwrap_or_default();
                 self.process_event(name, "does not stop", pid, "SIGTERM had no effect in time");
                 self.kill(name).await;
@@ -166,7 +166,7 @@ impl Nodes {
     pub fn signal(&self, name: &str, signal: Signal) {
         let nodes = self.lock();
         if let Some(process) = nodes.get(name).and_then(|node| node.process.as_ref()) {
-            // It may have ended at this moment.
+            // It may have just exited.
             drop(process.signal(signal));
         }
     }
@@ -176,14 +176,14 @@ impl Nodes {
         self.lock().get(name)?.process.as_ref()?.pid()
     }
 
-    /// Names that begin so, in order.
+    /// Returns the sorted names with this prefix.
     pub fn names(&self, prefix: &str) -> Vec<String> {
         let nodes = self.lock();
         let names = nodes.keys().filter(|n| n.starts_with(prefix));
         names.cloned().collect()
     }
 
-    /// Starts what does not run and resumes what is paused.
+    /// Starts stopped processes and resumes paused ones.
     pub fn heal(&self) -> Result<()> {
         let names: Vec<String> = self.names("");
         for name in names {
@@ -193,7 +193,7 @@ impl Nodes {
         Ok(())
     }
 
-    /// Ends everything; agents end their tasks first.
+    /// Stops all processes. Agents kill their tasks first.
     pub async fn end(&self) {
         for node in self.lock().values_mut() {
             node.wanted = false;
@@ -214,8 +214,8 @@ impl Nodes {
         }
     }
 
-    /// Notes the ends of processes and starts again those that shall run.
-    fn look_after(&self) {
+    /// Records process exits, and restarts the processes that should be running.
+    fn supervise(&self) {
         let mut nodes = self.lock();
         for (name, node) in nodes.iter_mut() {
             if let Some(process) = &mut node.process

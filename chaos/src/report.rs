@@ -1,4 +1,4 @@
-//! What a run has shown: figures for machines, a page for people.
+//! The report of a run, as JSON and as an HTML page.
 
 pub mod faults;
 mod html;
@@ -26,7 +26,7 @@ pub struct Report {
     pub settings: serde_json::Value,
     /// The time of the first line of the history, in nanoseconds.
     pub zero: u64,
-    /// From the first to the last fault.
+    /// The time from the first to the last fault.
     pub seconds: f64,
     pub faults_injected: usize,
     pub calls: u64,
@@ -45,7 +45,7 @@ pub struct Report {
     pub timeline: Vec<Second>,
 }
 
-/// Calls of one sort.
+/// The statistics of one type of call.
 #[derive(Debug, Default, Serialize)]
 pub struct Calls {
     pub made: u64,
@@ -82,7 +82,7 @@ impl Latency {
 }
 
 impl Report {
-    /// Of a history in the order of its times.
+    /// Builds the report from a history that is sorted by time.
     pub fn of(records: &[Record], verdict: &Verdict) -> Self {
         let faults = faults::of(records);
         let stalls = faults::stalls(records, &faults);
@@ -179,7 +179,7 @@ fn counts(records: &[Record]) -> BTreeMap<String, u64> {
     counts
 }
 
-/// A name for people.
+/// Returns a display name for the operation.
 pub fn name(op: &Op) -> &'static str {
     match op {
         Op::Subscribe { .. } => "subscribe",

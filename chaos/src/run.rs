@@ -1,4 +1,5 @@
-//! One run: cluster, workload, faults, rest, and what is to be seen at the end.
+//! One run: starts the cluster and workload, injects faults, waits until idle, and records the
+//! final state.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,10 +17,10 @@ use crate::world::World;
 use crate::{nemesis, upgrade};
 
 const PROGRESS: Duration = Duration::from_secs(10);
-/// A healthy cluster is there within this time, however busy the machine is.
+/// The time within which a healthy cluster starts, even on a busy machine.
 const START: Duration = Duration::from_secs(120);
 const DIGEST: Duration = Duration::from_secs(30);
-/// Words in a log that a healthy program never writes.
+/// Log text that a healthy process never writes.
 const BAD_WORDS: [&str; 3] = ["panicked at", "members differ", "corrupt"];
 
 /// Runs, and leaves the history in the directory.
@@ -47,7 +48,7 @@ pub async fn run(settings: Settings) -> Result<()> {
     result.and(ended)
 }
 
-/// SIGINT or SIGTERM: what was started is ended.
+/// Waits for SIGINT or SIGTERM, after which all started processes are stopped.
 async fn interrupted() -> Result<()> {
     use tokio::signal::unix::{SignalKind, signal};
     let mut term = signal(SignalKind::terminate())?;
@@ -60,7 +61,7 @@ async fn interrupted() -> Result<()> {
 
 async fn work(world: &Arc<World>) -> Result<()> {
     let whole = world.is_whole(START).await;
-    whole.context("the cluster does not come up")?;
+    whole.context("the cluster did not start")?;
     for kind in &world.settings.nemeses {
         if let Some(why) = kind.missing(world) {
             eprintln!("without {}: {why}", kind.name());
@@ -76,7 +77,7 @@ async fn work(world: &Arc<World>) -> Result<()> {
     }
     Work::start(world).await?;
     let work = world.work.get().context("the workload has just started")?;
-    // Something has to run before it can survive anything.
+    // Let some tasks start before injecting faults.
     tokio::time::sleep(Duration::from_secs(5)).await;
     let started = Instant::now();
     let until = started + Duration::from_secs(world.settings.seconds);

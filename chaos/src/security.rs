@@ -9,7 +9,7 @@ use std::sync::OnceLock;
 use anyhow::{Context, Result, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use caprock_identity::Folder;
+use caprock_identity::CertificateDir;
 use caprock_tls::{Connector, Material, Mode, Tls};
 
 use crate::nemesis::eventually;
@@ -114,7 +114,7 @@ pub async fn log_in(world: &World) -> Result<()> {
         run(world, &["login", "--name", PRINCIPAL, &data_dir]).await
     })
     .await?;
-    let own = Folder::new(identity(world)).load()?;
+    let own = CertificateDir::new(identity(world)).load()?;
     let own = own.context("`caprock login` stored no certificate")?;
     clients.admin.replace(own.material())?;
     // Open streams were verified with previous CAs, so those stay trusted.

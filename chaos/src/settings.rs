@@ -23,9 +23,9 @@ pub struct Settings {
     pub tls: TlsMode,
     /// The workload includes batch jobs and services.
     pub jobs: bool,
-    /// The program under test.
+    /// The binary under test.
     pub caprock: PathBuf,
-    /// The program that replaces it, if the run is an upgrade.
+    /// The binary that replaces it, if the run is an upgrade.
     pub upgrade_to: Option<PathBuf>,
     /// A Python with pymesos.
     pub python: Option<PathBuf>,
@@ -33,7 +33,7 @@ pub struct Settings {
     pub own_disks: bool,
     /// Network namespaces instead of proxies.
     pub netns: bool,
-    /// A stall may be so long while a majority is whole, in seconds.
+    /// The longest allowed stall while a majority is intact, in seconds.
     pub stall_limit: f64,
     pub master_flags: Vec<String>,
 }

@@ -1,7 +1,7 @@
 //! Wall clocks of processes, moved by libfaketime.
 //!
-//! Debian's package `faketime` brings the library. The offset is read from a file at each
-//! look at the clock; the monotonic clock is left alone, as a real step of the clock does.
+//! The library comes from Debian's `faketime` package. It rereads the offset from a file on every
+//! clock read, and leaves the monotonic clock alone, as a real clock step does.
 
 use std::path::{Path, PathBuf};
 
@@ -30,9 +30,9 @@ pub fn environment(library: &Path, file: &Path) -> Vec<(String, String)> {
     ]
 }
 
-/// Moves the clock so many seconds away from the machine's.
+/// Sets the clock's offset from the machine's, in seconds.
 pub fn set(file: &Path, seconds: i64) -> Result<()> {
-    // A half-written file would be read: it is replaced as a whole.
+    // Replace the file atomically, so that a partial write is never read.
     let new = file.with_extension("new");
     std::fs::write(&new, format!("{seconds:+}\n"))?;
     Ok(std::fs::rename(&new, file)?)

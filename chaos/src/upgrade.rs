@@ -1,6 +1,5 @@
-//! A rolling upgrade under load, as `docs/operating/upgrading.md` tells it: every process is
-//! stopped and started again as another version. While the versions are mixed, leaders of both are
-//! killed.
+//! A rolling upgrade under load, as described in `docs/operating/upgrading.md`: every process is
+//! restarted as another version. While the versions are mixed, leaders of both are killed.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -15,18 +14,18 @@ use tokio::time::Instant;
 use crate::nemesis::complain;
 use crate::world::{Slot, World};
 
-/// A process has to end within this time after SIGTERM.
+/// The time within which a process must exit after SIGTERM.
 const STOP: Duration = Duration::from_secs(20);
 const CATCH_UP: Duration = Duration::from_secs(60);
-/// For the workload, between two replacements.
+/// How long the workload runs between two replacements.
 const WORK: Duration = Duration::from_secs(3);
 const POLL: Duration = Duration::from_millis(100);
-/// For the comparison of members that go on working.
+/// The timeout for comparing members under load.
 const COMPARISON: Duration = Duration::from_secs(60);
-/// So many equal places in the log are enough.
+/// The number of log indexes at which digests must be compared.
 const COMPARED: usize = 10;
 const TOOL: Duration = Duration::from_secs(60);
-/// What scripts of the older version may call, with its own program.
+/// The commands that scripts may still run with the older binary.
 const OLD_TOOLS: [&[&str]; 8] = [
     &["quorum", "status", "-o", "json"],
     &["agents", "-o", "json"],
@@ -38,7 +37,7 @@ const OLD_TOOLS: [&[&str]; 8] = [
     &["run", "--name", "old-tool", "--command", "echo done"],
 ];
 
-/// Replaces all processes by this program, masters first.
+/// Replaces all processes with this binary, masters first.
 pub async fn run(world: &World, new: &Path) -> Result<()> {
     let leader = world.leader();
     let mut masters = world.slots();
@@ -74,13 +73,13 @@ async fn replace(world: &World, name: &str, new: &Path) -> Result<()> {
     world.nodes.stop(name, STOP).await;
     world.nodes.set_program(name, &world.settings.caprock, new);
     world.nodes.start(name)?;
-    // What is seen must be newer than the restart.
+    // Wait, so that the observed status is newer than the restart.
     tokio::time::sleep(Duration::from_secs(1)).await;
     world.end(fault, KIND);
     Ok(())
 }
 
-/// One member is new. It leads the old ones, and then they lead it.
+/// With one upgraded member, makes it the leader, and then an old member.
 async fn in_mixed_state(world: &World, new: &Slot) -> Result<()> {
     let name = &new.name;
     kill_leader(world).await?;
@@ -90,7 +89,7 @@ async fn in_mixed_state(world: &World, new: &Slot) -> Result<()> {
             started.elapsed() < CATCH_UP,
             "{name} does not become the leader"
         );
-        // It is refused while an election is under way.
+        // The transfer is rejected during an election.
         drop(world.admin()?.transfer_leader(Some(new.member)).await);
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
@@ -104,7 +103,7 @@ async fn in_mixed_state(world: &World, new: &Slot) -> Result<()> {
 
 async fn kill_leader(world: &World) -> Result<()> {
     const KIND: &str = "kill-leader";
-    let name = world.leader().context("nobody leads")?;
+    let name = world.leader().context("there is no leader")?;
     eprintln!("killing the leader, {name}");
     let fault = world.begin(KIND, &name);
     world.nodes.kill(&name).await;
@@ -115,7 +114,7 @@ async fn kill_leader(world: &World) -> Result<()> {
     world.is_whole(CATCH_UP).await
 }
 
-/// Looks at the members' digests until enough of them are of equal places in the log.
+/// Polls the members' digests until enough of them are at equal log indexes.
 async fn compare_registries(world: &World, when: &str) {
     let started = Instant::now();
     let mut seen: BTreeMap<u64, BTreeMap<String, Vec<u8>>> = BTreeMap::new();
@@ -183,7 +182,7 @@ async fn old_tools_work(world: &World) {
             Ok(Ok(output)) if output.status.success() && !output.stdout.is_empty() => continue,
             Ok(Ok(output)) => String::from_utf8_lossy(&output.stderr).into_owned(),
             Ok(Err(error)) => error.to_string(),
-            Err(_) => "no end in time".to_owned(),
+            Err(_) => "timed out".to_owned(),
         };
         let what = arguments.join(" ");
         complain(

@@ -24,13 +24,13 @@ use crate::nemesis::eventually;
 use crate::world::World;
 use scheduler::{Command, Handle, Home};
 
-/// How long everything may take to come to rest after the last fault.
+/// How long the cluster may take to become idle after the last fault.
 const SETTLE: Duration = Duration::from_secs(90);
 const POLL: Duration = Duration::from_millis(100);
-/// The answers to a reconciliation are there within this time, wrong ones included.
+/// The time within which all responses to a reconciliation arrive, including wrong ones.
 const ANSWERS: Duration = Duration::from_secs(5);
 
-/// All that runs beside the cluster.
+/// The schedulers and operators of a run.
 #[derive(Debug)]
 pub struct Work {
     pub schedulers: Vec<Handle>,
@@ -81,7 +81,7 @@ impl Work {
         Ok(())
     }
 
-    /// Launches no more, waits until all is at rest, and notes what is to be seen then.
+    /// Stops launching, waits until the cluster is idle, and records the final state.
     pub async fn finish(&self, world: &World) -> Result<()> {
         world.history.fact("run", Fact::FaultsOver);
         self.stop.store(true, Ordering::Relaxed);
@@ -117,14 +117,14 @@ impl Work {
         Ok(())
     }
 
-    /// What is not at rest in time.
+    /// Waits for the cluster to become idle, and returns what did not.
     async fn settle(&self, world: &World, started: Instant) -> Vec<String> {
         let mut problems = Vec::new();
         if let Err(error) = world.is_whole(SETTLE).await {
             problems.push(format!("the quorum: {error:#}"));
         }
         for scheduler in &self.schedulers {
-            while !scheduler.is_at_rest() {
+            while !scheduler.is_idle() {
                 if started.elapsed() > SETTLE {
                     problems.push(format!("{}: {}", scheduler.name, scheduler.open_tasks()));
                     break;
@@ -135,11 +135,11 @@ impl Work {
         problems
     }
 
-    /// Has each scheduler ask for all its tasks, and then end the long-lived ones.
+    /// Makes each scheduler reconcile all its tasks, and then kill the long-lived ones.
     pub async fn last_questions(&self, history: &History) {
         let started = Instant::now();
         let mut waits = true;
-        // Asked again, as Mesos demands it: the call may get lost with its leader.
+        // Repeat the call, as Mesos requires, because it may be lost with its leader.
         while waits && started.elapsed() < SETTLE {
             self.tell(&Command::LastReconciliation);
             tokio::time::sleep(ANSWERS).await;
@@ -159,7 +159,7 @@ impl Work {
         }
     }
 
-    /// Says something to all schedulers.
+    /// Sends a command to all schedulers.
     pub fn tell(&self, command: &Command) {
         for scheduler in &self.schedulers {
             scheduler.tell(command.clone());

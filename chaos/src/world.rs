@@ -1,4 +1,4 @@
-//! The cluster under test and all that a nemesis can take hold of.
+//! The cluster under test, and everything that a fault can act on.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -22,18 +22,18 @@ use crate::settings::Settings;
 use crate::time_shift;
 use crate::work::Work;
 
-/// Of every process that has an address of its own.
+/// The port of every process that has its own address.
 const PORT: u16 = 5050;
 const RESOURCES: &str = "cpus:64;mem:65536;disk:65536;ports:[31000-39999]";
 const POLL: Duration = Duration::from_millis(250);
 const POLL_TIMEOUT: Duration = Duration::from_millis(1000);
 
-/// A place for a master: an address. The member there may be replaced by another.
+/// A master's address. The member in a slot may be replaced by another.
 #[derive(Debug, Clone)]
 pub struct Slot {
     pub name: String,
     pub member: u64,
-    /// What everybody is told; a proxy.
+    /// The advertised address, which is a proxy.
     pub front: SocketAddr,
     pub real: SocketAddr,
     pub disk: Disk,
@@ -47,14 +47,14 @@ impl Slot {
     }
 }
 
-/// What a member said last.
+/// A member's last reported status.
 #[derive(Debug, Clone)]
-pub struct Said {
+pub struct MemberStatus {
     pub at: Instant,
     pub status: Option<QuorumStatusResponse>,
 }
 
-/// Everything of a run.
+/// The complete state of a run.
 #[derive(Debug)]
 pub struct World {
     pub settings: Settings,
@@ -62,7 +62,7 @@ pub struct World {
     pub net: Net,
     pub nodes: Nodes,
     slots: Mutex<Vec<Slot>>,
-    view: Mutex<BTreeMap<String, Said>>,
+    view: Mutex<BTreeMap<String, MemberStatus>>,
     faults: AtomicU64,
     next_member: AtomicU64,
     /// Addresses of the gateways.
@@ -161,7 +161,7 @@ impl World {
         members.collect::<Vec<_>>().join(",")
     }
 
-    /// How the member in a slot is started.
+    /// Returns the command line of the member in a slot.
     pub fn master_spec(&self, slot: &Slot, members: &str) -> Spec {
         let library = self.faketime.as_deref();
         let environment = library.map(|l| time_shift::environment(l, &slot.clock));
@@ -226,7 +226,7 @@ impl World {
         self.settings.requires_tls() || (rotates && Kind::RotateCa.missing(self).is_none())
     }
 
-    /// Where a process listens: a free port here, or a namespace of its own.
+    /// Allocates a process's listening address: a free local port, or its own namespace.
     fn seat(&self, name: &str) -> Result<SocketAddr> {
         match self.net.kernel() {
             Some(kernel) => Ok(SocketAddr::from((kernel.add(name)?, PORT))),
@@ -269,7 +269,7 @@ impl World {
         self.slots.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The member of a slot is another one from now on; its number is new.
+    /// Replaces the member of a slot with one that has a new ID.
     pub fn replace_member(&self, name: &str) -> Result<Slot> {
         let member = self.next_member.fetch_add(1, Ordering::Relaxed);
         let mut slots = self.lock_slots();
@@ -279,7 +279,7 @@ impl World {
         Ok(slot.clone())
     }
 
-    /// Addresses that clients of the masters are told.
+    /// Returns the masters' addresses for clients.
     pub fn fronts(&self) -> Vec<String> {
         let slots = self.lock_slots();
         slots.iter().map(|s| s.front.to_string()).collect()
@@ -291,7 +291,7 @@ impl World {
         gateways.iter().map(ToString::to_string).collect()
     }
 
-    /// A client of the members that no fault of the network concerns.
+    /// Returns an admin client that network faults do not affect.
     pub fn admin(&self) -> Result<Admin> {
         let slots = self.lock_slots();
         let addresses: Vec<String> = slots.iter().map(|s| s.real.to_string()).collect();
@@ -299,7 +299,7 @@ impl World {
         Ok(Admin::new(masters))
     }
 
-    /// Asks each member how it stands, all the time, and notes who leads.
+    /// Polls each member's status continuously, and records leader changes.
     async fn watch(self: Arc<Self>) {
         let mut last_term = 0;
         loop {
@@ -314,7 +314,7 @@ impl World {
                     self.history.note(&name, What::Leads { term, member });
                 }
                 let at = Instant::now();
-                self.lock_view().insert(name, Said { at, status });
+                self.lock_view().insert(name, MemberStatus { at, status });
             }
             tokio::time::sleep(POLL).await;
         }
@@ -337,12 +337,12 @@ impl World {
         asked.join_all().await
     }
 
-    fn lock_view(&self) -> MutexGuard<'_, BTreeMap<String, Said>> {
+    fn lock_view(&self) -> MutexGuard<'_, BTreeMap<String, MemberStatus>> {
         self.view.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What the members said last, by slot.
-    pub fn view(&self) -> BTreeMap<String, Said> {
+    /// Returns each member's last status, by slot.
+    pub fn view(&self) -> BTreeMap<String, MemberStatus> {
         self.lock_view().clone()
     }
 
@@ -356,7 +356,7 @@ impl World {
         serving.max().map(|(_, name)| name)
     }
 
-    /// Notes the begin of a fault and returns its number.
+    /// Records the start of a fault and returns its number.
     pub fn begin(&self, kind: &str, detail: &str) -> u64 {
         let fault = self.faults.fetch_add(1, Ordering::Relaxed);
         self.note_fault(fault, kind, Phase::Begin, detail);
@@ -383,7 +383,7 @@ impl World {
         self.faults.load(Ordering::Relaxed) - 1
     }
 
-    /// Ends whatever a nemesis may have left.
+    /// Undoes any fault that is still active.
     pub fn heal(&self) -> Result<()> {
         self.net.heal();
         for slot in self.slots() {
@@ -396,15 +396,15 @@ impl World {
     /// Waits until a member serves and all others follow it.
     ///
     /// # Errors
-    /// It is not so in time.
-    pub async fn is_whole(&self, patience: Duration) -> Result<()> {
+    /// Fails on timeout.
+    pub async fn is_whole(&self, timeout: Duration) -> Result<()> {
         let started = Instant::now();
         loop {
             let missing = self.missing();
             if missing.is_empty() {
                 return Ok(());
             }
-            ensure!(started.elapsed() < patience, "{missing}");
+            ensure!(started.elapsed() < timeout, "{missing}");
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     }
@@ -430,7 +430,7 @@ impl World {
         }
     }
 
-    /// Ends all processes and mounts.
+    /// Stops all processes and unmounts all disks.
     pub async fn shut_down(&self) -> Result<()> {
         self.net.heal();
         self.nodes.end().await;

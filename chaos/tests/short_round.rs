@@ -1,5 +1,5 @@
-//! A short round of `caprock-chaos` on real processes: that the cluster stands it, and that
-//! the tool judges what it has seen.
+//! Runs a short round of `caprock-chaos` on real processes, to check that the cluster survives it
+//! and that the tool verifies the history.
 
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 
 /// A round takes about a minute; a busy machine may need more.
-const PATIENCE: Duration = Duration::from_secs(400);
+const TIMEOUT: Duration = Duration::from_secs(400);
 const POLL: Duration = Duration::from_millis(100);
 
 fn round(dir: &Path) -> Result<Child> {
@@ -18,7 +18,7 @@ fn round(dir: &Path) -> Result<Child> {
         .args(["run", "--minutes=0.4", "--seed=7", "--agents=2", "--rate=2"])
         .args(["--register-rate=10", "--shared-disk", "--stall-limit=30"])
         .arg("--nemesis=kill-leader,isolate-leader,kill-agent,kill-scheduler,reset")
-        // Timers that hold although other tests run beside this one.
+        // Use timeouts that hold while other tests are running.
         .arg("--master-flag=--heartbeat-interval=150ms")
         .arg("--master-flag=--election-timeout-min=750ms")
         .arg("--master-flag=--election-timeout-max=1500ms")
@@ -33,17 +33,17 @@ fn round(dir: &Path) -> Result<Child> {
     Ok(child)
 }
 
-/// SIGTERM, so that it ends what it has started.
+/// Sends SIGTERM, so that the tool stops the processes that it has started.
 fn give_up(child: &Child) {
     let pid = i32::try_from(child.id()).ok().and_then(Pid::from_raw);
     if let Some(pid) = pid {
-        // It may have ended at this moment.
+        // It may have just exited.
         kill_process(pid, Signal::TERM).unwrap_or_default();
     }
 }
 
 #[test]
-fn a_short_round_of_faults_breaks_no_promise() -> Result<()> {
+fn short_round_of_faults_violates_no_property() -> Result<()> {
     let temporary = tempfile::Builder::new()
         .prefix("caprock-chaos-")
         .tempdir()?;
@@ -55,7 +55,7 @@ fn a_short_round_of_faults_breaks_no_promise() -> Result<()> {
         if let Some(status) = child.try_wait()? {
             break status;
         }
-        if started.elapsed() > PATIENCE && !told {
+        if started.elapsed() > TIMEOUT && !told {
             told = true;
             give_up(&child);
         }
@@ -63,7 +63,7 @@ fn a_short_round_of_faults_breaks_no_promise() -> Result<()> {
     };
     let output = std::fs::read_to_string(dir.with_extension("log"))?;
     if !status.success() {
-        // Everything of the run is needed to find out why.
+        // Keep the run's directory for debugging.
         let kept = temporary.keep();
         anyhow::bail!("{status}, kept in {}:\n{output}", kept.display());
     }

@@ -18,27 +18,27 @@ use crate::{ClientError, Masters, credentials, tls};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
-/// How long the leader may take to write a snapshot, and any member to send a piece of it.
+/// The timeout for the leader to write a snapshot, and for any member to send a piece of it.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(150);
-/// One piece of a snapshot file at most: a chunk of 4 MiB.
+/// The maximum size of a piece of a snapshot file, which holds a 4 MiB chunk.
 const PIECE_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 type Interceptor = fn(tonic::Request<()>) -> Result<tonic::Request<()>, tonic::Status>;
 type Client = AdminClient<InterceptedService<Channel, Interceptor>>;
 
-/// A client of the members themselves, not of the cluster as a whole.
+/// A client of individual members rather than of the cluster as a whole.
 #[derive(Debug, Clone)]
 pub struct Admin {
     masters: Masters,
 }
 
 impl Admin {
-    /// A client of these members.
+    /// Creates a client of these members.
     pub fn new(masters: Masters) -> Self {
         Admin { masters }
     }
 
-    /// What each member says of itself, in the order of the list.
+    /// Returns each member's own status, in the order of the list.
     pub async fn status_of_each(&self) -> Vec<(String, Result<QuorumStatusResponse, ClientError>)> {
         let mut all = Vec::new();
         for address in self.masters.addresses() {
@@ -47,7 +47,7 @@ impl Admin {
         all
     }
 
-    /// What one member says of itself.
+    /// Returns one member's own status.
     pub async fn status(&self, address: &str) -> Result<QuorumStatusResponse, ClientError> {
         let mut client = connect(address).await?;
         match client.quorum_status(QuorumStatusRequest {}).await {
@@ -56,7 +56,7 @@ impl Admin {
         }
     }
 
-    /// Digest of one member's registry.
+    /// Returns the digest of one member's registry.
     pub async fn digest(&self, address: &str) -> Result<DigestResponse, ClientError> {
         let mut client = connect(address).await?;
         let answer = client.digest(DigestRequest {}).await;
@@ -65,10 +65,10 @@ impl Admin {
             .map_err(|s| refused(address, &s))
     }
 
-    /// Makes the leader hand over, to `to` or to whoever is furthest ahead.
+    /// Transfers leadership to `to`, or to the most up-to-date member.
     ///
     /// # Errors
-    /// No member knows a leader, or the leader could not hand over.
+    /// Fails if no member knows a leader, or if the transfer fails.
     pub async fn transfer_leader(
         &self,
         to: Option<u64>,
@@ -84,7 +84,7 @@ impl Admin {
             .map_err(|s| refused(&address, &s))
     }
 
-    /// Adds a member without a vote. Returns all members.
+    /// Adds a learner, which has no vote. Returns all members.
     pub async fn add_member(
         &self,
         member_id: u64,
@@ -98,10 +98,11 @@ impl Admin {
             .map_err(|s| refused(&leader, &s))
     }
 
-    /// Gives a member a vote, once it has caught up. Returns all members.
+    /// Promotes a learner that has caught up. Returns all members.
     ///
     /// # Errors
-    /// It is too far behind, or does not answer: try again later. `force` does it nevertheless.
+    /// Fails if the member is too far behind or does not respond, unless `force` is set. Try again
+    /// later.
     pub async fn promote_member(
         &self,
         member_id: u64,
@@ -119,11 +120,11 @@ impl Admin {
             .map_err(|s| refused(&leader, &s))
     }
 
-    /// Removes a member for good. Returns those that are left.
+    /// Removes a member permanently. Returns the remaining members.
     ///
     /// # Errors
-    /// It leads, or those that are left could not be a quorum: `force` does the latter
-    /// nevertheless.
+    /// Fails if the member is the leader. Without `force`, also fails if the remaining members
+    /// would have no quorum.
     pub async fn remove_member(
         &self,
         member_id: u64,
@@ -137,8 +138,8 @@ impl Admin {
             .map_err(|s| refused(&leader, &s))
     }
 
-    /// A snapshot of the registry as the pieces of a file, from the leader; if it may be `stale`,
-    /// from the first of the masters that answers.
+    /// Streams a snapshot file of the registry from the leader. With `stale`, it comes from the
+    /// first master that responds.
     pub async fn save_snapshot(&self, stale: bool) -> Result<SnapshotPieces, ClientError> {
         let address = match stale {
             false => self.leader_address().await?,
@@ -151,7 +152,7 @@ impl Admin {
     }
 
     async fn first_address(&self) -> Result<String, ClientError> {
-        let mut last = "no address".to_owned();
+        let mut last = "no master address is known".to_owned();
         for address in self.masters.addresses() {
             match self.status(address).await {
                 Ok(_) => return Ok(address.clone()),
@@ -165,10 +166,10 @@ impl Admin {
         })
     }
 
-    /// The leader's `host:port`, as the first member knows it that answers and knows one.
+    /// Returns the leader's `host:port`, from the first responding member that knows it.
     ///
     /// # Errors
-    /// No member knows a leader.
+    /// Fails if no member knows a leader.
     pub async fn leader_address(&self) -> Result<String, ClientError> {
         let mut last = "no member knows a leader".to_owned();
         for address in self.masters.addresses() {
@@ -197,10 +198,10 @@ pub struct SnapshotPieces {
 }
 
 impl SnapshotPieces {
-    /// The next ones; none at the end of the file.
+    /// Returns the next bytes, or `None` at the end of the file.
     ///
     /// # Errors
-    /// The member stopped or fell silent, or could not read its snapshot.
+    /// Fails if the member stops, times out or cannot read its snapshot.
     pub async fn next(&mut self) -> Result<Option<Bytes>, ClientError> {
         let piece = async {
             let piece = self.pieces.message().await;
@@ -251,7 +252,7 @@ async fn connect_within(address: &str, limit: Duration) -> Result<Client, Client
 }
 
 fn refused(address: &str, status: &tonic::Status) -> ClientError {
-    // The HTTP statuses that the codes correspond to, so that all errors read alike.
+    // Map gRPC codes to HTTP statuses, so that all errors have the same form.
     let http = match status.code() {
         tonic::Code::Unavailable | tonic::Code::Aborted => 503,
         tonic::Code::FailedPrecondition => 412,

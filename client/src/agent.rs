@@ -29,7 +29,7 @@ pub struct Agent {
     masters: Masters,
     id: String,
     direct: Option<String>,
-    /// What precedes the agent's paths, once a route has worked.
+    /// The URL prefix of the agent's paths, once a route has worked.
     route: Option<String>,
 }
 
@@ -53,10 +53,10 @@ impl Agent {
         }
     }
 
-    /// Reads the next bytes of a log from `offset` on, across rotations; none at its end.
+    /// Reads the next bytes of a log from `offset`, across rotations. Returns no data at the end.
     ///
     /// # Errors
-    /// The agent cannot be reached, access is denied, or there is no such file.
+    /// Fails if the agent is unreachable, access is denied, or the file does not exist.
     pub async fn read(&mut self, path: &str, offset: u64) -> Result<LogChunk, ClientError> {
         let had_route = self.route.is_some();
         match self.read_once(path, offset).await {
@@ -78,7 +78,7 @@ impl Agent {
     /// The number of bytes that have been written to a log, including its rotated files.
     ///
     /// # Errors
-    /// As for [`Self::read`].
+    /// Fails like [`Self::read`].
     pub async fn size(&mut self, path: &str) -> Result<u64, ClientError> {
         Ok(self.read(path, u64::MAX / 2).await?.offset)
     }
@@ -86,7 +86,7 @@ impl Agent {
     /// The entries of a directory, as `/files/browse` lists them.
     ///
     /// # Errors
-    /// As for [`Self::read`].
+    /// Fails like [`Self::read`].
     pub async fn browse<T: DeserializeOwned>(&mut self, path: &str) -> Result<T, ClientError> {
         self.get_json(&with_path("/files/browse", path)).await
     }
@@ -94,7 +94,7 @@ impl Agent {
     /// Starts to download a file, up to the size that it has now.
     ///
     /// # Errors
-    /// As for [`Self::read`].
+    /// Fails like [`Self::read`].
     pub async fn download(&mut self, path: &str) -> Result<Download, ClientError> {
         let (address, response) = self.get(&with_path("/files/download", path)).await?;
         let body = response.into_body();
@@ -104,7 +104,8 @@ impl Agent {
     /// GETs a JSON endpoint, such as `/containers`.
     ///
     /// # Errors
-    /// The agent cannot be reached, access is denied, or the response is not the expected JSON.
+    /// Fails if the agent is unreachable, access is denied, or the response is not the expected
+    /// JSON.
     pub async fn get_json<T: DeserializeOwned>(&mut self, path: &str) -> Result<T, ClientError> {
         let (address, response) = self.get(path).await?;
         let body = body_of(&address, response).await?;
@@ -117,7 +118,7 @@ impl Agent {
     /// Starts a command in a container. It is never repeated through another master.
     ///
     /// # Errors
-    /// The agent cannot be reached, or access is denied.
+    /// Fails if the agent is unreachable or access is denied.
     pub async fn exec(
         &mut self,
         container: ContainerId,
@@ -130,7 +131,7 @@ impl Agent {
     /// Sends a signal to the processes of a container.
     ///
     /// # Errors
-    /// The agent cannot be reached, access is denied, or the container has exited (404).
+    /// Fails if the agent is unreachable, access is denied, or the container has exited (404).
     pub async fn signal(&mut self, container: ContainerId, signal: i32) -> Result<(), ClientError> {
         let call = Call {
             r#type: Some(call::Type::KillContainer.into()),
@@ -196,10 +197,10 @@ impl Agent {
 }
 
 impl Download {
-    /// The next bytes; none at the end of the file.
+    /// Returns the next bytes, or `None` at the end of the file.
     ///
     /// # Errors
-    /// The connection broke before the file was complete.
+    /// Fails if the connection breaks before the file is complete.
     pub async fn next(&mut self) -> Result<Option<Bytes>, ClientError> {
         let piece = next_piece(&self.address, &mut self.body);
         in_time(&self.address, TIMEOUT, piece).await

@@ -1,33 +1,33 @@
-//! What can go wrong between a client and the cluster.
+//! Errors between a client and the cluster.
 
-/// An error of a call.
+/// An error from a call.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    /// No address at all, or one that is not `host:port`.
+    /// The address list is empty, or an address is not `host:port`.
     #[error("'{0}' is not a list of masters such as 10.0.0.1:5050,10.0.0.2:5050")]
     BadAddress(String),
-    /// Nobody answered, or nobody could do it.
-    #[error("no master can answer (tried {tried}): {last}")]
+    /// No master responded, or none could handle the request.
+    #[error("no master is available (tried {tried}): {last}")]
     Unreachable { tried: String, last: String },
-    /// The connection broke before the answer was complete.
+    /// The connection broke before the response was complete.
     #[error("the connection to {address} broke: {reason}")]
     Broken { address: String, reason: String },
-    /// An answer other than success.
+    /// The response has an error status.
     #[error("{address} answered {status}: {text}")]
     Status {
         address: String,
         status: u16,
         text: String,
     },
-    /// An answer that this client cannot read.
-    #[error("{address} sent something that is not understood: {reason}")]
+    /// The response cannot be parsed.
+    #[error("{address} sent an invalid response: {reason}")]
     BadAnswer { address: String, reason: String },
     /// The scheduler or executor has no open stream.
     #[error("not subscribed")]
     NotSubscribed,
 }
 
-/// Why a cluster does not let a client in. Retrying does not help with any of these.
+/// The reason why a cluster denies a client access. Retrying does not help.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AccessProblem {
     /// The client used plaintext, and the server requires TLS.
@@ -63,7 +63,7 @@ impl ClientError {
         }
     }
 
-    /// True if another try, perhaps at another master, may succeed.
+    /// Whether a retry, possibly at another master, may succeed.
     pub fn is_retryable(&self) -> bool {
         match self {
             ClientError::Unreachable { .. } | ClientError::Broken { .. } => true,
@@ -74,8 +74,8 @@ impl ClientError {
         }
     }
 
-    /// True if the master does not know the stream that a call belongs to. Another master leads
-    /// now, perhaps, or another scheduler has taken the framework over: subscribe again.
+    /// Whether the master does not know the stream that a call belongs to. The leader may have
+    /// changed, or another scheduler may have taken over the framework. Subscribe again.
     pub fn is_stream_lost(&self) -> bool {
         match self {
             ClientError::Status { status, text, .. } => {

@@ -14,14 +14,14 @@ use crate::{ClientError, EventStream};
 
 const PATH: &str = "/api/v1/executor";
 
-/// One executor, as its agent started it.
+/// An executor that an agent has started.
 #[derive(Debug, Clone)]
 pub struct Executor {
     http: Http,
     agent: String,
     executor_id: ExecutorId,
     framework_id: FrameworkId,
-    /// For agents that ask executors who they are.
+    /// The credentials for agents that authenticate executors.
     authorization: Option<HeaderValue>,
 }
 
@@ -30,7 +30,7 @@ impl Executor {
     /// `MESOS_EXECUTOR_AUTHENTICATION_TOKEN` if there is one.
     ///
     /// # Errors
-    /// The name of a variable that is not set: the process was not started by an agent.
+    /// Returns the name of a missing variable, which means that no agent started this process.
     pub fn from_environment() -> Result<Self, (&'static str, VarError)> {
         let get = |name: &'static str| std::env::var(name).map_err(|e| (name, e));
         let agent = get("MESOS_AGENT_ENDPOINT")?;
@@ -54,8 +54,8 @@ impl Executor {
         }
     }
 
-    /// Opens the event stream. After a lost connection it is called again with what the
-    /// agent has not acknowledged.
+    /// Opens the event stream. After a lost connection, call it again with the tasks and updates
+    /// that the agent has not acknowledged.
     pub async fn subscribe(
         &self,
         unacknowledged_tasks: Vec<TaskInfo>,
@@ -73,27 +73,27 @@ impl Executor {
         Ok(EventStream::new(
             self.agent.clone(),
             response.into_body(),
-            // The agent is on the same machine, and may have nothing to say for days.
+            // The agent is on the same machine, and may send nothing for days.
             Duration::MAX,
         ))
     }
 
-    /// Reports a task's state; source and a fresh uuid are filled in. Returns what was
-    /// sent, to be kept until the agent's ACKNOWLEDGED event.
+    /// Reports a task's state, filling in the source and a new UUID. Returns the update, which the
+    /// caller keeps until the agent's ACKNOWLEDGED event.
     pub async fn update(&self, status: TaskStatus) -> Result<call::Update, ClientError> {
         let update = self.new_update(status);
         self.send_update(update.clone()).await?;
         Ok(update)
     }
 
-    /// An update that can be kept before it is sent.
+    /// Builds an update that can be stored before it is sent.
     pub fn new_update(&self, mut status: TaskStatus) -> call::Update {
         status.source = Some(task_status::Source::Executor as i32);
         status.uuid = Some(Bytes::copy_from_slice(uuid::Uuid::new_v4().as_bytes()));
         call::Update { status }
     }
 
-    /// Sends one. If that fails, the next subscription takes it along.
+    /// Sends an update. If that fails, pass it to the next subscription.
     pub async fn send_update(&self, update: call::Update) -> Result<(), ClientError> {
         let call = Call {
             update: Some(update),

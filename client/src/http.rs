@@ -19,10 +19,10 @@ pub const JSON: &str = "application/json";
 /// Media type of the API.
 pub const PROTOBUF: &str = "application/x-protobuf";
 
-/// What is sent again under the same key is carried out once.
+/// Requests that are repeated with the same key are executed once.
 pub(crate) const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("caprock-idempotency-key");
 
-/// A key that no other call has.
+/// Generates a unique idempotency key.
 pub(crate) fn new_key() -> HeaderValue {
     let key = uuid::Uuid::new_v4().to_string();
     HeaderValue::from_str(&key).expect("a UUID is visible ASCII")
@@ -31,11 +31,11 @@ pub(crate) fn new_key() -> HeaderValue {
 /// A master redirects at most to the leader, and the leader may change meanwhile.
 const MAX_REDIRECTS: usize = 5;
 
-/// A master begins to answer by then, or it is gone without a word: a machine without power closes
-/// no connection. Calls without a leader are held for a shorter time.
+/// The timeout for a master's response headers, needed because a machine that loses power closes no
+/// connections. Masters hold calls without a leader for a shorter time.
 pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// An answer that has begun, and does not go on for so long, is given up.
+/// The timeout for each piece of a response body.
 const PIECE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A pool of connections.
@@ -53,7 +53,8 @@ impl Default for Http {
 }
 
 impl Http {
-    /// POSTs a protobuf body. Returns the answer whatever its status, and who gave it.
+    /// POSTs a protobuf body. Returns the response, whatever its status, and the address that sent
+    /// it.
     pub async fn post(
         &self,
         address: &str,
@@ -78,7 +79,7 @@ impl Http {
             .await
     }
 
-    /// One request; the answer whatever its status, and who gave it.
+    /// Sends one request. Returns the response, whatever its status, and the address that sent it.
     pub async fn send(
         &self,
         method: Method,
@@ -108,17 +109,17 @@ impl Http {
             let target = redirect_target(&response, encrypted);
             at = target.ok_or_else(|| ClientError::BadAnswer {
                 address: at.clone(),
-                reason: "a redirect without a usable Location".to_owned(),
+                reason: "a redirect has no usable Location header".to_owned(),
             })?;
         }
         Err(ClientError::Unreachable {
             tried: address.to_owned(),
-            last: "redirected too often".to_owned(),
+            last: "too many redirects".to_owned(),
         })
     }
 }
 
-/// Waits for something that `address` is to send within `limit`.
+/// Waits at most `limit` for data from `address`.
 pub(crate) async fn in_time<T>(
     address: &str,
     limit: Duration,
@@ -131,11 +132,11 @@ pub(crate) async fn in_time<T>(
 pub(crate) fn silent(address: &str, limit: Duration) -> ClientError {
     ClientError::Broken {
         address: address.to_owned(),
-        reason: format!("nothing has come for {} s", limit.as_secs_f64()),
+        reason: format!("no data received for {} s", limit.as_secs_f64()),
     }
 }
 
-/// The next bytes of a body; none at its end.
+/// Returns the next bytes of a body, or `None` at its end.
 pub(crate) async fn next_piece(
     address: &str,
     body: &mut Incoming,
@@ -147,10 +148,10 @@ pub(crate) async fn next_piece(
     }
 }
 
-/// The whole body of an answer.
+/// Reads the whole body of a response.
 ///
 /// # Errors
-/// It breaks off, or does not go on.
+/// Fails if the connection breaks or stalls.
 pub async fn body_of(address: &str, response: Response<Incoming>) -> Result<Bytes, ClientError> {
     let mut body = response.into_body();
     let mut whole = BytesMut::new();
@@ -160,7 +161,7 @@ pub async fn body_of(address: &str, response: Response<Incoming>) -> Result<Byte
     Ok(whole.freeze())
 }
 
-/// Turns any status but the expected ones into an error that carries the answer's text.
+/// Converts an unexpected status into an error that carries the response's text.
 pub async fn expect_status(
     address: &str,
     response: Response<Incoming>,
@@ -180,7 +181,7 @@ pub async fn expect_status(
 }
 
 fn broken(address: &str, error: &(dyn std::error::Error + 'static)) -> ClientError {
-    // hyper's own texts name only the stage; the cause below says what happened.
+    // hyper's message names only the stage, so append the underlying cause.
     let mut reason = error.to_string();
     let mut source = error.source();
     while let Some(cause) = source {
@@ -211,7 +212,7 @@ mod tests {
     use super::authority;
 
     #[test]
-    fn takes_the_authority_of_a_location() {
+    fn redirect_target_is_the_host_and_port_of_the_location() {
         assert_eq!(authority("//h:5050/master/x?y"), Some("h:5050"));
         assert_eq!(authority("http://h:5050"), Some("h:5050"));
         assert_eq!(authority("/relative"), None);

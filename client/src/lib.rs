@@ -1,8 +1,8 @@
 //! The Rust SDK of Caprock: schedulers, executors and operator tools.
 //!
-//! It speaks the Mesos v1 HTTP API in protobuf, to any member of the quorum or to a
-//! gateway, finds the leader, and tries the next master when one does not answer.
-//! It is not needed to use Caprock: every Mesos v1 client works unchanged.
+//! It uses the Mesos v1 HTTP API in protobuf with any master or gateway, finds the leader, and
+//! tries the next master when one does not respond. The SDK is optional: every Mesos v1 client
+//! works with Caprock unchanged.
 //!
 //! ```text
 //!   Masters "a:5050,b:5050,c:5050"

@@ -13,7 +13,7 @@ pub struct Masters {
 }
 
 impl Masters {
-    /// All addresses, the one to try first first.
+    /// Returns all addresses, starting with the preferred one.
     pub fn in_order(&self) -> impl Iterator<Item = (usize, &str)> {
         let n = self.addresses.len();
         (0..n).map(move |i| {
@@ -22,17 +22,17 @@ impl Masters {
         })
     }
 
-    /// The one to try first.
+    /// Returns the preferred address.
     pub fn first(&self) -> &str {
         &self.addresses[self.preferred]
     }
 
-    /// Remembers who answered.
+    /// Prefers the address that has just responded.
     pub fn prefer(&mut self, at: usize) {
         self.preferred = at % self.addresses.len();
     }
 
-    /// Goes on to the next one after a failure.
+    /// Moves to the next address after a failure.
     pub fn rotate(&mut self) {
         self.prefer(self.preferred + 1);
     }
@@ -81,7 +81,7 @@ impl FromStr for Masters {
     }
 }
 
-/// `host:port`; `https://` stays before it, since it says what to speak.
+/// Normalizes to `host:port`, but keeps `https://` because it selects the protocol.
 fn normalized(address: &str) -> String {
     let address = address.trim_end_matches('/');
     match address.split_once("://") {
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_what_is_no_address() {
+    fn invalid_address_is_rejected() {
         for bad in [
             "",
             ",",

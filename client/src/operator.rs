@@ -48,7 +48,7 @@ impl Operator {
         }
     }
 
-    /// A call that needs nothing but its type, such as GET_AGENTS.
+    /// Sends a call that has no arguments, such as GET_AGENTS.
     pub async fn get(&self, kind: call::Type) -> Result<Response, ClientError> {
         self.call(Call {
             r#type: Some(kind as i32),
@@ -61,7 +61,7 @@ impl Operator {
     /// call without result.
     ///
     /// # Errors
-    /// Nobody answered in time, or the call was refused.
+    /// Fails if no master responds in time, or if the call is rejected.
     pub async fn call(&self, call: Call) -> Result<Response, ClientError> {
         let (address, response) = self.send(&call).await?;
         let body = body_of(&address, response).await?;
@@ -87,10 +87,10 @@ impl Operator {
         ))
     }
 
-    /// GETs an endpoint, such as `/explain?role=eng`; its answer as it came.
+    /// GETs an endpoint, such as `/explain?role=eng`, and returns the raw response body.
     ///
     /// # Errors
-    /// Nobody answered in time, or the request was refused.
+    /// Fails if no master responds in time, or if the request is rejected.
     pub async fn get_path(&self, path: &str) -> Result<Bytes, ClientError> {
         let request = Request {
             method: Method::GET,
@@ -102,11 +102,10 @@ impl Operator {
         body_of(&address, response).await
     }
 
-    /// POSTs JSON to an endpoint that changes nothing, or nothing twice: it is sent again if
-    /// a master does not answer.
+    /// POSTs JSON to an idempotent endpoint. The request is retried if a master does not respond.
     ///
     /// # Errors
-    /// Nobody answered in time, or the request was refused.
+    /// Fails if no master responds in time, or if the request is rejected.
     pub async fn post_path(&self, path: &str, json: String) -> Result<Bytes, ClientError> {
         let request = Request {
             method: Method::POST,
@@ -122,7 +121,7 @@ impl Operator {
     /// came.
     ///
     /// # Errors
-    /// Nobody answered in time, or the request was refused.
+    /// Fails if no master responds in time, or if the request is rejected.
     pub async fn send_json(
         &self,
         method: Method,
@@ -145,7 +144,7 @@ impl Operator {
         &self,
         call: &Call,
     ) -> Result<(String, http::Response<hyper::body::Incoming>), ClientError> {
-        // The same for all attempts: a change whose answer was lost is carried out once.
+        // All attempts share one key, so a change whose response was lost is applied once.
         let mut headers = headers_for(PROTOBUF);
         headers.insert(IDEMPOTENCY_KEY, new_key());
         let request = Request {

@@ -12,10 +12,10 @@ use serde::Deserialize;
 use crate::ClientError;
 use crate::http::{Http, body_of, expect_status, in_time, next_piece};
 
-/// Most bytes of one read.
+/// The maximum size of one read.
 const PIECE_MAX_BYTES: usize = 256 * 1024;
 
-/// An agent that has not sent a piece by then is given up.
+/// The timeout for an agent to send a piece.
 const DEADLINE: Duration = Duration::from_secs(30);
 
 /// A piece of a file, as text.
@@ -32,11 +32,11 @@ pub fn path_of(framework_id: &str, executor_id: &str, file: &str) -> String {
     format!("/frameworks/{framework_id}/executors/{executor_id}/runs/latest/{file}")
 }
 
-/// Reads a text file of the agent at `host:port` from `offset` on. What is no UTF-8 comes as
-/// question marks; [`read_bytes`] gives every file as it is.
+/// Reads a text file from `offset` on the agent at `host:port`. Invalid UTF-8 is replaced with
+/// question marks; [`read_bytes`] returns the raw bytes.
 ///
 /// # Errors
-/// The agent does not answer, or knows no such file.
+/// Fails if the agent does not respond or the file does not exist.
 pub async fn read(http: &Http, agent: &str, path: &str, offset: u64) -> Result<Piece, ClientError> {
     let query = format!(
         "/files/read?path={}&offset={offset}",
@@ -54,10 +54,11 @@ pub async fn read(http: &Http, agent: &str, path: &str, offset: u64) -> Result<P
     .await
 }
 
-/// Reads the next bytes of a file of the agent at `host:port`, from `offset` on; none at its end.
+/// Reads the next bytes of a file from `offset` on the agent at `host:port`. Returns no data at the
+/// end.
 ///
 /// # Errors
-/// The agent does not answer, or knows no such file.
+/// Fails if the agent does not respond or the file does not exist.
 pub async fn read_bytes(
     http: &Http,
     agent: &str,
@@ -79,7 +80,7 @@ pub struct LogChunk {
 /// Reads the next bytes of `stdout` or `stderr` from `offset` on, across log rotations.
 ///
 /// # Errors
-/// The agent does not answer, or knows no such file.
+/// Fails if the agent does not respond or the file does not exist.
 pub async fn read_log(
     http: &Http,
     agent: &str,
@@ -132,7 +133,7 @@ async fn read_range(
     .await
 }
 
-/// One piece of a body, behind the bytes that are not wanted.
+/// Skips the unwanted bytes of a body, and returns the next piece.
 async fn piece_of(
     address: &str,
     response: Response<Incoming>,
@@ -152,7 +153,7 @@ async fn piece_of(
     Ok(piece.freeze())
 }
 
-/// What a path may hold in a query without being taken for something else.
+/// The characters of a path that must be escaped in a query string.
 pub(crate) const PATH: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'/')
     .remove(b'-')
@@ -168,20 +169,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn escapes_what_a_query_cannot_hold() {
+    fn path_is_escaped_for_a_query_string() {
         let encoded = utf8_percent_encode("/a b&c/é", PATH).to_string();
         assert_eq!(encoded, "/a%20b%26c/%C3%A9");
     }
 
     #[test]
-    fn names_the_latest_run() {
+    fn path_refers_to_the_latest_run() {
         assert_eq!(
             path_of("f", "e", "stdout"),
             "/frameworks/f/executors/e/runs/latest/stdout"
         );
     }
 
-    /// An agent that gives one answer.
+    /// Starts a fake agent that sends one response.
     async fn agent(head: &str, body: &[u8]) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
@@ -199,14 +200,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn bytes_come_as_they_are_with_and_without_ranges() {
+    async fn bytes_are_unchanged_with_and_without_range_support() {
         let file = b"gr\xfcn\n".repeat(PIECE_MAX_BYTES);
         let (offset, end) = (3, 3 + PIECE_MAX_BYTES);
         let part = &file[offset..end];
         let range = format!("Content-Range: bytes {offset}-{}/{}", end - 1, file.len());
         let agents = [
             agent(&format!("206 Partial Content\r\n{range}"), part).await,
-            // One that knows no ranges.
+            // This agent does not support ranges.
             agent("200 OK", &file).await,
         ];
         for agent in agents {

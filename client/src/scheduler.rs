@@ -1,4 +1,4 @@
-//! The scheduler's side of the v1 API: one event stream and calls beside it.
+//! The scheduler's side of the v1 API: one event stream, and calls on separate requests.
 
 use bytes::Bytes;
 use caprock_proto::MediaType;
@@ -18,8 +18,8 @@ use crate::{ClientError, EventStream, Masters};
 const PATH: &str = "/api/v1/scheduler";
 const STREAM_ID: &str = "mesos-stream-id";
 
-/// A framework's scheduler. Subscribe again after the stream ended: with the framework
-/// id that the first SUBSCRIBED event gave, it is the same framework.
+/// A framework's scheduler. When the stream ends, subscribe again with the framework ID from the
+/// first SUBSCRIBED event to continue as the same framework.
 #[derive(Debug, Clone)]
 pub struct Scheduler {
     http: Http,
@@ -28,11 +28,12 @@ pub struct Scheduler {
     suppressed_roles: Vec<String>,
     offer_constraints: Option<OfferConstraints>,
     stream: Option<Stream>,
-    /// Of the first SUBSCRIBE: when it is repeated, it makes no second framework.
+    /// The idempotency key of the first SUBSCRIBE, so that a retry does not create a second
+    /// framework.
     first_key: HeaderValue,
     /// Number of attempts to resume a tracked subscription.
     resumptions: u64,
-    /// What says who the framework is, for masters that ask.
+    /// The credentials for masters that authenticate frameworks.
     authorization: Option<HeaderValue>,
 }
 
@@ -42,12 +43,12 @@ struct Stream {
     id: HeaderValue,
 }
 
-/// What all attempts at one call have in common.
+/// The idempotency key that all attempts of one call share.
 #[derive(Debug, Clone)]
 pub struct CallKey(HeaderValue);
 
 impl CallKey {
-    /// A key that no other call has.
+    /// Generates a unique key.
     #[expect(
         clippy::new_without_default,
         reason = "two defaults would not be equal"
@@ -84,12 +85,12 @@ impl Scheduler {
         HeaderMap::from_iter(authorization.map(|value| (header::AUTHORIZATION, value)))
     }
 
-    /// Other masters from the next subscription on.
+    /// Replaces the masters, starting with the next subscription.
     pub fn set_masters(&mut self, masters: Masters) {
         self.masters = masters;
     }
 
-    /// The id that the master gave, to subscribe as the same framework again.
+    /// Sets the ID that the master assigned, to resubscribe as the same framework.
     pub fn set_framework_id(&mut self, id: FrameworkId) {
         self.info.id = Some(id);
     }
@@ -99,7 +100,7 @@ impl Scheduler {
         self.info.id.as_ref()
     }
 
-    /// Roles that want no offers from the next subscription on.
+    /// Sets the roles that receive no offers, starting with the next subscription.
     pub fn set_suppressed_roles(&mut self, roles: Vec<String>) {
         self.suppressed_roles = roles;
     }
@@ -114,11 +115,11 @@ impl Scheduler {
         self.info = info;
     }
 
-    /// Opens the event stream at the first master that takes it.
+    /// Opens the event stream at the first master that accepts it.
     ///
     /// # Errors
-    /// No master answers, or one refuses the request. A framework that is refused for
-    /// what it says of itself gets a stream with an ERROR event instead.
+    /// Fails if no master responds or the request is rejected. A framework with an invalid
+    /// `FrameworkInfo` gets a stream with an ERROR event instead.
     pub async fn subscribe(&mut self) -> Result<EventStream<Event>, ClientError> {
         let mut headers = self.headers();
         headers.insert(IDEMPOTENCY_KEY, self.first_key.clone());
@@ -131,7 +132,7 @@ impl Scheduler {
     /// `resumes`, the stream ends with an ERROR if another scheduler has taken the framework over.
     ///
     /// # Errors
-    /// As for [`Scheduler::subscribe`]. A master that does not support views responds with 415.
+    /// Fails like [`Scheduler::subscribe`]. A master that does not support views responds with 415.
     pub async fn subscribe_tracked(
         &mut self,
         view: SchedulerView,
@@ -208,7 +209,7 @@ impl Scheduler {
         let (address, response) = in_time(address, ANSWER_TIMEOUT, answer).await?;
         let response = expect_status(&address, response, &[StatusCode::OK]).await?;
         let id = response.headers().get(STREAM_ID).cloned().ok_or_else(|| {
-            let reason = "a stream without Mesos-Stream-Id".to_owned();
+            let reason = "the stream has no Mesos-Stream-Id header".to_owned();
             ClientError::BadAnswer {
                 address: address.clone(),
                 reason,
@@ -225,21 +226,21 @@ impl Scheduler {
         ))
     }
 
-    /// Sends a call; the framework id is filled in. Returns when the master has taken it,
-    /// which for launches and other changes means that it is durable.
+    /// Sends a call, filling in the framework ID. Returns when the master has accepted it, which
+    /// for launches and other changes means that it is durable.
     ///
     /// # Errors
-    /// Not subscribed, the connection broke (the call may or may not have been taken), or
-    /// the master refused it.
+    /// Fails if the scheduler is not subscribed, the master rejects the call, or the connection
+    /// breaks. In the last case the call may have been accepted.
     pub async fn call(&self, call: Call) -> Result<(), ClientError> {
         self.send(call, self.headers()).await
     }
 
-    /// The same for a call that is sent again if no answer came, also after another subscription:
-    /// under one key it is carried out once.
+    /// Like `call`, but safe to retry, even after resubscribing: calls with the same key are
+    /// executed once.
     ///
     /// # Errors
-    /// As for [`Scheduler::call`].
+    /// Fails like [`Scheduler::call`].
     pub async fn call_once(&self, call: Call, key: &CallKey) -> Result<(), ClientError> {
         let mut headers = self.headers();
         headers.insert(IDEMPOTENCY_KEY, key.0.clone());
@@ -276,7 +277,7 @@ impl Scheduler {
         .await
     }
 
-    /// Gives offers back.
+    /// Declines offers.
     pub async fn decline(
         &self,
         offer_ids: Vec<OfferId>,
@@ -293,7 +294,7 @@ impl Scheduler {
         .await
     }
 
-    /// Asks for the end of a task.
+    /// Kills a task.
     pub async fn kill(&self, task_id: &str, agent_id: Option<AgentId>) -> Result<(), ClientError> {
         let kill = call::Kill {
             task_id: task_id.into(),
@@ -308,7 +309,7 @@ impl Scheduler {
         .await
     }
 
-    /// Ends the framework and all its tasks for good.
+    /// Removes the framework permanently and kills all its tasks.
     pub async fn teardown(&self) -> Result<(), ClientError> {
         self.call(Call {
             r#type: Some(call::Type::Teardown as i32),

@@ -1,4 +1,4 @@
-//! A command in the container of a task, for as long as somebody is connected to it.
+//! An exec session: a command that runs in a task's container while a client is connected.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -25,10 +25,10 @@ use crate::{ClientError, EventStream, tls};
 const PATH: &str = "/api/v1";
 const RECORDS: &str = "application/recordio";
 
-/// Agents send a sign of life every 30 s.
+/// Agents send a heartbeat every 30 s.
 const SILENCE_MAX: Duration = Duration::from_secs(120);
 
-/// Pieces of input that wait for the network.
+/// The number of input pieces that can be queued.
 const INPUT_CAPACITY: usize = 16;
 
 /// An open session. It ends when this is dropped.
@@ -42,17 +42,17 @@ pub struct Session {
     rejections: (mpsc::Sender<ClientError>, mpsc::Receiver<ClientError>),
 }
 
-/// Where the input of a session goes.
+/// The sender of a session's input.
 #[derive(Debug, Clone)]
 pub struct Input {
     records: mpsc::Sender<Bytes>,
 }
 
 impl Session {
-    /// Starts a command in a container of the agent at `host:port`, at a terminal if there is one.
+    /// Starts a command in a container of the agent at `host:port`, optionally with a terminal.
     ///
     /// # Errors
-    /// The agent does not answer, or refuses.
+    /// Fails if the agent does not respond or rejects the request.
     pub async fn open(
         agent: &str,
         container: ContainerId,
@@ -89,10 +89,10 @@ impl Session {
         })
     }
 
-    /// What the command writes next; none when it has ended.
+    /// Returns the command's next output, or `None` once it has exited.
     ///
     /// # Errors
-    /// The connection broke, or the input was rejected.
+    /// Fails if the connection breaks or the input is rejected.
     pub async fn next(&mut self) -> Result<Option<Data>, ClientError> {
         loop {
             let record = tokio::select! {
@@ -114,7 +114,7 @@ impl Session {
             container_id: Some(self.id.clone()),
             process_io: None,
         };
-        // There is room for the first one.
+        // The new channel has capacity for the first record.
         let _ = records.try_send(record_of(first));
         let request = Request::post(tls::url(&self.agent, PATH))
             .header(header::CONTENT_TYPE, RECORDS)
@@ -136,10 +136,10 @@ impl Session {
         Input { records }
     }
 
-    /// The wait status of the command, after its end.
+    /// Returns the command's wait status after it has exited.
     ///
     /// # Errors
-    /// The agent does not answer, or has forgotten it.
+    /// Fails if the agent does not respond or no longer knows the command.
     pub async fn status(&self) -> Result<Option<i32>, ClientError> {
         let call = Call {
             r#type: Some(call::Type::WaitNestedContainer.into()),
@@ -159,7 +159,8 @@ impl Session {
 }
 
 impl Input {
-    /// Sends bytes; none end the input. False if the session takes no more.
+    /// Sends bytes; empty bytes close the input. Returns false if the session accepts no more
+    /// input.
     pub async fn write(&self, bytes: Bytes) -> bool {
         let data = Data {
             r#type: Some(data::Type::Stdin.into()),
@@ -173,7 +174,7 @@ impl Input {
         self.send(io).await
     }
 
-    /// Tells the size of the terminal.
+    /// Sends the size of the terminal.
     pub async fn resize(&self, terminal: TtyInfo) -> bool {
         let control = Control {
             r#type: Some(control::Type::TtyInfo.into()),
@@ -224,7 +225,7 @@ async fn post(
 ) -> Result<http::Response<hyper::body::Incoming>, ClientError> {
     let mut headers = HeaderMap::from_iter([(header::ACCEPT, HeaderValue::from_static(accept))]);
     if accept == RECORDS {
-        // Says what the records are; other answers are refused with it.
+        // This header sets the record type. The agent rejects it on non-streaming calls.
         headers.insert("message-accept", HeaderValue::from_static(PROTOBUF));
     }
     let body = call.encode_to_vec().into();
@@ -232,7 +233,7 @@ async fn post(
     expect_status(&address, response, &[StatusCode::OK]).await
 }
 
-/// The body of a request that goes on for as long as there is input.
+/// A request body that stays open as long as there is input.
 struct Records(mpsc::Receiver<Bytes>);
 
 impl Body for Records {

@@ -1,4 +1,4 @@
-//! An open event stream: RecordIO over a chunked HTTP answer.
+//! An open event stream: RecordIO over a chunked HTTP response.
 
 use std::marker::PhantomData;
 use std::time::Duration;
@@ -11,11 +11,11 @@ use tokio::time::Instant;
 use crate::ClientError;
 use crate::http::{next_piece, silent};
 
-/// Larger records mean that the peer does not speak RecordIO.
+/// A larger record means that the stream is not RecordIO.
 const MAX_RECORD_BYTES: usize = 64 * 1024 * 1024;
 
-/// Masters send a heartbeat every 15 s. Who misses four of them is connected to nobody: a machine
-/// without power closes no connection.
+/// Masters send a heartbeat every 15 s. After four missed heartbeats the connection counts as dead,
+/// because a machine that loses power closes no connections.
 pub(crate) const MASTER_SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// Events of type `E`, in order, until the server ends the stream.
@@ -30,7 +30,7 @@ pub struct EventStream<E> {
 }
 
 impl<E: Message + Default> EventStream<E> {
-    /// A stream on which something comes at least every `silence_max`.
+    /// Creates a stream that fails if it is idle for longer than `silence_max`.
     pub(crate) fn new(address: String, body: Incoming, silence_max: Duration) -> Self {
         let decoder = Decoder::new(MAX_RECORD_BYTES);
         EventStream {
@@ -43,15 +43,15 @@ impl<E: Message + Default> EventStream<E> {
         }
     }
 
-    /// Who sends the events.
+    /// Returns the address of the server.
     pub fn address(&self) -> &str {
         &self.address
     }
 
-    /// The next event; None when the server has ended the stream.
+    /// Returns the next event, or `None` when the server has ended the stream.
     ///
     /// # Errors
-    /// The connection broke, or nothing comes any more, or the bytes are not RecordIO of such
+    /// Fails if the connection breaks or times out, or if the data is not RecordIO with such
     /// events.
     pub async fn next(&mut self) -> Result<Option<E>, ClientError> {
         loop {
@@ -60,7 +60,7 @@ impl<E: Message + Default> EventStream<E> {
                     .map(Some)
                     .map_err(|e| self.bad(&e.to_string()));
             }
-            // Callers may ask anew again and again before something comes.
+            // Callers may cancel and repeat this call, so measure from the last received data.
             let left = self.silence_max.saturating_sub(self.heard_at.elapsed());
             let piece = next_piece(&self.address, &mut self.body);
             let Ok(piece) = tokio::time::timeout(left, piece).await else {
@@ -92,7 +92,7 @@ mod tests {
     use crate::http::Http;
 
     #[tokio::test]
-    async fn a_stream_that_falls_silent_is_lost_however_often_it_is_asked() {
+    async fn idle_stream_times_out_even_if_polled_repeatedly() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         tokio::spawn(async move {
@@ -102,7 +102,7 @@ mod tests {
             server.write_all(head).await.unwrap();
             // One record: two bytes of an event.
             server.write_all(b"4\r\n2\n\x08\x03\r\n").await.unwrap();
-            // Until the client has gone.
+            // Read until the client disconnects.
             while server.read(&mut [0; 1024]).await.unwrap() > 0 {}
         });
         let (address, response) = Http::default().get(&address, "/").await.unwrap();
@@ -116,6 +116,6 @@ mod tests {
             }
         };
         assert!(lost.is_retryable(), "{lost}");
-        assert!(lost.to_string().ends_with("nothing has come for 0.3 s"));
+        assert!(lost.to_string().ends_with("no data received for 0.3 s"));
     }
 }

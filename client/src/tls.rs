@@ -1,5 +1,5 @@
-//! How the clients of this process speak: in plain text with `host:port`, with TLS as soon as an
-//! address begins with `https://`, or somebody has said whom to trust.
+//! The TLS configuration of this process's clients. They use plaintext for `host:port`, and TLS if
+//! an address starts with `https://` or trusted CAs are configured.
 
 use std::sync::OnceLock;
 
@@ -7,20 +7,20 @@ use caprock_tls::{Connector, Mode, Tls};
 
 pub(crate) const HTTPS: &str = "https://";
 
-/// What all clients use that are made from now on.
+/// The configuration for all clients that are created from now on.
 static SHARED: OnceLock<Tls> = OnceLock::new();
 
-/// Gives all clients of this process certificates: to be called once, before the first client. With
-/// authorities in them, everything is encrypted. Without this call, `https://` trusts whom the
-/// machine trusts, or `SSL_CERT_FILE`.
+/// Sets the certificates of all clients in this process. Call it once, before creating a client. If
+/// they include CAs, all connections are encrypted. Without this call, `https://` trusts the
+/// system's CAs or `SSL_CERT_FILE`.
 ///
 /// # Errors
-/// The certificates, if there are some already.
+/// Returns the argument if certificates were already set.
 pub fn share(tls: Tls) -> Result<(), Tls> {
     SHARED.set(tls)
 }
 
-/// Makes the connections of one client.
+/// Creates the connector of one client.
 pub(crate) fn connector() -> Connector {
     let new = || Tls::new(Mode::Allow).expect("the system gives random numbers");
     SHARED.get_or_init(new).client()

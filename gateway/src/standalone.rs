@@ -12,7 +12,7 @@ use caprock_http::cors::Cors;
 use caprock_http::limits::Limits;
 use caprock_http::server::{self, AnyBody, any_body};
 use caprock_http::{Reply, body, reply};
-use caprock_identity::folder::folder_in;
+use caprock_identity::directory::folder_in;
 use caprock_identity::keeper::Start;
 use caprock_identity::names::names_of;
 use caprock_identity::{Applicant, JoinFlags, Keeper, MasterList};

@@ -19,7 +19,7 @@ use crate::config::MasterConfig;
 use crate::discovery::Discovery;
 use crate::driver::DriverHandle;
 use crate::http::Subscribers;
-use crate::identity::Identity;
+use crate::identity::MasterIdentity;
 use crate::jobs::JobsHandle;
 use crate::leader_health::Health;
 use crate::machine::RegistryStore;
@@ -33,7 +33,7 @@ use crate::requests::Requests;
 #[derive(Debug)]
 pub struct Master {
     pub config: MasterConfig,
-    pub identity: Identity,
+    pub identity: MasterIdentity,
     pub started_at: Millis,
     pub store: RegistryStore,
     pub tls: Tls,

@@ -13,7 +13,7 @@ const RESOLVE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The address and names of this member.
 #[derive(Debug, Clone)]
-pub struct Identity {
+pub struct MasterIdentity {
     pub member_id: MemberId,
     /// The `host:port` address at which other members and agents reach this one.
     pub address: String,
@@ -26,7 +26,7 @@ pub struct Identity {
     is_unresolved: bool,
 }
 
-impl Identity {
+impl MasterIdentity {
     /// Determines the identity of a member that listens on `bound`.
     pub fn new(config: &MasterConfig, bound: SocketAddr) -> Self {
         let address = config.advertised_address();
@@ -129,7 +129,7 @@ mod tests {
     #[test]
     fn every_leadership_has_its_own_id() {
         let config = MasterConfig::default();
-        let identity = Identity::new(&config, config.listen);
+        let identity = MasterIdentity::new(&config, config.listen);
         let (first, second) = (identity.master_info(), identity.master_info());
         assert_ne!(first.id, second.id);
         assert_eq!(first.pid.as_deref(), Some("master@127.0.0.1:5050"));

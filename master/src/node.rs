@@ -18,7 +18,7 @@ use caprock_process::{clock, open_files};
 use caprock_proto::caprock::admin::admin_server::AdminServer;
 use caprock_proto::caprock::identity::identities_server::IdentitiesServer;
 use caprock_proto::caprock::session::agent_session_server::AgentSessionServer;
-use caprock_raft_store::{OpenError, Options, Store, wait_for_room};
+use caprock_raft_store::{OpenError, Options, Store, wait_for_free_space};
 use caprock_tls::{Role as Peer, Tls};
 use futures::future::BoxFuture;
 use tokio::sync::oneshot;
@@ -34,7 +34,7 @@ use crate::driver::{Driver, DriverHandle, DriverSettings};
 use crate::events;
 use crate::grpc::{AdminService, AgentService, IdentityService};
 use crate::http::{Server, Subscribers};
-use crate::identity::Identity;
+use crate::identity::MasterIdentity;
 use crate::jobs::{self, JobsHandle};
 use crate::leader_health::{self, Limits};
 use crate::listen::Port;
@@ -97,7 +97,9 @@ async fn run_until(
         tracing::error!(%error, "disk full; this member is suspended until space is freed");
         tokio::select! {
             () = shutdown.as_mut() => return Ok(()),
-            () = wait_for_room(&config.data_dir) => tracing::info!("disk space is available again"),
+            () = wait_for_free_space(&config.data_dir) => {
+                tracing::info!("disk space is available again");
+            }
         }
     }
     Ok(())
@@ -244,7 +246,7 @@ async fn assemble(
     tls: Tls,
     identities: Identities,
 ) -> anyhow::Result<Parts> {
-    let identity = Identity::new(&config, config.listen);
+    let identity = MasterIdentity::new(&config, config.listen);
     let published = Arc::new(Published::new(shown(&config)));
     let machine = RegistryMachine::new(Arc::clone(&published));
     let raft_threads = RaftThreads::start(config.raft_threads)?;

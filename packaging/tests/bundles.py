@@ -21,7 +21,7 @@ import services
 
 
 def make_privileged(config: dict[str, Any]) -> None:
-    """Lets the container do what this process may, as an engine does."""
+    """Grants the container this process's privileges, as a container engine does."""
     dump = subprocess.run(["setpriv", "--dump"], check=True, capture_output=True, text=True).stdout
     line = next(line for line in dump.splitlines() if line.startswith("Capability bounding set"))
     names = [f"CAP_{name.upper()}" for name in line.split(": ")[1].split(",")]
@@ -57,7 +57,7 @@ def bundle(image: dict[str, Any], service: services.Service, dir: pathlib.Path) 
     if service.privileged:
         make_privileged(config)
 
-    # All services share the files of the image. What they write goes to folders of their own.
+    # All services share the image's files, and write to their own directories.
     config["root"]["readonly"] = True
     volumes = {"/tmp": f"{service.name}-tmp", "/run": f"{service.name}-run", **service.volumes}
     config["mounts"] = [mount for mount in config["mounts"] if mount["destination"] not in volumes]

@@ -1,4 +1,4 @@
-# Sourced by the tests of what is installed on this machine itself. TEST_PORT chooses other ports.
+# Sourced by the tests that install on this machine. TEST_PORT selects other ports.
 
 port=${TEST_PORT:-26050}
 dir=$(mktemp -d)
@@ -13,7 +13,7 @@ trap clean_up EXIT
 say() { printf '== %s\n' "$*"; }
 fail() { tail -n 30 "$dir"/*.log >&2; echo "test-packages: $*" >&2; exit 1; }
 
-# run_cluster PROGRAM: three masters, an agent and a task. They go on until the end of the script.
+# run_cluster PROGRAM: starts three masters, an agent and a task, which run until the script exits.
 run_cluster() {
   local deadline=$((SECONDS + 60))
   timeout 180 "$1" dev --port "$port" --data-dir "$dir/data" >"$dir/cluster.log" 2>&1 &

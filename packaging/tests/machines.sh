@@ -1,12 +1,12 @@
-# Sourced by the tests that need several machines: network namespaces of their own, joined by a
-# bridge in one more. Nothing outside of them is reached, and all of it is removed at the end.
+# Sourced by the tests that need several machines. Each machine is a network namespace, connected by
+# a bridge in another namespace. They are isolated from the host, and removed on exit.
 
 prefix="caprock-packages-$$"
 dir=$(mktemp -d)
 processes=()
 
 say() { printf '== %s\n' "$*"; }
-# What else tells why it failed, as files in $dir.
+# A hook that writes additional diagnostics to $dir after a failure.
 collect_logs() { :; }
 fail() {
   collect_logs
@@ -24,9 +24,9 @@ until_true() {
   done
 }
 
-# address NUMBER: of a machine.
+# address NUMBER: prints a machine's address.
 address() { echo "10.77.0.$1"; }
-# masters [ID=]: the three addresses, as flags take them.
+# masters [ID=]: prints the three addresses in the format of the flags.
 masters() { echo "$(address 1):5050,$(address 2):5050,$(address 3):5050"; }
 
 # make_network COUNT
@@ -45,8 +45,8 @@ make_network() {
   done
 }
 
-# in_group NAME COMMAND...: in control groups of its own below those of this process, so that they can
-# be removed. Where systemd runs, it does that.
+# in_group NAME COMMAND...: runs a command in child cgroups of this process, so that they can be
+# removed. Where systemd is running, it manages them.
 in_group() {
   local controller path group
   while IFS=: read -r _ controller path; do

@@ -13,11 +13,11 @@ import yaml
 @dataclasses.dataclass
 class Service:
     name: str
-    # Other names that it is reached by.
+    # Additional host names of the service.
     aliases: list[str]
     arguments: list[str]
     environment: dict[str, str]
-    # None: as the image says.
+    # None selects the image's user.
     user: int | None
     privileged: bool
     # Mount points with the names of their volumes, which services can share.

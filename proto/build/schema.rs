@@ -39,11 +39,11 @@ pub struct Schema {
 }
 
 pub struct Message {
-    /// Such as `mesos.v1.Offer.Operation`.
+    /// The full name, such as `mesos.v1.Offer.Operation`.
     pub name: String,
-    /// In the order of declaration, which is also the order of printing.
+    /// The fields in declaration order, which is also the printing order.
     pub fields: Vec<Field>,
-    /// One pair of a `map<>` field: prost has no struct for it.
+    /// Whether this is the entry type of a `map<>` field, for which prost has no struct.
     pub is_map_entry: bool,
 }
 
@@ -70,9 +70,9 @@ pub enum Kind {
     String,
     Uint32,
     Uint64,
-    /// With the name of the enum.
+    /// An enum, with its name.
     Enum(String),
-    /// With the name of the message.
+    /// A message, with its name.
     Message(String),
 }
 
@@ -83,7 +83,7 @@ pub enum Presence {
     Implicit,
     Repeated,
     Map,
-    /// With the name of the oneof.
+    /// A member of a oneof, with the oneof's name.
     Oneof(String),
 }
 
@@ -249,7 +249,7 @@ pub fn rust_path(name: &str) -> String {
     }
 }
 
-/// The module that holds what is declared inside a package or message.
+/// Returns the module for the items declared inside a package or message.
 pub fn module_path(scope: &str) -> String {
     scope.split('.').fold("crate".to_owned(), |path, part| {
         format!("{path}::{}", ident(part))

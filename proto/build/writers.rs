@@ -39,7 +39,7 @@ pub fn generate(schema: &Schema) -> Result<String, Unsupported> {
     Ok(out)
 }
 
-/// An expression of type `Option<impl Serialize>`: what to print for a field, if anything.
+/// Returns an expression of type `Option<impl Serialize>` with the value to print for a field.
 fn value(schema: &Schema, message: &Message, field: &Field) -> Result<String, Unsupported> {
     let place = format!("self.{}", field.ident());
     let unsupported = || {

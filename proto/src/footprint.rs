@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn vouched_offers_count_beside_their_call() {
+    fn vouched_offers_count_in_addition_to_their_call() {
         let call = Call::from_json(br#"{"accept": {"operations": [{}]}}"#).ok();
         let offers = vec![Offer::default(); 2];
         let bytes = VouchedAccept { call, offers }.encode_to_vec();

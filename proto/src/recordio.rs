@@ -94,7 +94,7 @@ impl Decoder {
         Ok(Some(self.buffer.split_to(length).freeze()))
     }
 
-    /// Whether the stream may end here: no record has begun.
+    /// Whether the stream is between records, so that it may end here.
     #[must_use]
     pub fn is_between_records(&self) -> bool {
         matches!(self.state, State::Length) && self.buffer.is_empty()

@@ -19,7 +19,7 @@ pub trait Described {
 pub struct Message {
     /// The full name, such as `mesos.v1.scheduler.Call`.
     pub name: &'static str,
-    /// In the order of declaration.
+    /// The fields in declaration order.
     pub fields: &'static [Field],
     /// The size of the message's struct in bytes.
     pub(crate) size: usize,
@@ -82,7 +82,7 @@ impl Message {
         self.name.rsplit('.').next().unwrap_or(self.name)
     }
 
-    /// The field and its place in the table.
+    /// Returns the field with this name, and its position in the table.
     pub(crate) fn field_named(&self, name: &str) -> Option<(usize, &'static Field)> {
         self.fields
             .iter()
@@ -90,7 +90,7 @@ impl Message {
             .find(|(_, field)| field.name == name)
     }
 
-    /// The field and its place in the table.
+    /// Returns the field with this number, and its position in the table.
     pub(crate) fn field_numbered(&self, number: u32) -> Option<(usize, &'static Field)> {
         self.fields
             .iter()
@@ -125,7 +125,7 @@ impl Enum {
     }
 }
 
-// Only the name: a message may contain itself.
+// Prints only the name, because a message may contain itself.
 impl fmt::Debug for Message {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.name)

@@ -31,7 +31,7 @@ class Cluster:
         return list(self._pids)
 
     def leader_first(self) -> list[str]:
-        """So that a client's stream comes from the leader itself, and breaks with it."""
+        """Lists the leader first, so that a client's stream comes from it and breaks with it."""
         with Operator(self.masters) as operator:
             info = operator.get("GET_MASTER")["get_master"]["master_info"]
         leader = f"{info['address']['ip']}:{info['address']['port']}"
@@ -43,7 +43,7 @@ class Cluster:
 
     @contextmanager
     def restarted_agent(self) -> Iterator[None]:
-        """Kills the agent, and runs another one in its place."""
+        """Kills the agent and restarts it."""
         command = Path(f"/proc/{self._agent_pid}/cmdline").read_bytes().split(b"\0")[:-1]
         os.kill(self._agent_pid, signal.SIGKILL)
         with subprocess.Popen(command) as agent:
@@ -57,7 +57,7 @@ class Cluster:
 def running_cluster(
     masters: int, directory: Path, *flags: str, **settings: str
 ) -> Iterator[Cluster]:
-    """`settings` are flags of masters, as environment variables."""
+    """`settings` are master flags, given as environment variables."""
     program = os.environ.get("CAPROCK")
     assert program, "set CAPROCK to the program to test, such as target/debug/caprock"
     log = directory / "dev.log"
@@ -73,7 +73,7 @@ def running_cluster(
 
         def is_up() -> bool:
             assert process.poll() is None, f"the cluster has ended: {log.read_text()}"
-            return "Ctrl-C ends it." in log.read_text()
+            return "Ctrl-C stops the cluster." in log.read_text()
 
         wait_until(is_up, "the cluster is up", START_SECONDS)
         yield Cluster(log.read_text())
@@ -87,7 +87,7 @@ def running_cluster(
 
 
 def free_port(masters: int) -> int:
-    """A port for the first master; the others are 100 apart, and the agent is beside the first."""
+    """Picks the first master's port. Masters are 100 apart; the agent is next to the first."""
     for _ in range(100):
         first = random.randrange(40000, 44500)
         with ExitStack() as sockets:

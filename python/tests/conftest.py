@@ -8,7 +8,7 @@ from cluster import Cluster, running_cluster
 
 @pytest.fixture(scope="session")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """One master and one agent, for all tests that break nothing."""
+    """One master and one agent, shared by all non-destructive tests."""
     with running_cluster(1, tmp_path_factory.mktemp("cluster")) as running:
         yield running
 
@@ -22,7 +22,7 @@ def quorum(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
 
 @pytest.fixture
 def redirecting_quorum(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
-    """The same with followers that answer 307 instead of forwarding calls."""
+    """Three masters whose followers respond with 307 instead of forwarding calls."""
     directory = tmp_path_factory.mktemp("quorum")
     with running_cluster(3, directory, CAPROCK_FOLLOWER_MODE="redirect") as running:
         yield running

@@ -40,7 +40,7 @@ def has_state(task_id: str, state: str) -> Callable[[Message], bool]:
 
 
 def await_event(scheduler: Scheduler, wanted: Callable[[Message], bool]) -> Message:
-    """The next such event; acknowledges updates on the way. The test's timeout is its deadline."""
+    """Returns the next matching event, acknowledging updates on the way."""
     for event in scheduler.events:
         if event["type"] == "UPDATE" and "uuid" in event["update"]["status"]:
             scheduler.acknowledge(event["update"]["status"])
@@ -50,7 +50,7 @@ def await_event(scheduler: Scheduler, wanted: Callable[[Message], bool]) -> Mess
 
 
 def await_all(scheduler: Scheduler, *wanted: Callable[[Message], bool]) -> list[Message]:
-    """One event for each condition, in whatever order they come."""
+    """Returns one event for each condition, in any order of arrival."""
     found: dict[int, Message] = {}
 
     def completes(event: Message) -> bool:
@@ -62,7 +62,7 @@ def await_all(scheduler: Scheduler, *wanted: Callable[[Message], bool]) -> list[
 
 
 async def next_event(scheduler: AsyncScheduler, wanted: Callable[[Message], bool]) -> Message:
-    """The same with asyncio."""
+    """The asyncio version of `await_event`."""
     async for event in scheduler.events:
         if event["type"] == "UPDATE" and "uuid" in event["update"]["status"]:
             await scheduler.acknowledge(event["update"]["status"])

@@ -1,4 +1,4 @@
-"""Plays the part of a shell: answers the steps of the core from a list, and keeps them."""
+"""A fake shell that answers the core's steps from a list, and records them."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ T = TypeVar("T")
 
 
 class Over(Exception):
-    """The core wants to go on, but the list of answers has ended."""
+    """The core requested another step, but the list of answers is exhausted."""
 
 
 class Play:

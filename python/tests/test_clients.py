@@ -39,12 +39,12 @@ def echo(task_id: str, kind: str, ended: Path) -> Message:
 
 
 @pytest.mark.parametrize("kind", ["blocking", "asyncio"])
-def test_executor(cluster: Cluster, tmp_path: Path, kind: str) -> None:
+def test_executor_runs_a_task_and_exchanges_messages(cluster: Cluster, tmp_path: Path, kind: str) -> None:
     ended = tmp_path / "ended"
     with Scheduler(cluster.masters, FRAMEWORK) as scheduler:
         offers = await_event(scheduler, is_offer)["offers"]["offers"]
         scheduler.launch(offers[0], [echo("echo", kind, ended)])
-        # A message takes a shorter way than the updates before it.
+        # A message can overtake the updates that were sent before it.
         message, *_ = await_all(
             scheduler,
             lambda event: event["type"] == "MESSAGE",
@@ -57,15 +57,15 @@ def test_executor(cluster: Cluster, tmp_path: Path, kind: str) -> None:
 
 
 @pytest.mark.parametrize("kind", ["blocking", "asyncio"])
-def test_executor_goes_on_with_a_restarted_agent(tmp_path: Path, kind: str) -> None:
+def test_executor_survives_an_agent_restart(tmp_path: Path, kind: str) -> None:
     ended = tmp_path / "ended"
 
     def run(scheduler: Scheduler, task_id: str) -> str:
-        """Runs a task; the process that did it."""
+        """Runs a task, and returns the executor's PID."""
         finished, lost = has_state(task_id, "TASK_FINISHED"), has_state(task_id, "TASK_LOST")
         while True:
             scheduler.revive()
-            # It may be void: it was made before the agent was killed.
+            # The offer may be invalid, because it was made before the agent was killed.
             offer = await_event(scheduler, is_offer)["offers"]["offers"][0]
             scheduler.launch(offer, [echo(task_id, kind, ended)])
             end = await_event(scheduler, lambda event: finished(event) or lost(event))
@@ -85,7 +85,7 @@ def test_executor_goes_on_with_a_restarted_agent(tmp_path: Path, kind: str) -> N
             wait_until(ended.exists, "the executor has ended by itself")
 
 
-def test_a_task_can_be_launched_again_after_a_void_offer(cluster: Cluster) -> None:
+def test_task_can_be_relaunched_after_an_invalid_offer(cluster: Cluster) -> None:
     with Scheduler(cluster.masters, FRAMEWORK) as scheduler:
         offer = await_event(scheduler, is_offer)["offers"]["offers"][0]
         scheduler.launch({**offer, "id": {"value": "void"}}, [task("again", "true")])
@@ -109,7 +109,7 @@ def test_another_scheduler_takes_the_framework_over(cluster: Cluster) -> None:
             second.teardown()
 
 
-def test_operator(cluster: Cluster) -> None:
+def test_operator_calls_and_event_stream(cluster: Cluster) -> None:
     with Operator(cluster.masters) as operator, operator.subscribe() as events:
         assert next(events)["type"] == "SUBSCRIBED"
         assert len(operator.get("GET_AGENTS")["get_agents"]["agents"]) == 1
@@ -123,7 +123,7 @@ def test_operator(cluster: Cluster) -> None:
         assert all(event["type"].startswith("FRAMEWORK_") for event in events)
 
 
-def test_async_operator(cluster: Cluster) -> None:
+def test_async_operator_calls_and_event_stream(cluster: Cluster) -> None:
     async def scenario() -> None:
         async with AsyncOperator(cluster.masters) as operator, operator.subscribe() as events:
             assert (await events.__anext__())["type"] == "SUBSCRIBED"
@@ -133,7 +133,7 @@ def test_async_operator(cluster: Cluster) -> None:
     asyncio.run(scenario())
 
 
-def test_nobody_there() -> None:
+def test_unreachable_master_raises_an_error() -> None:
     # Nothing listens at port 1.
     with Operator("127.0.0.1:1", patience_seconds=0.5) as operator, pytest.raises(Unreachable):
         operator.get("GET_AGENTS")
@@ -144,7 +144,7 @@ def test_nobody_there() -> None:
         next(scheduler.events)
 
 
-def test_credentials(tmp_path: Path) -> None:
+def test_credentials_are_sent_and_checked(tmp_path: Path) -> None:
     credentials = tmp_path / "credentials"
     credentials.write_text(json.dumps({"credentials": [{"principal": "me", "secret": "x"}]}))
     settings = {

@@ -33,14 +33,14 @@ def test_masters_that_redirect_to_each_other_are_asked_again_later() -> None:
     assert play.now > 0
 
 
-def test_the_next_master_is_asked_at_once_and_all_of_them_again_after_a_pause() -> None:
+def test_masters_are_tried_in_turn_and_retried_after_a_pause() -> None:
     play = Play([REFUSED_CONNECTION, BROKEN, DONE])
     assert send(play) == DONE
     assert play.urls == ["http://a:1/x", "http://b:2/x", "http://a:1/x"]
     assert play.pauses == [0, 0.1]
 
 
-def test_retry_after_is_heeded_when_all_masters_have_been_asked() -> None:
+def test_retry_after_is_honoured_once_all_masters_were_tried() -> None:
     play = Play([Answer(503, {"retry-after": "3"}), Answer(503), DONE])
     assert send(play) == DONE
     assert play.pauses == [0, 3]
@@ -52,7 +52,7 @@ def test_every_attempt_carries_the_same_key() -> None:
     assert [step.request.headers["key"] for step in play.requests] == ["k"] * 3
 
 
-def test_what_could_be_carried_out_twice_is_repeated_only_if_nobody_has_seen_it() -> None:
+def test_non_idempotent_call_is_retried_only_if_it_was_not_received() -> None:
     unseen = Answer(503, {"caprock-not-leader": "1"})
     assert send(Play([REFUSED_CONNECTION, unseen, DONE]), repeatable=False) == DONE
     with pytest.raises(Unreachable, match="connection reset"):
@@ -61,18 +61,18 @@ def test_what_could_be_carried_out_twice_is_repeated_only_if_nobody_has_seen_it(
         send(Play([Answer(503)]), repeatable=False)
 
 
-def test_a_call_of_a_stream_that_the_leader_does_not_know_is_repeated() -> None:
+def test_call_on_a_stream_unknown_to_the_leader_is_retried() -> None:
     play = Play([Answer(403, body=b"Framework is not subscribed"), DONE])
     assert send(play, repeatable=False) == DONE
 
 
-def test_a_refusal_is_final() -> None:
+def test_rejected_call_is_not_retried() -> None:
     with pytest.raises(Refused, match="http://a:1 answered 400: Expecting 'type'") as refused:
         send(Play([Answer(400, body=b"Expecting 'type'\n")]))
     assert refused.value.status == 400
 
 
-def test_patience_ends() -> None:
+def test_retries_stop_at_the_deadline() -> None:
     play = Play([REFUSED_CONNECTION] * 1000)
     with pytest.raises(Unreachable, match=r"gave up after 10 s: .*connection refused"):
         send(play)

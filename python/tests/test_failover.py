@@ -1,4 +1,4 @@
-"""A scheduler goes on when the leader of three masters, which has its stream, is killed."""
+"""A scheduler continues when the leader of three masters, which holds its stream, is killed."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from frameworks import (
 from caprock import AsyncScheduler, Operator, Scheduler
 
 
-def test_scheduler(quorum: Cluster, tmp_path: Path) -> None:
+def test_scheduler_survives_a_failover(quorum: Cluster, tmp_path: Path) -> None:
     gate = tmp_path / "gate"
     masters = quorum.leader_first()
     with Scheduler(masters, FRAMEWORK) as scheduler:
@@ -30,7 +30,7 @@ def test_scheduler(quorum: Cluster, tmp_path: Path) -> None:
         await_event(scheduler, has_state("survivor", "TASK_RUNNING"))
 
         quorum.kill(masters[0])
-        # A call that is made before anything has noticed.
+        # This call is made before the client has noticed the failure.
         scheduler.revive()
         subscribed = await_event(scheduler, is_subscribed)
         assert subscribed["subscribed"]["framework_id"]["value"] == framework_id

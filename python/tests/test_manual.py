@@ -1,4 +1,4 @@
-"""The programs of docs/guides/python.md run as they are written, but for addresses and users."""
+"""Runs the programs of docs/guides/python.md as written, except for addresses and users."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ MANUAL = Path(__file__).parents[2] / "docs" / "guides" / "python.md"
 
 
 def program(beginning: str, **replacements: str) -> list[str]:
-    """The command for the program that begins so."""
+    """Returns the command that runs the example which starts with this text."""
     programs = re.findall(r"```python\n(.*?)```", MANUAL.read_text(), re.DOTALL)
     (text,) = (each for each in programs if each.startswith(beginning))
     for old, new in replacements.items():
@@ -26,11 +26,11 @@ def program(beginning: str, **replacements: str) -> list[str]:
     return [sys.executable, "-u", "-c", text]
 
 
-def test_commands(cluster: Cluster) -> None:
+def test_command_example_runs(cluster: Cluster) -> None:
     port = cluster.masters[0].rpartition(":")[2]
     command = program("from mesos", **{"localhost:5050": f"localhost:{port}"})
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
-        # It goes on for ever once its task is finished, and might say nothing before.
+        # The example keeps running after its task has finished, and may print nothing before that.
         limit = threading.Timer(30, process.kill)
         limit.start()
         assert process.stdout is not None
@@ -40,7 +40,7 @@ def test_commands(cluster: Cluster) -> None:
     assert re.fullmatch(r"Task finished: [0-9a-f-]{36} TASK_FINISHED\n", line)
 
 
-def test_scheduler(cluster: Cluster) -> None:
+def test_scheduler_example_runs(cluster: Cluster) -> None:
     addresses = "10.0.0.1:5050,10.0.0.2:5050,10.0.0.3:5050"
     replacements = {addresses: cluster.masters[0], "alice": getpass.getuser()}
     subprocess.run(program("from caprock", **replacements), check=True, timeout=30)

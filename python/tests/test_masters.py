@@ -13,7 +13,7 @@ def test_a_list_is_text_or_a_sequence() -> None:
 
 
 @pytest.mark.parametrize("bad", ["", ",", "a", "a:", ":5050", "a:99999", "a:1,b", "zk://a:1/mesos"])
-def test_what_is_no_address_is_refused(bad: str) -> None:
+def test_invalid_address_is_rejected(bad: str) -> None:
     with pytest.raises(BadAddress):
         Masters(bad)
 

@@ -18,7 +18,7 @@ def state_of(client: MesosClient, task_id: str) -> str:
     return str(next(task["state"] for task in client.get_tasks() if task["task_id"] == task_id))
 
 
-def test_tasks_wait_for_room_and_can_be_killed(cluster: Cluster) -> None:
+def test_tasks_wait_for_capacity_and_can_be_killed(cluster: Cluster) -> None:
     client = MesosClient(cluster.masters)
     client.register_framework("kills", "1")
     try:
@@ -39,7 +39,7 @@ def test_tasks_wait_for_room_and_can_be_killed(cluster: Cluster) -> None:
         client.get_tasks()
 
 
-def test_tasks_go_on_when_the_leader_dies(quorum: Cluster, tmp_path: Path) -> None:
+def test_tasks_keep_running_when_the_leader_dies(quorum: Cluster, tmp_path: Path) -> None:
     gate = tmp_path / "gate"
     masters = quorum.leader_first()
     client = MesosClient(masters)
@@ -68,7 +68,7 @@ def test_tasks_go_on_when_the_leader_dies(quorum: Cluster, tmp_path: Path) -> No
         {"name": "n", "command": "true", "resources": SMALL, "image": "x"},
     ],
 )
-def test_a_task_that_makes_no_sense_is_refused(cluster: Cluster, wrong: dict[str, object]) -> None:
+def test_invalid_task_is_rejected(cluster: Cluster, wrong: dict[str, object]) -> None:
     client = MesosClient(cluster.masters)
     with pytest.raises(CaprockError, match="register_framework first"):
         client.launch({"name": "n", "command": "true", "resources": SMALL})

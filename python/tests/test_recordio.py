@@ -15,6 +15,6 @@ def test_records_are_found_wherever_the_bytes_are_cut() -> None:
 
 
 @pytest.mark.parametrize("garbage", [b"<html>\n", b"-1\n", b"\n", b"99999999\n", b"no line at all"])
-def test_what_is_no_recordio_is_refused(garbage: bytes) -> None:
+def test_invalid_recordio_is_rejected(garbage: bytes) -> None:
     with pytest.raises(BadAnswer):
         list(Decoder().feed(garbage))

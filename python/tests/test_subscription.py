@@ -1,4 +1,4 @@
-"""What schedulers and executors say when they subscribe again, and when they do not."""
+"""When schedulers and executors resubscribe, and what they send."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ def test_heartbeats_are_not_passed_on() -> None:
     assert [event["type"] for event in play.events] == ["SUBSCRIBED", "OFFERS"]
 
 
-def test_the_first_subscription_is_given_up_but_not_later_ones() -> None:
+def test_only_the_first_subscription_times_out() -> None:
     play = Play([REFUSED_CONNECTION] * 1000)
     with pytest.raises(Unreachable, match="cannot subscribe, gave up after 10 s"):
         play.run(scheduler(play).subscription.run())
@@ -90,12 +90,12 @@ def test_calls_wait_while_there_is_no_stream() -> None:
     assert play.now > 9
 
 
-def test_a_framework_that_is_gone_has_been_torn_down() -> None:
+def test_teardown_succeeds_if_the_framework_is_already_gone() -> None:
     play = Play([OPEN, SUBSCRIBED])
     session = scheduler(play)
     with pytest.raises(Over):
         play.run(session.subscription.run())
-    # The answer is lost with the leader, and the next one says that the framework is gone.
+    # The response is lost with the leader, and the next leader reports that the framework is gone.
     play.outcomes = [Lost("connection reset", sent=True)]
     with pytest.raises(Over):
         play.run(session.send({"type": "TEARDOWN"}))
@@ -159,7 +159,7 @@ def test_an_executor_waits_for_an_agent_with_checkpoints(checkpoint: str, wait: 
     assert wait - 1 < play.now <= wait
 
 
-def test_durations_are_those_of_agents() -> None:
+def test_durations_are_parsed_in_the_agent_format() -> None:
     assert [seconds(text) for text in ("15mins", "1.5hrs", "500ms")] == [900, 5400, 0.5]
     with pytest.raises(NotAnExecutor, match="soon"):
         seconds("soon")

@@ -28,7 +28,7 @@ def secure(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SecureCluster]:
         yield SecureCluster(cluster.masters[0], directory / "data" / "master-1" / "tls")
 
 
-def test_a_ca_file_and_a_password_log_in(secure: SecureCluster) -> None:
+def test_login_with_a_ca_file_and_a_password(secure: SecureCluster) -> None:
     with Operator(secure.master, ca_file=secure.ca, credentials=("ann", "a")) as operator:
         assert operator.get("GET_AGENTS")["get_agents"]["agents"]
         with operator.subscribe() as events:
@@ -38,7 +38,7 @@ def test_a_ca_file_and_a_password_log_in(secure: SecureCluster) -> None:
     assert refused.value.status == 401
 
 
-def test_a_client_certificate_logs_in(secure: SecureCluster) -> None:
+def test_login_with_a_client_certificate(secure: SecureCluster) -> None:
     async def agents() -> object:
         operator = AsyncOperator(secure.master, ca_file=secure.ca, cert_file=secure.cert)
         async with operator:
@@ -70,7 +70,7 @@ def test_ssl_cert_file_names_the_ca(secure: SecureCluster, monkeypatch: pytest.M
     assert version()
 
 
-def test_an_unusable_file_is_named(tmp_path: Path) -> None:
+def test_error_names_the_unusable_file(tmp_path: Path) -> None:
     with pytest.raises(CaprockError, match=r"missing\.pem"):
         Operator("localhost:1", ca_file=tmp_path / "missing.pem")
     with pytest.raises(CaprockError, match="cert_file"):

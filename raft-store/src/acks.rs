@@ -1,9 +1,9 @@
-//! Knows when a majority last acknowledged this leader, from which its lease is computed.
+//! Tracks when a majority last acknowledged this leader, which determines its lease.
 //!
-//! The engine computes this time, too, but it counts one answer for every message that the answer
-//! confirms. A leader whose machine was suspended finds old answers waiting when it wakes up, and
-//! the engine believed for a moment that a majority had just answered. Here each answer counts for
-//! one message only, and answers to messages from before the suspension are ignored.
+//! openraft computes this time too, but it credits one response to every message that the response
+//! confirms. A leader that resumes from a system suspend finds old responses waiting, and openraft
+//! briefly believes that a majority has just responded. Here each response counts for one message
+//! only, and responses to messages sent before the suspend are ignored.
 
 mod sleep;
 
@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use crate::MemberId;
 use sleep::Sleep;
 
-/// For each member, when the newest message was sent that it has acknowledged.
+/// For each member, the send time of the newest message that it has acknowledged.
 #[derive(Debug, Default)]
 pub(crate) struct Acks(Mutex<Known>);
 
@@ -40,13 +40,13 @@ impl Acks {
     fn known(&self) -> MutexGuard<'_, Known> {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if known.sleep.was_suspended() {
-            tracing::warn!("this machine was suspended: leases from before do not count");
+            tracing::warn!("system suspend detected; discarding the leader lease");
             known.wake_up(Instant::now());
         }
         known
     }
 
-    /// Notes that a member has acknowledged the message that this leader sent at `sent_at`.
+    /// Records that a member has acknowledged the message that this leader sent at `sent_at`.
     pub(crate) fn note(&self, term: u64, member: MemberId, sent_at: Instant) {
         let mut known = self.known();
         if term > known.term {
@@ -60,9 +60,9 @@ impl Acks {
         }
     }
 
-    /// The latest time, `now` at most, at which a majority of each of these sets of voters still
-    /// followed this leader. There are two sets while the membership changes. The leader itself
-    /// counts if it is named.
+    /// Returns the latest time, at most `now`, at which a majority of each voter set still followed
+    /// this leader. There are two sets during a membership change. The leader counts itself if it
+    /// is in the set.
     pub(crate) fn of_quorum(
         &self,
         term: u64,
@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_majority_of_each_set_counts() {
+    fn lease_needs_a_majority_of_each_voter_set() {
         let (acks, start) = (Acks::default(), Instant::now());
         let at = |ms: u64| start + Duration::from_millis(ms);
         let (three, five) = (BTreeSet::from([1, 2, 3]), BTreeSet::from([1, 2, 3, 4, 5]));
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_sent_before_a_suspension_does_not_count() {
+    fn messages_sent_before_a_suspend_are_ignored() {
         let (acks, start) = (Acks::default(), Instant::now());
         let at = |ms: u64| start + Duration::from_millis(ms);
         let three = [BTreeSet::from([1, 2, 3])];

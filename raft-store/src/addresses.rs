@@ -1,20 +1,20 @@
-//! The addresses of the members. Id and disk identify a member, so its address may change. After a
-//! move the log has the old address until a leader writes the new one into it.
+//! Tracks the addresses of members. A member is identified by its ID and disk, so its address may
+//! change. After a move, the log has the old address until a leader commits the new one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::MemberId;
 
-/// What this member knows of the others' addresses beyond the log.
+/// Addresses of other members that are not in the log yet.
 #[derive(Debug, Default)]
 pub(crate) struct Addresses(Mutex<Known>);
 
 #[derive(Debug, Default)]
 struct Known {
-    /// Where a member has answered.
+    /// The address at which each member has responded.
     confirmed: BTreeMap<MemberId, String>,
-    /// Where a member says it is; nobody has looked there yet.
+    /// The address that each member advertises, not verified yet.
     claimed: BTreeMap<MemberId, String>,
 }
 
@@ -23,13 +23,13 @@ impl Addresses {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Where to reach a member that has this address in the log.
+    /// Returns the address to use for a member whose address in the log is `logged`.
     pub(crate) fn of(&self, member: MemberId, logged: &str) -> String {
         let confirmed = self.known().confirmed.get(&member).cloned();
         confirmed.unwrap_or_else(|| logged.to_owned())
     }
 
-    /// Notes the address that a member names as its own.
+    /// Records the address that a member advertises.
     pub(crate) fn claim(&self, member: MemberId, address: &str) {
         if !address.is_empty() {
             let mut known = self.known();
@@ -37,16 +37,16 @@ impl Addresses {
         }
     }
 
-    /// Every address at which the member may be.
+    /// Returns all candidate addresses of the member.
     pub(crate) fn candidates(&self, member: MemberId) -> BTreeSet<String> {
         let known = self.known();
         let both = [known.confirmed.get(&member), known.claimed.get(&member)];
         both.into_iter().flatten().cloned().collect()
     }
 
-    /// The member has answered at these addresses. It is reached where the log has it as long as
-    /// that is one of them: where it says that it is may be a load balancer, which leads to
-    /// another member the next time.
+    /// Records the addresses at which the member has responded. The address in the log is preferred
+    /// if it is one of them, because the advertised address may be a load balancer that routes to
+    /// another member next time.
     pub(crate) fn answered(&self, member: MemberId, at: &BTreeSet<String>, logged: Option<&str>) {
         let mut known = self.known();
         let logged = at.iter().find(|address| logged == Some(address));
@@ -69,10 +69,10 @@ mod tests {
     }
 
     #[test]
-    fn a_member_is_where_it_answers_and_says_it_is() {
+    fn advertised_address_is_used_once_the_member_responds_there() {
         let addresses = Addresses::default();
         assert_eq!(addresses.of(2, "old:1"), "old:1");
-        // At an address of another member nobody answers as this one.
+        // The member does not respond at another member's address.
         addresses.answered(2, &set(&[]), Some("old:1"));
         assert!(addresses.candidates(2).is_empty());
 

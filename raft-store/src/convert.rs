@@ -1,5 +1,5 @@
-//! Between the engine's types and the messages of `raft.proto`, which are both wire and disk
-//! format: an upgrade of the engine never touches data.
+//! Converts between openraft's types and the messages of `raft.proto`. These are both the wire and
+//! the disk format, so upgrading openraft never changes stored data.
 
 use caprock_proto::caprock::raft as pb;
 use openraft::entry::RaftEntry;
@@ -16,7 +16,7 @@ pub(crate) enum ConvertError {
     #[error("the field '{0}' is missing")]
     Missing(&'static str),
     #[error(
-        "log entry {index} is of a kind that this version does not know; start a version that is \
+        "log entry {index} has a type that this version does not support; run a version that is \
          at least as new as the leader's"
     )]
     UnknownEntry { index: u64 },
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn every_kind_of_entry_survives_the_disk() {
+    fn every_entry_type_round_trips() {
         let nodes = BTreeMap::from([(1, Node::new("a:1")), (2, Node::new("b:2"))]);
         let joint = vec![BTreeSet::from([1]), BTreeSet::from([1, 2])];
         let payloads = [
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_of_a_newer_version_is_refused_not_skipped() {
+    fn entry_from_a_newer_version_is_rejected_instead_of_skipped() {
         let newer = pb::Entry {
             id: Some(pb::LogId { term: 1, index: 9 }),
             payload: None,
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn votes_survive_the_disk() {
+    fn votes_round_trip() {
         for vote in [Vote::new(4, 2), Vote::new_committed(4, 2)] {
             let bytes = vote_to_proto(&vote).encode_to_vec();
             let back = pb::Vote::decode(bytes.as_slice()).unwrap();

@@ -1,23 +1,23 @@
 //! Detects a damaged log.
 //!
-//! RocksDB reads its write-ahead log up to the first record that it cannot read, and drops the rest
-//! without an error. After a power cut that is right: the last writes were not synced, and may be
-//! on disk in part. But if the record was synced, entries and votes are lost that this member has
+//! RocksDB reads its write-ahead log up to the first unreadable record, and drops the rest without
+//! an error. That is correct after a power failure, when the last writes were not synced and may be
+//! torn. But if the record was synced, this member loses entries and votes that it has
 //! acknowledged.
 //!
-//! So every synced write has a number, and begins only after the one before it is on disk. The
-//! database keeps the last 1024 numbers. The file `SYNCED` beside it has the last one, and is
-//! written after the sync. The log is damaged
+//! Every synced write therefore has a sequence number, and starts only after the previous one is on
+//! disk. The database keeps the last 1024 numbers. The file `SYNCED` next to it holds the latest
+//! number, and is written after the sync. The log is damaged
 //!
-//! * if a number is missing between those in the database: the write after it could only begin when
-//!   the missing one was on disk;
+//! * if the numbers in the database have a gap, because a write starts only when the previous one
+//!   is on disk;
 //! * if `SYNCED` has a higher number than the database;
-//! * if the part of the list of files (`MANIFEST`) has changed that `SYNCED` has a checksum of.
+//! * if the part of RocksDB's `MANIFEST` that `SYNCED` has a checksum of has changed.
 //!
-//! `SYNCED` itself is never synced, so that it costs no time. After a power cut its content may be
-//! any that it ever had, or torn, or missing, which counts as 0. Each of them is at most what is on
-//! disk, so a healthy log is never refused; but damage of the very last writes before a power cut
-//! may go unnoticed.
+//! `SYNCED` itself is never synced, so it adds no latency. After a power failure it may hold any
+//! earlier value, or be torn or missing, which counts as 0. None of these exceeds what is on disk,
+//! so a healthy log is never rejected. However, damage to the very last writes before a power
+//! failure may go undetected.
 
 use std::collections::BTreeSet;
 use std::fs::{File, OpenOptions};
@@ -29,12 +29,12 @@ use rocksdb::{ColumnFamily, DB, Direction, IteratorMode, WriteBatch};
 
 use crate::snapshot::Digest;
 
-/// The file, in the folder of the database.
+/// The name of the file in the database directory.
 pub(crate) const FILE: &str = "SYNCED";
-/// The keys of the numbers in the database begin so.
+/// The key prefix of the sequence numbers in the database.
 pub(crate) const KEY: &[u8] = b"synced/";
-/// So many numbers are kept: more writes than one unreadable block of the write-ahead log (32 KiB)
-/// can have.
+/// How many sequence numbers are kept. This exceeds the number of writes in one unreadable block of
+/// the write-ahead log (32 KiB).
 const KEPT: u64 = 1024;
 
 /// The numbers of synced writes.
@@ -50,8 +50,8 @@ impl Synced {
     pub(crate) fn open(folder: &Path) -> Self {
         let mut record = Record::open(folder);
         if record.noted.manifest.is_damaged(folder) {
-            // Note a number that the database does not have, so that `load` finds the damage from
-            // now on. The copy in memory is for this time, in case the file cannot be written.
+            // Record a number that the database does not have, so that `load` detects the damage
+            // from now on. The in-memory copy covers this run if the file cannot be written.
             let missing = record.noted.number + 1;
             record.note(missing);
             record.noted.number = missing;
@@ -59,7 +59,7 @@ impl Synced {
         Self { last: 0, record }
     }
 
-    /// Reads the numbers of the open database, and says what is missing, if anything is.
+    /// Reads the sequence numbers from the open database, and describes any missing write.
     pub(crate) fn load(
         &mut self,
         rocks: &DB,
@@ -85,12 +85,12 @@ impl Synced {
         })
     }
 
-    /// Adds its number to a write that is going to be synced.
+    /// Adds the next sequence number to a write that will be synced.
     pub(crate) fn add_number(&self, meta: &ColumnFamily, batch: &mut WriteBatch) {
         put(meta, batch, self.last + 1);
     }
 
-    /// The write with that number is synced.
+    /// Records that the write with the latest sequence number is synced.
     pub(crate) fn confirm(&mut self) {
         self.last += 1;
         if self.last > self.record.noted.number {
@@ -113,14 +113,14 @@ fn put(meta: &ColumnFamily, batch: &mut WriteBatch, number: u64) {
     batch.put_cf(meta, [KEY, &place].concat(), number.to_be_bytes());
 }
 
-/// What is noted in the file.
+/// The contents of the `SYNCED` file.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-struct Noted {
+struct SyncedState {
     number: u64,
     manifest: Manifest,
 }
 
-impl Noted {
+impl SyncedState {
     fn encode(self) -> Vec<u8> {
         let Manifest { id, length, digest } = self.manifest;
         let fields = [self.number, id, length, digest];
@@ -152,8 +152,9 @@ fn digest_of(bytes: &[u8]) -> u64 {
     digest.value()
 }
 
-/// RocksDB's list of its files, which is appended to: what was on disk at some time. RocksDB reads
-/// it up to the first record that seems to be cut off, and forgets the files that come after.
+/// A prefix of RocksDB's append-only `MANIFEST` that is known to have been on disk. RocksDB reads
+/// the manifest up to the first record that appears truncated, and forgets the files listed after
+/// it.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 struct Manifest {
     id: u64,
@@ -166,7 +167,7 @@ impl Manifest {
         folder.join(format!("MANIFEST-{id:06}"))
     }
 
-    /// Brings it up to date if the file has grown, or is another one now.
+    /// Updates the checksum if the manifest has grown or been replaced.
     fn update(&mut self, folder: &Path) -> io::Result<()> {
         let same = std::fs::metadata(Self::path(folder, self.id));
         if same.is_ok_and(|file| file.len() == self.length) {
@@ -186,8 +187,8 @@ impl Manifest {
         Ok(())
     }
 
-    /// Whether the file does not begin any more with what was on disk. If it is gone, another one
-    /// has taken its place, or RocksDB says so.
+    /// Whether the manifest no longer starts with the recorded prefix. A missing manifest has
+    /// either been replaced, or is reported by RocksDB.
     fn is_damaged(&self, folder: &Path) -> bool {
         let length = usize::try_from(self.length).unwrap_or(usize::MAX);
         match std::fs::read(Self::path(folder, self.id)) {
@@ -199,11 +200,11 @@ impl Manifest {
     }
 }
 
-/// The file with what was noted last. It is always written in place.
+/// The `SYNCED` file and its latest contents. It is always overwritten in place.
 #[derive(Debug)]
 struct Record {
     folder: PathBuf,
-    noted: Noted,
+    noted: SyncedState,
     file: Option<File>,
     has_failed: bool,
 }
@@ -211,11 +212,11 @@ struct Record {
 impl Record {
     fn open(folder: &Path) -> Self {
         let noted = match std::fs::read(folder.join(FILE)) {
-            Ok(bytes) => Noted::decode(&bytes).unwrap_or_default(),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Noted::default(),
+            Ok(bytes) => SyncedState::decode(&bytes).unwrap_or_default(),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => SyncedState::default(),
             Err(error) => {
-                tracing::warn!(folder = %folder.display(), %error, "{FILE} cannot be read");
-                Noted::default()
+                tracing::warn!(folder = %folder.display(), %error, "cannot read the SYNCED file");
+                SyncedState::default()
             }
         };
         Self {
@@ -229,13 +230,13 @@ impl Record {
     fn note(&mut self, number: u64) {
         match self.try_note(number) {
             Ok(()) => self.noted.number = number,
-            // What is on disk lags then, which it may.
+            // The file then lags behind the database, which is allowed.
             Err(error) if !self.has_failed => {
                 self.has_failed = true;
                 tracing::warn!(
                     folder = %self.folder.display(),
                     %error,
-                    "{FILE} cannot be written: damage of the log's end may go unnoticed"
+                    "cannot write the SYNCED file; damage at the end of the log may go undetected"
                 );
             }
             Err(_) => {}
@@ -253,7 +254,7 @@ impl Record {
                 .truncate(false)
                 .open(self.folder.join(FILE))?,
         };
-        let bytes = Noted { number, manifest }.encode();
+        let bytes = SyncedState { number, manifest }.encode();
         self.file.insert(file).write_all_at(&bytes, 0)
     }
 }

@@ -1,5 +1,4 @@
-//! The RocksDB of a member: options, column families, synced writes, and errors that say what to
-//! do.
+//! A member's RocksDB database: options, column families, synced writes and error messages.
 
 use std::fs::{File, Permissions};
 use std::io;
@@ -26,17 +25,17 @@ const FAMILIES: [&str; 3] = [LOG, META, SM];
 /// RocksDB creates this family in every database; it stays empty.
 const DEFAULT: &str = "default";
 
-/// An open database. The receiver that `open` returns ends when it is closed: only then can the
-/// folder be opened again in this process.
+/// An open database. The channel that `open` returns closes with the database; only then can this
+/// process open the directory again.
 pub(crate) struct Db {
     rocks: DB,
     path: PathBuf,
     /// Locked until a write is synced, so that the next one begins after it.
     synced: Mutex<Synced>,
-    /// What is missing although it was synced.
+    /// Describes synced writes that are missing.
     damage: Option<String>,
     disk_full: Arc<AtomicBool>,
-    // After `rocks`: fields are dropped in order.
+    // Must come after `rocks`, because fields are dropped in order.
     _closed: watch::Sender<()>,
 }
 
@@ -47,8 +46,8 @@ impl std::fmt::Debug for Db {
 }
 
 impl Db {
-    /// Opens or creates the database in `raft` below the data directory; an error if something is
-    /// missing that was synced. The receiver ends when the database is closed.
+    /// Opens or creates the database in `raft` under the data directory. Fails if a synced write is
+    /// missing. The returned channel closes with the database.
     pub(crate) fn open(data_dir: &Path) -> Result<(Self, watch::Receiver<()>), OpenError> {
         let (db, on_close) = Self::open_with_damage(data_dir)?;
         match &db.damage {
@@ -60,7 +59,7 @@ impl Db {
         }
     }
 
-    /// As `open`, also if something is missing: see `damage`.
+    /// Like `open`, but succeeds even if synced writes are missing. See `damage`.
     pub(crate) fn open_with_damage(
         data_dir: &Path,
     ) -> Result<(Self, watch::Receiver<()>), OpenError> {
@@ -91,7 +90,7 @@ impl Db {
         ))
     }
 
-    /// What is missing although it was synced.
+    /// Describes the synced writes that are missing, if any.
     pub(crate) fn damage(&self) -> Option<&str> {
         self.damage.as_deref()
     }
@@ -120,7 +119,7 @@ impl Db {
         value.map_err(|error| describe(&error))
     }
 
-    /// Makes a copy of the database as it is now, which shares files with it. The folder must
+    /// Creates a checkpoint of the database, which shares files with it. The target directory must
     /// not exist.
     pub(crate) fn copy_to(&self, path: &Path) -> Result<(), String> {
         let copy = rocksdb::checkpoint::Checkpoint::new(&self.rocks);
@@ -144,7 +143,7 @@ impl Db {
         Ok(())
     }
 
-    /// Writes a batch; with `sync`, it and everything written before is on disk on return.
+    /// Writes a batch. With `sync`, this and all earlier writes are on disk on return.
     pub(crate) fn write(&self, mut batch: WriteBatch, sync: bool) -> Result<(), String> {
         let written = if !sync || faults::is(Fault::LogInMemory) {
             self.put(batch)
@@ -168,8 +167,8 @@ impl Db {
         self.rocks.write_opt(batch, &options)
     }
 
-    /// Adds to a batch that the database counts as whole again, without what is missing. The batch
-    /// has to be synced.
+    /// Adds writes to the batch that mark the database as intact despite the missing data. The
+    /// batch must be synced.
     pub(crate) fn accept_damage(&self, batch: &mut WriteBatch) {
         if self.damage.is_some() {
             let mut synced = self.synced.lock().unwrap_or_else(PoisonError::into_inner);
@@ -178,13 +177,13 @@ impl Db {
     }
 }
 
-/// The database's folder below a data directory.
+/// Returns the database directory under a data directory.
 pub(crate) fn path_in(data_dir: &Path) -> PathBuf {
     data_dir.join("raft")
 }
 
-/// Creates the folder, and syncs the entries of all new folders of its path: a file that is synced
-/// can still be lost with its folder.
+/// Creates the directory and syncs the entry of every new directory in its path. Otherwise a synced
+/// file could be lost together with its directory.
 fn create_folder(path: &Path) -> io::Result<()> {
     let is_new = |folder: &&Path| !folder.as_os_str().is_empty() && !folder.exists();
     let new: Vec<&Path> = path.ancestors().take_while(is_new).collect();
@@ -210,14 +209,14 @@ fn make_private(path: &Path) {
 fn database_options() -> rocksdb::Options {
     let mut options = rocksdb::Options::default();
     if simulation::is_simulated() {
-        // A simulated disk is in memory, where it takes long to set space aside. The name of the
-        // option is a constant.
+        // A simulated disk is in memory, where preallocation is slow. The option name is a
+        // constant.
         let without = options.get_options_from_string("allow_fallocate=false");
         options = without.unwrap_or(options);
     }
     options.create_if_missing(true);
     options.create_missing_column_families(true);
-    // `meta` is written so seldom that it would keep every old write-ahead log alive.
+    // `meta` is written so rarely that it would keep every old write-ahead log alive.
     options.set_max_total_wal_size(64 * 1024 * 1024);
     // `damage` reads the whole file whenever it has grown.
     options.set_max_manifest_file_size(1024 * 1024);
@@ -244,12 +243,12 @@ fn family_options(name: &str) -> rocksdb::Options {
     };
     options.set_write_buffer_size(buffer_bytes);
     options.set_max_write_buffer_number(4);
-    // A simulated crash copies the folder: nothing may change in it meanwhile.
+    // A simulated crash copies the directory, so its files must not change in the background.
     options.set_disable_auto_compactions(simulation::is_simulated());
     options
 }
 
-/// Refuses a folder with files that are not those of a Caprock log.
+/// Rejects a directory with files that do not belong to a Caprock log.
 fn check_contents(path: &Path) -> Result<(), OpenError> {
     let mut names = Vec::new();
     for entry in std::fs::read_dir(path).map_err(|error| unreadable(path, &error))? {
@@ -273,7 +272,7 @@ fn check_contents(path: &Path) -> Result<(), OpenError> {
                 reason: "its file CURRENT is missing".to_owned(),
             });
         }
-        // Only such files are left by a process that died while it created the database.
+        // A process that died while creating the database leaves only these files.
         let starts = ["LOCK", "LOG", "IDENTITY", "MANIFEST-", "OPTIONS-"];
         let ends = [".dbtmp", ".log"];
         let ours = |name: &String| {
@@ -326,7 +325,7 @@ fn is_disk_full(error: &rocksdb::Error) -> bool {
     text.contains("No space left") || text.contains("quota exceeded")
 }
 
-/// The text of an error, with what to do if the database is damaged.
+/// Formats an error, and adds recovery advice if the database is damaged.
 pub(crate) fn describe(error: &rocksdb::Error) -> String {
     match error.kind() {
         rocksdb::ErrorKind::Corruption => format!("{error}; the disk has lost data. {REPLACE}"),

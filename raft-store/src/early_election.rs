@@ -1,10 +1,11 @@
-//! Starts an election as soon as the leader's lease is over, without waiting for the rest of the
+//! Starts an election as soon as the leader's lease expires, without waiting for the rest of the
 //! random election timeout.
 //!
-//! A leader whose process has died closes its connections; one whose machine has died or hangs
-//! sends no heartbeats. The followers then start elections one after the other. If the leader lives
-//! after all, nothing happens: each election begins with a pre-vote, which every member refuses
-//! that has heard from the leader within the lease. Only a `resignation` ends the lease early.
+//! A leader whose process has died closes its connections; a leader whose machine has died or hangs
+//! sends no heartbeats. The followers then start elections one after another. If the leader is in
+//! fact alive, nothing happens: each election starts with a pre-vote, which a member rejects if it
+//! has received a message from the leader within the lease. Only a `resignation` ends the lease
+//! early.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -21,17 +22,17 @@ use crate::node::Node;
 use crate::readiness::CatchUp;
 use crate::{Leader, Status};
 
-/// Added to the lease, so that it is over on the other members as well.
+/// Added to the lease, so that it has expired on the other members too.
 const MARGIN: Duration = Duration::from_millis(10);
-/// Between the elections of two followers: as long as an election takes on a busy machine. Two
-/// candidates at once split the votes, which costs another election timeout.
+/// The delay between the elections of two followers, about the duration of an election on a busy
+/// machine. Concurrent candidates split the vote, which costs another election timeout.
 const STAGGER: Duration = Duration::from_millis(80);
-/// While the connection stands, so many more heartbeats may be missed after the lease.
+/// How many more heartbeats may be missed after the lease while the connection is still open.
 const HEARTBEATS_LATE: u32 = 2;
-/// Between two tries to reach a leader.
+/// The delay between attempts to connect to the leader.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
-/// Counts the messages from the leader, and knows when the last one came.
+/// Counts the messages from the leader, and records when the last one arrived.
 #[derive(Debug)]
 pub(crate) struct Contact {
     messages: AtomicU64,
@@ -73,7 +74,7 @@ impl Contact {
         self.messages.load(Ordering::Relaxed)
     }
 
-    /// Returns when nothing was heard for so long.
+    /// Waits until no message has arrived for the duration `silence`.
     async fn lost_for(&self, silence: Duration) {
         loop {
             let latest = *self.latest.lock().unwrap_or_else(PoisonError::into_inner);
@@ -86,7 +87,7 @@ impl Contact {
     }
 }
 
-/// What a follower had seen at some time.
+/// A follower's view at one point in time.
 #[derive(Debug, Clone, Copy)]
 struct Moment {
     heard: u64,
@@ -101,15 +102,15 @@ impl Moment {
         }
     }
 
-    /// Whether no leader has sent anything since, and no other election has begun. A follower that
-    /// has just voted for another candidate must not become one: both would fail.
+    /// Whether no leader has sent a message and no other election has started since `before`. A
+    /// follower that has just voted for another candidate must not campaign, or both would fail.
     fn calls_for_election_since(self, before: Self) -> bool {
         self.heard == before.heard && self.term == before.term
     }
 }
 
 pub(crate) async fn run(node: Arc<Node>) {
-    // Side by side: an election after a resignation may fail, as any other.
+    // Both run concurrently, because an election after a resignation can fail like any other.
     tokio::join!(after_leases(&node), after_resignations(&node));
 }
 
@@ -146,7 +147,7 @@ async fn after_leases(node: &Node) {
         };
         node.channels.forget(&leader.address, Lane::Control);
         ask_for_election(node, &leader, rest_of_lease).await;
-        // Not again at once: the leader may be there for the others.
+        // Wait before retrying, because the other members may still reach the leader.
         let _elected = tokio::time::timeout(lease, status.wait_for(is_over)).await;
     }
 }
@@ -167,7 +168,7 @@ async fn other_leader(
 async fn departure(node: &Node, leader: &Leader) {
     loop {
         if let Some(mut presence) = watch_leader(node, leader).await {
-            // What it says does not matter, nor how it ends.
+            // Any message or error counts as the end of the connection.
             let _gone = presence.message().await;
             return;
         }
@@ -200,10 +201,10 @@ async fn ask_for_election(node: &Node, leader: &Leader, rest_of_lease: Duration)
     tracing::info!(
         member = node.id(),
         leader = leader.member_id,
-        "the leader is gone or silent, asking for an election"
+        "leader is unreachable; starting an election"
     );
     if let Err(error) = node.raft.trigger().elect(true).await {
-        tracing::debug!(%error, "the engine is stopping");
+        tracing::debug!(%error, "Raft is shutting down");
     }
 }
 
@@ -212,7 +213,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_member_that_heard_a_leader_or_voted_for_one_does_not_stand() {
+    fn member_does_not_campaign_after_a_heartbeat_or_a_vote() {
         let before = Moment { heard: 7, term: 3 };
         assert!(before.calls_for_election_since(before));
         let heard = Moment { heard: 8, ..before };

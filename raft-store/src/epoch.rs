@@ -1,13 +1,13 @@
 //! Stops members that are out of date. A cluster gets a new epoch when it is recovered without a
-//! quorum or from a snapshot. A member of the old epoch stops as soon as a peer names the new one,
-//! and its error tells the operator why. A removed member stops in the same way, since no leader
-//! sends it anything any more.
+//! quorum or restored from a snapshot. A member of the old epoch stops with an explanatory error as
+//! soon as a peer reports the new one. A removed member stops in the same way, because no leader
+//! contacts it any more.
 
 use crate::OpenError;
 use crate::node::Node;
 use crate::peers::Peers;
 
-/// Why this member has to stop, if a peer of its cluster knows.
+/// Returns the reason why this member must stop, if a peer of its cluster reports one.
 pub(crate) fn out_of_date(node: &Node, peers: &Peers) -> Option<OpenError> {
     let (cluster_id, found) = (node.identity.cluster_id(), node.identity.epoch());
     if found == 0 {

@@ -1,106 +1,106 @@
-//! What can go wrong, one enum per family of calls; each message says what to do.
+//! Error types, one enum per family of calls. Each message says what to do.
 
 use std::path::PathBuf;
 
 use crate::{Leader, MemberId};
 
-/// What to do about a member whose disk has lost what was written to it.
+/// Recovery advice for a member whose disk has lost data.
 pub(crate) const REPLACE: &str = "Replace this member like one that lost its disk: add a machine \
     with an empty data directory and a new id (`caprock quorum add`), then remove the old id; if \
     no other member has the log, see `caprock quorum recover`";
 
-/// Why a store was not opened. Each variant prints as one line.
+/// An error from opening a store. Each variant prints as one line.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// A setting is missing or contradicts another.
     #[error("cannot start the replicated log: {reason}")]
     Options {
-        /// Which one, and what is expected.
+        /// The invalid setting and the expected value.
         reason: String,
     },
-    /// The folder cannot be created, read or written.
+    /// The directory cannot be created, read or written.
     #[error("cannot use the data directory {}: {reason}", path.display())]
     Unreadable {
-        /// The folder.
+        /// The directory.
         path: PathBuf,
-        /// What the system says.
+        /// The operating system's error.
         reason: String,
     },
-    /// There is no store in the folder.
+    /// The directory contains no store.
     #[error(
-        "the directory {} holds no Caprock log; give the data directory of a member",
+        "the directory {} holds no Caprock log; specify the data directory of a member",
         path.display()
     )]
     NoStore {
-        /// The folder.
+        /// The directory.
         path: PathBuf,
     },
-    /// The folder shall be empty and is not.
+    /// The directory must be empty but is not.
     #[error(
         "the directory {} is not empty; choose an empty one, or one that does not exist yet",
         path.display()
     )]
     NotEmpty {
-        /// The folder.
+        /// The directory.
         path: PathBuf,
     },
-    /// Another process has the folder open.
+    /// Another process has the directory open.
     #[error(
-        "the data directory {} is in use by another process; stop that one, or choose another \
-         directory",
+        "the data directory {} is in use by another process; stop that process, or choose \
+         another directory",
         path.display()
     )]
     Locked {
-        /// The folder.
+        /// The directory.
         path: PathBuf,
     },
-    /// The folder holds something else than a store of this kind.
+    /// The directory contains unrelated data.
     #[error(
         "the directory {} does not hold a Caprock log ({reason}); choose an empty directory",
         path.display()
     )]
     ForeignFormat {
-        /// The folder.
+        /// The directory.
         path: PathBuf,
-        /// What was found.
+        /// The unexpected content.
         reason: String,
     },
-    /// A newer version of this software wrote the folder.
+    /// A newer version wrote the directory.
     #[error(
-        "the data directory {} has format {found}, this version knows formats up to {known}; \
-         start the newer version again",
+        "the data directory {} has format {found}, but this version supports formats up to \
+         {known}; run the newer version again",
         path.display()
     )]
     NewerFormat {
-        /// The folder.
+        /// The directory.
         path: PathBuf,
         /// The format on disk.
         found: u32,
-        /// The newest one that this version reads.
+        /// The newest format that this version reads.
         known: u32,
     },
-    /// The folder belongs to another member.
+    /// The directory belongs to another member.
     #[error(
         "the data directory {} belongs to member {found}, not to member {given}; use the \
          directory of member {given}",
         path.display()
     )]
     OtherMember {
-        /// The folder.
+        /// The directory.
         path: PathBuf,
         /// The id on disk.
         found: MemberId,
-        /// The id it was started with.
+        /// The ID that the member was started with.
         given: MemberId,
     },
-    /// The peers form another cluster than the one on disk.
+    /// The peers belong to a different cluster than the directory.
     #[error(
         "the data directory {} belongs to cluster {found}, but the peers form cluster {peers}; \
          use the right directory or the right quorum",
         path.display()
     )]
     OtherCluster {
-        /// The folder.
+        /// The directory.
         path: PathBuf,
         /// The cluster on disk.
         found: String,
@@ -109,14 +109,14 @@ pub enum OpenError {
     },
     /// The cluster was recovered without this member.
     #[error(
-        "the data directory {} is of epoch {found} of its cluster, which was recovered without \
-         this member and is in epoch {peers} now: what only this directory has is no part of it \
-         any more. To take this machine in again, start it with an empty data directory and a \
-         new id, and add it with `caprock quorum add`",
+        "the data directory {} is from epoch {found}, but the cluster was recovered without \
+         this member and is now in epoch {peers}; data that exists only in this directory is no \
+         longer part of the cluster. To rejoin, start this machine with an empty data directory \
+         and a new id, and add it with `caprock quorum add`",
         path.display()
     )]
     OldEpoch {
-        /// The folder.
+        /// The directory.
         path: PathBuf,
         /// The epoch on disk.
         found: u64,
@@ -125,9 +125,9 @@ pub enum OpenError {
     },
     /// An operator removed this member.
     #[error(
-        "member {member_id} was removed from its cluster, and its id is never used again; to take \
-         this machine in again, start it with an empty data directory and a new id, and add it \
-         with `caprock quorum add`"
+        "member {member_id} was removed from its cluster, and ids are never reused; to rejoin, \
+         start this machine with an empty data directory and a new id, and add it with `caprock \
+         quorum add`"
     )]
     Removed {
         /// The id.
@@ -135,9 +135,10 @@ pub enum OpenError {
     },
     /// The peers know this member id with another disk.
     #[error(
-        "member {member_id} already took part in cluster {cluster_id} with another disk; its \
-         acknowledgements are lost with that disk, so it may not come back under this id: remove \
-         it from the quorum and add the machine with a new id, or restore the old directory"
+        "member {member_id} already belongs to cluster {cluster_id} with another disk; the \
+         entries it acknowledged were lost with that disk, so it cannot rejoin under this id: \
+         remove it from the quorum and add the machine with a new id, or restore the old \
+         directory"
     )]
     WipedMember {
         /// The id.
@@ -145,17 +146,17 @@ pub enum OpenError {
         /// The cluster that knows it.
         cluster_id: String,
     },
-    /// The disk has lost or changed something that was synced.
+    /// Synced data was lost or corrupted.
     #[error(
-        "the log in {} is damaged ({reason}): this member may have forgotten what it acknowledged, \
-         and takes no part. {}",
+        "the log in {} is damaged ({reason}): this member may have lost entries that it \
+         acknowledged, so it cannot participate. {}",
         path.display(),
         REPLACE
     )]
     Damaged {
-        /// The folder.
+        /// The directory.
         path: PathBuf,
-        /// What was found.
+        /// A description of the damage.
         reason: String,
     },
     /// The directory is an older copy of the member's data.
@@ -171,51 +172,51 @@ pub enum OpenError {
         /// An acknowledged entry that is missing.
         lost_index: u64,
     },
-    /// There is no room to work with.
+    /// The disk has too little free space.
     #[error(
-        "the disk of {} is full ({reason}); make room, and the member takes part again",
+        "the disk of {} is full ({reason}); free up some space, and the member will resume",
         path.display()
     )]
     DiskFull {
-        /// The folder.
+        /// The directory.
         path: PathBuf,
-        /// How much room there is, or what the system says.
+        /// The free space, or the operating system's error.
         reason: String,
     },
-    /// The engine refused what is on disk, or what was asked for contradicts it.
+    /// openraft rejected the stored data, or the request contradicts it.
     #[error("the data directory {} cannot be used: {reason}", path.display())]
     Unusable {
-        /// The folder.
+        /// The directory.
         path: PathBuf,
-        /// What was found.
+        /// The cause.
         reason: String,
     },
 }
 
-/// Why a proposal has no outcome.
+/// An error from proposing a command.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// Not the leader, or not one with a quorum, or not in the expected term; nothing was logged.
-    #[error("this member does not lead{}", describe_leader(.leader))]
+    /// This member is not the leader, has no quorum, or is in another term. Nothing was logged.
+    #[error("this member is not the leader{}", describe_leader(.leader))]
     NotLeader {
-        /// Where to ask instead, if known.
+        /// The current leader, if known.
         leader: Option<Leader>,
     },
     /// Too many proposals are in flight; nothing was logged.
     #[error("too many proposals are in flight; try again")]
     Overloaded,
     /// The command is larger than the log accepts; nothing was logged.
-    #[error("the command has {size} bytes, the limit is {limit}")]
+    #[error("the command has {size} bytes, but the limit is {limit}")]
     TooLarge {
         /// Its size in bytes.
         size: usize,
         /// The limit in bytes.
         limit: usize,
     },
-    /// The command may or may not be, or become, committed: only its effects tell.
+    /// The command may have been committed, or may still be. Only its effects show which.
     #[error("the outcome of the proposal is unknown: {reason}")]
     Unknown {
-        /// What happened.
+        /// The cause.
         reason: String,
     },
     /// The store is stopped; nothing was logged.
@@ -223,28 +224,28 @@ pub enum ProposeError {
     Stopped,
 }
 
-/// Why leadership was not handed over.
+/// An error from transferring leadership.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TransferError {
-    /// Only the leader can hand over.
-    #[error("this member does not lead{}", describe_leader(.leader))]
+    /// Only the leader can transfer leadership.
+    #[error("this member is not the leader{}", describe_leader(.leader))]
     NotLeader {
-        /// Where to ask instead, if known.
+        /// The current leader, if known.
         leader: Option<Leader>,
     },
-    /// The wanted member is not a voter, or is this one.
-    #[error("member {to} cannot lead: {reason}")]
+    /// The target is not a voter, or is already the leader.
+    #[error("member {to} cannot become the leader: {reason}")]
     BadTarget {
-        /// The wanted leader.
+        /// The target of the transfer.
         to: MemberId,
-        /// Why not.
+        /// The cause.
         reason: String,
     },
     /// There is no other voter that could take over.
     #[error("no other voter can take over")]
     NoCandidate,
-    /// No other leader was seen in time; this member may still lead.
-    #[error("no other leader was seen within {waited_ms} ms")]
+    /// No new leader was elected in time. This member may still be the leader.
+    #[error("no new leader was elected within {waited_ms} ms")]
     TimedOut {
         /// How long it waited.
         waited_ms: u64,
@@ -254,30 +255,30 @@ pub enum TransferError {
     Stopped,
 }
 
-/// Why the members were not changed.
+/// An error from changing the membership.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MemberError {
     /// Only the leader changes members.
-    #[error("this member does not lead{}", describe_leader(.leader))]
+    #[error("this member is not the leader{}", describe_leader(.leader))]
     NotLeader {
-        /// Where to ask instead, if known.
+        /// The current leader, if known.
         leader: Option<Leader>,
     },
     /// The id or address cannot be used.
-    #[error("member {member_id} is refused: {reason}")]
+    #[error("cannot change member {member_id}: {reason}")]
     Refused {
         /// The member.
         member_id: MemberId,
-        /// Why.
+        /// The cause.
         reason: String,
     },
     /// Another change is in progress.
-    #[error("another change of members is in progress; try again when it is done")]
+    #[error("another membership change is in progress; try again when it has finished")]
     InProgress,
     /// The change may or may not have been made.
     #[error("the outcome of the change is unknown: {reason}")]
     Unknown {
-        /// What happened.
+        /// The cause.
         reason: String,
     },
     /// The store is stopped.
@@ -285,12 +286,12 @@ pub enum MemberError {
     Stopped,
 }
 
-/// A committed command that this member cannot apply. The member stops: to skip the command would
-/// let it diverge from the others.
+/// A committed command that this member cannot apply. The member stops, because skipping the
+/// command would make it diverge from the others.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct ApplyError(
-    /// What is not understood, and what to do.
+    /// A description of the unsupported command, with recovery advice.
     pub String,
 );
 

@@ -1,8 +1,8 @@
-//! The snapshot file, a backup outside of any member:
+//! The snapshot file, a backup that is independent of any member.
 //!
-//! the text `caprock-snapshot`, format, length and bytes of the description, length and bytes of
-//! each chunk, a length of 0, and the SHA-256 of all that. Numbers have 4 bytes, big-endian. Every
-//! format begins with the text and its number, and ends with the checksum.
+//! It consists of the text `caprock-snapshot`, the format number, the length-prefixed description,
+//! the length-prefixed chunks, a length of 0, and the SHA-256 of all preceding bytes. Numbers are 4
+//! bytes, big-endian. Every format starts with the text and its number, and ends with the checksum.
 
 use std::path::{Path, PathBuf};
 
@@ -29,7 +29,7 @@ pub enum FileError {
     Unreadable {
         /// The file.
         path: PathBuf,
-        /// What the system says.
+        /// The operating system's error.
         reason: String,
     },
     /// It is not a snapshot file.
@@ -40,8 +40,8 @@ pub enum FileError {
     },
     /// A newer version wrote it.
     #[error(
-        "the snapshot {} has format {found}, this version reads formats up to {known}; use the \
-         version that saved it, or a newer one",
+        "the snapshot {} has format {found}, but this version reads formats up to {known}; use \
+         the version that saved it, or a newer one",
         path.display()
     )]
     Newer {
@@ -49,7 +49,7 @@ pub enum FileError {
         path: PathBuf,
         /// Its format.
         found: u32,
-        /// The newest one that this version reads.
+        /// The newest format that this version reads.
         known: u32,
     },
     /// It is incomplete or was changed.
@@ -57,7 +57,7 @@ pub enum FileError {
     Damaged {
         /// The file.
         path: PathBuf,
-        /// What was found.
+        /// A description of the damage.
         reason: String,
     },
 }
@@ -69,7 +69,7 @@ pub struct SnapshotInfo {
     pub format: u32,
     /// When it was saved, in milliseconds since 1970.
     pub saved_at_ms: i64,
-    /// The version of the member that it comes from.
+    /// The version of the member that saved it.
     pub version: String,
     /// The cluster.
     pub cluster_id: String,
@@ -79,7 +79,7 @@ pub struct SnapshotInfo {
     pub term: u64,
     /// The last entry that it contains.
     pub index: LogIndex,
-    /// The members at that entry: id, `host:port`, whether it has a vote.
+    /// The members at that entry, as ID, `host:port` and whether each is a voter.
     pub members: Vec<(MemberId, String, bool)>,
     /// Every member id that was ever used.
     pub used_members: Vec<MemberId>,
@@ -92,7 +92,7 @@ pub struct SnapshotInfo {
 pub struct SnapshotFile {
     /// Its description.
     pub info: SnapshotInfo,
-    /// The state, in the pieces that the state machine made.
+    /// The state, in the chunks that the state machine wrote.
     pub chunks: Vec<Bytes>,
     pub(crate) meta: pb::SnapshotMeta,
 }
@@ -147,7 +147,7 @@ impl SnapshotFile {
             return Err(FileError::Foreign { path });
         }
         if bytes.len() < MAGIC.len() + 4 + CHECKSUM_BYTES {
-            return Err(damaged("it ends early"));
+            return Err(damaged("it is truncated"));
         }
         let end = bytes.len() - CHECKSUM_BYTES;
         let trusts = faults::is(Fault::ChecksumNotRead);
@@ -157,13 +157,15 @@ impl SnapshotFile {
             ));
         }
         let mut reader = Reader(bytes.slice(MAGIC.len()..end));
-        let format = reader.number().ok_or_else(|| damaged("no format"))?;
+        let format = reader
+            .number()
+            .ok_or_else(|| damaged("the format number is missing"))?;
         if format > FILE_FORMAT {
             return Err(newer(path, format, FILE_FORMAT));
         }
         let description = reader
             .part(usize::MAX)
-            .ok_or_else(|| damaged("no description"))?;
+            .ok_or_else(|| damaged("the description is missing"))?;
         let description = pb::SnapshotFile::decode(description)
             .map_err(|error| damaged(&format!("its description cannot be read: {error}")))?;
         let Some(meta) = description.meta.clone() else {
@@ -175,13 +177,13 @@ impl SnapshotFile {
         let mut chunks = Vec::new();
         loop {
             let chunk = reader.part(CHUNK_BYTES_MAX);
-            match chunk.ok_or_else(|| damaged("a chunk is cut off"))? {
+            match chunk.ok_or_else(|| damaged("a chunk is truncated"))? {
                 chunk if chunk.is_empty() => break,
                 chunk => chunks.push(chunk),
             }
         }
         if !reader.0.is_empty() || chunks.len() as u64 != meta.chunk_count {
-            return Err(damaged("it does not have the chunks that it says"));
+            return Err(damaged("its chunks do not match its description"));
         }
         let info = info(format, &description, &meta);
         Ok(Self { info, chunks, meta })
@@ -213,7 +215,7 @@ fn info(format: u32, file: &pb::SnapshotFile, meta: &pb::SnapshotMeta) -> Snapsh
     }
 }
 
-/// Id, address, and whether it has a vote, by id.
+/// Lists each member's ID, address and voter status, ordered by ID.
 pub(crate) fn list_members(membership: Option<&pb::Membership>) -> Vec<(MemberId, String, bool)> {
     let Some(membership) = membership else {
         return Vec::new();
@@ -277,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_read_as_it_was_written() {
+    fn snapshot_file_round_trips() {
         let file = parse(encoded(|_| ())).unwrap();
         assert_eq!(file.chunks, [&b"one"[..], b"two"]);
         assert_eq!((file.info.term, file.info.index.0), (3, 9));
@@ -285,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn no_damage_goes_unnoticed() {
+    fn every_truncation_and_changed_byte_is_detected() {
         let good = encoded(|_| ());
         for length in 0..good.len() {
             assert!(parse(good[..length].to_vec()).is_err(), "{length} bytes");
@@ -301,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn newer_formats_are_refused_as_such() {
+    fn newer_format_is_reported_as_unsupported() {
         let error = parse(encoded(|meta| meta.format = FORMAT + 1)).unwrap_err();
         assert!(matches!(error, FileError::Newer { .. }), "{error}");
         let mut newer = encoded(|_| ());
@@ -314,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn another_kind_of_file_is_told_apart() {
+    fn unrelated_file_is_reported_as_not_a_snapshot() {
         let error = parse(b"#!/bin/sh".to_vec()).unwrap_err();
         assert!(matches!(error, FileError::Foreign { .. }), "{error}");
     }

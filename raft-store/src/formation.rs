@@ -1,9 +1,9 @@
-//! Forms a new cluster, or admits this member to one that exists.
+//! Forms a new cluster, or joins this member to an existing one.
 //!
-//! A member with an empty disk first asks the members in `--quorum`. If none of them has a cluster
-//! and a majority was started with the same `--quorum`, they form one. If there is a cluster, its
-//! leader binds the member's id to the disk. An id that is bound to another disk is refused: that
-//! member has lost entries and votes that it acknowledged.
+//! A member with an empty disk first queries the members in `--quorum`. If none of them has a
+//! cluster and a majority was started with the same `--quorum`, they form one. If a cluster exists,
+//! its leader binds the member's ID to the disk. An ID that is bound to another disk is rejected,
+//! because that member has lost entries and votes that it acknowledged.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,16 +25,16 @@ use crate::state::blocking;
 use crate::types::Command;
 use crate::{Leader, MemberId, OpenError, ProposeError, epoch, rollback};
 
-/// Between two rounds of questions.
+/// The interval between rounds of peer queries.
 const ROUND: Duration = Duration::from_millis(100);
 
-/// How long the first leader waits for members that run and are not admitted.
-const ADMISSION_PATIENCE: Duration = Duration::from_secs(10);
+/// How long the first leader waits for running members to be admitted.
+const ADMISSION_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Asks the members that are up once, so that a member that they refuse does not start at all.
+/// Queries the running members once, so that a member that they would reject fails at startup.
 pub(crate) async fn check_with_peers(node: &Node) -> Result<(), OpenError> {
     let mine = node.identity.cluster_id();
-    let peers = peers::look(node).await;
+    let peers = peers::query_all(node).await;
     if let Some(error) = epoch::out_of_date(node, &peers) {
         return Err(error);
     }
@@ -126,15 +126,15 @@ async fn become_admitted(node: &Node) -> Result<(), String> {
     }
 }
 
-/// Waits until every lease from before the start of this member is over. It may have acknowledged a
-/// heartbeat just before it stopped, and the leader still answers reads on the strength of that:
-/// two members that start again at once must not elect another leader meanwhile.
+/// Waits until every lease from before this member's start has expired. It may have acknowledged a
+/// heartbeat just before it stopped, and the leader still serves reads under that lease. Two
+/// members that restart together must not elect another leader during that time.
 async fn outlast_leases(node: &Node) {
     let lease = Duration::from_millis(node.options.lease_ms());
     tokio::time::sleep_until(node.opened_at + lease).await;
 }
 
-/// Lets this member vote and acknowledge entries, and notes that on disk.
+/// Lets this member vote and acknowledge entries, and records that on disk.
 async fn admit(node: &Node) -> Result<(), String> {
     let identity = node.identity.clone();
     let noted = blocking(move || identity.set_admitted().map_err(anyhow::Error::msg));
@@ -161,7 +161,7 @@ async fn initialize(node: &Node) -> Result<(), String> {
 
 async fn elect(node: &Node) {
     if let Err(error) = node.raft.trigger().elect(false).await {
-        tracing::warn!(%error, "the election could not be started");
+        tracing::warn!(%error, "cannot start the election");
     }
 }
 
@@ -181,8 +181,9 @@ async fn elect_when_admitted(node: &Node) {
     }
 }
 
-/// On the first leader, before it serves: waits until every member that runs is admitted. One that
-/// came after the majority needs a leader for that, so the cluster would not outlive this one.
+/// Makes the first leader wait, before it serves, until every running member is admitted. A member
+/// that started after the majority needs a leader for admission, so the cluster would not survive
+/// the loss of this leader.
 pub(crate) async fn wait_for_late_members(node: &Node) {
     let is_late = |(_, peer): &(MemberId, pb::IdentifyResponse)| !peer.admitted && !peer.stopped;
     let admitted = async {
@@ -190,11 +191,14 @@ pub(crate) async fn wait_for_late_members(node: &Node) {
             tokio::time::sleep(ROUND / 4).await;
         }
     };
-    if tokio::time::timeout(ADMISSION_PATIENCE, admitted)
+    if tokio::time::timeout(ADMISSION_TIMEOUT, admitted)
         .await
         .is_err()
     {
-        tracing::warn!("the cluster begins without a member that runs: see the log of that one");
+        tracing::warn!(
+            "starting the cluster without a running member that has not joined; check that \
+             member's log"
+        );
     }
 }
 
@@ -210,7 +214,8 @@ fn agree(node: &Node, peers: &Peers, log: &Throttle) -> bool {
                 member = id,
                 theirs = describe_members(&peer.first_quorum),
                 mine = describe_members(&mine),
-                "a peer was started with another quorum; start all with the same"
+                "a peer was started with a different --quorum; start all members with the same \
+                 value"
             );
         }
     }
@@ -229,7 +234,7 @@ async fn ask_peers(node: &Node) -> Peers {
     peers::ask(node, &node.options.first_quorum()).await
 }
 
-/// The cluster in which this member's id is bound to another disk.
+/// Returns the cluster in which this member's ID is bound to another disk, if any.
 fn cluster_that_knows_another_disk(node: &Node, peers: &Peers) -> Option<String> {
     if faults::is(Fault::WipedAdmitted) {
         return None;
@@ -238,19 +243,19 @@ fn cluster_that_knows_another_disk(node: &Node, peers: &Peers) -> Option<String>
     let knows =
         |peer: &&pb::IdentifyResponse| !peer.bound_disk.is_empty() && peer.bound_disk != mine;
     let peer = peers.iter().map(|(_, peer)| peer).find(knows)?;
-    // If this disk belongs to another cluster, that is the mistake, and not a lost disk.
+    // If this disk belongs to another cluster, report that instead of a lost disk.
     let cluster_id = node.identity.cluster_id();
     (cluster_id.is_empty() || cluster_id == peer.cluster_id).then(|| peer.cluster_id.clone())
 }
 
-/// Asks the leader to admit this member. If a peer's log already binds this id to this disk, no
-/// leader is needed: the one that wrote that may have died before it answered, and the next one may
-/// need this member's vote.
+/// Asks the leader to admit this member. If a peer's log already binds this ID to this disk, no
+/// leader is needed: the leader that wrote the binding may have died before it responded, and its
+/// successor may need this member's vote.
 async fn join_any(node: &Node, peers: &Peers, log: &Throttle) -> Result<bool, String> {
     let mine = node.identity.disk_id();
     let bound = |peer: &&pb::IdentifyResponse| peer.bound_disk == mine && !peer.removed;
     if let Some(peer) = peers.iter().map(|(_, peer)| peer).find(bound) {
-        take_place(node, &peer.cluster_id, peer.epoch).await?;
+        record_cluster(node, &peer.cluster_id, peer.epoch).await?;
         return Ok(true);
     }
     for (_, peer) in peers {
@@ -263,7 +268,7 @@ async fn join_any(node: &Node, peers: &Peers, log: &Throttle) -> Result<bool, St
         return act_on(node, &answer, log).await;
     }
     if log.allows() {
-        tracing::info!("the cluster is formed, waiting for it to have a leader");
+        tracing::info!("the cluster exists; waiting for it to elect a leader");
     }
     Ok(false)
 }
@@ -282,19 +287,19 @@ async fn ask_to_join(node: &Node, leader: MemberId, address: &str) -> Option<pb:
     Some(answer.ok()?.into_inner())
 }
 
-/// Notes to which cluster this member belongs.
-async fn take_place(node: &Node, cluster_id: &str, epoch: u64) -> Result<(), String> {
+/// Records which cluster this member belongs to.
+async fn record_cluster(node: &Node, cluster_id: &str, epoch: u64) -> Result<(), String> {
     let (identity, id) = (node.identity.clone(), cluster_id.to_owned());
     let noted = blocking(move || identity.set_cluster(&id, epoch).map_err(anyhow::Error::msg));
     noted.await.map_err(|error| error.to_string())?;
-    tracing::info!(cluster_id, "the cluster took this member in");
+    tracing::info!(cluster_id, "joined the cluster");
     Ok(())
 }
 
 async fn act_on(node: &Node, answer: &pb::JoinResponse, log: &Throttle) -> Result<bool, String> {
     match answer.verdict() {
         Verdict::Admitted => {
-            take_place(node, &answer.cluster_id, answer.epoch).await?;
+            record_cluster(node, &answer.cluster_id, answer.epoch).await?;
             Ok(true)
         }
         Verdict::OtherDisk => {
@@ -320,7 +325,7 @@ async fn act_on(node: &Node, answer: &pb::JoinResponse, log: &Throttle) -> Resul
     }
 }
 
-/// Asks the leader to bind this member's id to its disk until the log says so.
+/// Asks the leader to bind this member's ID to its disk, until the binding is in the log.
 async fn become_bound(node: &Node) -> Result<(), String> {
     let (me, disk_id) = (node.id(), node.identity.disk_id());
     let mut cluster = node.cluster.clone();
@@ -372,7 +377,7 @@ async fn bind_self(node: &Node) {
         disk_id: node.identity.disk_id(),
     };
     if let Err(error) = node.write(None, bound).await {
-        tracing::debug!(%error, "the leader's disk is not bound yet");
+        tracing::debug!(%error, "the leader's id is not bound to its disk yet");
     }
 }
 
@@ -389,7 +394,7 @@ async fn bind(node: &Node, member_id: MemberId, disk_id: String) -> Result<Strin
         .allow_next_revert(&member_id, true)
         .await
     {
-        tracing::debug!(%error, "the engine is stopping");
+        tracing::debug!(%error, "Raft is shutting down");
     }
     let applied = node
         .write(None, Command::Bound { member_id, disk_id })
@@ -421,13 +426,13 @@ impl AdmitJoin for Node {
             .get(&request.member_id)
             .cloned()
             .unwrap_or_default();
-        // Older versions do not say of which cluster they are, but their disk does.
+        // Older versions do not report their cluster, but their disk ID identifies it.
         if bound_disk.is_empty() || bound_disk == request.disk_id {
             self.revisions.note(request.member_id, request.revision);
         }
         pb::IdentifyResponse {
             member_id: self.id(),
-            // From the identity on disk: the log may not be replayed yet.
+            // Use the stored identity, because the log may not have been replayed yet.
             cluster_id: self.identity.cluster_id(),
             bound_disk,
             first_quorum: self.options.first_quorum(),
@@ -470,7 +475,7 @@ impl AdmitJoin for Node {
             None => match bind(self, request.member_id, request.disk_id.clone()).await {
                 Ok(bound) => bound,
                 Err(error) => {
-                    tracing::debug!(%error, member = request.member_id, "cannot be bound now");
+                    tracing::debug!(%error, member = request.member_id, "cannot bind the disk yet");
                     return answer(Verdict::NotLeader, String::new());
                 }
             },
@@ -484,7 +489,7 @@ impl AdmitJoin for Node {
         if verdict == Verdict::OtherDisk {
             tracing::warn!(
                 member = request.member_id,
-                "a member came back with another disk and is refused: remove it and add the \
+                "rejected a member that returned with another disk; remove it and add the \
                  machine with a new id"
             );
         }

@@ -1,8 +1,8 @@
-//! Pauses the heartbeats of a leader that no quorum answers. If only the answers are lost, its
-//! heartbeats would keep the others from electing a leader that they can answer.
+//! Pauses the heartbeats of a leader that gets no responses from a quorum. If only the responses
+//! are lost, its heartbeats would prevent the others from electing a leader that they can reach.
 //!
-//! The engine can do this itself, but it would pause as soon as the lease is over, and a short
-//! delay on a busy machine would cost the leadership.
+//! openraft can do this itself, but it pauses as soon as the lease expires, so a short delay on a
+//! busy machine would cost the leadership.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use crate::node::Node;
 
-/// The pause begins after so many leases without a quorum.
+/// The number of lease periods without a quorum before the pause starts.
 const LEASES_BEFORE: u32 = 4;
-/// It lasts for so many leases: followers wait for one lease and an election timeout.
+/// The length of the pause, in lease periods. Followers wait for one lease and an election timeout.
 const LEASES_PAUSED: u32 = 3;
 
 pub(crate) async fn run(node: Arc<Node>) {
@@ -27,10 +27,9 @@ pub(crate) async fn run(node: Arc<Node>) {
         }
         tracing::warn!(
             member = node.id(),
-            "no quorum answers this leader: it pauses its heartbeats, so that the others can elect \
-             another one"
+            "no response from a quorum; pausing heartbeats so that another leader can be elected"
         );
-        // Entries pause, too: each one that is sent again counts as a heartbeat.
+        // Replication pauses too, because each resent entry counts as a heartbeat.
         node.paused.store(true, Ordering::Relaxed);
         node.raft.runtime_config().heartbeat(false);
         tokio::time::sleep(lease * LEASES_PAUSED).await;

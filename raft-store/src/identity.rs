@@ -19,13 +19,13 @@ const KEY: &[u8] = b"identity";
 
 /// The identity on disk and its copy in memory.
 #[derive(Debug)]
-pub(crate) struct Identity {
-    // Empty once the store is closed: the copy in memory is still read then.
+pub(crate) struct MemberIdentity {
+    // `None` once the store is closed. The in-memory copy can still be read.
     db: Mutex<Option<Arc<Db>>>,
     value: Mutex<StoreIdentity>,
 }
 
-impl Identity {
+impl MemberIdentity {
     /// Reads and checks the identity; an empty directory gets a new one.
     pub(crate) fn open(db: Arc<Db>, member_id: MemberId) -> Result<Self, OpenError> {
         let path = db.path().to_owned();
@@ -101,9 +101,8 @@ impl Identity {
         epoch_of(&self.get())
     }
 
-    /// Stores the id and the epoch of the cluster. Another id than the stored one is an error. A
-    /// lower epoch is ignored: a new member applies the log from its start, where the epoch is the
-    /// first.
+    /// Stores the cluster's ID and epoch. Fails if a different ID is already stored. A lower epoch
+    /// is ignored, because a new member applies the log from the start, in the first epoch.
     pub(crate) fn set_cluster(&self, cluster_id: &str, epoch: u64) -> Result<(), String> {
         let current = self.cluster_id();
         if !current.is_empty() && current != cluster_id {
@@ -157,7 +156,7 @@ impl Identity {
     }
 }
 
-/// Older versions stored no epoch: a formed cluster is in the first one then.
+/// Older versions stored no epoch, so their formed clusters are in the first epoch.
 fn epoch_of(value: &StoreIdentity) -> u64 {
     let formed = !value.cluster_id.is_empty();
     value.epoch.max(if formed { FIRST_EPOCH } else { 0 })
@@ -227,15 +226,15 @@ mod tests {
     }
 
     #[test]
-    fn an_identity_survives_and_is_bound_to_its_member() {
+    fn identity_persists_and_is_bound_to_its_member() {
         let dir = tempfile::tempdir().unwrap();
-        let first = Identity::open(open(dir.path()), 1).unwrap();
+        let first = MemberIdentity::open(open(dir.path()), 1).unwrap();
         let disk_id = first.disk_id();
         first.set_cluster("c1", 1).unwrap();
         first.set_admitted().unwrap();
         drop(first);
 
-        let again = Identity::open(open(dir.path()), 1).unwrap();
+        let again = MemberIdentity::open(open(dir.path()), 1).unwrap();
         assert_eq!(
             (again.disk_id(), again.cluster_id()),
             (disk_id, "c1".to_owned())
@@ -243,7 +242,7 @@ mod tests {
         assert!(again.is_admitted());
         drop(again);
 
-        let error = Identity::open(open(dir.path()), 2).unwrap_err();
+        let error = MemberIdentity::open(open(dir.path()), 2).unwrap_err();
         assert!(
             matches!(
                 error,
@@ -260,7 +259,7 @@ mod tests {
     #[test]
     fn another_cluster_is_refused() {
         let dir = tempfile::tempdir().unwrap();
-        let identity = Identity::open(open(dir.path()), 1).unwrap();
+        let identity = MemberIdentity::open(open(dir.path()), 1).unwrap();
         identity.set_cluster("c1", 1).unwrap();
         identity.set_cluster("c1", 1).unwrap();
         assert!(identity.set_cluster("c2", 1).unwrap_err().contains("c2"));
@@ -276,7 +275,7 @@ mod tests {
             ..create(&db, 1).expect("a fresh directory")
         };
         store(&db, &newer).unwrap();
-        let error = Identity::open(db, 1).unwrap_err();
+        let error = MemberIdentity::open(db, 1).unwrap_err();
         assert!(error.to_string().contains("format 2"), "{error}");
     }
 
@@ -287,12 +286,12 @@ mod tests {
         let mut batch = WriteBatch::default();
         batch.put_cf(db.family(META), b"vote", b"");
         db.write(batch, true).unwrap();
-        let error = Identity::open(db, 1).unwrap_err();
+        let error = MemberIdentity::open(db, 1).unwrap_err();
         assert!(matches!(error, OpenError::Damaged { .. }), "{error}");
     }
 
     #[test]
-    fn an_epoch_only_rises_and_one_of_an_older_version_is_the_first() {
+    fn epoch_only_increases_and_defaults_to_the_first() {
         let dir = tempfile::tempdir().unwrap();
         let db = open(dir.path());
         let older = StoreIdentity {
@@ -300,10 +299,10 @@ mod tests {
             ..create(&db, 1).expect("a fresh directory")
         };
         store(&db, &older).unwrap();
-        let identity = Identity::open(db, 1).unwrap();
+        let identity = MemberIdentity::open(db, 1).unwrap();
         assert_eq!(identity.epoch(), FIRST_EPOCH);
         identity.set_cluster("c1", 9).unwrap();
-        // The log of a recovered cluster still says how it was formed.
+        // The log of a recovered cluster still contains the entry that formed it.
         identity.set_cluster("c1", FIRST_EPOCH).unwrap();
         assert_eq!(identity.epoch(), 9);
     }

@@ -1,9 +1,10 @@
-//! Finishes a change of voters that was interrupted half way.
+//! Finishes an interrupted change of voters.
 //!
-//! A change takes two entries: first a joint configuration, in which the old voters and the new
-//! ones each need a majority, then the new voters alone. The engine writes the second one only if
-//! the leader lives and the caller still waits when the first is committed. Left joint, a cluster
-//! goes on needing a majority of the old voters, too. So whoever leads writes the second entry.
+//! A change takes two entries: a joint configuration, in which the old and the new voters each need
+//! a majority, and then the new voters alone. openraft writes the second entry only if the leader
+//! is alive and the caller is still waiting when the first is committed. A cluster that stays in
+//! the joint configuration still needs a majority of the old voters, so the current leader writes
+//! the second entry.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,8 +21,8 @@ use crate::types::Metrics;
 /// The time between two attempts to finish a change.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// The voters after the change that is under way; none if there is no such change.
-fn voters_to_be(metrics: &Metrics) -> Option<&BTreeSet<crate::MemberId>> {
+/// Returns the voters after the change in progress, or `None` if there is no change.
+fn pending_voters(metrics: &Metrics) -> Option<&BTreeSet<crate::MemberId>> {
     match metrics
         .membership_config
         .membership()
@@ -37,7 +38,7 @@ fn voters_to_be(metrics: &Metrics) -> Option<&BTreeSet<crate::MemberId>> {
 pub(crate) async fn run(node: Arc<Node>) {
     let mut status = node.status.subscribe();
     loop {
-        let is_joint = voters_to_be(&node.raft.metrics().borrow_watched()).is_some();
+        let is_joint = pending_voters(&node.raft.metrics().borrow_watched()).is_some();
         if !is_joint {
             if status.changed().await.is_err() {
                 return;
@@ -45,10 +46,10 @@ pub(crate) async fn run(node: Arc<Node>) {
             continue;
         }
         if node.leads() {
-            // Whoever began the change may be about to finish it.
+            // The caller that started the change may be about to finish it.
             let _turn = node.changing_members.lock().await;
             if let Err(error) = node.finish_change().await {
-                tracing::debug!(%error, "the change of members is not finished yet");
+                tracing::debug!(%error, "the membership change has not finished yet");
             }
         }
         tokio::time::sleep(PAUSE).await;
@@ -56,8 +57,8 @@ pub(crate) async fn run(node: Arc<Node>) {
 }
 
 impl Node {
-    /// Waits until no other change of members is under way, and finishes an interrupted one, since
-    /// the next change starts from its result.
+    /// Waits until no other membership change is in progress, and finishes an interrupted one,
+    /// because the next change starts from its result.
     pub(crate) async fn begin_change(&self) -> Result<MutexGuard<'_, ()>, MemberError> {
         self.must_lead()?;
         let limit = Duration::from_millis(self.options.propose_timeout_ms);
@@ -72,25 +73,27 @@ impl Node {
     /// `changing_members`.
     async fn finish_change(&self) -> Result<(), MemberError> {
         let metrics = self.metrics();
-        let Some(voters) = voters_to_be(&metrics) else {
+        let Some(voters) = pending_voters(&metrics) else {
             return Ok(());
         };
         if !voters.contains(&self.id()) {
-            // It would end its own leadership, and leave the others without a leader for a while.
-            tracing::info!("this leader is being removed: another one finishes the change");
+            // Finishing the change here would end this leadership and leave the cluster briefly
+            // without a leader.
+            tracing::info!(
+                "this leader is being removed; its successor will finish the membership change"
+            );
             let handed_over = self.transfer_leadership(None).await;
             return Err(MemberError::Unknown {
                 reason: match handed_over {
-                    Ok(leader) => format!("member {leader} leads now and finishes the change"),
+                    Ok(leader) => {
+                        format!("member {leader} is now the leader and will finish the change")
+                    }
                     Err(error) => error.to_string(),
                 },
             });
         }
-        tracing::info!(
-            ?voters,
-            "finishing a change of members that was interrupted"
-        );
-        // Nothing is added: the engine goes on from the joint configuration to its last part.
+        tracing::info!(?voters, "finishing an interrupted membership change");
+        // An empty change makes openraft move from the joint configuration to the final one.
         self.change_members(ChangeMembers::AddVoterIds(BTreeSet::new()))
             .await
     }

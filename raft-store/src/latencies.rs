@@ -7,26 +7,26 @@ use std::time::Duration;
 const SPAN: Duration = Duration::from_secs(10);
 /// The maximum number of samples; the oldest are dropped first.
 const SAMPLES_MAX: usize = 4_096;
-/// So many of the slowest samples are ignored, however few there are: a single delay does not prove
+/// The number of slowest samples that are always ignored, because an isolated delay does not prove
 /// that a member is slow.
-const HICCUPS: usize = 2;
+const OUTLIERS: usize = 2;
 
 /// The latencies of the last ten seconds. Points in time are durations since any fixed moment.
 #[derive(Clone, Debug, Default)]
 pub struct Latencies {
     /// When each operation ended, and how long it took.
     samples: VecDeque<(Duration, Duration)>,
-    /// When the operation that is under way began.
+    /// The start time of the operation in flight.
     begun: Option<Duration>,
 }
 
 impl Latencies {
-    /// Notes that an operation begins.
+    /// Records the start of an operation.
     pub fn begin(&mut self, now: Duration) {
         self.begun = Some(now);
     }
 
-    /// Notes that the operation has ended.
+    /// Records the end of the operation.
     pub fn end(&mut self, now: Duration) {
         if let Some(begun) = self.begun.take() {
             self.expire(now);
@@ -37,18 +37,19 @@ impl Latencies {
         }
     }
 
-    /// Forgets the operation that is under way.
+    /// Discards the operation in flight.
     pub fn discard(&mut self) {
         self.begun = None;
     }
 
-    /// The 99th percentile; of few samples, the third-longest. If the operation that is under way
-    /// has taken longer already, the result is its time so far: else one that hangs would not show.
+    /// Returns the 99th percentile, or the third-longest latency if there are few samples. If the
+    /// operation in flight has already taken longer, returns its elapsed time, so that a hung
+    /// operation is visible.
     pub fn p99(&mut self, now: Duration) -> Duration {
         self.expire(now);
         let mut took: Vec<Duration> = self.samples.iter().map(|(_, took)| *took).collect();
         took.sort_unstable_by(|a, b| b.cmp(a));
-        let rank = HICCUPS.max(took.len() / 100);
+        let rank = OUTLIERS.max(took.len() / 100);
         let ended = took.get(rank).copied().unwrap_or_default();
         let under_way = self.begun.map(|begun| now.saturating_sub(begun));
         ended.max(under_way.unwrap_or_default())
@@ -76,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn two_hiccups_are_no_evidence_and_the_third_is() {
+    fn two_slow_samples_are_ignored_but_three_are_not() {
         let mut latencies = Latencies::default();
         for at in 0..10 {
             one(&mut latencies, at * 10, 1);
@@ -91,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn of_many_it_is_the_quantile() {
+    fn many_samples_give_the_99th_percentile() {
         let mut latencies = Latencies::default();
         for at in 0..1_000 {
             one(&mut latencies, at, if at % 50 == 0 { 90 } else { 2 });
@@ -105,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_does_not_end_counts_while_it_lasts() {
+    fn hung_operation_counts_with_its_elapsed_time() {
         let mut latencies = Latencies::default();
         latencies.begin(ms(100));
         assert_eq!(latencies.p99(ms(5_100)), ms(5_000));

@@ -1,4 +1,4 @@
-//! Publishes who leads. Everything above the log decides by this one value.
+//! Publishes the current leader. All layers above the log rely on this one value.
 //!
 //! ```text
 //!   elected ──► Preparing ──► Ready ──► (the application calls `Store::serve`) ──► Leading
@@ -17,11 +17,11 @@ use crate::{MemberId, ProposeError, formation};
 
 /// How often a leader checks its lease.
 const TICK: Duration = Duration::from_millis(20);
-/// After so many leases without a lease of its own, or without a message from the leader, a member
-/// publishes that no leader is known.
+/// The number of lease periods without a lease of its own, or without a message from the leader,
+/// after which a member publishes that no leader is known.
 const LEASES: u32 = 4;
 
-/// A member that leads.
+/// The leader of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Leader {
     /// Its id.
@@ -30,31 +30,31 @@ pub struct Leader {
     pub address: String,
 }
 
-/// Who leads the cluster, as far as this member knows.
+/// This member's view of the cluster's leadership.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Leadership {
-    /// Nobody is known to lead.
+    /// No leader is known.
     #[default]
     Unknown,
-    /// Another member leads.
+    /// Another member is the leader.
     Following(Leader),
-    /// This member was elected, and is catching up with what was committed before.
+    /// This member was elected, and is applying the entries of earlier terms.
     Preparing,
-    /// It has caught up. It leads as soon as the application says that it serves.
+    /// This member has caught up. It becomes the leader once the application calls `Store::serve`.
     Ready {
         /// The term in which it was elected.
         term: u64,
-        /// Differs between two leaderships of this process. The term can be the same: a leader that
-        /// loses its quorum and finds it again leads one term twice.
+        /// Distinguishes leaderships of this process within one term. A leader that loses and
+        /// regains its quorum leads the same term twice.
         serial: u64,
     },
-    /// This member leads.
+    /// This member is the leader.
     Leading {
         /// This member.
         leader: Leader,
-        /// As in `Ready`.
+        /// The term, as in `Ready`.
         term: u64,
-        /// As in `Ready`.
+        /// The serial number, as in `Ready`.
         serial: u64,
     },
     /// This member is stopping: it neither leads nor follows.
@@ -62,7 +62,7 @@ pub enum Leadership {
 }
 
 impl Leadership {
-    /// Who leads and serves, this member or another.
+    /// Returns the serving leader, which may be this member.
     pub fn leader(&self) -> Option<&Leader> {
         match self {
             Self::Following(leader) | Self::Leading { leader, .. } => Some(leader),
@@ -94,7 +94,7 @@ impl Leadership {
     }
 }
 
-/// Publishes who leads until this member stops.
+/// Publishes leadership changes until this member stops.
 pub(crate) async fn run(node: Arc<Node>) {
     let mut status = node.status.subscribe();
     let mut without_lease_since = None;
@@ -143,8 +143,8 @@ fn as_follower(node: &Node, status: Status) -> Leadership {
         return Leadership::Stopped;
     }
     match status.leader {
-        // After a longer silence the leader is not named any more: a quorum would have elected
-        // another.
+        // After a longer silence the leader is reported as unknown, because a quorum would have
+        // elected another.
         Some(leader) if leader.member_id != node.id() && node.contact.silence() < grace(node) => {
             Leadership::Following(leader)
         }
@@ -174,7 +174,7 @@ async fn prepare(node: &Node, term: u64) -> Result<(), ProposeError> {
 }
 
 impl Node {
-    /// Publishes a change, but none after `Stopped`.
+    /// Publishes a change, unless the state is already `Stopped`.
     fn publish_leadership(&self, now: Leadership) {
         self.leadership.send_if_modified(|published| {
             let changed = *published != now && *published != Leadership::Stopped;

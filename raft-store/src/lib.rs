@@ -1,9 +1,9 @@
 //! The Raft log of the masters. Every member applies the same entries in the same order to its
 //! state machine.
 //!
-//! It is not a database: the state machine lives in memory, and this crate makes sure that it
-//! can be rebuilt (snapshot and log on disk) and that a majority has every command before its
-//! outcome is told. The consensus engine (openraft) is named nowhere else.
+//! This is not a database. The state machine lives in memory; this crate ensures that it can be
+//! rebuilt from the snapshot and log on disk, and that a majority has stored each command before
+//! its outcome is returned. No other crate uses the consensus engine, openraft.
 //!
 //! ```text
 //!   propose ──► store ──► node ──► engine ──► log ──► writer thread ──► RocksDB (log, meta)
@@ -20,8 +20,8 @@
 //!
 //! | | |
 //! |---|---|
-//! | who belongs to the cluster | `identity`, `formation`, `membership`, `joint`, `epoch` |
-//! | where the members are, and what they understand | `peers`, `addresses`, `revisions` |
+//! | membership | `identity`, `formation`, `membership`, `joint`, `epoch` |
+//! | member addresses and log revisions | `peers`, `addresses`, `revisions` |
 //! | leases | `acks`, `heartbeat_pause`, `resignation` |
 //! | elections | `early_election`, `match_index`, `transfer` |
 //! | log and state | `log`, `state`, `snapshot`, `compaction`, `network` |
@@ -89,21 +89,21 @@ pub use machine::{Committed, FrozenState, StateMachine};
 pub use options::Options;
 pub use readiness::NotReady;
 pub use resignation::Resignation;
-pub use space::wait_for_room;
+pub use space::wait_for_free_space;
 pub use status::{MemberStatus, Role, Status};
 pub use store::{Proposed, Store};
 
-/// What of the engine's own log is of use beside this crate's: it warns of every heartbeat that a
-/// dead member misses. To be put in front of the filter that a user gives.
+/// The default log filter for openraft, which would otherwise warn about every heartbeat that a
+/// dead member misses. Prepend it to the user's filter.
 pub const LOG_FILTER: &str = "openraft=error";
 
-/// Identifies a member for ever: the id of a removed member is never used again.
+/// Identifies a member permanently. The ID of a removed member is never reused.
 pub type MemberId = u64;
 
-/// A place in the log.
+/// A position in the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LogIndex(
-    /// Counts from 0, the first membership.
+    /// Starts at 0, which is the initial membership entry.
     pub u64,
 );
 

@@ -1,5 +1,5 @@
-//! The state machine that the store drives, and its type-erased form: the engine below handles
-//! only the erased one, so that it is compiled once, here.
+//! The state machine that the store drives, and its type-erased form. openraft sees only the erased
+//! form, so it is compiled once, in this crate.
 
 use std::any::Any;
 
@@ -10,7 +10,7 @@ use crate::{ApplyError, LogIndex};
 /// A committed command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Committed {
-    /// Its place in the log.
+    /// Its index in the log.
     pub index: LogIndex,
     /// The term in which it was proposed.
     pub term: u64,
@@ -18,9 +18,9 @@ pub struct Committed {
     pub command: Bytes,
 }
 
-/// What every member computes alike from the committed commands.
+/// The replicated state, which every member computes from the committed commands.
 pub trait StateMachine: Send + 'static {
-    /// What a command leads to; handed to the proposer.
+    /// The result of a command, which is returned to the proposer.
     type Outcome: Send + 'static;
 
     /// Applies consecutive committed commands in order, and returns one outcome for each.
@@ -29,17 +29,17 @@ pub trait StateMachine: Send + 'static {
     /// cannot understand a command; the store then stops with that message.
     fn apply(&mut self, batch: &[Committed]) -> Result<Vec<Self::Outcome>, ApplyError>;
 
-    /// The command that the log of a new cluster with this id begins with, until it is applied.
-    /// Its first leader proposes it before it leads.
+    /// Returns the command that starts the log of a new cluster with this ID, or `None` once it is
+    /// applied. The first leader proposes it before it starts serving.
     fn first_command(&self, _cluster_id: &str) -> Option<Bytes> {
         None
     }
 
-    /// A frozen view, cheap to take; it is written on another thread while `apply` goes on.
+    /// Returns a cheap frozen view, which another thread writes while `apply` continues.
     fn freeze(&self) -> Box<dyn FrozenState>;
 
-    /// Replaces the whole state by that of a snapshot, in the pieces that `FrozenState::write`
-    /// made.
+    /// Replaces the whole state with a snapshot, given as the chunks that `FrozenState::write`
+    /// produced.
     fn restore(
         &mut self,
         chunks: &mut dyn Iterator<Item = anyhow::Result<Bytes>>,
@@ -48,8 +48,8 @@ pub trait StateMachine: Send + 'static {
 
 /// A frozen view of a state machine.
 pub trait FrozenState: Send {
-    /// Writes the state in pieces of some 64 to 256 KiB, never more than 4 MiB; `restore` gets
-    /// the same pieces.
+    /// Writes the state in chunks of about 64 to 256 KiB, and at most 4 MiB. `restore` receives the
+    /// same chunks.
     fn write(
         self: Box<Self>,
         sink: &mut dyn FnMut(Bytes) -> anyhow::Result<()>,

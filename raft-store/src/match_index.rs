@@ -1,8 +1,8 @@
-//! Tells a new leader from the votes up to which entry its followers have the same log.
+//! Derives a new leader's match indexes from the votes that it received.
 //!
 //! A new leader needs the match index of each follower. The engine finds it by a binary search with
 //! one message per step, which took a fifth of a failover on a busy machine. But each vote names
-//! the last entry of the voter. If the candidate's own last entry is of the same leader and not
+//! the last entry of the voter. If the candidate's own last entry is from the same leader and not
 //! older, the candidate has that entry, too, and by the log matching property (Ongaro and
 //! Ousterhout 2014, section 5.3) both have the same entries before it.
 
@@ -19,9 +19,8 @@ use crate::types::{LogId, TypeConfig};
 pub(crate) struct MatchIndexes(Mutex<BTreeMap<MemberId, (u64, LogId)>>);
 
 impl MatchIndexes {
-    /// Takes note of a vote. Only of one that was granted: its last entry is on the voter's disk
-    /// and stays there, while a member that refuses may follow another leader, who replaces that
-    /// entry.
+    /// Records a granted vote, whose last entry is on the voter's disk and stays there. A member
+    /// that rejects the vote may follow another leader, which could replace that entry.
     pub(crate) fn note_vote(
         &self,
         member: MemberId,
@@ -65,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_shared_needs_no_search() {
+    fn shared_log_prefix_needs_no_search() {
         let indexes = MatchIndexes::default();
         vote(&indexes, 6, Some(id(5, 80)), true);
         assert!(indexes.covers(6, 2, id(3, 40)));
@@ -76,9 +75,9 @@ mod tests {
     }
 
     #[test]
-    fn logs_that_may_have_parted_are_searched() {
+    fn possibly_diverged_logs_are_searched() {
         let indexes = MatchIndexes::default();
-        // The end of a deposed leader's log, which nobody else has.
+        // The end of a deposed leader's log, which no other member has.
         vote(&indexes, 6, Some(id(4, 95)), true);
         assert!(!indexes.covers(6, 2, id(1, 1)));
         vote(&indexes, 6, Some(id(5, 80)), true);
@@ -87,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn who_refuses_may_follow_another_and_lose_its_end() {
+    fn rejected_vote_does_not_set_a_match_index() {
         let indexes = MatchIndexes::default();
         vote(&indexes, 6, Some(id(5, 80)), false);
         assert!(!indexes.covers(6, 2, id(1, 1)));

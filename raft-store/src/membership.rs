@@ -13,7 +13,7 @@ use crate::types::{Metrics, TypeConfig};
 use crate::{MemberError, MemberId, peers};
 
 impl Node {
-    /// Adds a member without a vote; it may be started before or after.
+    /// Adds a learner. Its process may be started before or after this call.
     pub(crate) async fn add_learner(
         &self,
         member_id: MemberId,
@@ -32,27 +32,26 @@ impl Node {
         let membership = self.metrics().membership_config;
         match membership.get_node(&member_id) {
             Some(node) if node.addr == address => return Ok(()),
-            Some(_) => return refuse("it is a member already, with another address"),
+            Some(_) => return refuse("it is already a member, with another address"),
             None => {}
         }
         if membership.nodes().any(|(_, node)| node.addr == address) {
-            return refuse("another member has this address; remove that one first");
+            return refuse("another member has this address; remove that member first");
         }
         let used = self.cluster.borrow().used.clone();
         if used.contains(&member_id) && !faults::is(Fault::OldIdsAgain) {
             let next = used.last().map_or(1, |highest| highest + 1);
             return refuse(&format!(
-                "this id was used by a member before, and ids are never used again; the next that \
-                 is free is {next}"
+                "this id was used before, and ids are never reused; the next free id is {next}"
             ));
         }
         let nodes = BTreeMap::from([(member_id, BasicNode::new(address))]);
         self.change_members(ChangeMembers::AddNodes(nodes)).await
     }
 
-    /// Gives a learner a vote if it is at most `lag_entries_max` entries behind. One that has never
-    /// answered gets none: it needs an entry that binds its id to its disk, and without its vote
-    /// that entry might not be committed any more.
+    /// Promotes a learner that is at most `lag_entries_max` entries behind. A learner that has
+    /// never responded is not promoted: it needs an entry that binds its ID to its disk, and that
+    /// entry might not be committed without its vote.
     pub(crate) async fn promote(
         &self,
         member_id: MemberId,
@@ -67,12 +66,12 @@ impl Node {
             None => return refuse("it is not a member; add it first".to_owned()),
             Some(member) if member.voter => return Ok(()),
             Some(_) if !self.cluster.borrow().disks.contains_key(&member_id) => {
-                return refuse("it has not been taken in yet; start it and try again".to_owned());
+                return refuse("it has not joined yet; start it and try again".to_owned());
             }
             Some(_) if force => {}
             Some(member) => match member.lag_entries {
                 None => {
-                    return refuse("it has not answered yet; start it and try again".to_owned());
+                    return refuse("it has not responded yet; start it and try again".to_owned());
                 }
                 Some(lag) if lag > lag_entries_max => {
                     return refuse(format!(
@@ -94,8 +93,8 @@ impl Node {
             .await
     }
 
-    /// Removes a voter or a learner, but not the leader. Without `force`, a majority of the voters
-    /// that are left has to answer now.
+    /// Removes a voter or a learner, but not the leader. Without `force`, a majority of the
+    /// remaining voters must be responding.
     pub(crate) async fn remove(&self, member_id: MemberId, force: bool) -> Result<(), MemberError> {
         let _turn = self.begin_change().await?;
         let refuse = |reason: &str| {
@@ -112,12 +111,14 @@ impl Node {
         if voters.contains(&member_id) {
             if voters.len() == 1 {
                 return refuse(
-                    "it is the only member with a vote, and a cluster needs one, with --force or \
-                     without; to end the cluster, stop the process",
+                    "it is the only voter, and a cluster needs one even with --force; to shut \
+                     down the cluster, stop the process",
                 );
             }
             if member_id == self.id() {
-                return refuse("it leads; transfer leadership first, then ask the new leader");
+                return refuse(
+                    "it is the leader; transfer leadership first, then ask the new leader",
+                );
             }
             let mut left = voters;
             left.remove(&member_id);
@@ -145,8 +146,7 @@ impl Node {
         self.metrics().membership_config.voter_ids().collect()
     }
 
-    /// Refuses a change if, of the `voters` after it, no majority answers now, or if `needed` does
-    /// not.
+    /// Rejects a change unless `needed` and a majority of the resulting `voters` are responding.
     async fn check_quorum(
         &self,
         member_id: MemberId,
@@ -163,8 +163,8 @@ impl Node {
         let refuse = |reason: String| Err(MemberError::Refused { member_id, reason });
         if needed.is_some_and(|id| silent.contains(&id)) {
             return refuse(
-                "it does not answer now, and its vote would be missing; start it and try again, \
-                 or insist with --force"
+                "it is not responding, so its vote would be missing; start it and try again, or \
+                 use --force"
                     .to_owned(),
             );
         }
@@ -174,15 +174,15 @@ impl Node {
         }
         let silent: Vec<String> = silent.iter().map(ToString::to_string).collect();
         refuse(format!(
-            "of the {} members that would have a vote then, only {answering} answer now (silent: \
-             {}), which is no majority: nothing could be committed any more. Start the silent \
-             ones, or remove those first that are gone for good; insist with --force",
+            "of the {} resulting voters, only {answering} are responding (not responding: {}), \
+             so the cluster would lose its quorum. Start those members, first remove the ones \
+             that are permanently gone, or use --force",
             voters.len(),
             silent.join(", ")
         ))
     }
 
-    /// Asks each of these members twice, and returns those that do not answer.
+    /// Queries each of these members twice, and returns those that do not respond.
     async fn silent(&self, mut nodes: BTreeMap<MemberId, String>) -> BTreeSet<MemberId> {
         for _ in 0..2 {
             for (id, peer) in peers::ask(self, &nodes).await {
@@ -194,8 +194,8 @@ impl Node {
         nodes.into_keys().collect()
     }
 
-    /// Only a leader that has applied all earlier entries knows who belongs to the cluster. Another
-    /// member might refuse a change because of an old list, and the operator would believe it.
+    /// Only a leader that has applied all earlier entries knows the current membership. Another
+    /// member might reject a change based on a stale list and mislead the operator.
     pub(crate) fn must_lead(&self) -> Result<(), MemberError> {
         if self.is_stopped() {
             return Err(MemberError::Stopped);
@@ -227,7 +227,7 @@ impl Node {
         // The next change is decided on the metrics, which are updated a moment after the answer.
         let is_known = |metrics: &Metrics| *metrics.membership_config.log_id() >= Some(log_id);
         let wait = self.raft.wait(Some(limit));
-        let known = wait.metrics(is_known, "the change of members").await;
+        let known = wait.metrics(is_known, "the membership change").await;
         known.map(drop).map_err(|_| timed_out())
     }
 }

@@ -22,7 +22,7 @@ use crate::addresses::Addresses;
 use crate::compaction::LogSizes;
 use crate::db::Db;
 use crate::early_election::Contact;
-use crate::identity::Identity;
+use crate::identity::MemberIdentity;
 use crate::log::{LogStore, Syncs};
 use crate::machine::{AnyOutcome, ErasedMachine};
 use crate::network::{Channels, MESSAGE_BYTES_MAX, Network, Service};
@@ -40,26 +40,26 @@ use crate::{
 
 /// How long `shutdown` waits for the database to be closed.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Between two checks of what the others have acknowledged.
+/// The interval between checks for acknowledgements from followers.
 pub(crate) const FOLLOWED_POLL: Duration = Duration::from_millis(2);
 
 pub(crate) struct Node {
     pub(crate) options: Options,
     pub(crate) raft: Raft,
-    pub(crate) identity: Arc<Identity>,
+    pub(crate) identity: Arc<MemberIdentity>,
     pub(crate) channels: Arc<Channels>,
     pub(crate) addresses: Arc<Addresses>,
     pub(crate) revisions: Revisions,
     pub(crate) cluster: watch::Receiver<ClusterState>,
     pub(crate) opened_at: Instant,
-    /// May vote and acknowledge.
+    /// Whether this member may vote and acknowledge entries.
     pub(crate) admitted: Arc<AtomicBool>,
     pub(crate) status: watch::Sender<Status>,
     pub(crate) leadership: watch::Sender<Leadership>,
     pub(crate) member_addresses: watch::Sender<Vec<String>>,
-    /// How long this member needed at its last election until it could lead.
+    /// How long this member took to catch up after its last election.
     pub(crate) caught_up_in_us: AtomicU64,
-    /// Why the cluster does not take this member.
+    /// The reason why the cluster rejected this member.
     pub(crate) refusal: OnceLock<String>,
     /// The last term in which this member asked another one to take over.
     pub(crate) transfer_term: AtomicU64,
@@ -71,7 +71,7 @@ pub(crate) struct Node {
     pub(crate) acks: Arc<Acks>,
     pub(crate) contact: Arc<Contact>,
     pub(crate) rollback: Arc<Rollback>,
-    /// How long the disk takes.
+    /// The latencies of log syncs.
     pub(crate) syncs: Syncs,
     /// This member stopped because its disk is full.
     pub(crate) disk_full: Arc<AtomicBool>,
@@ -85,7 +85,7 @@ pub(crate) struct Node {
 /// The parts of an open data directory.
 struct Opened {
     db: Weak<Db>,
-    identity: Arc<Identity>,
+    identity: Arc<MemberIdentity>,
     disk_full: Arc<AtomicBool>,
     log: LogStore,
     snapshots: Arc<SnapshotStore>,
@@ -246,7 +246,7 @@ impl Node {
         *self.stopping.borrow() || self.raft.metrics().borrow_watched().running_state.is_err()
     }
 
-    /// Proposes a command of the state machine above.
+    /// Proposes a command for the application's state machine.
     pub(crate) async fn propose(
         &self,
         term: Option<u64>,
@@ -289,7 +289,7 @@ impl Node {
             request.await.map_err(|error| unknown(error.to_string()))?;
             answer
                 .await
-                .map_err(|_| unknown("the engine stopped".to_owned()))
+                .map_err(|_| unknown("Raft has stopped".to_owned()))
         };
         let result = match tokio::time::timeout(limit, applied).await {
             Ok(result) => result?,
@@ -344,9 +344,9 @@ impl Node {
         }
     }
 
-    /// Waits until a quorum has acknowledged a message that this leader sent after `begun`; false
-    /// if its term is over. The engine's own check also accepts answers to older messages, and
-    /// those that `MatchIndexes` makes up.
+    /// Waits until a quorum has acknowledged a message that this leader sent after `begun`. Returns
+    /// false if its term has ended. openraft's own check also accepts responses to older messages,
+    /// and those that `MatchIndexes` synthesizes.
     async fn is_followed_since(&self, begun: Instant, term: u64) -> bool {
         while self.leads() {
             let metrics = self.metrics();
@@ -361,16 +361,16 @@ impl Node {
         false
     }
 
-    /// Takes a snapshot now, whatever the policy says.
+    /// Takes a snapshot now, regardless of the snapshot policy.
     pub(crate) async fn take_snapshot(&self) {
         if let Err(error) = self.raft.trigger().snapshot().await {
             tracing::warn!(%error, "cannot take a snapshot: Raft has stopped");
         }
     }
 
-    /// Stops this member for good, since the cluster refuses it.
+    /// Stops this member permanently because the cluster has rejected it.
     pub(crate) async fn refuse(&self, reason: String) {
-        tracing::error!(member = self.id(), reason, "this member stops");
+        tracing::error!(member = self.id(), reason, "stopping this member");
         self.admitted.store(false, Ordering::Release);
         // Only the first reason counts.
         let _already_refused = self.refusal.set(reason);
@@ -390,9 +390,9 @@ impl Node {
         self.close().await;
     }
 
-    /// As `shutdown` after the engine was ended together with its runtime.
+    /// Like `shutdown`, for an engine that was dropped together with its runtime.
     #[cfg(test)]
-    pub(crate) async fn bury(&self) {
+    pub(crate) async fn close_after_crash(&self) {
         self.begin_to_stop();
         self.close().await;
     }
@@ -418,7 +418,7 @@ impl Node {
             .take();
         self.identity.close();
         self.publish_status();
-        // Ends with an error when the sender, a part of the database, is gone.
+        // This returns an error once the sender, which the database owns, is dropped.
         let mut closed = self.closed.clone();
         if tokio::time::timeout(CLOSE_TIMEOUT, closed.changed())
             .await
@@ -426,7 +426,8 @@ impl Node {
         {
             tracing::warn!(
                 waited_s = CLOSE_TIMEOUT.as_secs(),
-                "the data directory is still in use by a transfer; it is freed with the process"
+                "a snapshot transfer still holds the data directory; it will be released when \
+                 the process exits"
             );
         }
     }
@@ -443,7 +444,7 @@ fn open_disk(options: &Options) -> Result<Opened, OpenError> {
     space::check(&options.data_dir)?;
     let (db, closed) = Db::open(&options.data_dir)?;
     let db = Arc::new(db);
-    let identity = Arc::new(Identity::open(db.clone(), options.member_id)?);
+    let identity = Arc::new(MemberIdentity::open(db.clone(), options.member_id)?);
     if let Some(world) = &options.world {
         world.disk_opened(simulation::Disk::new(&db));
     }
@@ -471,17 +472,18 @@ fn config(options: &Options) -> Result<Config, OpenError> {
         install_snapshot_timeout: options.install_snapshot_timeout_ms,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(options.snapshot_every_entries),
         max_in_snapshot_log_to_keep: options.keep_entries_after_snapshot,
-        // More than the entries since the last snapshot: else a snapshot would not end the lag.
+        // Must exceed the number of entries between snapshots, or a snapshot would not end the lag.
         replication_lag_threshold: options
             .snapshot_every_entries
             .saturating_mul(2)
             .saturating_add(options.keep_entries_after_snapshot),
         purge_batch_size: 1,
         max_payload_entries: 1024,
-        // The default lets tens of thousands wait; the semaphore bounds what is ours.
+        // The default allows tens of thousands of queued requests. A semaphore bounds our
+        // proposals.
         api_channel_size: Some(4096),
         enable_pre_vote: Some(true),
-        // Not before it is admitted.
+        // Elections are enabled once the member is admitted.
         enable_elect: false,
         // Each leadership is a new term: agents and schedulers rely on it.
         enable_leader_restore: Some(false),

@@ -1,4 +1,4 @@
-//! What a member is started with: who it is, where its data is, who forms the quorum, timing.
+//! A member's startup options: ID, data directory, initial members and timeouts.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -9,7 +9,7 @@ use caprock_tls::Tls;
 use crate::simulation::World;
 use crate::{MemberId, OpenError};
 
-/// Settings of one member. `Options::default()` has sound timing; `member_id`, `address` and
+/// Settings of one member. `Options::default()` has suitable timeouts; `member_id`, `address` and
 /// `data_dir` must be given.
 #[derive(Clone, Debug)]
 pub struct Options {
@@ -17,40 +17,41 @@ pub struct Options {
     pub member_id: MemberId,
     /// The `host:port` at which the other members reach this one.
     pub address: String,
-    /// The member's own folder; the store keeps everything in `raft` below it.
+    /// The member's data directory. The store keeps everything in its `raft` subdirectory.
     pub data_dir: PathBuf,
-    /// The members that form the first quorum, this one included. Empty or only this one: a
-    /// cluster of one. Of no meaning once the cluster is formed.
+    /// The initial members, including this one. If it is empty or lists only this member, the
+    /// cluster has one member. Ignored once the cluster is formed.
     pub members: BTreeMap<MemberId, String>,
-    /// The id of the cluster that these members form, if they have agreed on one; else the first
-    /// leader chooses it. Of no meaning once the cluster is formed.
+    /// The ID of the cluster to form, if the members have agreed on one. Otherwise the first leader
+    /// chooses it. Ignored once the cluster is formed.
     pub new_cluster_id: Option<String>,
-    /// How often a leader shows that it is alive.
+    /// The interval between a leader's heartbeats.
     pub heartbeat_ms: u64,
     /// A follower waits the upper bound (the leader's lease) plus a random time between the two
     /// bounds before it stands for election.
     pub election_timeout_ms: (u64, u64),
-    /// A snapshot is taken after so many entries.
+    /// The number of entries between snapshots.
     pub snapshot_every_entries: u64,
-    /// A snapshot is also taken after so many bytes of commands, or as many as the state has if it
-    /// is larger. At most half of that stays in the log after a snapshot.
+    /// A snapshot is also taken after this many bytes of commands, or after the size of the state
+    /// if that is larger. At most half of that stays in the log after a snapshot.
     pub snapshot_every_bytes: u64,
-    /// So many entries stay in the log after a snapshot, for members that lag a little.
+    /// The number of entries kept after a snapshot for members that lag slightly.
     pub keep_entries_after_snapshot: u64,
     /// Proposals beyond this number are refused with `Overloaded`.
     pub max_in_flight_proposals: usize,
     /// A proposal that is not applied by then is reported as unknown.
     pub propose_timeout_ms: u64,
-    /// Larger commands are refused. By default what fits into a request (64 MiB) fits into the
-    /// log: a refusal that no repetition can change would leave its sender without an answer.
+    /// Larger commands are rejected. By default, any request (64 MiB) fits into the log, because a
+    /// rejection that no retry can fix would leave the sender without a response.
     pub max_command_bytes: usize,
     /// How long the transfer of one snapshot may take.
     pub install_snapshot_timeout_ms: u64,
-    /// Counts what the state machine has learnt to understand: see `Store::common_revision`.
+    /// The revision of the log format that the state machine supports. See
+    /// `Store::common_revision`.
     pub revision: u32,
-    /// Speaks with the other members; without it in plain text.
+    /// The TLS configuration for connections to other members. Without it they use plaintext.
     pub tls: Option<Tls>,
-    /// The surroundings of a simulated member; a real one has none.
+    /// The environment of a simulated member, or `None` for a real one.
     pub world: Option<Arc<dyn World>>,
 }
 
@@ -88,7 +89,7 @@ impl Options {
         }
     }
 
-    /// The longest time for which a follower keeps faith in a silent leader.
+    /// The leader's lease: how long a follower waits for a silent leader before it may vote.
     pub(crate) fn lease_ms(&self) -> u64 {
         self.election_timeout_ms.1
     }
@@ -99,12 +100,12 @@ impl Options {
             return wrong("the member id must be 1 or more".to_owned());
         }
         if self.data_dir.as_os_str().is_empty() {
-            return wrong("no data directory is given".to_owned());
+            return wrong("no data directory is specified".to_owned());
         }
         if !self.members.is_empty() && !self.members.contains_key(&self.member_id) {
             return wrong(format!(
-                "member {} is not in the quorum it was given ({}); add it there, or start it \
-                 with the id it has there",
+                "member {} is not in the quorum ({}); add it to the list, or start it with an \
+                 id from the list",
                 self.member_id,
                 describe_members(&self.members)
             ));
@@ -122,8 +123,8 @@ impl Options {
         let (low, high) = self.election_timeout_ms;
         if self.heartbeat_ms == 0 || low <= self.heartbeat_ms || high <= low {
             return wrong(format!(
-                "the timing must be heartbeat < lower < upper election timeout, not {} < {low} < \
-                 {high} (milliseconds)",
+                "the timeouts must satisfy heartbeat < lower < upper election timeout, but are \
+                 {} < {low} < {high} (milliseconds)",
                 self.heartbeat_ms
             ));
         }
@@ -167,12 +168,12 @@ mod tests {
     }
 
     #[test]
-    fn sound_options_pass() {
+    fn valid_options_are_accepted() {
         options().validate().unwrap();
     }
 
     #[test]
-    fn each_mistake_is_named() {
+    fn each_invalid_option_is_named_in_the_error() {
         let told = |change: &dyn Fn(&mut Options)| {
             let mut changed = options();
             change(&mut changed);

@@ -1,5 +1,5 @@
-//! Asks the other members who they are: before a cluster is formed, and now and then after that,
-//! since one may have moved, or be in a newer epoch.
+//! Queries the identity of the other members, before a cluster is formed and periodically
+//! afterwards, because a member may have moved or be in a newer epoch.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,18 +16,18 @@ use crate::options::describe_members;
 use crate::types::StoredMembership;
 use crate::{Leadership, MemberError, MemberId, epoch};
 
-/// How long a peer has to answer a question.
-const ANSWER: Duration = Duration::from_millis(300);
-/// Between two rounds of questions ...
+/// How long a peer has to respond to a query.
+const QUERY_TIMEOUT: Duration = Duration::from_millis(300);
+/// The interval between rounds of queries.
 const PAUSE: Duration = Duration::from_secs(2);
-/// ... and while nobody is known to lead, perhaps because members have moved.
+/// The interval while no leader is known, which may be because members have moved.
 const PAUSE_LEADERLESS: Duration = Duration::from_millis(300);
-/// After so long without a leader, this member logs what may be the cause.
+/// The time without a leader after which this member logs the likely cause.
 const LEADERLESS_MAX: Duration = Duration::from_secs(5);
 
 pub(crate) type Peers = Vec<(MemberId, pb::IdentifyResponse)>;
 
-/// Asks these members who they are. Returns the answers that arrive in time.
+/// Queries the identity of these members. Returns the responses that arrive in time.
 pub(crate) async fn ask(node: &Node, members: &BTreeMap<MemberId, String>) -> Peers {
     let others = members.iter().filter(|(id, _)| **id != node.id());
     let questions = others.map(|(id, address)| async move {
@@ -37,7 +37,7 @@ pub(crate) async fn ask(node: &Node, members: &BTreeMap<MemberId, String>) -> Pe
                 expected = id,
                 found = answer.member_id,
                 address,
-                "another member answers at this address; check the quorum"
+                "a different member responded at this address; check --quorum"
             );
             return None;
         }
@@ -46,7 +46,7 @@ pub(crate) async fn ask(node: &Node, members: &BTreeMap<MemberId, String>) -> Pe
     join_all(questions).await.into_iter().flatten().collect()
 }
 
-/// Asks whoever answers at this address, where this member is expected, who it is.
+/// Queries the identity of the process at the address where member `id` is expected.
 async fn identify(node: &Node, id: MemberId, address: &str) -> Option<pb::IdentifyResponse> {
     let mut client = node.channels.client(address, Lane::Control).ok()?;
     let question = client.identify(pb::IdentifyRequest {
@@ -57,7 +57,7 @@ async fn identify(node: &Node, id: MemberId, address: &str) -> Option<pb::Identi
         revision: node.options.revision,
         rolled_back: node.rollback.is_detected(),
     });
-    let answer = tokio::time::timeout(ANSWER, question)
+    let answer = tokio::time::timeout(QUERY_TIMEOUT, question)
         .await
         .ok()?
         .ok()?
@@ -75,18 +75,18 @@ pub(crate) async fn run(node: Arc<Node>) {
     let log = Throttle::default();
     let mut leader_seen = Instant::now();
     loop {
-        // Not from the engine, which goes on naming the last leader, also after a restart.
+        // Do not ask openraft, which keeps reporting the last leader, even after a restart.
         let has_leader = *node.leadership.borrow() != Leadership::Unknown;
         let pause = if has_leader { PAUSE } else { PAUSE_LEADERLESS };
         tokio::time::sleep(pause).await;
-        let peers = look(&node).await;
+        let peers = query_all(&node).await;
         if let Some(error) = epoch::out_of_date(&node, &peers) {
             return node.refuse(error.to_string()).await;
         }
         if has_leader {
             leader_seen = Instant::now();
         } else if leader_seen.elapsed() >= LEADERLESS_MAX && log.allows() {
-            say_what_is_missing(&node, &peers).await;
+            log_why_leaderless(&node, &peers).await;
         }
         if let Err(error) = log_addresses(&node).await {
             tracing::debug!(%error, "the new addresses are not in the log yet");
@@ -94,9 +94,9 @@ pub(crate) async fn run(node: Arc<Node>) {
     }
 }
 
-/// Asks each member at every address that it may have, and notes those at which it answers: the
-/// address in the log, the one in `--quorum`, and the one that the member names itself.
-pub(crate) async fn look(node: &Node) -> Peers {
+/// Queries each member at all its candidate addresses, and records where it responds. The
+/// candidates are the address in the log, the one in `--quorum` and the advertised one.
+pub(crate) async fn query_all(node: &Node) -> Peers {
     let membership = node.metrics().membership_config;
     let mut places: BTreeMap<MemberId, BTreeSet<String>> = BTreeMap::new();
     for (id, member) in membership.nodes() {
@@ -139,11 +139,11 @@ pub(crate) async fn look(node: &Node) -> Peers {
 
 /// Logs why there may be no leader, and what to do: other members do not answer, or they cannot
 /// reach this one.
-async fn say_what_is_missing(node: &Node, peers: &Peers) {
+async fn log_why_leaderless(node: &Node, peers: &Peers) {
     let membership = node.metrics().membership_config;
     let voters: BTreeSet<MemberId> = membership.voter_ids().collect();
     if voters.is_empty() {
-        // It belongs to no cluster yet: `formation` says what it waits for.
+        // This member has no cluster yet, and `formation` logs what it is waiting for.
         return;
     }
     let answers = |id: &MemberId| *id == node.id() || peers.iter().any(|(peer, _)| peer == id);
@@ -155,13 +155,13 @@ async fn say_what_is_missing(node: &Node, peers: &Peers) {
     if voters.len() - silent.len() <= voters.len() / 2 {
         tracing::warn!(
             silent = describe_members(&silent),
-            "no majority of the members answers, so nobody can lead: start the silent ones; if \
-             they have moved, start this member with their new addresses in --quorum"
+            "cannot elect a leader because no majority is responding; start the missing members \
+             or, if they have moved, restart this member with their new addresses in --quorum"
         );
-    } else if !leads_here(node, &node.options.address).await {
+    } else if !reaches_self(node, &node.options.address).await {
         tracing::warn!(
             address = node.options.address,
-            "this member is not reached at its own address: correct --advertise, or its entry in \
+            "this member is unreachable at its own address; correct --advertise or its entry in \
              --quorum"
         );
     }
@@ -180,8 +180,8 @@ pub(crate) fn compare_quorum(node: &Node) {
         tracing::warn!(
             told = describe_members(told),
             members = describe_members(&members),
-            "--quorum names others than the members of this cluster, which it does not change: \
-             use `caprock quorum add` and `remove`, and correct the flag"
+            "--quorum differs from the cluster's membership and does not change it; use \
+             `caprock quorum add` and `remove`, and correct the flag"
         );
     }
 }
@@ -200,7 +200,10 @@ async fn log_addresses(node: &Node) -> Result<(), MemberError> {
     if moved.is_empty() {
         return Ok(());
     }
-    tracing::info!(members = describe_members(&moved), "members have moved");
+    tracing::info!(
+        members = describe_members(&moved),
+        "member addresses have changed"
+    );
     let moved = moved.into_iter();
     let nodes = moved.map(|(id, address)| (id, BasicNode::new(address)));
     let change = ChangeMembers::SetNodes(nodes.collect());
@@ -223,24 +226,23 @@ async fn moved(node: &Node, membership: &StoredMembership) -> BTreeMap<MemberId,
     moved
 }
 
-/// The address of this member: the one in its options, unless only the address in the log leads to
-/// it. In a cluster with other members, the address in the log stays as long as it leads here. The
-/// others have reached this member there, and only they can tell whether they reach it at another
-/// address. The next leader logs that one.
+/// Returns this member's address: the configured one, unless only the address in the log reaches
+/// it. In a cluster with other members, the address in the log is kept as long as it reaches this
+/// member, because only the others can verify a new address. The next leader records the new one.
 async fn own_address(node: &Node, logged: &str, is_alone: bool) -> String {
     let told = &node.options.address;
     if told == logged {
         return told.clone();
     }
-    let may_stay = !is_alone || !leads_here(node, told).await;
-    if may_stay && leads_here(node, logged).await {
+    let may_stay = !is_alone || !reaches_self(node, told).await;
+    if may_stay && reaches_self(node, logged).await {
         return logged.to_owned();
     }
     told.clone()
 }
 
-/// Whether this very member answers at the address.
-async fn leads_here(node: &Node, address: &str) -> bool {
+/// Whether the address reaches this member itself.
+async fn reaches_self(node: &Node, address: &str) -> bool {
     let answer = identify(node, node.id(), address).await;
     answer.is_some_and(|answer| {
         answer.member_id == node.id() && answer.cluster_id == node.identity.cluster_id()

@@ -24,7 +24,7 @@ pub enum NotReady {
     #[error("not in contact with a leader")]
     NoLeader,
     /// This member leads, but a majority has not acknowledged it recently.
-    #[error("leader without contact to a majority")]
+    #[error("the leader is not in contact with a majority")]
     NoQuorum,
     /// This member has not applied what the leader has committed.
     #[error("catching up with the log")]

@@ -1,8 +1,9 @@
-//! Ends the lease of a leader whose process is known to have ended, so that nobody waits for it.
+//! Ends the lease of a leader whose process is known to have exited, so that followers do not wait
+//! for it to expire.
 //!
-//! A resignation is a transfer of the leadership to the member that had it: followers give up their
-//! promise not to vote, and nobody is asked to take over. It names one term, which no member leads
-//! again after a restart, so it does no harm however late it comes.
+//! A resignation is a leadership transfer to the member that was already the leader: followers drop
+//! their promise not to vote, and no member is asked to take over. It names one term, which no
+//! member leads again after a restart, so a late delivery is harmless.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,7 +21,7 @@ use crate::node::Node;
 use crate::simulation::World;
 use crate::types::Vote;
 
-/// What a leader leaves with somebody who outlives its process.
+/// The data that a leader leaves with a process that outlives it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Resignation {
     cluster_id: String,
@@ -28,14 +29,14 @@ pub struct Resignation {
     leader: MemberId,
     term: u64,
     followers: BTreeMap<MemberId, String>,
-    /// After so long the followers do not wait any more anyway.
+    /// After this time the lease has expired anyway.
     lease_ms: u64,
 }
 
 impl Resignation {
-    /// Tells the followers, and returns why some could not be told. Only for whoever knows that the
-    /// leader's process has ended: as long as it lives, it answers reads on the strength of its
-    /// lease.
+    /// Notifies the followers, and returns the errors for those that could not be reached. Call it
+    /// only when the leader's process is known to have exited, because a live leader serves reads
+    /// under its lease.
     pub async fn deliver(
         &self,
         tls: Option<&Tls>,

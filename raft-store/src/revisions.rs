@@ -1,5 +1,5 @@
-//! What the state machines of the members understand. Members of different versions run together
-//! while a cluster is upgraded, and a leader may write only what all of them apply alike.
+//! Tracks the log revision that each member supports. During an upgrade, members of different
+//! versions run together, and a leader may write only entries that all of them apply identically.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -7,7 +7,7 @@ use std::sync::{Mutex, PoisonError};
 use crate::MemberId;
 use crate::node::Node;
 
-/// The revisions that the others have named, in answers and in questions.
+/// The revisions that other members have reported in requests and responses.
 #[derive(Debug, Default)]
 pub(crate) struct Revisions(Mutex<BTreeMap<MemberId, u32>>);
 
@@ -16,7 +16,7 @@ impl Revisions {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let before = known.insert(member, revision);
         if before != Some(revision) {
-            tracing::debug!(member, revision, "the revision of a member");
+            tracing::debug!(member, revision, "learned a member's log revision");
         }
     }
 
@@ -27,8 +27,9 @@ impl Revisions {
 }
 
 impl Node {
-    /// The lowest revision among the members. One that was never heard of does not count: this
-    /// member asks all others when it starts, and whoever starts later asks this one.
+    /// Returns the lowest revision among the members. A member that has never been in contact is
+    /// ignored: this member queries all others at startup, and members that start later query this
+    /// one.
     pub(crate) fn common_revision(&self) -> u32 {
         let cluster = self.cluster.borrow();
         let others = cluster.members.iter().filter(|id| **id != self.id());

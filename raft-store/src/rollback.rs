@@ -15,7 +15,7 @@ use caprock_model::faults::{self, Fault};
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::watch;
 
-use crate::identity::Identity;
+use crate::identity::MemberIdentity;
 use crate::node::Node;
 use crate::state::blocking;
 use crate::{MemberId, OpenError, peers};
@@ -26,7 +26,7 @@ pub(crate) type Acknowledged = BTreeMap<MemberId, u64>;
 /// What this member knows about acknowledged entries.
 #[derive(Debug)]
 pub(crate) struct Rollback {
-    identity: Arc<Identity>,
+    identity: Arc<MemberIdentity>,
     /// The highest index that this member has stored since it started.
     highest_stored: Arc<AtomicU64>,
     known: Mutex<Known>,
@@ -52,7 +52,7 @@ impl Known {
 }
 
 impl Rollback {
-    pub(crate) fn new(identity: Arc<Identity>, highest_stored: Arc<AtomicU64>) -> Self {
+    pub(crate) fn new(identity: Arc<MemberIdentity>, highest_stored: Arc<AtomicU64>) -> Self {
         Self {
             identity,
             highest_stored,
@@ -119,7 +119,7 @@ impl Rollback {
         } else if known.reported.insert(member) {
             tracing::warn!(
                 member,
-                "the disk of a member was rolled back and the member has stopped; replace it"
+                "a member stopped because its disk was rolled back; replace it"
             );
         }
     }
@@ -166,8 +166,8 @@ pub(crate) async fn verdict(node: &Node) -> Option<OpenError> {
     if let Err(error) = blocking(mark).await {
         tracing::error!(%error, "cannot mark the data directory as rolled back");
     }
-    // The request carries the report; the answers are of no use any more.
-    peers::look(node).await;
+    // The request carries the report, so the responses are ignored.
+    peers::query_all(node).await;
     Some(OpenError::RolledBack {
         path: node.options.data_dir.clone(),
         lost_index,

@@ -1,4 +1,4 @@
-//! The engine's runtime: tokio, but with randomness that a simulation can decide.
+//! openraft's async runtime: tokio, with randomness that a simulation can control.
 
 use std::time::Duration;
 
@@ -60,7 +60,7 @@ impl AsyncRuntime for Runtime {
         TokioRuntime::is_panic(join_error)
     }
 
-    /// Used for election timeouts only, so that making one each time costs nothing.
+    /// Only election timeouts use this, so creating a generator each time is cheap enough.
     fn thread_rng() -> StdRng {
         match simulation::random() {
             Some(number) => StdRng::seed_from_u64(number),

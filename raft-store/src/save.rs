@@ -1,4 +1,4 @@
-//! A snapshot of a running member as a file.
+//! Saves a snapshot of a running member as a file.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::state::blocking;
 use crate::{LogIndex, ProposeError};
 
 /// How long a snapshot may take to be written.
-const PATIENCE: Duration = Duration::from_secs(120);
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(120);
 
 type Pieces = BoxStream<'static, anyhow::Result<Bytes>>;
 
@@ -31,9 +31,12 @@ impl Node {
         } else {
             self.ensure_linearizable().await?
         };
-        let snapshot = tokio::time::timeout(PATIENCE, self.snapshot_of(wanted));
+        let snapshot = tokio::time::timeout(SNAPSHOT_TIMEOUT, self.snapshot_of(wanted));
         let snapshot = snapshot.await.map_err(|_| ProposeError::Unknown {
-            reason: format!("no snapshot was written within {} s", PATIENCE.as_secs()),
+            reason: format!(
+                "no snapshot was written within {} s",
+                SNAPSHOT_TIMEOUT.as_secs()
+            ),
         })??;
         let description = pb::SnapshotFile {
             saved_at_ms,
@@ -66,7 +69,7 @@ impl Node {
     }
 }
 
-/// The pieces of the file, each read from disk when the one before was taken.
+/// Yields the pieces of the file, each read from disk on demand.
 fn pieces(snapshot: Arc<Generation>, description: &pb::SnapshotFile) -> Pieces {
     let mut encoder = Encoder::default();
     let begin = encoder.begin(description);

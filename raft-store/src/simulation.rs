@@ -1,5 +1,5 @@
 //! Lets a simulator control random numbers, disk latencies and connections, so that a run depends
-//! on its seed alone. A member of a real cluster uses nothing of this.
+//! on its seed alone. Real members do not use this module.
 
 use std::cell::Cell;
 use std::fmt;
@@ -14,7 +14,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::db::Db;
 
-/// The surroundings of a simulated member, given with its options.
+/// The environment of a simulated member, passed in its options.
 pub trait World: fmt::Debug + Send + Sync + 'static {
     /// Connects to `host:port`.
     fn dial(&self, address: String) -> BoxFuture<'static, io::Result<Box<dyn Connection>>>;
@@ -22,7 +22,7 @@ pub trait World: fmt::Debug + Send + Sync + 'static {
     /// How long the next sync of the disk takes.
     fn sync_time(&self) -> Duration;
 
-    /// The member has opened its disk.
+    /// Called when the member has opened its disk.
     fn disk_opened(&self, disk: Disk);
 }
 
@@ -31,8 +31,8 @@ pub trait Connection: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Connection for T {}
 
-/// The disk of a simulated member. What is not synced is in the process's memory alone: a copy of
-/// the directory has what was synced, and no more.
+/// The disk of a simulated member. Unsynced writes exist only in memory, so a copy of the directory
+/// contains exactly the synced data.
 #[derive(Clone)]
 pub struct Disk(Weak<Db>);
 
@@ -47,7 +47,7 @@ impl Disk {
         Self(Arc::downgrade(db))
     }
 
-    /// Where it is, while it is open.
+    /// Returns the database's path while it is open.
     pub fn path(&self) -> Option<PathBuf> {
         Some(self.0.upgrade()?.path().to_owned())
     }
@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_simulated_thread_repeats_itself_and_others_are_not_simulated() {
+    fn only_a_simulated_thread_is_deterministic() {
         let run = || {
             std::thread::spawn(|| {
                 assert_eq!(random(), None);

@@ -1,4 +1,4 @@
-//! Stops a member whose disk is almost full, while there is still room to open its log again:
+//! Stops a member whose disk is almost full, while there is still enough space to reopen its log.
 //! RocksDB rewrites the log when it opens it.
 
 use std::io;
@@ -10,33 +10,34 @@ use std::time::Duration;
 use crate::node::Node;
 use crate::{OpenError, simulation};
 
-/// A member stops when less is free than this. RocksDB preallocates some of it for its log.
+/// A member stops when the free space falls below this. RocksDB preallocates some of it for its
+/// log.
 const NEEDED_BYTES: u64 = 128 * 1024 * 1024;
 /// On a small disk, a fifth of its size is enough.
-const NEEDED_PART: u64 = 5;
-/// A member that has stopped starts again when there is this many times as much room, so that it
-/// does not start and stop all the time.
-const TO_RETURN: u64 = 2;
+const NEEDED_DIVISOR: u64 = 5;
+/// A stopped member resumes when this multiple of the required space is free, so that it does not
+/// flap.
+const RESUME_FACTOR: u64 = 2;
 /// The time between two checks.
 const PAUSE: Duration = Duration::from_secs(1);
 /// The time before a stopped member may start again.
 const RETRY: Duration = Duration::from_secs(5);
 /// How long a leader waits for another member to take over.
-const HAND_OVER: Duration = Duration::from_secs(3);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The room on a disk, in bytes.
-struct Room {
+/// The free and the required space of a disk, in bytes.
+struct DiskSpace {
     free: u64,
     needed: u64,
 }
 
-impl Room {
+impl DiskSpace {
     fn on(path: &Path) -> io::Result<Self> {
         let disk = rustix::fs::statvfs(path)?;
         let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
         Ok(Self {
             free: bytes(disk.f_bavail),
-            needed: NEEDED_BYTES.min(bytes(disk.f_blocks) / NEEDED_PART),
+            needed: NEEDED_BYTES.min(bytes(disk.f_blocks) / NEEDED_DIVISOR),
         })
     }
 
@@ -49,11 +50,11 @@ impl Room {
     }
 }
 
-/// Whether a member can take part with what is free on its disk.
+/// Checks that the disk has enough free space for the member to run.
 pub(crate) fn check(data_dir: &Path) -> Result<(), OpenError> {
-    let shortage = match Room::on(data_dir) {
+    let shortage = match DiskSpace::on(data_dir) {
         Ok(room) if !simulation::is_simulated() => room.shortage(),
-        // Whoever opens the folder finds out what is wrong with it.
+        // Opening the directory reports any other problem.
         _ => None,
     };
     match shortage {
@@ -65,7 +66,7 @@ pub(crate) fn check(data_dir: &Path) -> Result<(), OpenError> {
     }
 }
 
-/// Hands leadership over and stops the member when the disk is almost full.
+/// Transfers leadership and stops the member when the disk is almost full.
 pub(crate) async fn run(node: Arc<Node>) {
     if simulation::is_simulated() {
         return;
@@ -77,21 +78,21 @@ pub(crate) async fn run(node: Arc<Node>) {
         };
         tracing::warn!(%error, "disk almost full; suspending this member");
         if node.leads()
-            && let Ok(Err(error)) = tokio::time::timeout(HAND_OVER, node.retire()).await
+            && let Ok(Err(error)) = tokio::time::timeout(TRANSFER_TIMEOUT, node.retire()).await
         {
-            tracing::warn!(%error, "leadership is not handed over");
+            tracing::warn!(%error, "cannot transfer leadership");
         }
         node.disk_full.store(true, Ordering::Release);
         return node.refuse(error.to_string()).await;
     }
 }
 
-/// Waits until there is room for a member that stopped because its disk was full.
-pub async fn wait_for_room(data_dir: &Path) {
-    // Where a quota is exceeded, the disk has room all the time: only another try can tell.
+/// Waits until a member that stopped on a full disk has enough free space to resume.
+pub async fn wait_for_free_space(data_dir: &Path) {
+    // With an exceeded quota the disk always appears to have space, so only a retry can tell.
     tokio::time::sleep(RETRY).await;
-    let is_short = |room: Room| room.free < room.needed * TO_RETURN;
-    while Room::on(data_dir).is_ok_and(is_short) {
+    let is_short = |room: DiskSpace| room.free < room.needed * RESUME_FACTOR;
+    while DiskSpace::on(data_dir).is_ok_and(is_short) {
         tokio::time::sleep(PAUSE).await;
     }
 }

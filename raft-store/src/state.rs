@@ -1,5 +1,5 @@
-//! The engine's state machine: drives the erased machine above, keeps what the log says about the
-//! cluster itself, and makes and installs snapshots.
+//! Implements openraft's state machine: drives the application's state machine, keeps the cluster's
+//! own metadata, and builds and installs snapshots.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -19,7 +19,7 @@ use crate::compaction::LogSizes;
 use crate::convert::{
     log_id_from_proto, log_id_to_proto, membership_to_proto, stored_membership_from_proto,
 };
-use crate::identity::{FIRST_EPOCH, FORMAT, Identity};
+use crate::identity::{FIRST_EPOCH, FORMAT, MemberIdentity};
 use crate::machine::{Committed, ErasedMachine, FrozenState};
 use crate::simulation;
 use crate::snapshot::{Generation, SnapshotStore};
@@ -42,7 +42,7 @@ pub(crate) struct StateStore {
     membership: StoredMembership,
     cluster: watch::Sender<ClusterState>,
     snapshots: Arc<SnapshotStore>,
-    identity: Arc<Identity>,
+    identity: Arc<MemberIdentity>,
     sizes: Option<Arc<LogSizes>>,
     /// Only in a build with injected faults: the state before the last command.
     stale: Mutex<Option<Box<dyn FrozenState>>>,
@@ -52,7 +52,7 @@ impl StateStore {
     pub(crate) fn new(
         machine: Box<dyn ErasedMachine>,
         snapshots: Arc<SnapshotStore>,
-        identity: Arc<Identity>,
+        identity: Arc<MemberIdentity>,
     ) -> Self {
         Self {
             machine: Mutex::new(Some(machine)),
@@ -71,7 +71,7 @@ impl StateStore {
         self.sizes = Some(sizes);
     }
 
-    /// What the applied part of the log says about the cluster.
+    /// Watches the cluster metadata as of the applied log.
     pub(crate) fn watch_cluster(&self) -> watch::Receiver<ClusterState> {
         self.cluster.subscribe()
     }
@@ -88,16 +88,16 @@ impl StateStore {
             .machine
             .get_mut()
             .unwrap_or_else(PoisonError::into_inner);
-        machine
-            .as_mut()
-            .ok_or_else(|| io::Error::other("the state was lost with a bad snapshot"))
+        machine.as_mut().ok_or_else(|| {
+            io::Error::other("the state is unavailable after a failed snapshot restore")
+        })
     }
 
     fn apply_batch(&mut self, batch: &mut Batch) -> io::Result<()> {
         if batch.commands.is_empty() {
             return Ok(());
         }
-        self.make_mistakes(batch)?;
+        self.inject_faults(batch)?;
         let outcomes = self.machine()?.apply(&batch.commands).map_err(|error| {
             let first = batch.commands[0].index.0;
             let last = batch.commands[batch.commands.len() - 1].index.0;
@@ -126,7 +126,7 @@ impl StateStore {
     }
 
     /// Does nothing, except in a build with injected faults.
-    fn make_mistakes(&mut self, batch: &mut Batch) -> io::Result<()> {
+    fn inject_faults(&mut self, batch: &mut Batch) -> io::Result<()> {
         let rare = || simulation::random().is_some_and(|number| number % 100 == 0);
         if faults::is(Fault::ApplySkipped) && rare() {
             batch.commands.pop();
@@ -323,8 +323,9 @@ impl RaftStateMachine<TypeConfig> for StateStore {
             .get_mut()
             .unwrap_or_else(PoisonError::into_inner)
             .take();
-        let mut machine =
-            machine.ok_or_else(|| io::Error::other("the state was lost with a bad snapshot"))?;
+        let mut machine = machine.ok_or_else(|| {
+            io::Error::other("the state is unavailable after a failed snapshot restore")
+        })?;
         let snapshots = self.snapshots.clone();
         let (machine, snapshot) = blocking(move || {
             let snapshot = snapshots.adopt(snapshot)?;
@@ -393,7 +394,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
     }
 }
 
-/// What a snapshot says about the cluster. Older versions wrote neither epoch nor used ids.
+/// Returns a snapshot's cluster metadata. Older versions wrote neither the epoch nor the used IDs.
 pub(crate) fn cluster_of(meta: &pb::SnapshotMeta) -> ClusterState {
     let formed = !meta.cluster_id.is_empty();
     let members = meta.membership.iter().flat_map(|m| m.addresses.keys());
@@ -429,7 +430,7 @@ pub(crate) fn snapshot_meta(
     })
 }
 
-/// Runs disk work beside the runtime.
+/// Runs disk work on a blocking thread.
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> anyhow::Result<T> + Send + 'static,
 ) -> io::Result<T> {

@@ -1,4 +1,4 @@
-//! The status of a member and what it knows of the others, published as it changes.
+//! Publishes the status of this member and its view of the others.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,14 +17,14 @@ use crate::node::Node;
 use crate::types::{ClusterState, LogId, Metrics};
 use crate::{Leader, LogIndex, MemberId};
 
-/// While the leader stays, nothing but indexes changes, several times for each entry. They are
-/// published at this pace.
+/// The publishing interval under a stable leader, when only indexes change, several times per
+/// entry.
 const STEADY_PACE: Duration = Duration::from_millis(20);
 
-/// What a member is at the moment.
+/// A member's current Raft role.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Role {
-    /// Elected, perhaps without a quorum by now: see `Status::has_quorum_lease`.
+    /// Was elected, but may have lost its quorum since. See `Status::has_quorum_lease`.
     Leader,
     /// Follows a leader, or waits for one.
     Follower,
@@ -44,9 +44,9 @@ pub struct MemberStatus {
     pub id: MemberId,
     /// Its `host:port`.
     pub address: String,
-    /// Has a vote; else it only receives the log. While its vote changes: what it will have.
+    /// Whether it is a voter or only receives the log. During a change, this is the new value.
     pub voter: bool,
-    /// A change of members that gives it a vote, or takes it away, is under way.
+    /// Whether a membership change that promotes or demotes it is in progress.
     pub vote_changes: bool,
     /// The last entry it is known to have. Only the leader knows.
     pub matched_index: Option<LogIndex>,
@@ -61,36 +61,38 @@ pub struct Status {
     pub member_id: MemberId,
     /// Empty until the cluster is formed.
     pub cluster_id: String,
-    /// Counts the recoveries of the cluster; 0 until it is formed. It orders before the term.
+    /// Increases with each recovery of the cluster, and is 0 until the cluster is formed. It takes
+    /// precedence over the term.
     pub epoch: u64,
     /// The newest term seen.
     pub term: u64,
-    /// What this member is.
+    /// This member's role.
     pub role: Role,
     /// The leader, if known.
     pub leader: Option<Leader>,
     /// The end of this member's log.
     pub last_log_index: LogIndex,
-    /// What is known to be committed.
+    /// The last entry known to be committed.
     pub committed_index: LogIndex,
-    /// What the state machine contains.
+    /// The last entry applied to the state machine.
     pub applied_index: LogIndex,
-    /// What the newest snapshot contains.
+    /// The last entry in the newest snapshot.
     pub snapshot_index: LogIndex,
     /// Every member, by id.
     pub members: Vec<MemberStatus>,
-    /// This member leads, and a quorum said so within the lease. Only then may it answer.
+    /// Whether this member is the leader and a quorum confirmed that within the lease. Only then
+    /// may it serve requests.
     pub has_quorum_lease: bool,
     /// This member leads and has applied everything that earlier leaders committed.
     pub is_ready_to_lead: bool,
-    /// Why the store stopped by itself; it does not start again without help.
+    /// The error that stopped the store. It does not restart without intervention.
     pub failure: Option<String>,
-    /// It stopped because its disk is full: see [`crate::wait_for_room`].
+    /// It stopped because its disk is full: see [`crate::wait_for_free_space`].
     pub disk_full: bool,
 }
 
 impl Status {
-    /// Whether this member leads.
+    /// Whether this member is the leader.
     pub fn is_leader(&self) -> bool {
         self.role == Role::Leader
     }
@@ -100,8 +102,8 @@ fn index(id: Option<&LogId>) -> LogIndex {
     LogIndex(id.map_or(0, LogId::index))
 }
 
-/// When the newest message was sent that a quorum has acknowledged; none if this member does not
-/// lead. A leader without other voters acknowledges itself `now`.
+/// Returns the send time of the newest message that a quorum has acknowledged, or `None` if this
+/// member is not the leader. A leader without other voters returns `now`.
 pub(crate) fn followed_at(metrics: &Metrics, acks: &Acks, now: Instant) -> Option<Instant> {
     let leads = metrics.state == ServerState::Leader
         && metrics.current_leader == Some(metrics.id)
@@ -117,8 +119,8 @@ pub(crate) fn followed_at(metrics: &Metrics, acks: &Acks, now: Instant) -> Optio
     acks.of_quorum(metrics.current_term, Some(metrics.id), voters, now)
 }
 
-/// How long this leader's lease still lasts, if it has one. It ends a tenth early, since the clocks
-/// of the members may run at different speeds.
+/// Returns the remaining time of this leader's lease, if it has one. The lease expires a tenth
+/// early, because the members' clocks may run at different speeds.
 pub(crate) fn lease_left(metrics: &Metrics, acks: &Acks, lease_ms: u64) -> Option<Duration> {
     let now = Instant::now();
     let since_followed = now.duration_since(followed_at(metrics, acks, now)?);
@@ -205,7 +207,7 @@ fn describe(
     }
 }
 
-/// A stop that was asked for is no failure.
+/// A requested stop is not a failure.
 fn failure(fatal: &openraft::errors::Fatal<crate::types::TypeConfig>) -> Option<String> {
     match fatal {
         openraft::errors::Fatal::Stopped => None,
@@ -214,7 +216,7 @@ fn failure(fatal: &openraft::errors::Fatal<crate::types::TypeConfig>) -> Option<
 }
 
 impl Node {
-    /// The newest metrics; a copy, since holding them would hold up the engine.
+    /// Returns a copy of the latest metrics, because borrowing them would block openraft.
     pub(crate) fn metrics(&self) -> Metrics {
         self.raft.metrics().borrow_watched().clone()
     }
@@ -259,7 +261,7 @@ impl Node {
             == self.raft.metrics().borrow_watched().current_term
     }
 
-    /// Computes the status anew.
+    /// Recomputes the status.
     pub(crate) fn current_status(&self) -> Status {
         let metrics = self.metrics();
         let mut status = describe(
@@ -270,7 +272,7 @@ impl Node {
         );
         status.disk_full = self.disk_full.load(Ordering::Acquire);
         if *self.stopping.borrow() {
-            // The engine's last word may be that it leads.
+            // openraft's final metrics may still show this member as the leader.
             status.role = Role::Stopped;
             status.leader = None;
             status.is_ready_to_lead = false;
@@ -352,11 +354,11 @@ fn log_changes(before: &Status, now: &Status, transferring: bool) {
             member,
             term,
             index = now.applied_index.0,
-            "this member leads"
+            "this member is now the leader"
         );
     }
     if before.is_leader() && !now.is_leader() {
-        tracing::info!(member, term, "this member leads no more");
+        tracing::info!(member, term, "this member is no longer the leader");
     }
     match &now.leader {
         Some(leader) if before.leader.as_ref() != Some(leader) && !now.is_leader() => {
@@ -369,7 +371,7 @@ fn log_changes(before: &Status, now: &Status, transferring: bool) {
         tracing::warn!(
             member,
             term,
-            "this leader hears from no quorum and answers nothing; check the other members"
+            "this leader has lost its quorum and stopped serving; check the other members"
         );
     }
 }

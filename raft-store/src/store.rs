@@ -55,11 +55,12 @@ impl<S> fmt::Debug for Store<S> {
 }
 
 impl<S: StateMachine> Store<S> {
-    /// Opens the data directory, restores the state machine from snapshot and log, and starts to
-    /// take part. Mount [`Store::routes`] right after: the others must be able to answer.
+    /// Opens the data directory, restores the state machine from the snapshot and log, and starts
+    /// the member. Mount [`Store::routes`] immediately afterwards, so that the other members can
+    /// reach it.
     ///
-    /// A cluster of more than one forms in the background; watch [`Store::status`], in particular
-    /// `failure`, which says that the cluster does not take this member.
+    /// A multi-member cluster forms in the background. Watch [`Store::status`], whose `failure`
+    /// reports if the cluster rejects this member.
     pub async fn open(options: Options, machine: S) -> Result<Self, OpenError> {
         let node = Node::open(options, Box::new(Erased(machine)));
         Ok(Self {
@@ -78,8 +79,8 @@ impl<S: StateMachine> Store<S> {
         downcast(Box::pin(self.node.propose(None, command)).await?)
     }
 
-    /// As `propose`, but only while this member leads in that very term: for commands that were
-    /// decided on what that leadership knew.
+    /// Like `propose`, but only while this member is the leader in the given term. Use it for
+    /// commands that depend on the state of that leadership.
     pub async fn propose_in_term(
         &self,
         term: u64,
@@ -95,22 +96,22 @@ impl<S> Store<S> {
         self.node.routes()
     }
 
-    /// What this member knows now.
+    /// Returns this member's current status.
     pub fn status(&self) -> Status {
         self.node.current_status()
     }
 
-    /// The status as it changes.
+    /// Watches the status.
     pub fn watch(&self) -> watch::Receiver<Status> {
         self.node.status.subscribe()
     }
 
-    /// Who leads, as it changes.
+    /// Watches the leadership.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.node.leadership.subscribe()
     }
 
-    /// The addresses of all members, as they change.
+    /// Watches the addresses of all members.
     pub fn member_addresses(&self) -> watch::Receiver<Vec<String>> {
         self.node.member_addresses.subscribe()
     }
@@ -130,8 +131,8 @@ impl<S> Store<S> {
         self.node.rollback.is_reported(member)
     }
 
-    /// Says that the application serves in the leadership that is ready with this serial number:
-    /// from now on this member is published as the leader.
+    /// Reports that the application is serving the leadership with this serial number. From then
+    /// on, this member is published as the leader.
     pub fn serve(&self, serial: u64) {
         self.node.serve(serial);
     }
@@ -142,13 +143,13 @@ impl<S> Store<S> {
         self.node.resign();
     }
 
-    /// What spares the others the wait for this leader's lease when its process has ended; none
-    /// unless it leads other members.
+    /// Returns the resignation that spares followers the wait for this leader's lease after its
+    /// process exits. Returns `None` unless this member leads other members.
     pub fn resignation(&self) -> Option<Resignation> {
         self.node.resignation()
     }
 
-    /// How long this member needed at its last election until it had caught up with the log.
+    /// Returns how long this member took to catch up with the log after its last election.
     pub fn caught_up_in(&self) -> Duration {
         Duration::from_micros(self.node.caught_up_in_us.load(Ordering::Relaxed))
     }
@@ -174,39 +175,38 @@ impl<S> Store<S> {
         self.node.cluster.borrow().used.contains(&self.node.id())
     }
 
-    /// What the state machines of all members understand: the lowest `revision` in their options.
-    /// While a cluster is upgraded it is that of the older version, and a leader must not propose
-    /// what only newer ones apply.
+    /// Returns the lowest `revision` among all members. During an upgrade it is the older
+    /// version's, and a leader must not propose commands that only newer versions can apply.
     pub fn common_revision(&self) -> u32 {
         self.node.common_revision()
     }
 
-    /// True only while this member leads and was acknowledged by a quorum within the lease, so
-    /// that no other can lead. Whatever claims leadership must be gated on it.
+    /// Whether this member is the leader and a quorum acknowledged it within the lease, so that no
+    /// other leader can exist. Any code that acts as the leader must check this.
     pub fn has_quorum_lease(&self) -> bool {
         self.node.has_quorum_lease()
     }
 
-    /// How long this member's disk took lately to make the log durable: the 99th percentile of
-    /// the last ten seconds, or one that is under way and takes longer.
+    /// Returns the 99th percentile of log sync latency over the last ten seconds, or the elapsed
+    /// time of the sync in flight if that is longer.
     pub fn fsync_p99(&self) -> Duration {
         self.node.syncs.p99()
     }
 
-    /// Confirms leadership with a quorum and waits until everything committed before is applied:
-    /// what is read from the state machine after that is current. Returns the index up to which.
+    /// Confirms leadership with a quorum and waits until all committed entries are applied, so that
+    /// subsequent reads are linearizable. Returns the applied index.
     pub async fn ensure_linearizable(&self) -> Result<LogIndex, ProposeError> {
         Box::pin(self.node.ensure_linearizable()).await
     }
 
-    /// Hands leadership over before `shutdown`, so that nobody waits for a timeout; returns who
-    /// leads then.
+    /// Transfers leadership before `shutdown`, so that followers do not wait for a timeout. Returns
+    /// the new leader.
     pub async fn retire(&self) -> Result<MemberId, TransferError> {
         self.node.retire().await
     }
 
-    /// Hands leadership to that member, or to the voter that is most caught up; returns who leads
-    /// then.
+    /// Transfers leadership to the given member, or to the most up-to-date voter. Returns the new
+    /// leader.
     pub async fn transfer_leadership(
         &self,
         to: Option<MemberId>,
@@ -214,13 +214,13 @@ impl<S> Store<S> {
         self.node.transfer_leadership(to).await
     }
 
-    /// Adds a member without a vote. On the leader only.
+    /// Adds a learner. Only the leader can do this.
     pub async fn add_learner(&self, id: MemberId, address: String) -> Result<(), MemberError> {
         Box::pin(self.node.add_learner(id, address)).await
     }
 
-    /// Gives a learner a vote if it answers and is at most `lag_entries_max` behind; with `force`
-    /// also if not. On the leader only.
+    /// Promotes a learner that is responding and at most `lag_entries_max` behind. `force` skips
+    /// these checks. Only the leader can do this.
     pub async fn promote(
         &self,
         id: MemberId,
@@ -230,19 +230,19 @@ impl<S> Store<S> {
         Box::pin(self.node.promote(id, lag_entries_max, force)).await
     }
 
-    /// Removes a member if a majority of those that are left answers; with `force` also if not.
-    /// On the leader only, and not itself.
+    /// Removes a member if a majority of the remaining voters is responding. `force` skips this
+    /// check. Only the leader can do this, and it cannot remove itself.
     pub async fn remove(&self, id: MemberId, force: bool) -> Result<(), MemberError> {
         Box::pin(self.node.remove(id, force)).await
     }
 
-    /// How long ago each other member answered this leader; empty on the others.
+    /// Returns the time since each other member last responded to this leader. Empty on followers.
     pub fn contacts(&self) -> BTreeMap<MemberId, Duration> {
         self.node.contacts()
     }
 
-    /// A snapshot as a file, in pieces. It contains everything that was acknowledged before the
-    /// call, which only a leader can say; if it may be `stale`, what this member has applied.
+    /// Streams a snapshot file. It contains everything acknowledged before the call, which only the
+    /// leader can guarantee. With `stale`, it contains what this member has applied.
     pub async fn save_snapshot(
         &self,
         stale: bool,
@@ -252,12 +252,13 @@ impl<S> Store<S> {
         Box::pin(self.node.save_snapshot(stale, saved_at_ms, version)).await
     }
 
-    /// Writes a snapshot soon, whatever the policy says; `Status::snapshot_index` tells when.
+    /// Requests a snapshot regardless of the policy. `Status::snapshot_index` shows when it is
+    /// written.
     pub async fn take_snapshot(&self) {
         self.node.take_snapshot().await;
     }
 
-    /// Waits until the store stops by itself, if ever, and says why and what to do.
+    /// Waits until the store fails, and returns the cause with recovery advice.
     pub async fn failed(&self) -> String {
         let mut watch = self.watch();
         let failure = watch.wait_for(|status| status.failure.is_some()).await;
@@ -269,7 +270,8 @@ impl<S> Store<S> {
         }
     }
 
-    /// Stops at once, and closes the data directory. Other handles answer `Stopped` from then on.
+    /// Stops immediately and closes the data directory. Other handles return `Stopped` from then
+    /// on.
     pub async fn shutdown(self) {
         Box::pin(self.node.shutdown()).await;
     }
@@ -292,7 +294,7 @@ impl<S> Store<S> {
         self.node.cluster.clone()
     }
 
-    pub(crate) async fn bury(self) {
-        self.node.bury().await;
+    pub(crate) async fn close_after_crash(self) {
+        self.node.close_after_crash().await;
     }
 }

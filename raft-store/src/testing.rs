@@ -1,5 +1,5 @@
-//! For the tests of this crate: a state machine that is a list of lines, and a cluster of
-//! members in this process, with real disks and real loopback connections.
+//! Test support: a state machine that is a list of lines, and an in-process cluster with real disks
+//! and loopback connections.
 
 mod proxy;
 
@@ -23,18 +23,18 @@ use crate::{
 
 pub(crate) use proxy::{Fault, Proxy};
 
-/// Shows what the members log; for tests that are looked into.
+/// Prints the members' logs, for debugging a test.
 pub(crate) fn show_log() {
     let filter = std::env::var("CAPROCK_LOG").unwrap_or_default();
     let shown = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_test_writer()
         .try_init();
-    // Another test of this process may have done it.
+    // Another test in this process may already have installed a subscriber.
     drop(shown);
 }
 
-/// Longer than anything takes on a busy machine.
+/// A deadline that is long enough for a busy machine.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(30);
 
 pub(crate) type SharedLines = Arc<Mutex<Vec<String>>>;
@@ -102,7 +102,7 @@ pub(crate) struct Member {
     runtime: OwnRuntime,
 }
 
-/// All that a member does runs here, so that it can be ended at once like a process.
+/// Runs all tasks of a member, so that they can be killed together like a process.
 struct OwnRuntime(Option<Runtime>);
 
 impl OwnRuntime {
@@ -130,7 +130,7 @@ impl Member {
         Self::start_at(&address, options).await
     }
 
-    /// Starts one that others reach in another way than where it listens.
+    /// Starts a member whose advertised address differs from its listening address.
     pub(crate) async fn start_at(address: &str, options: Options) -> Result<Self, OpenError> {
         let address: SocketAddr = address.parse().unwrap();
         let listener = bind(address).await;
@@ -154,13 +154,13 @@ impl Member {
         })
     }
 
-    /// Stops it as a crash would: everything ends where it is, connections break.
+    /// Simulates a crash: all tasks stop immediately and connections break.
     pub(crate) async fn stop(self) {
         drop(self.runtime);
-        self.store.bury().await;
+        self.store.close_after_crash().await;
     }
 
-    /// Stops it in order.
+    /// Shuts the member down cleanly.
     pub(crate) async fn shut_down(self) {
         self.store.shutdown().await;
     }
@@ -169,18 +169,18 @@ impl Member {
         self.lines.lock().unwrap().clone()
     }
 
-    /// Waits until the status is as wanted.
+    /// Waits until the status satisfies the predicate.
     pub(crate) async fn wait(&self, what: &str, wanted: impl Fn(&Status) -> bool) -> Status {
         let mut watch = self.store.watch();
         let waited = tokio::time::timeout(DEADLINE, watch.wait_for(|status| wanted(status))).await;
         match waited {
             Ok(status) => status.unwrap().clone(),
-            Err(_) => panic!("not in time: {what}; {:?}", self.store.status()),
+            Err(_) => panic!("timed out waiting for {what}; {:?}", self.store.status()),
         }
     }
 }
 
-/// The port may be held a moment longer by the member that had it before.
+/// The previous member may hold the port a moment longer.
 async fn bind(address: SocketAddr) -> std::net::TcpListener {
     let deadline = tokio::time::Instant::now() + DEADLINE;
     loop {
@@ -196,7 +196,7 @@ async fn bind(address: SocketAddr) -> std::net::TcpListener {
 pub(crate) struct Cluster {
     pub(crate) dirs: BTreeMap<MemberId, TempDir>,
     pub(crate) addresses: BTreeMap<MemberId, String>,
-    /// Where members listen that are reached through something else.
+    /// The listening addresses of members that are reached through a proxy.
     pub(crate) listen: BTreeMap<MemberId, String>,
     pub(crate) members: BTreeMap<MemberId, Member>,
     pub(crate) change: fn(&mut Options),
@@ -226,7 +226,7 @@ impl Cluster {
         for id in 1..=size {
             cluster.start(id).await;
         }
-        // One that has not taken part yet could not stand in for another that a test stops.
+        // A member that has not joined yet could not replace one that a test stops.
         for member in cluster.members.values() {
             let follows = |status: &Status| status.leader.is_some();
             member.wait("its place", follows).await;
@@ -262,7 +262,7 @@ impl Cluster {
         }
     }
 
-    /// Waits until one running member leads with a quorum and has applied what was before.
+    /// Waits until a running member is the leader, has a quorum and has caught up.
     pub(crate) async fn leader(&self) -> MemberId {
         let leads = |status: &Status| status.is_ready_to_lead && status.has_quorum_lease;
         let waits = self.members.iter().map(|(id, member)| {
@@ -274,7 +274,7 @@ impl Cluster {
         select_all(waits).await.0
     }
 
-    /// Proposes at whoever leads until it is accepted.
+    /// Proposes to the current leader until the proposal is accepted.
     pub(crate) async fn propose(&self, line: &str) -> usize {
         let deadline = tokio::time::Instant::now() + DEADLINE;
         loop {
@@ -288,8 +288,8 @@ impl Cluster {
         }
     }
 
-    /// Changes the members at whoever leads, until that is not refused any more: a busy member may
-    /// not answer in time, and its leader hears a little later what a new one has.
+    /// Retries a membership change on the current leader until it is accepted. A busy member may
+    /// respond late, and the leader learns a new member's progress with a delay.
     pub(crate) async fn change_members(
         &self,
         change: impl AsyncFn(&Store<Lines>) -> Result<(), MemberError>,
@@ -326,7 +326,8 @@ impl Cluster {
 }
 
 impl Cluster {
-    /// Waits until this line is the last one everywhere; the lines, which must be the same.
+    /// Waits until this is the last line on every member, checks that all have the same lines, and
+    /// returns them.
     pub(crate) async fn all_end_with(&self, last: &str) -> Vec<String> {
         let mut first: Option<Vec<String>> = None;
         for (id, member) in &self.members {
@@ -361,14 +362,14 @@ pub(crate) fn options(id: MemberId, address: &str, data_dir: &Path) -> Options {
     }
 }
 
-/// For a test in which one member has to go on leading: a busy machine may hold it up for longer
-/// than the usual lease.
+/// Lengthens the lease for a test that needs a stable leader, because a busy machine may stall it
+/// for longer than the usual lease.
 pub(crate) fn steady(options: &mut Options) {
     options.election_timeout_ms = (3_000, 3_100);
 }
 
-/// Why the others do not take this member. It asks them once when it starts, and not for long: if
-/// they are too busy to answer, it is started again.
+/// Returns the error with which the peers reject this member. It queries them only briefly at
+/// startup, so it is restarted if they are too busy to respond.
 pub(crate) async fn refusal(options: &Options) -> OpenError {
     let deadline = tokio::time::Instant::now() + DEADLINE;
     loop {
@@ -377,11 +378,11 @@ pub(crate) async fn refusal(options: &Options) -> OpenError {
             Ok(member) => member.stop().await,
         }
         let now = tokio::time::Instant::now();
-        assert!(now < deadline, "nobody refuses it");
+        assert!(now < deadline, "the member was not rejected");
     }
 }
 
-/// An address that nobody listens at, and that no other test is given.
+/// Returns an unused address that no other test receives.
 pub(crate) async fn free_address() -> String {
     format!(
         "127.0.0.1:{}",
@@ -389,7 +390,7 @@ pub(crate) async fn free_address() -> String {
     )
 }
 
-/// A cluster of one, ready.
+/// Starts a single-member cluster and waits until it is ready.
 pub(crate) async fn single(options: Options) -> Member {
     let member = Member::start(options).await.unwrap();
     member

@@ -1,4 +1,4 @@
-//! Hands leadership over to another member.
+//! Transfers leadership to another member.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -12,9 +12,9 @@ use crate::types::Metrics;
 use crate::{MemberId, TransferError};
 
 impl Node {
-    /// Hands leadership over before this member stops. A member that has just started does not vote
-    /// until old leases are over. If the others are no quorum without it, this member leads on
-    /// until it votes.
+    /// Transfers leadership before this member stops. A member that has just started does not vote
+    /// until old leases expire. If the others have no quorum without it, this member remains the
+    /// leader until it votes.
     pub(crate) async fn retire(&self) -> Result<MemberId, TransferError> {
         let begun = Instant::now();
         let others = async {
@@ -57,7 +57,7 @@ impl Node {
             Some(to) => check_target(&metrics, to)?,
             None => most_caught_up(&metrics).ok_or(TransferError::NoCandidate)?,
         };
-        tracing::info!(target, "handing leadership over");
+        tracing::info!(target, "transferring leadership");
         let term = metrics.current_term;
         self.transfer_term.store(term, Ordering::Release);
         self.publish_status();
@@ -153,7 +153,7 @@ fn check_target(metrics: &Metrics, to: MemberId) -> Result<MemberId, TransferErr
         })
     };
     if to == metrics.id {
-        return refuse("it leads already");
+        return refuse("it is already the leader");
     }
     if !metrics.membership_config.voter_ids().any(|id| id == to) {
         return refuse("it is not a voter");
@@ -161,7 +161,7 @@ fn check_target(metrics: &Metrics, to: MemberId) -> Result<MemberId, TransferErr
     Ok(to)
 }
 
-/// The voter with the most entries; among equals the one that answered last.
+/// Returns the voter with the most entries. Ties go to the one that responded last.
 fn most_caught_up(metrics: &Metrics) -> Option<MemberId> {
     let matched = metrics.replication.as_ref()?;
     let answered = metrics.heartbeat.as_ref()?;

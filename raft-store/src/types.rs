@@ -1,5 +1,5 @@
-//! The engine's types as this crate uses them; nothing outside sees them.
-#![allow(deprecated)] // The macro's default runtime path is; the newer one is another crate.
+//! openraft's types as this crate uses them. They are not exported.
+#![allow(deprecated)] // The macro uses a deprecated runtime path; its successor is another crate.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -13,7 +13,7 @@ use crate::machine::AnyOutcome;
 use crate::state::StateStore;
 
 openraft::declare_raft_types!(
-    /// One leader per term, as in Raft's paper: the term alone tells leaderships apart.
+    /// There is one leader per term, as in the Raft paper, so the term identifies a leadership.
     pub(crate) TypeConfig:
         D = Command,
         R = Reply,
@@ -33,10 +33,10 @@ pub(crate) type StoredMembership = openraft::alias::StoredMembershipOf<TypeConfi
 pub(crate) type SnapshotMeta = openraft::alias::SnapshotMetaOf<TypeConfig>;
 pub(crate) type Metrics = openraft::RaftMetrics<TypeConfig>;
 
-/// What a log entry can ask for, beside the engine's own entries.
+/// The payload of a log entry, apart from openraft's own entries.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Command {
-    /// A command of the state machine above.
+    /// A command for the application's state machine.
     User(Bytes),
     /// Gives the cluster its id.
     Formed { cluster_id: String },
@@ -81,7 +81,7 @@ impl fmt::Debug for Reply {
     }
 }
 
-/// What the log says about the cluster itself; part of every snapshot.
+/// The cluster's own metadata from the log. It is part of every snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ClusterState {
     /// Empty until the cluster is formed.
@@ -92,6 +92,6 @@ pub(crate) struct ClusterState {
     pub(crate) disks: BTreeMap<MemberId, String>,
     /// The members as of the last applied membership.
     pub(crate) members: BTreeSet<MemberId>,
-    /// Every id that was ever a member's, in whatever membership, bound or not.
+    /// Every ID that has appeared in any membership, whether or not it was bound to a disk.
     pub(crate) used: BTreeSet<MemberId>,
 }

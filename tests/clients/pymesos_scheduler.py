@@ -84,8 +84,8 @@ class Counting(Scheduler):
                 return
             self.states[name] = state
             if state in ("TASK_LOST", "TASK_ERROR", "TASK_FAILED", "TASK_KILLED"):
-                # A launch that was cut off by the end of its leader is launched anew under
-                # another name; anything else is a failure.
+                # A launch that was interrupted by its leader's death is retried under another name.
+                # Anything else is a failure.
                 retry = ("REASON_INVALID_OFFERS", "REASON_RECONCILIATION")
                 if status.get("reason") in retry and not self.strict:
                     del self.states[name]

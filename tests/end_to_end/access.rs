@@ -9,7 +9,7 @@ use serde_json::Value;
 
 const CREDENTIALS: &str = r#"{"credentials":[
     {"principal":"alice","secret":"a"},{"principal":"bob","secret":"b"}]}"#;
-/// Alice may do anything. Bob has frameworks in `qa`, and knows of no other role.
+/// Alice may do anything. Bob has frameworks in `qa`, and cannot see any other role.
 const ACLS: &str = r#"{
     "register_frameworks":[
         {"principals":{"values":["alice"]},"roles":{"type":"ANY"}},

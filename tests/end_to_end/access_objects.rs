@@ -116,7 +116,7 @@ async fn explanations_omit_hidden_tasks_and_frameworks() -> Result<()> {
 }
 
 #[tokio::test]
-async fn executor_token_opens_no_other_route() -> Result<()> {
+async fn executor_token_is_rejected_on_other_routes() -> Result<()> {
     let mut cluster = Cluster::start(1, 0).await?;
     let key = cluster.dir.path().join("key");
     std::fs::write(&key, "secret")?;
@@ -142,7 +142,7 @@ async fn executor_token_opens_no_other_route() -> Result<()> {
 }
 
 #[tokio::test]
-async fn open_processes_warn_at_startup() -> Result<()> {
+async fn unprotected_processes_warn_at_startup() -> Result<()> {
     let warns = async |process: &Process, warning: &str| {
         eventually(warning, async || {
             let log = process.log();

@@ -31,7 +31,7 @@ async fn a_task_survives_the_death_of_its_agent() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_task_that_ends_while_its_agent_is_down_is_reported() -> Result<()> {
+async fn task_that_exits_while_its_agent_is_down_is_reported() -> Result<()> {
     let mut cluster = Cluster::start(1, 1).await?;
     let mut framework = Framework::subscribe(cluster.target(), "agent-down").await?;
     let (gate, done) = (
@@ -66,7 +66,7 @@ async fn a_task_that_ends_while_its_agent_is_down_is_reported() -> Result<()> {
 }
 
 #[tokio::test]
-async fn tasks_do_not_hold_files_that_the_agent_was_started_with() -> Result<()> {
+async fn tasks_do_not_inherit_file_descriptors_of_the_agent() -> Result<()> {
     let mut cluster = Cluster::start(1, 1).await?;
     cluster.agents[0].kill();
     cluster.agents[0].prepare_with("exec 9</dev/null");
@@ -79,7 +79,7 @@ async fn tasks_do_not_hold_files_that_the_agent_was_started_with() -> Result<()>
 }
 
 #[tokio::test]
-async fn a_retired_agent_takes_its_tasks_with_it() -> Result<()> {
+async fn terminating_an_agent_with_sigusr1_kills_its_tasks() -> Result<()> {
     let mut cluster = Cluster::start(1, 1).await?;
     let mut framework = Framework::subscribe(cluster.target(), "retired").await?;
     framework.launch("t", "sleep 1000").await?;

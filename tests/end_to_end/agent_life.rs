@@ -187,7 +187,7 @@ async fn a_machine_stays_down_under_the_next_leader() -> Result<()> {
     cluster.kill_leader().await;
     cluster.agents[0].ended().await;
     cluster.wait_for_agents(0).await;
-    // Whether the framework was there when the task was lost or not, it learns it now.
+    // The framework learns of the lost task now, whether or not it was connected at the time.
     framework.disconnect();
     framework.connect().await?;
     let state = framework.reconcile("t").await?.state();
@@ -243,7 +243,7 @@ async fn agent_restarts_with_more_resources_during_a_failover() -> Result<()> {
     cluster.masters[killed].start_again()?;
     cluster.wait_until_caught_up(killed).await;
 
-    // It is in the log: a leader that has never heard of the old ones knows it.
+    // The new resources are in the log, so a leader that never saw the old ones knows them.
     cluster.kill_leader().await;
     let offer = framework.offer(15.0).await?;
     assert_eq!(offer.attributes[0].name, "rack");

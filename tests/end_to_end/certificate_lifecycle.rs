@@ -3,7 +3,7 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result, ensure};
-use caprock_identity::Folder;
+use caprock_identity::CertificateDir;
 use caprock_tests::eventually;
 
 use crate::site::Site;
@@ -162,7 +162,7 @@ async fn certificates_name_their_hosts_and_satisfy_strict_clients_after_a_rotati
     let mut site = small_cluster("").await?;
     let agent = &site.active_agents(1, 1).await[0];
     let hostname = agent["hostname"].as_str().context("no hostname")?;
-    let own = Folder::new(site.path("a1/agent/tls")).load()?;
+    let own = CertificateDir::new(site.path("a1/agent/tls")).load()?;
     ensure!(own.is_some_and(|own| own.hosts.contains(&hostname.to_ascii_lowercase())));
 
     // The operator does not log in again, so the old CA stays trusted.
@@ -178,7 +178,7 @@ async fn certificates_name_their_hosts_and_satisfy_strict_clients_after_a_rotati
         address = socket.create_connection(sys.argv[1].split(':'))\n\
         context.wrap_socket(address, server_hostname='lb.example.com')\" 10.0.0.1:5050";
     site.run(handshake).await?;
-    let folder = Folder::new(site.path("m1/master/tls"));
+    let folder = CertificateDir::new(site.path("m1/master/tls"));
     let before = folder.load()?.context("no certificate")?;
     let old_ca = before.authorities.last().context("no CA")?;
     site.run(&format!("m1$ caprock cert rotate-ca {M1}"))

@@ -1,11 +1,11 @@
-//! What a certificate lets its owner say, and how a released cluster comes to have some.
+//! Tests which messages a certificate authorizes, and how a released cluster migrates to TLS.
 
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result, ensure};
 use caprock_identity::client::Proof;
-use caprock_identity::{AnyToken, Applicant, Masters, NewCluster, Own, Request};
+use caprock_identity::{AnyToken, Applicant, LocalCertificate, Masters, NewCluster, Request};
 use caprock_tests::cluster::{LASTING_LEADER, free_ports, test_dir};
 use caprock_tests::process::{Process, binary};
 use caprock_tests::{Cluster, eventually, fixtures};
@@ -53,7 +53,7 @@ fn identity_of_master(cluster: &Cluster) -> PathBuf {
     cluster.dir.path().join("master-1/tls")
 }
 
-/// The output of a command on the machine of the first master, once it succeeds.
+/// Retries a command on the first master's machine until it succeeds, and returns its output.
 async fn operate(cluster: &Cluster, arguments: &[&str]) -> String {
     let mut command = Command::new(binary());
     command
@@ -72,7 +72,7 @@ async fn operate(cluster: &Cluster, arguments: &[&str]) -> String {
     .await
 }
 
-async fn join(cluster: &Cluster, role: Role, id: &str) -> Result<Own> {
+async fn join(cluster: &Cluster, role: Role, id: &str) -> Result<LocalCertificate> {
     let token = operate(cluster, &["token", "create", "--role", role.as_str()]).await;
     let AnyToken::Join(token) = token.parse()? else {
         anyhow::bail!("no join token")
@@ -82,7 +82,7 @@ async fn join(cluster: &Cluster, role: Role, id: &str) -> Result<Own> {
         id: Some(id.to_owned()),
         names: Vec::new(),
     };
-    Ok(Masters::join_when_there(
+    Ok(Masters::join_with_retries(
         &[cluster.addresses()],
         &applicant,
         Proof::Token(&token),
@@ -109,7 +109,7 @@ fn restart(process: &mut Process, flag: &str) -> Result<()> {
     process.start_again()
 }
 
-/// Whether an empty message gets as far as the code that would carry it out.
+/// Whether an empty message passes authorization and reaches its handler.
 async fn is_heard(address: &str, path: &str, material: Material) -> Result<bool> {
     let tls = Tls::new(Mode::Require)?;
     tls.replace(material)?;
@@ -140,7 +140,7 @@ async fn is_heard(address: &str, path: &str, material: Material) -> Result<bool>
 }
 
 #[tokio::test]
-async fn each_kind_of_message_takes_a_valid_certificate_of_its_role() -> Result<()> {
+async fn each_message_type_requires_a_valid_certificate_with_its_role() -> Result<()> {
     let mut cluster = Cluster::start_masters(test_dir()?, &free_ports(1)?, &["--tls=require"])?;
     let address = cluster.addresses();
     let (mut valid, mut invalid) = (Vec::new(), Vec::new());
@@ -185,7 +185,7 @@ async fn each_kind_of_message_takes_a_valid_certificate_of_its_role() -> Result<
         valid
             .iter()
             .find(|own| own.identity.role() == role)
-            .map(Own::material)
+            .map(LocalCertificate::material)
             .context("joined")
     };
     for (path, right, wrong) in KINDS {
@@ -211,7 +211,7 @@ async fn each_kind_of_message_takes_a_valid_certificate_of_its_role() -> Result<
 }
 
 #[tokio::test]
-async fn register_agents_names_who_may_run_one() -> Result<()> {
+async fn register_agents_acl_restricts_who_may_run_an_agent() -> Result<()> {
     let acls = r#"--acls={"register_agents":[
         {"principals":{"values":["good"]},"agents":{"type":"ANY"}},
         {"principals":{"type":"ANY"},"agents":{"type":"NONE"}}]}"#;
@@ -230,10 +230,10 @@ async fn register_agents_names_who_may_run_one() -> Result<()> {
 }
 
 #[tokio::test]
-async fn an_authority_stays_for_who_has_missed_two_rotations_and_an_answer() -> Result<()> {
+async fn old_ca_stays_trusted_after_two_missed_rotations_and_a_lost_response() -> Result<()> {
     let cluster = Cluster::start_with(1, 0, &[]).await?;
     let old = join(&cluster, Role::Gateway, "g").await?;
-    let renew = async |own: &Own| {
+    let renew = async |own: &LocalCertificate| {
         let tls = Tls::new(Mode::Require)?;
         tls.replace(own.material())?;
         let masters = Masters {
@@ -285,7 +285,7 @@ async fn a_released_cluster_moves_to_tls_while_a_task_runs() -> Result<()> {
         .len();
     let credentials = r#"--credentials={"credentials":[{"principal":"alice","secret":"a"}]}"#;
     let mut cluster = Cluster::start_masters(dir, &free_ports(members)?, &[credentials])?;
-    // More memory than the agents of the release have, which are not there.
+    // Use more memory than the release's agents have, because they are not running.
     cluster.start_agent(&[])?;
     restart(&mut cluster.agents[0], "--resources=cpus:64;mem:999999")?;
     let gate = cluster.dir.path().join("gate");

@@ -9,7 +9,7 @@ use caprock_tests::cluster::LASTING_LEADER;
 use caprock_tests::process::binary;
 use caprock_tests::{Cluster, eventually};
 
-/// Runs the program; one that does not end in time has failed.
+/// Runs the binary, and fails if it does not exit in time.
 pub fn caprock(arguments: &[&str]) -> Output {
     Command::new("timeout")
         .arg("120")
@@ -58,7 +58,7 @@ async fn run_prints_the_output_and_exits_as_the_command_did() -> Result<()> {
     Ok(())
 }
 
-/// As `caprock exec` is used in a script and, with a terminal, by a person.
+/// Covers `caprock exec` both in a script and interactively with a terminal.
 #[tokio::test]
 async fn exec_runs_a_command_where_the_task_runs() -> Result<()> {
     let cluster = Cluster::start(1, 1).await?;
@@ -137,7 +137,7 @@ async fn quorum_commands_show_and_transfer_leadership() -> Result<()> {
 /// Regression test: the command used to fail immediately.
 #[tokio::test]
 async fn a_command_for_the_leader_waits_for_an_election() -> Result<()> {
-    // Slow timers, so that there is none yet when the command begins.
+    // Use slow timers, so that there is no leader yet when the command starts.
     let mut cluster = Cluster::start_with(3, 0, &LASTING_LEADER).await?;
     let masters = format!("--masters={}", cluster.addresses());
     cluster.kill_leader().await;

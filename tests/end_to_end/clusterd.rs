@@ -27,7 +27,7 @@ async fn log(address: &str, fields: Value, part: &str) -> Result<String> {
 }
 
 #[tokio::test]
-async fn logs_are_read_and_the_limit_of_memory_is_changed() -> Result<()> {
+async fn logs_can_be_read_and_the_memory_limit_can_be_changed() -> Result<()> {
     let mut cluster = Cluster::start(1, 0).await?;
     let is_root = rustix::process::geteuid().is_root();
     let agent = cluster

@@ -5,7 +5,7 @@ use std::process::Command;
 use anyhow::{Result, ensure};
 use caprock_tests::process::binary;
 
-/// How a command ended.
+/// The result of a command.
 #[derive(Debug)]
 pub struct Ended {
     pub success: bool,

@@ -78,7 +78,7 @@ fn address_of(status: &TaskStatus) -> &str {
 }
 
 #[tokio::test]
-async fn a_server_in_a_container_outlives_the_leader_and_its_agent() -> Result<()> {
+async fn containerized_server_survives_leader_and_agent_restarts() -> Result<()> {
     if let Some(reason) = missing() {
         eprintln!("skipped: {reason}");
         return Ok(());
@@ -103,7 +103,7 @@ async fn a_server_in_a_container_outlives_the_leader_and_its_agent() -> Result<(
     task.container = Some(docker(&image, Network::Bridge, &[(port, 8080)]));
     framework.accept(&offer, vec![task]).await?;
     let running = framework.wait_for("server", TaskState::TaskRunning).await?;
-    // No waiting: the port is there before RUNNING is told, the server a moment later at most.
+    // The port is mapped before RUNNING is reported, and the server starts shortly afterwards.
     let served = eventually("the server", async || get(port, "passwd").await).await;
     assert!(served.starts_with("root:x:0:0::/:/bin/sh"), "{served}");
     let starting = framework
@@ -197,7 +197,7 @@ async fn unchanged_frameworks_run_docker_containers_through_a_follower() -> Resu
     }
     let registry = TestRegistry::start(Access::Everybody);
     let plain = registry.push("test/plain:1", &TestImage::busybox());
-    // What tfmesos2 starts in its image tells the scheduler the port of the worker.
+    // The program that tfmesos2 starts in its image reports the worker's port to the scheduler.
     let worker = "#!/bin/sh\n\
         scheduler=$4\n\
         printf 'PUT /v0/task/%s/port/2222 HTTP/1.1\\r\\nHost: x\\r\\nContent-Length: 0\\r\\n\

@@ -143,7 +143,7 @@ async fn a_restore_without_the_key_is_refused_until_a_new_ca_is_requested() -> R
 }
 
 #[tokio::test]
-async fn an_external_unlock_key_is_demanded_and_never_copied() -> Result<()> {
+async fn external_unlock_key_is_required_and_never_copied() -> Result<()> {
     let mut site = Site::new()?;
     std::fs::write(site.path("unlock"), "s".repeat(40))?;
     let key = "--unlock-key-file /etc/caprock/unlock";

@@ -34,7 +34,7 @@ async fn a_task_on_an_unreachable_agent_is_shown_as_such() -> Result<()> {
 }
 
 #[tokio::test]
-async fn an_agent_is_recovered_until_it_is_back() -> Result<()> {
+async fn agent_is_listed_as_recovered_until_it_reregisters() -> Result<()> {
     let mut cluster = Cluster::start(1, 1).await?;
     let before = read(&cluster, "/slaves").await?;
     let agent = &before["slaves"][0];

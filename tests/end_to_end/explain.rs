@@ -19,8 +19,8 @@ async fn json(arguments: &[&str]) -> Result<Value> {
 }
 
 #[tokio::test]
-async fn an_operator_learns_why_a_framework_gets_no_offers_and_what_would_help() -> Result<()> {
-    // The framework loses its stream with the leader, and is offered nothing then.
+async fn explain_and_simulate_show_why_a_framework_gets_no_offers() -> Result<()> {
+    // Keep the leader stable, because the framework would lose its stream and its offers with it.
     let cluster = Cluster::start_with(3, 1, &LASTING_LEADER).await?;
     let follower = cluster.masters[cluster.follower().await].address();
     let masters = format!("--masters={follower}");

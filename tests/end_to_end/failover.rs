@@ -53,7 +53,7 @@ async fn the_new_leader_answers_reconciliation_before_any_agent_is_back() -> Res
     let mut framework = Framework::subscribe(cluster.target(), "truth").await?;
     framework.launch("t", "sleep 1000").await?;
     framework.wait_for("t", TaskState::TaskRunning).await?;
-    // The agent cannot speak to the new leader, which must know the task by itself.
+    // The agent cannot reach the new leader, which must know the task from the log.
     cluster.agents[0].signal(Signal::STOP);
     cluster.kill_leader().await;
     framework.disconnect();
@@ -101,7 +101,7 @@ async fn resumed_leader_does_not_serve_stale_state() -> Result<()> {
         let asleep = cluster.masters[leader].address();
         weigh(&asleep, round).await;
         cluster.pause(leader);
-        // The others hold the call until one of them leads.
+        // The others hold the call until one of them is the leader.
         let awake = cluster.masters[(leader + 1) % 3].address();
         weigh(&awake, round + 1).await;
         let mut asked = Vec::new();
@@ -123,7 +123,7 @@ async fn resumed_leader_does_not_serve_stale_state() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_paused_leader_does_no_harm_when_it_comes_back() -> Result<()> {
+async fn paused_leader_causes_no_inconsistency_when_it_resumes() -> Result<()> {
     let cluster = Cluster::start(3, 1).await?;
     let leader = cluster.leader().await;
     cluster.pause(leader);

@@ -22,7 +22,7 @@ fn compare(release: &Path, what: &str, old: &Value, new: &Value) -> Result<()> {
 }
 
 #[tokio::test]
-async fn the_registry_of_a_released_version_is_read_to_the_byte() -> Result<()> {
+async fn registry_of_a_released_version_is_read_exactly() -> Result<()> {
     for release in fixtures::releases()? {
         let expected = fixtures::expected(&release)?;
         let dir = test_dir()?;
@@ -40,7 +40,7 @@ async fn the_registry_of_a_released_version_is_read_to_the_byte() -> Result<()> 
 }
 
 #[tokio::test]
-async fn a_cluster_of_a_released_version_goes_on() -> Result<()> {
+async fn cluster_of_a_released_version_resumes_after_an_upgrade() -> Result<()> {
     for release in fixtures::releases()? {
         let expected = fixtures::expected(&release)?;
         let dir = test_dir()?;
@@ -129,7 +129,8 @@ async fn jobs_certificates_and_audit_trail_of_a_release_survive_an_upgrade() -> 
     Ok(())
 }
 
-/// The frameworks hear what became of each task, and run new ones where the old ones ran.
+/// Checks that the frameworks receive each task's final state, and can run new tasks on the same
+/// agents.
 async fn tasks_come_to_their_ends(cluster: &Cluster, answers: &Value) -> Result<()> {
     let mut away = subscribe_again(cluster, answers, "away").await?;
     away.wait_for("away-ends", TaskState::TaskFinished).await?;
@@ -139,7 +140,7 @@ async fn tasks_come_to_their_ends(cluster: &Cluster, answers: &Value) -> Result<
     let mut present = subscribe_again(cluster, answers, "present").await?;
     let late = "ends-without-agent";
     present.wait_for(late, TaskState::TaskFinished).await?;
-    // The machine has started again since, so these processes are no more.
+    // The machine has rebooted since, so these processes are gone.
     for task in ["runs", "custom", "pod-1", "after-snapshot", "with-volume"] {
         present.wait_for(task, TaskState::TaskFailed).await?;
     }
@@ -151,7 +152,7 @@ async fn tasks_come_to_their_ends(cluster: &Cluster, answers: &Value) -> Result<
     Ok(())
 }
 
-/// As a scheduler that remembers the id of its framework.
+/// Resubscribes like a scheduler that has stored its framework ID.
 async fn subscribe_again(cluster: &Cluster, answers: &Value, name: &str) -> Result<Framework> {
     let frameworks = &answers["GET_FRAMEWORKS"]["get_frameworks"]["frameworks"];
     let infos = frameworks.as_array().context("no frameworks")?.iter();

@@ -1,4 +1,4 @@
-//! The disk of a master is full.
+//! Tests a master whose disk is full.
 
 use anyhow::Result;
 use caprock_local_cluster::SmallDisk;
@@ -6,7 +6,7 @@ use caprock_proto::mesos::v1::TaskState;
 use caprock_tests::{Cluster, Framework, eventually};
 
 #[tokio::test]
-async fn a_master_whose_disk_is_full_waits_and_takes_part_again() -> Result<()> {
+async fn master_with_a_full_disk_resumes_when_space_is_freed() -> Result<()> {
     let disk = SmallDisk::new(96)?;
     let data_dir = format!("--data-dir={}/master", disk.path().display());
     let mut cluster = Cluster::start(1, 0).await?;
@@ -28,7 +28,7 @@ async fn a_master_whose_disk_is_full_waits_and_takes_part_again() -> Result<()> 
     })
     .await;
     disk.make_room()?;
-    // The same process: nobody had to start it.
+    // The same process resumes, without a restart.
     cluster.wait_for_agents(1).await;
     framework.connect().await?;
     framework.launch("after", "true").await?;

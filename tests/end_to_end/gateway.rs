@@ -10,7 +10,7 @@ pub fn kills() -> usize {
     kills.and_then(|kills| kills.parse().ok()).unwrap_or(10)
 }
 
-/// Kills the leader that is not `home` while tasks are launched, again and again.
+/// Repeatedly kills a leader other than `home` while tasks are being launched.
 async fn kill_leaders(cluster: &mut Cluster, home: Option<usize>, steady: &Steady) -> Result<()> {
     for _ in 0..kills() {
         steady.goes_on(5).await;

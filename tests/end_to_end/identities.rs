@@ -12,14 +12,14 @@ use serde_json::Value;
 use crate::own_machines::{Machines, on_own_machines};
 
 const MASTERS: [&str; 3] = ["m1", "m2", "m3"];
-/// How long an agent may take to end its tasks.
+/// How long an agent may take to kill its tasks.
 const RETIREMENT: Duration = Duration::from_secs(10);
 
 /// The machines, and what runs on them.
 struct Cluster {
     machines: Machines,
     masters: String,
-    /// What the commands of the operator show.
+    /// The certificate that the operator's commands present.
     identity: PathBuf,
     running: Vec<Process>,
 }
@@ -121,7 +121,7 @@ impl Cluster {
 }
 
 impl Drop for Cluster {
-    /// Agents end their tasks, so that the test leaves nothing behind.
+    /// Makes agents kill their tasks, so that the test leaves no process behind.
     fn drop(&mut self) {
         let agents = self.running.iter_mut();
         for agent in agents.filter(|process| process.name.starts_with('a')) {
@@ -140,8 +140,8 @@ impl Drop for Cluster {
 }
 
 #[test]
-fn a_cluster_speaks_only_tls_after_one_more_command() -> Result<()> {
-    let name = "identities::a_cluster_speaks_only_tls_after_one_more_command";
+fn tls_only_cluster_needs_one_extra_command() -> Result<()> {
+    let name = "identities::tls_only_cluster_needs_one_extra_command";
     on_own_machines(name, async {
         let machines = Machines::new(&["m1", "m2", "m3", "a1", "a2", "g"])?;
         let mut cluster = Cluster::new(machines);

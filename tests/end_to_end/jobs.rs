@@ -1,4 +1,4 @@
-//! `caprock job`: every job runs once, whoever leads.
+//! Tests that `caprock job` runs every job once, across leader changes.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -23,14 +23,14 @@ pub fn job(cluster: &Cluster, arguments: &[&str]) -> Value {
 
 pub fn try_job(cluster: &Cluster, arguments: &[&str]) -> Output {
     let masters = format!("--masters={}", cluster.addresses());
-    // A busy machine takes its time to elect a leader.
+    // A busy machine may be slow to elect a leader.
     let mut all = vec!["job"];
     all.extend(arguments);
     all.extend([masters.as_str(), "--timeout=60secs", "-o=json"]);
     caprock(&all)
 }
 
-/// A file of jobs that each leave a line in a file of their own when they begin.
+/// Writes a file of jobs, each of which appends a line to its own file when it starts.
 fn write_jobs(dir: &Path, count: usize, seconds: f64) -> Result<String> {
     let marks = dir.join("marks");
     std::fs::create_dir_all(&marks)?;
@@ -44,7 +44,7 @@ fn write_jobs(dir: &Path, count: usize, seconds: f64) -> Result<String> {
     Ok(path.display().to_string())
 }
 
-/// How often each job has begun.
+/// Returns how often each job has started.
 fn begun(dir: &Path) -> Result<BTreeMap<String, usize>> {
     let mut begun = BTreeMap::new();
     for entry in std::fs::read_dir(dir.join("marks"))? {
@@ -67,7 +67,7 @@ fn wait_for(cluster: &Cluster, ids: &[String]) {
 }
 
 #[tokio::test]
-async fn fifty_jobs_are_done_once_each() -> Result<()> {
+async fn fifty_jobs_each_run_once() -> Result<()> {
     let cluster = Cluster::start(1, 2).await?;
     let file = write_jobs(cluster.dir.path(), 50, 0.1)?;
     let ids = texts(&job(&cluster, &["submit", &file]));
@@ -86,7 +86,7 @@ fn texts_len(list: &Value) -> usize {
 }
 
 #[tokio::test]
-async fn no_job_is_lost_or_doubled_when_leaders_are_killed() -> Result<()> {
+async fn no_job_is_lost_or_duplicated_when_leaders_are_killed() -> Result<()> {
     let mut cluster = Cluster::start(3, 1).await?;
     let file = write_jobs(cluster.dir.path(), 40, 1.0)?;
     let ids = texts(&job(&cluster, &["submit", &file]));
@@ -152,7 +152,7 @@ async fn a_service_survives_the_leader_and_is_started_again_when_it_dies() -> Re
         .await;
     };
     running(&cluster, 1).await;
-    // Without it an alert would say that the framework of jobs gets no offers.
+    // Otherwise an alert would report that the job framework gets no offers.
     let leader = cluster.leader().await;
     let metrics = wire::get(&cluster.masters[leader].address(), "/metrics").await?;
     let offers = r#"events_total{framework="jobs",framework_id="caprock-jobs-1",type="offers"}"#;
@@ -172,7 +172,7 @@ async fn a_service_survives_the_leader_and_is_started_again_when_it_dies() -> Re
 }
 
 #[tokio::test]
-async fn arrays_dependencies_retries_and_logs() -> Result<()> {
+async fn job_arrays_dependencies_retries_and_logs_work() -> Result<()> {
     let cluster = Cluster::start(1, 1).await?;
     let file = cluster.dir.path().join("jobs.yaml");
     let text = "\
@@ -222,7 +222,7 @@ after: ['flaky:any']
 }
 
 #[tokio::test]
-async fn mistakes_in_jobs_name_the_line_or_the_flag() -> Result<()> {
+async fn job_errors_name_the_line_or_the_flag() -> Result<()> {
     let cluster = Cluster::start(1, 0).await?;
     let file = cluster.dir.path().join("job.yaml");
     std::fs::write(&file, "name: a\ncommand: x\ncpu: 1\n")?;
@@ -300,7 +300,7 @@ async fn a_service_is_updated_and_a_bad_update_is_rolled_back() -> Result<()> {
     let id = submit(&cluster, "exec sleep 1000");
     settled(&cluster, "exec sleep 1000", "").await;
     assert_eq!(submit(&cluster, "exec sleep 2000"), id);
-    // The next leader goes on with the update.
+    // The next leader continues the rolling update.
     cluster.kill_leader().await;
     settled(&cluster, "exec sleep 2000", "").await;
     submit(&cluster, "exit 3");
@@ -309,7 +309,7 @@ async fn a_service_is_updated_and_a_bad_update_is_rolled_back() -> Result<()> {
 }
 
 #[tokio::test]
-async fn access_control_lists_hold_for_jobs() -> Result<()> {
+async fn acls_apply_to_jobs() -> Result<()> {
     let acls = r#"--acls={
         "run_tasks": [{"principals": {"type": "ANY"}, "users": {"values": ["daemon"]}},
                       {"principals": {"type": "ANY"}, "users": {"type": "NONE"}}],

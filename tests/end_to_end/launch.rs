@@ -8,7 +8,7 @@ use caprock_tests::framework::scalar;
 use caprock_tests::{Cluster, Framework};
 
 #[tokio::test]
-async fn a_command_runs_and_its_resources_come_back() -> Result<()> {
+async fn command_runs_and_its_resources_are_offered_again() -> Result<()> {
     let cluster = Cluster::start(1, 1).await?;
     let mut framework = Framework::subscribe(cluster.target(), "launch").await?;
     let whole = framework.offer(8.0).await?;
@@ -67,7 +67,8 @@ async fn crash_loop_is_throttled_to_the_allocation_interval() -> Result<()> {
     let cluster = Cluster::start(1, 1).await?;
     let mut framework = Framework::subscribe(cluster.target(), "hasty").await?;
     let begun = Instant::now();
-    // Two in each interval at most: what the first has left is offered before it fails.
+    // At most two launches fit in each interval, because the first task's leftover resources are
+    // offered before it fails.
     for number in 0..8 {
         let task = format!("t{number}");
         framework.launch(&task, "exit 1").await?;

@@ -43,7 +43,7 @@ impl Driver {
         )?)
     }
 
-    /// The rest of each callback that begins so.
+    /// Returns the remainder of each callback line with this prefix.
     fn callbacks(&self, start: &str) -> Vec<String> {
         let output = self.0.output();
         let rests = output
@@ -59,7 +59,7 @@ impl Driver {
         .await
     }
 
-    /// Repeats an order that may get lost, as in Mesos, until it has its effect.
+    /// Repeats a command that may be lost, as in Mesos, until it takes effect.
     async fn insist(&mut self, order: &str, effect: &str) {
         let before = self.callbacks(effect).len();
         eventually(effect, async || {
@@ -94,7 +94,7 @@ async fn state_has(cluster: &Cluster, pointer: &str, wanted: impl Into<Value>) {
 }
 
 #[tokio::test]
-async fn a_driver_outlives_ten_leaders_and_its_gateway_and_is_taken_over() -> Result<()> {
+async fn driver_survives_ten_leaders_and_a_gateway_restart_and_can_fail_over() -> Result<()> {
     let Some(libmesos) = libmesos() else {
         return Ok(());
     };
@@ -112,7 +112,7 @@ async fn a_driver_outlives_ten_leaders_and_its_gateway_and_is_taken_over() -> Re
     }
     gateway.kill();
     gateway.start_again()?;
-    // The answer comes behind the news that its offers are void.
+    // The response arrives after the event that rescinds its offers.
     first
         .insist("reconcile", "reconciled long TASK_RUNNING")
         .await;
@@ -151,7 +151,7 @@ async fn an_aborted_driver_has_no_offers_and_a_dead_one_is_disconnected() -> Res
 }
 
 #[tokio::test]
-async fn drivers_prove_the_masters_credentials_at_a_gateway_behind_nat() -> Result<()> {
+async fn drivers_authenticate_at_a_gateway_behind_nat() -> Result<()> {
     let Some(libmesos) = libmesos() else {
         return Ok(());
     };
@@ -180,7 +180,7 @@ async fn drivers_prove_the_masters_credentials_at_a_gateway_behind_nat() -> Resu
 }
 
 #[tokio::test]
-async fn a_driver_moves_on_by_zk_and_its_former_master_leaves_it_alone() -> Result<()> {
+async fn driver_follows_zookeeper_and_is_released_by_its_previous_master() -> Result<()> {
     let Some(libmesos) = libmesos() else {
         return Ok(());
     };

@@ -23,7 +23,7 @@ fn refuses(answer: &Answer, status: u16, flag: &str) -> Result<()> {
     Ok(())
 }
 
-/// All that comes back until the server ends the connection.
+/// Sends a request, and reads everything until the server closes the connection.
 async fn exchange(mut connection: TcpStream, request: &[u8]) -> Result<String> {
     connection.write_all(request).await?;
     let mut answer = String::new();

@@ -19,7 +19,7 @@ async fn quorum(masters: &str, arguments: &[&str]) -> Result<String> {
         .collect();
     let ended = eventually("an answer of those that are needed", async || {
         let ended = command::run(&all).await?;
-        let is_refused = !ended.success && ended.stderr.contains("is no majority");
+        let is_refused = !ended.success && ended.stderr.contains("lose its quorum");
         ensure!(!is_refused, ended.stderr);
         Ok(ended)
     })
@@ -139,7 +139,8 @@ async fn status_of(masters: &str, id: u64) -> Result<serde_json::Value> {
 
 #[tokio::test]
 async fn scaling_from_one_to_five_members_and_back_is_invisible_to_frameworks() -> Result<()> {
-    // One of the frameworks speaks to a member that must not lead: its stream would be lost then.
+    // One framework is connected to a member that must not become the leader, or its stream would
+    // be lost.
     let mut cluster = Cluster::start_with(1, 0, &LASTING_LEADER).await?;
     let first = cluster.masters[0].address();
     let mut members = vec![format!("1={first}")];
@@ -173,7 +174,7 @@ async fn scaling_from_one_to_five_members_and_back_is_invisible_to_frameworks() 
         "{row}"
     );
 
-    // Member 3 leads: it hands over before it goes.
+    // Member 3 is the leader, and transfers leadership before it is removed.
     for id in [5, 4, 3, 2] {
         let id = id.to_string();
         let shown = quorum(&first, &["remove", &id]).await?;
@@ -193,7 +194,7 @@ async fn scaling_from_one_to_five_members_and_back_is_invisible_to_frameworks() 
     ensure!(by_follower.stop().await? > 20, "too few tasks");
 
     let last = refusal(&first, &["remove", "1"]).await?;
-    ensure!(last.contains("the only member with a vote"), "{last}");
+    ensure!(last.contains("the only voter"), "{last}");
     cluster.masters[0].stop().await;
     cluster.masters[0].start_again()?;
     cluster.leader().await;
@@ -213,13 +214,13 @@ async fn a_change_that_would_lose_the_quorum_is_refused() -> Result<()> {
     let alive = (followers[1] + 1).to_string();
     let refused = refusal(&all, &["remove", &alive]).await?;
     ensure!(
-        refused.contains("no majority") && refused.contains("--force"),
+        refused.contains("lose its quorum") && refused.contains("--force"),
         "{refused}"
     );
     // A member that was never started stays without a vote.
     let stranger = format!("7=127.0.0.1:{}", free_ports(1)?[0]);
     let waited = refusal(&all, &["add", &stranger, "--wait=1secs"]).await?;
-    ensure!(waited.contains("has not been taken in yet"), "{waited}");
+    ensure!(waited.contains("has not joined yet"), "{waited}");
     let refused = refusal(&all, &["promote", "7"]).await?;
     ensure!(refused.contains("start it"), "{refused}");
     ensure!(status_of(&all, 7).await?["voter"] == false, "it has a vote");
@@ -260,7 +261,7 @@ async fn cluster_survives_a_change_of_all_addresses() -> Result<()> {
     Ok(())
 }
 
-/// One member is told nothing of the new addresses of the others, and says what is missing.
+/// One member is not given the others' new addresses, and logs what is missing.
 #[tokio::test]
 async fn member_without_a_majority_logs_how_to_recover() -> Result<()> {
     let mut cluster = Cluster::start(3, 0).await?;
@@ -272,7 +273,7 @@ async fn member_without_a_majority_logs_how_to_recover() -> Result<()> {
         let log = cluster.masters[0].log();
         let line = log
             .lines()
-            .find(|line| line.contains("no majority of the members answers"));
+            .find(|line| line.contains("no majority is responding"));
         line.map(str::to_owned).ok_or(log)
     })
     .await;
@@ -304,7 +305,7 @@ async fn agent_follows_membership_changes_across_restarts() -> Result<()> {
         }
     })
     .await;
-    // It leads: it hands over before it goes.
+    // It is the leader, and transfers leadership before it is removed.
     quorum(&first, &["remove", "1"]).await?;
     cluster.masters[0].ended().await;
     cluster.masters.remove(0);

@@ -29,7 +29,7 @@ async fn wait_for(address: &str, name: &str, wanted: f64) -> Values {
 }
 
 #[tokio::test]
-async fn the_master_counts_how_tasks_and_operations_end() -> Result<()> {
+async fn master_counts_terminal_states_of_tasks_and_operations() -> Result<()> {
     let cluster = Cluster::start(1, 1).await?;
     let master = cluster.masters[0].address();
     let before = read(&master).await?;
@@ -105,7 +105,7 @@ async fn prometheus_distinguishes_roles_with_similar_names() -> Result<()> {
     };
     let _framework = Framework::subscribe_as(cluster.target(), info).await?;
 
-    // Before the series: others may come up meanwhile.
+    // Read these before the series, because more metrics may appear in between.
     let values = read(&master).await?;
     let text = wire::get(&master, "/metrics").await?.text();
     let series = series(&text);
@@ -113,7 +113,7 @@ async fn prometheus_distinguishes_roles_with_similar_names() -> Result<()> {
         let share = format!("caprock_allocator_role_dominant_share{{role=\"{role}\"}}");
         assert!(series.contains_key(share.as_str()), "{text}");
     }
-    // Of the names that dashboards know only those are gone that were there twice.
+    // Of the names that dashboards use, only the ambiguous ones are gone.
     let old = |role: &str| format!("caprock_allocator_mesos_roles_{role}_shares_dominant");
     assert!(!series.contains_key(old("a_b").as_str()), "{text}");
     assert!(series.contains_key(old("c").as_str()), "{text}");

@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 use caprock_tests::operations::{ROLE, accept, finished, reserve};
 use caprock_tests::{Cluster, Framework, wire};
 
-/// What stands before it is written by hand.
+/// The text before this marker is not generated.
 const MARK: &str = "\n<!-- From here on this page is written by a test, see its last line. -->\n";
 const END: &str = "\n<!-- CAPROCK_WRITE_DOCS=1 script/test the_page_of_metrics -->\n";
 
@@ -19,7 +19,7 @@ async fn names(address: &str) -> Result<BTreeSet<String>> {
     Ok(values.into_keys().collect())
 }
 
-/// A line for each series with labels: its name, its labels, and what it tells.
+/// Returns a line for each labelled series: its name, labels and meaning.
 async fn labelled(address: &str) -> Result<BTreeSet<String>> {
     let text = wire::get(address, "/metrics").await?.text();
     let helps = text
@@ -44,7 +44,7 @@ async fn labelled(address: &str) -> Result<BTreeSet<String>> {
     Ok(rows)
 }
 
-/// The name with words instead of what differs from role to role and from framework to framework.
+/// Replaces the role and framework parts of a name with placeholders.
 fn general(name: &str) -> String {
     let name = name.replace(&format!("/roles/{ROLE}/"), "/roles/ROLE/");
     for kind in ["calls", "events", "offers", "operations"] {
@@ -79,10 +79,10 @@ fn documented(page: &str) -> Vec<&str> {
 }
 
 #[tokio::test]
-async fn the_page_of_metrics_is_complete() -> Result<()> {
+async fn metrics_reference_is_complete() -> Result<()> {
     let cluster = Cluster::start(1, 1).await?;
     let mut framework = Framework::subscribe(cluster.target(), "NAME").await?;
-    // What counts the offers and operations of a framework is there from the first one on.
+    // A framework's offer and operation counters appear only after the first one.
     let offer = framework.offer(0.1).await?;
     accept(&framework, &offer, vec![reserve("cpus:1", "first")]).await?;
     finished(&mut framework, "first").await?;

@@ -105,8 +105,8 @@ async fn excess_clients_are_rejected_without_affecting_others() -> Result<()> {
     assert_eq!(refused.status, 503, "{refused:?}");
     assert!(refused.text().contains("256 files"), "{}", refused.text());
 
-    // Others find room, once those are gone that connected and said nothing. Who is there goes on:
-    // the log, the agents, the scheduler.
+    // New clients are accepted once the idle connections are closed. The log, the agents and the
+    // scheduler keep working.
     eventually("room for somebody who matters more", async || {
         cluster.admin().status(&leader).await
     })
@@ -115,7 +115,7 @@ async fn excess_clients_are_rejected_without_affecting_others() -> Result<()> {
     cluster.agents[0].start_again()?;
     let mut number = 0;
     eventually("a task on the agent that has come back", async || {
-        // Offers of the time before are void.
+        // Earlier offers are no longer valid.
         number += 1;
         let task = format!("after-{number}");
         framework.launch(&task, "true").await?;

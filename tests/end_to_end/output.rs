@@ -8,8 +8,7 @@ use serde_json::Value;
 
 use super::cli::{caprock, stderr};
 
-/// Lines of a program that writes UTF-8 and of one that writes Latin-1, in turns; and the same as
-/// JSON can show them.
+/// Returns alternating UTF-8 and Latin-1 lines, and their representation in JSON.
 fn lines() -> (Vec<u8>, String) {
     let (mut written, mut shown) = (Vec::new(), String::new());
     for number in 0..9000 {
@@ -74,7 +73,7 @@ async fn task_output_is_returned_unchanged() -> Result<()> {
     Ok(())
 }
 
-/// The size first, then ranges of bytes.
+/// Reads like the web UI: first the size, then byte ranges.
 async fn as_the_page_does(agent: &str, path: &str) -> Result<Vec<u8>> {
     let answer = wire::get(agent, &format!("/files/read?path={path}")).await?;
     let size = serde_json::from_slice::<Value>(&answer.body)?["offset"].as_u64();
@@ -91,7 +90,7 @@ async fn as_the_page_does(agent: &str, path: &str) -> Result<Vec<u8>> {
     Ok(read)
 }
 
-/// Adds the number of bytes that came to the offset, until nothing comes.
+/// Reads like Mesos tools: advances the offset by the bytes received, until there are none.
 async fn as_tools_of_mesos_do(agent: &str, path: &str) -> Result<String> {
     let mut read = String::new();
     loop {

@@ -14,7 +14,7 @@ use crate::command::Ended;
 
 const INSIDE: &str = "CAPROCK_TEST_INSIDE";
 
-/// Runs the work of a test, whose name has to be given, in a process that can make machines.
+/// Reruns the named test in a process that is allowed to create network namespaces.
 pub fn on_own_machines(test: &str, work: impl Future<Output = Result<()>>) -> Result<()> {
     if std::env::var_os(INSIDE).is_some() {
         let runtime = tokio::runtime::Runtime::new()?;
@@ -76,7 +76,7 @@ impl Machines {
         format!("10.7.0.{}", place + 1)
     }
 
-    /// What a machine keeps its data in.
+    /// Returns a machine's data directory.
     pub fn disk(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
     }
@@ -95,7 +95,8 @@ impl Machines {
         Process::start(name, spec)
     }
 
-    /// Runs `caprock ARGUMENTS` there to its end, with the certificate in this folder.
+    /// Runs `caprock ARGUMENTS` on a machine, with the certificate in this directory, and waits for
+    /// it.
     pub async fn ask(&self, name: &str, identity: &Path, arguments: &[&str]) -> Result<Ended> {
         let mut command = Command::new("ip");
         command.args(["netns", "exec", name]).arg(binary());

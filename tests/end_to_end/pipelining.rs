@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// The statuses of calls with their stream ids, between two requests for the health.
+/// Pipelines the calls between two health requests, and returns their statuses.
 async fn statuses(address: &str, calls: &[(&str, &Value)]) -> Result<Vec<String>> {
     let mut requests = "GET /health HTTP/1.1\r\n\r\n".to_owned();
     for (stream, call) in calls {
@@ -37,7 +37,7 @@ async fn statuses(address: &str, calls: &[(&str, &Value)]) -> Result<Vec<String>
 }
 
 #[tokio::test]
-async fn each_call_has_its_own_answer_and_none_is_accepted_without_a_majority() -> Result<()> {
+async fn each_call_gets_its_own_response_and_none_succeeds_without_a_majority() -> Result<()> {
     let mut cluster = Cluster::start_with(3, 0, &LASTING_LEADER).await?;
     let leader = cluster.leader().await;
     let address = cluster.masters[leader].address();

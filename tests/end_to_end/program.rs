@@ -7,7 +7,8 @@ use std::process::{Child, Command, Stdio};
 use anyhow::{Context, Result};
 use caprock_tests::eventually;
 
-/// What `script/test` and `script/test-spark` install; tests that need it are left out without.
+/// Returns a path that `script/test` or `script/test-spark` provides. Tests that need it are
+/// skipped without it.
 pub fn given(variable: &str) -> Option<PathBuf> {
     let path = std::env::var_os(variable).map(PathBuf::from);
     if path.is_none() {

@@ -43,7 +43,7 @@ async fn quotas(operator: &Operator) -> Result<Vec<QuotaConfig>> {
     Ok(answer.get_quota.unwrap_or_default().status.configs)
 }
 
-/// Waits until a framework is offered something, and no more than so many CPUs.
+/// Waits until a framework has an offer with at most this many CPUs.
 async fn offered_at_most(framework: &mut Framework, cpus: f64) -> Result<()> {
     let deadline = tokio::time::Instant::now() + PATIENCE;
     while framework.offered(0.1).await? > cpus {
@@ -102,7 +102,7 @@ async fn guarantee_rescinds_offers_and_survives_a_failover() -> Result<()> {
     );
 
     set_quota(&operator, "vip", &[("cpus", 12.0)], &[]).await?;
-    // Both offers are rescinded; what is left beside the guarantee comes back.
+    // Both offers are rescinded, and the resources beyond the guarantee are offered again.
     offered_at_most(&mut greedy, 4.0).await?;
 
     cluster.kill_leader().await;
@@ -114,7 +114,7 @@ async fn guarantee_rescinds_offers_and_survives_a_failover() -> Result<()> {
 }
 
 #[tokio::test]
-async fn weights_survive_and_members_agree() -> Result<()> {
+async fn weights_survive_a_failover_and_members_agree() -> Result<()> {
     let mut cluster = Cluster::start(3, 1).await?;
     let operator = cluster.operator();
     let weight = WeightInfo {

@@ -13,7 +13,7 @@ fn shown(path: &Path) -> String {
     path.display().to_string()
 }
 
-/// Waits until the log of a process says so.
+/// Waits until a process's log contains this text.
 async fn says(process: &Process, text: &str) {
     eventually(&format!("{} says '{text}'", process.name), async || {
         let log = process.log();
@@ -27,7 +27,7 @@ async fn says(process: &Process, text: &str) {
     .await;
 }
 
-/// A task from before goes on, and new ones start.
+/// Checks that an existing task keeps running, and that new ones start.
 async fn works(cluster: &Cluster, framework: &mut Framework, task: &str) -> Result<()> {
     cluster.wait_for_agents(1).await;
     framework.disconnect();
@@ -60,7 +60,7 @@ async fn check_dry_run(recover: &[&str]) -> Result<()> {
 
 #[tokio::test]
 async fn cluster_is_recovered_from_one_survivor() -> Result<()> {
-    // The survivor is to be one that followed.
+    // The survivor must be a follower.
     let mut cluster = Cluster::start_with(3, 1, &LASTING_LEADER).await?;
     let mut framework = Framework::subscribe(cluster.target(), "survivor").await?;
     framework.launch("before", "sleep 1000").await?;
@@ -82,8 +82,8 @@ async fn cluster_is_recovered_from_one_survivor() -> Result<()> {
     cluster.masters[survivor].start_again()?;
     works(&cluster, &mut framework, "after").await?;
 
-    // The old members have a majority among themselves. Without the survivor they elect a leader,
-    // whom the agent does not obey.
+    // The old members still form a majority. Without the survivor they elect a leader, whose orders
+    // the agent rejects.
     cluster.masters[survivor].kill();
     for old in &lost {
         cluster.masters[*old].start_again()?;
@@ -111,7 +111,7 @@ async fn cluster_is_recovered_from_one_survivor() -> Result<()> {
         framework.states("before").last() == Some(&TaskState::TaskRunning),
         "it was killed"
     );
-    // Nor does one start when it can ask.
+    // An old member also refuses to start when it can reach the survivor.
     cluster.masters[lost[0]].start_again()?;
     ensure!(
         !cluster.masters[lost[0]].ended().await.success(),
@@ -162,7 +162,7 @@ async fn a_cluster_is_restored_from_a_snapshot() -> Result<()> {
     ensure!(again.contains("exists already"), "{again}");
     check_inspect(&cluster, &file).await?;
 
-    // The snapshot does not know it; the agent does.
+    // This task is missing from the snapshot, but the agent knows it.
     framework.launch("unknown", "sleep 1000").await?;
     framework
         .wait_for("unknown", TaskState::TaskRunning)

@@ -64,10 +64,9 @@ fn by_operator(agent_id: &AgentId, kind: master::call::Type, of: Vec<Resource>) 
 }
 
 #[tokio::test]
-async fn the_data_of_a_volume_survives_task_leader_and_agent_and_goes_when_destroyed() -> Result<()>
-{
+async fn volume_data_survives_all_failures_and_is_deleted_on_destroy() -> Result<()> {
     let mut cluster = Cluster::start(3, 1).await?;
-    // It has each call carried out once, whoever leads.
+    // The gateway ensures that each call is applied once across failovers.
     let gateway = cluster.start_gateway(&[]).await?;
     let mut framework = Framework::subscribe(gateway.address().parse()?, "stateful").await?;
     let offer = framework.offer(0.1).await?;
@@ -125,7 +124,7 @@ async fn everything_is_undone(cluster: &Cluster, of: Resource) -> Result<()> {
     let agent = agent_of(cluster).await?;
     let agent_id = agent.agent_info.id.context("no id")?;
     let operator = cluster.operator();
-    // The volume is in an offer to the framework, which gives way.
+    // The volume is in an offer to the framework, which is rescinded.
     let call = by_operator(&agent_id, master::call::Type::DestroyVolumes, vec![of]);
     operator.call(call).await?;
     let unreserved = reserved("disk:128");
@@ -203,7 +202,7 @@ async fn master_and_agent_agree_after_a_failover_during_reservations() -> Result
     Ok(())
 }
 
-/// What the agent itself says that it has.
+/// Returns the resources that the agent itself reports.
 pub async fn resources_at(address: &str) -> Result<Resources> {
     let (address, response) = Http::default().get(address, "/state").await?;
     let body = caprock_client::http::body_of(&address, response).await?;

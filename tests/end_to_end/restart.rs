@@ -9,7 +9,7 @@ async fn survives_the_death_of_all(masters: usize) -> Result<()> {
     let mut framework = Framework::subscribe(cluster.target(), "durable").await?;
     framework.launch("t", "sleep 1000").await?;
     framework.wait_for("t", TaskState::TaskRunning).await?;
-    // Accepted a moment before the end: 202 has been answered, so it is in the log.
+    // This task is accepted just before the kill. The 202 response means that it is in the log.
     framework.launch("late", "sleep 1000").await?;
     for master in &mut cluster.masters {
         master.kill();

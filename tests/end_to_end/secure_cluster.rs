@@ -23,7 +23,7 @@ pub struct SecureCluster {
     pub agents: Vec<Process>,
     pub gateway: Option<Process>,
     pub masters: Vec<Process>,
-    /// Of the masters, then of the gateway, then a spare one.
+    /// The addresses of the masters, then the gateway, then a spare one.
     addresses: Vec<String>,
     host: &'static str,
     pub dir: TempDir,

@@ -54,8 +54,8 @@ async fn written(framework: &mut Framework, of: &Resource) -> Result<()> {
     Ok(())
 }
 
-/// The offer of the volume, with all else that the agent has. What was free before the volume may
-/// be in an offer of its own: both are given back then, and come as one.
+/// Returns one offer with the volume and the agent's other resources. If they are in separate
+/// offers, both are declined so that they are merged.
 async fn whole_offer(framework: &mut Framework) -> Result<Offer> {
     loop {
         let offer = offer_with(framework, "v1").await?;
@@ -109,7 +109,8 @@ async fn a_volume_grows_and_shrinks_while_leaders_die_and_keeps_its_data() -> Re
 
     let offer = whole_offer(&mut framework).await?;
     accept(&framework, &offer, vec![grow(small, 64, "op-grow")]).await?;
-    // It is in the log; whether the agent has heard of it is up to the next leader.
+    // The operation is in the log. The next leader must deliver it if the agent has not received
+    // it.
     let killed = cluster.kill_leader().await;
     let status = finished(&mut framework, "op-grow").await?;
     let state = status.state();
@@ -187,7 +188,7 @@ fn read_only(mut of: Resource) -> Resource {
 #[tokio::test]
 async fn read_only_volume_cannot_be_written() -> Result<()> {
     if !rustix::process::geteuid().is_root() {
-        // Then volumes are links, as with Mesos' isolator filesystem/posix.
+        // In that case volumes are symlinks, as with Mesos' filesystem/posix isolator.
         return Ok(());
     }
     let cluster = Cluster::start(1, 1).await?;

@@ -28,7 +28,7 @@ pub fn test_dir() -> Result<TempDir> {
         .tempdir()?)
 }
 
-/// A cluster that ends with the test.
+/// A cluster that is stopped when the test ends.
 #[derive(Debug)]
 pub struct Cluster {
     // Agents first: they are dropped, and so killed, before the masters.
@@ -122,13 +122,13 @@ impl Cluster {
         self.agents.last_mut().context("just pushed")
     }
 
-    /// All masters as `--masters` takes them.
+    /// Returns the masters' addresses in the format of `--masters`.
     pub fn addresses(&self) -> String {
         let addresses: Vec<String> = self.masters.iter().map(Process::address).collect();
         addresses.join(",")
     }
 
-    /// All masters as the client takes them.
+    /// Returns the masters' addresses for a client.
     pub fn target(&self) -> Masters {
         self.addresses()
             .parse()
@@ -145,8 +145,8 @@ impl Cluster {
         Admin::new(self.target())
     }
 
-    /// Waits until every master has joined and one of them leads. One that answers need not have a
-    /// vote yet.
+    /// Waits until every master has joined and one is the leader. A master that responds may not be
+    /// a voter yet.
     async fn wait_until_up(&self) {
         eventually("all masters to join", async || {
             let mut serves = false;
@@ -162,7 +162,7 @@ impl Cluster {
         .await;
     }
 
-    /// Waits until so many agents are active.
+    /// Waits until this many agents are active.
     pub async fn wait_for_agents(&self, count: usize) {
         eventually(&format!("{count} active agents"), async || {
             let response = self.operator().get(call::Type::GetAgents).await;
@@ -178,7 +178,7 @@ impl Cluster {
         .await;
     }
 
-    /// The whole state as the leader tells it.
+    /// Returns the full state from the leader.
     pub async fn state(&self) -> Result<Response> {
         Ok(self.operator().get(call::Type::GetState).await?)
     }
@@ -206,7 +206,7 @@ impl Cluster {
             .expect("a quorum has followers")
     }
 
-    /// SIGKILL for the leader; returns its place.
+    /// Sends SIGKILL to the leader, and returns its index.
     pub async fn kill_leader(&mut self) -> usize {
         self.kill_leader_but(None).await
     }
@@ -219,7 +219,7 @@ impl Cluster {
             if home != Some(leader) {
                 return Ok(leader);
             }
-            // An election may be faster, or give it the leadership back: the next look tells.
+            // An election may come first or re-elect it, which the next iteration detects.
             match self.admin().transfer_leader(None).await {
                 Ok(_) => Err("it has handed over".to_owned()),
                 Err(error) => Err(error.to_string()),
@@ -230,7 +230,8 @@ impl Cluster {
         leader
     }
 
-    /// SIGTERM for the leader, which has to hand over before it ends; returns its place.
+    /// Sends SIGTERM to the leader, checks that it transfers leadership before it exits, and
+    /// returns its index.
     pub async fn stop_leader(&mut self) -> usize {
         eventually("a leader to hand over", async || {
             let leader = self.leader().await;
@@ -242,8 +243,8 @@ impl Cluster {
             if log.contains("leadership transferred") {
                 return Ok(leader);
             }
-            // It had nothing to hand over if an election was faster than the signal.
-            let tried = log.contains("handing leadership over");
+            // There was nothing to transfer if an election came before the signal.
+            let tried = log.contains("transferring leadership");
             assert!(!tried, "it did not hand over: {log}");
             let again = master.start_again();
             again.map_err(|error| error.to_string())?;
@@ -314,12 +315,12 @@ impl Cluster {
         .await;
     }
 
-    /// SIGSTOP and SIGCONT for a master.
+    /// Pauses a master with SIGSTOP.
     pub fn pause(&self, place: usize) {
         self.masters[place].signal(Signal::STOP);
     }
 
-    /// Ends a pause.
+    /// Resumes a master with SIGCONT.
     pub fn resume(&self, place: usize) {
         self.masters[place].signal(Signal::CONT);
     }

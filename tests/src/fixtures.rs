@@ -21,12 +21,12 @@ use serde_json::{Map, Value, json};
 
 use crate::process::binary;
 
-/// The ports of the members when a fixture is made. Tests are never given such low ones, so nobody
-/// listens there when it is opened.
+/// The members' ports when a fixture is created. Tests never get such low ports, so they are unused
+/// when it is opened.
 pub const MASTER_PORTS: [u16; 3] = [9_051, 9_052, 9_053];
-/// That of the agent whose work directory is kept; it has the same when it comes back.
+/// The port of the agent whose work directory is kept. It uses the same port when it returns.
 pub const WORKER_PORT: u16 = 9_054;
-/// What that agent is called in its attributes.
+/// The name in that agent's attributes.
 pub const WORKER: &str = "worker";
 /// Calls of the v1 API whose answers depend on nothing but the log.
 const CALLS: [&str; 10] = [
@@ -41,7 +41,7 @@ const CALLS: [&str; 10] = [
     "GET_MAINTENANCE_STATUS",
     "GET_MAINTENANCE_SCHEDULE",
 ];
-/// The same of the older endpoints.
+/// Legacy endpoints whose responses depend only on the log.
 const PATHS: [&str; 8] = [
     "/slaves",
     "/frameworks",
@@ -72,17 +72,17 @@ pub fn releases() -> Result<Vec<PathBuf>> {
     Ok(found)
 }
 
-/// What was expected of a release.
+/// Reads the expected results of a release.
 pub fn expected(release: &Path) -> Result<Value> {
     let text = std::fs::read(release.join("expected.json"))?;
     Ok(serde_json::from_slice(&text)?)
 }
 
-/// Packs these folders of a directory.
+/// Archives these subdirectories of a directory.
 pub fn pack(archive: &Path, dir: &Path, names: &[String]) -> Result<()> {
     let mut tar = Command::new("tar");
     tar.arg("--create").arg("--gzip").arg("--file").arg(archive);
-    // What RocksDB tells people.
+    // RocksDB's info logs are not data.
     tar.args(["--exclude=LOG", "--exclude=LOG.old.*"]);
     tar.arg("--directory").arg(dir).args(names);
     ended_well(&mut tar)
@@ -106,10 +106,10 @@ fn ended_well(command: &mut Command) -> Result<()> {
     Ok(())
 }
 
-/// What the program under test reads in a member's data directory, which it does not change.
+/// Returns what the binary under test reads from a member's data directory, without changing it.
 pub fn read_directory(dir: &Path) -> Result<Value> {
     let read = tool(&["quorum", "recover", "-o", "json", "--data-dir"], dir)?;
-    // The others depend on the place and on the time.
+    // The other fields depend on the path and the time.
     Ok(parts(
         &read,
         &[
@@ -127,7 +127,7 @@ pub fn read_directory(dir: &Path) -> Result<Value> {
     ))
 }
 
-/// What it reads in a snapshot file.
+/// Returns what the binary under test reads from a snapshot file.
 pub fn read_snapshot(file: &Path) -> Result<Value> {
     let read = tool(&["snapshot", "inspect", "-o", "json"], file)?;
     Ok(parts(
@@ -161,7 +161,7 @@ fn parts(of: &Value, names: &[&str]) -> Value {
     Value::Object(parts.collect())
 }
 
-/// What the leader says about everything that the log has.
+/// Returns the leader's responses about everything in the log.
 pub async fn answers(operator: &Operator) -> Result<Map<String, Value>> {
     let mut answers = Map::new();
     for call in CALLS {
@@ -178,7 +178,8 @@ pub async fn answers(operator: &Operator) -> Result<Map<String, Value>> {
     Ok(answers)
 }
 
-/// What an old answer has and a new one has not, or has otherwise. A new one may say more.
+/// Lists the parts of an old response that are missing or different in a new one. Additions are
+/// allowed.
 pub fn missing(old: &Value, new: &Value) -> Vec<String> {
     let mut found = Vec::new();
     compare("", old, new, &mut found);
@@ -208,7 +209,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_new_answer_may_say_more_but_not_less() {
+    fn new_response_may_add_fields_but_not_drop_them() {
         let old = json!({"tasks": [{"id": "a", "cpus": 1.0}], "leader": "x"});
         let more = json!({"tasks": [{"id": "a", "cpus": 1.0, "new": 1}], "leader": "x", "at": 2});
         assert!(missing(&old, &more).is_empty());

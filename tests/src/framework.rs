@@ -67,7 +67,7 @@ impl Framework {
             loop {
                 match first_event(&mut self.scheduler).await {
                     Ok((stream, Some(first))) => return Ok::<_, ClientError>((stream, first)),
-                    // The leader was lost before it could say anything.
+                    // The leader was lost before it sent anything.
                     Ok((_, None)) => {}
                     Err(e) if e.is_retryable() => {}
                     Err(e) => return Err(e),
@@ -143,7 +143,7 @@ impl Framework {
         Ok(())
     }
 
-    /// Waits for an offer with at least so many CPUs.
+    /// Waits for an offer with at least this many CPUs.
     pub async fn offer(&mut self, cpus: f64) -> Result<Offer> {
         self.offer_with(cpus, 0.0).await
     }
@@ -162,8 +162,7 @@ impl Framework {
         }
     }
 
-    /// Waits until the outstanding offers have at least so many CPUs together, and returns
-    /// how many they have. One amount may come in several offers.
+    /// Waits until the outstanding offers total at least this many CPUs, and returns the total.
     pub async fn offered(&mut self, cpus: f64) -> Result<f64> {
         let deadline = tokio::time::Instant::now() + PATIENCE;
         loop {
@@ -190,7 +189,7 @@ impl Framework {
         self.launch_made(make).await
     }
 
-    /// The same with any task that is made for the offer.
+    /// Like `launch`, but with a task that `make` builds for the offer.
     pub async fn launch_made(&mut self, make: impl Fn(&Offer) -> TaskInfo) -> Result<TaskInfo> {
         loop {
             let offer = self.offer_with(0.1, 32.0).await?;
@@ -198,7 +197,8 @@ impl Framework {
             match self.accept(&offer, vec![task.clone()]).await {
                 Ok(()) => return Ok(task),
                 Err(e) if is_lost(&e) => {
-                    // The log may have the task all the same: then the second launch is refused.
+                    // The task may be in the log anyway, in which case the second launch is
+                    // rejected.
                     self.sent_again.insert(task.task_id.value);
                     self.stream = None;
                 }
@@ -207,8 +207,7 @@ impl Framework {
         }
     }
 
-    /// Sends a call that does no harm when it is repeated: if the leader is lost meanwhile, the
-    /// next one gets it as well.
+    /// Sends an idempotent call, and repeats it to the next leader if the current one is lost.
     pub async fn call(&mut self, call: &Call) -> Result<()> {
         let deadline = tokio::time::Instant::now() + PATIENCE;
         loop {
@@ -315,7 +314,7 @@ impl Framework {
     }
 }
 
-/// Subscribes, and waits for what the master says first.
+/// Subscribes, and waits for the master's first event.
 async fn first_event(
     scheduler: &mut Scheduler,
 ) -> Result<(EventStream<Event>, Option<Event>), ClientError> {
@@ -324,7 +323,7 @@ async fn first_event(
     Ok((stream, first))
 }
 
-/// The leader that had the stream is gone.
+/// Whether the leader that served the stream is gone.
 fn is_lost(error: &ClientError) -> bool {
     error.is_retryable() || error.is_stream_lost()
 }

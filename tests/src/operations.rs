@@ -31,7 +31,7 @@ pub fn reserved(text: &str) -> Vec<Resource> {
     resources
 }
 
-/// A persistent volume of so many megabytes, which a task sees as `data`.
+/// Builds a persistent volume of this many megabytes, mounted at `data`.
 pub fn volume(size: u32, id: &str) -> Resource {
     let mut disk = reserved(&format!("disk:{size}")).remove(0);
     disk.disk = Some(DiskInfo {
@@ -58,7 +58,7 @@ pub fn of_kind(kind: operation::Type, id: &str) -> offer::Operation {
     }
 }
 
-/// RESERVE.
+/// Builds a RESERVE operation.
 pub fn reserve(text: &str, id: &str) -> offer::Operation {
     let resources = reserved(text);
     offer::Operation {
@@ -70,7 +70,7 @@ pub fn reserve(text: &str, id: &str) -> offer::Operation {
     }
 }
 
-/// CREATE.
+/// Builds a CREATE operation.
 pub fn create(of: Resource, id: &str) -> offer::Operation {
     offer::Operation {
         create: Some(operation::Create { volumes: vec![of] }),
@@ -90,7 +90,7 @@ pub fn launch(task: &str, command: &str, offer: &Offer, of: Resource) -> offer::
     }
 }
 
-/// ACCEPT of one offer. What it leaves may be offered again at once.
+/// Accepts one offer. Unused resources may be offered again immediately.
 pub async fn accept(
     framework: &Framework,
     offer: &Offer,
@@ -125,7 +125,7 @@ pub async fn finished(framework: &mut Framework, id: &str) -> Result<OperationSt
         if status.operation_id.as_ref().is_none_or(|of| of.value != id) {
             continue;
         }
-        // What the master says itself waits for no acknowledgement.
+        // Statuses that the master generates itself need no acknowledgement.
         let Some(uuid) = status.uuid.clone() else {
             return Ok(status);
         };

@@ -13,7 +13,7 @@ use crate::wait::eventually;
 
 pub use caprock_local_cluster::{Signal, signal_process};
 
-/// How long an agent may take to end its tasks when a test is over.
+/// How long an agent may take to kill its tasks at the end of a test.
 const RETIREMENT: Duration = Duration::from_secs(10);
 /// How long followers and gateways hold calls while there is no leader: an election of a busy
 /// machine may take longer than the 5 seconds of the default.
@@ -22,7 +22,7 @@ const HOLD: &str = "30secs";
 /// The program under test: `CAPROCK`, or what cargo built beside this test.
 ///
 /// # Panics
-/// If there is none.
+/// Panics if there is no binary.
 pub fn binary() -> PathBuf {
     if let Some(path) = std::env::var_os("CAPROCK") {
         return path.into();
@@ -59,7 +59,7 @@ impl Process {
         Ok(Self { port, process })
     }
 
-    /// Gives it another value of a flag, or one more flag, when it is started again.
+    /// Sets or adds a flag for the next start.
     pub fn set_flag(&mut self, flag: &str) {
         let (name, _) = flag.split_once('=').unwrap_or((flag, ""));
         let arguments = &mut self.process.spec.arguments;
@@ -67,7 +67,7 @@ impl Process {
         arguments.push(flag.to_owned());
     }
 
-    /// Has it started again by a shell that does this first, such as `ulimit -n 256`.
+    /// Makes the next start run this shell command first, such as `ulimit -n 256`.
     pub fn prepare_with(&mut self, preparation: &str) {
         let spec = &mut self.process.spec;
         let prepared = format!("{preparation} && exec \"$0\" \"$@\"");
@@ -76,7 +76,7 @@ impl Process {
         spec.arguments.splice(..0, shell);
     }
 
-    /// host:port
+    /// Returns its `host:port`.
     pub fn address(&self) -> String {
         format!("127.0.0.1:{}", self.port)
     }
@@ -93,7 +93,7 @@ impl Process {
         sent.expect("a running child can be signalled");
     }
 
-    /// Waits for the end of a process that was told to stop.
+    /// Waits for the exit of a process that was told to stop.
     pub async fn ended(&mut self) -> ExitStatus {
         let what = format!("the end of {}", self.name);
         eventually(&what, async || {
@@ -103,20 +103,21 @@ impl Process {
         .await
     }
 
-    /// SIGTERM.
+    /// Sends SIGTERM.
     pub fn tell_to_stop(&self) {
         self.signal(Signal::TERM);
     }
 
-    /// SIGTERM, and the exit status.
+    /// Sends SIGTERM, and returns the exit status.
     pub async fn stop(&mut self) -> ExitStatus {
         self.tell_to_stop();
         self.ended().await
     }
 
-    /// SIGUSR1: an agent ends its tasks, so that a test leaves nothing behind.
+    /// Sends SIGUSR1, which makes an agent kill its tasks, so that a test leaves nothing behind.
     pub(crate) fn retire(&mut self) {
-        // A paused agent has to hear it, too. One that has ended by itself cannot.
+        // Resume a paused agent so that it gets the signal. Signalling fails if it has already
+        // exited.
         for signal in [Signal::CONT, Signal::USR1] {
             if self.process.signal(signal).is_err() {
                 return;

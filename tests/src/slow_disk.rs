@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 
 const ROOT: &str = "/sys/fs/cgroup/blkio";
 
-/// Slow until it is dropped.
+/// Throttles a disk until it is dropped.
 #[derive(Debug)]
 pub struct SlowDisk {
     group: PathBuf,
@@ -18,7 +18,7 @@ impl SlowDisk {
     /// cgroup v1.
     ///
     /// # Errors
-    /// The process cannot be put there.
+    /// Fails if the process cannot be moved into the cgroup.
     pub fn of(pid: u32, dir: &Path, bytes_per_second: u32) -> Result<Option<Self>> {
         let device = std::fs::metadata(dir)?.dev();
         let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
@@ -29,7 +29,7 @@ impl SlowDisk {
             return Ok(None);
         }
         let slow = Self { group };
-        // A file system without a disk of its own has nothing to hold back.
+        // A file system without a block device cannot be throttled.
         if std::fs::write(limit, line).is_err() {
             return Ok(None);
         }

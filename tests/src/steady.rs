@@ -20,13 +20,13 @@ use crate::wait::{PATIENCE, eventually};
 /// Tasks that run at the same time.
 const AT_ONCE: usize = 4;
 
-/// What others see of it while it runs.
+/// The framework's progress, shared with the test.
 #[derive(Debug, Default)]
 struct Progress {
     finished: AtomicUsize,
     rescinded: AtomicUsize,
     stop: AtomicBool,
-    /// Why it has given up.
+    /// The error that stopped it.
     failure: OnceLock<String>,
 }
 
@@ -44,7 +44,7 @@ impl Steady {
         Self::start_as(address, info(name), file).await
     }
 
-    /// The same with other properties.
+    /// Like `start`, but with a custom `FrameworkInfo`.
     pub async fn start_as(address: &str, info: FrameworkInfo, file: PathBuf) -> Result<Self> {
         let masters: Masters = address.parse()?;
         let mut scheduler = Scheduler::new(masters, info);
@@ -80,7 +80,7 @@ impl Steady {
         self.progress.rescinded.load(Ordering::Relaxed)
     }
 
-    /// Waits until so many more tasks have finished.
+    /// Waits until this many more tasks have finished.
     pub async fn goes_on(&self, tasks: usize) {
         let wanted = self.finished() + tasks;
         eventually(&format!("{tasks} more tasks"), async || {
@@ -97,7 +97,7 @@ impl Steady {
         .await;
     }
 
-    /// Launches no more, and waits for the end of what was launched; the number of tasks.
+    /// Stops launching, waits for the launched tasks, and returns their number.
     ///
     /// # Errors
     /// Returns any failure since the start.
@@ -207,7 +207,7 @@ impl Launcher {
             .context("ACKNOWLEDGE")
     }
 
-    /// Each task has run, and once.
+    /// Checks that each task ran exactly once.
     fn check_runs(&self) -> Result<()> {
         let text = std::fs::read_to_string(&self.file)?;
         let mut runs: BTreeMap<&str, usize> = BTreeMap::new();

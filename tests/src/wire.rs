@@ -1,5 +1,5 @@
-//! A scheduler on bare HTTP/1.1, in either media type: it shows what is on the wire, keeps to
-//! one address and one stream, and reads only when it is told to.
+//! A scheduler on raw HTTP/1.1, in either media type. It exposes the wire format, uses one address
+//! and one stream, and reads only on request.
 
 use anyhow::{Context, Result, ensure};
 use caprock_proto::mesos::v1::FrameworkInfo;
@@ -39,7 +39,7 @@ impl Answer {
 /// Sends one POST on a connection of its own.
 ///
 /// # Errors
-/// No connection, no answer in time, or one that is no HTTP.
+/// Fails without a connection, on timeout, or if the response is not HTTP.
 pub async fn post(
     address: &str,
     path: &str,
@@ -52,15 +52,15 @@ pub async fn post(
 /// Sends one GET on a connection of its own.
 ///
 /// # Errors
-/// No connection, no answer in time, or one that is no HTTP.
+/// Fails like [`post`].
 pub async fn get(address: &str, path: &str) -> Result<Answer> {
     get_with(address, path, &[]).await
 }
 
-/// The same with more headers.
+/// Like [`get`], with additional headers.
 ///
 /// # Errors
-/// No connection, no answer in time, or one that is no HTTP.
+/// Fails like [`post`].
 pub async fn get_with(address: &str, path: &str, headers: &[(&str, &str)]) -> Result<Answer> {
     let request = format!("GET {path}");
     let connection = timeout(PATIENCE, Connection::open(address, &request, headers, &[]));
@@ -72,11 +72,10 @@ pub async fn get_with(address: &str, path: &str, headers: &[(&str, &str)]) -> Re
 #[derive(Debug)]
 pub struct Asked(Connection);
 
-/// Sends one POST on a connection of its own, and waits for nothing: also a process that is
-/// stopped at the moment has it then.
+/// Sends one POST on a new connection without waiting, so that even a paused process receives it.
 ///
 /// # Errors
-/// No connection.
+/// Fails if it cannot connect.
 pub async fn ask(
     address: &str,
     path: &str,
@@ -93,10 +92,10 @@ pub async fn ask(
 }
 
 impl Asked {
-    /// The answer.
+    /// Reads the response.
     ///
     /// # Errors
-    /// None comes in time, or one that is no HTTP.
+    /// Fails on timeout, or if the response is not HTTP.
     pub async fn answer(mut self) -> Result<Answer> {
         let exchange = async {
             let mut answer = self.0.head().await?;
@@ -109,10 +108,10 @@ impl Asked {
         timeout(PATIENCE, exchange).await.context("no answer")?
     }
 
-    /// An answer that does not end: its head, and the first chunk as body.
+    /// Reads the headers and the first chunk of a streaming response.
     ///
     /// # Errors
-    /// None comes in time, or one without chunks.
+    /// Fails on timeout, or if the response is not chunked.
     pub async fn first_chunk(mut self) -> Result<Answer> {
         let exchange = async {
             let mut answer = self.0.head().await?;
@@ -139,7 +138,7 @@ impl WireScheduler {
     /// Subscribes at this address.
     ///
     /// # Errors
-    /// The answer is no stream that begins with SUBSCRIBED.
+    /// Fails unless the response is a stream that starts with SUBSCRIBED.
     pub async fn subscribe(address: &str, media: MediaType, info: FrameworkInfo) -> Result<Self> {
         let call = Call {
             r#type: Some(call::Type::Subscribe as i32),
@@ -175,7 +174,7 @@ impl WireScheduler {
     /// The next event; none at the end of the stream.
     ///
     /// # Errors
-    /// The connection broke, or no event comes in time.
+    /// Fails if the connection breaks or times out.
     pub async fn next(&mut self) -> Result<Option<Event>> {
         let chunk = timeout(PATIENCE, self.connection.chunk()).await;
         let Some(chunk) = chunk.context("no event in time")?? else {
@@ -192,7 +191,7 @@ impl WireScheduler {
     /// The next event of this type; others are given to `other`.
     ///
     /// # Errors
-    /// The stream ends before.
+    /// Fails if the stream ends first.
     pub async fn event(
         &mut self,
         wanted: event::Type,
@@ -211,7 +210,7 @@ impl WireScheduler {
     /// Sends a call on another connection, under the id of the stream.
     ///
     /// # Errors
-    /// There is no answer.
+    /// Fails if there is no response.
     pub async fn call(&self, call: Call) -> Result<Answer> {
         let call = Call {
             framework_id: Some(self.framework_id.as_str().into()),

@@ -22,7 +22,7 @@ const TASK_MEM_MB: f64 = 1.0;
 /// The way in which a measurement's tasks are run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// One executor of ours per agent.
+    /// Our custom executor, one per agent.
     Custom,
     /// The command `true`.
     Command,
@@ -217,7 +217,7 @@ async fn subscribe(scheduler: &mut Scheduler) -> Result<(Arc<Scheduler>, EventSt
     };
     tokio::time::timeout(PATIENCE, open)
         .await
-        .context("no master takes SUBSCRIBE")?
+        .context("no master accepted SUBSCRIBE")?
 }
 
 fn accept(offer: &Offer, task_infos: Vec<TaskInfo>) -> Call {

@@ -81,7 +81,7 @@ pub async fn measure(rounds: usize) -> Result<Figures> {
             .launch(&format!("idle-{number}"), "sleep 1000", &in_image)
             .await?;
     }
-    let agent_pid = cluster.agents[0].pid().context("the agent has ended")?;
+    let agent_pid = cluster.agents[0].pid().context("the agent has exited")?;
     let supervisors = proportional_kb(agent_pid)? as f64 / 1000.0;
     figures.push(
         "memory of a container that waits, without its command",

@@ -5,10 +5,11 @@ use caprock_client::Executor;
 use caprock_proto::mesos::v1::executor::event;
 use caprock_proto::mesos::v1::{TaskId, TaskState, TaskStatus};
 
-/// Serves the agent that started this process until it says SHUTDOWN or goes away.
+/// Serves the agent that started this process until it sends SHUTDOWN or exits.
 pub async fn run() -> Result<()> {
-    let executor = Executor::from_environment()
-        .map_err(|(name, _)| anyhow!("{name} is not set: an agent has to start this"))?;
+    let executor = Executor::from_environment().map_err(|(name, _)| {
+        anyhow!("{name} is not set: this executor must be started by an agent")
+    })?;
     let mut stream = executor.subscribe(Vec::new(), Vec::new()).await?;
     while let Some(event) = stream.next().await? {
         match event.r#type() {
@@ -17,7 +18,7 @@ pub async fn run() -> Result<()> {
                 let executor = executor.clone();
                 tokio::spawn(async move {
                     if let Err(error) = finish(&executor, launch.task.task_id).await {
-                        eprintln!("an update was not taken: {error}");
+                        eprintln!("an update was rejected: {error}");
                     }
                 });
             }

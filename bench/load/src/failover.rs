@@ -45,7 +45,7 @@ pub async fn measure(masters: usize, kills: usize) -> Result<Figures> {
     Ok(figures)
 }
 
-/// One task from offer to end, so that the executor runs. Returns the leadership.
+/// Runs one task to completion, so that the executor is started. Returns the leader's master ID.
 async fn run_one(bench: &mut Bench) -> Result<String> {
     let offers = bench.offers().await?;
     let tasks = bench.tasks(&offers[0], 1);

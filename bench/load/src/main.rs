@@ -28,7 +28,7 @@ use clap::{Args, Parser, Subcommand};
 
 use crate::figures::Figures;
 
-/// Measures launches, latencies and failover of a cluster on this machine.
+/// Measure launch throughput, latency and failover time of a local cluster
 #[derive(Debug, Parser)]
 #[command(name = "caprock-load", version)]
 struct Cli {
@@ -51,7 +51,7 @@ struct Size {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Tasks per second with a custom executor that answers at once
+    /// Measure tasks per second with a custom executor that responds immediately
     Throughput {
         #[command(flatten)]
         size: Size,
@@ -80,28 +80,28 @@ enum Command {
         #[arg(long, default_value_t = 500)]
         tasks: usize,
     },
-    /// ACCEPT to RUNNING and to FINISHED of the command `true`, and how many a second
+    /// Measure the latency and throughput of tasks that run the command `true`
     Commands {
         #[command(flatten)]
         size: Size,
         #[arg(long, default_value_t = 200)]
         tasks: usize,
     },
-    /// A finished task to the offer of its resources
+    /// Measure the time until a finished task's resources are offered again
     Reoffer {
         #[command(flatten)]
         size: Size,
         #[arg(long, default_value_t = 200)]
         tasks: usize,
     },
-    /// kill -9 of the leader to the next offer and the next RUNNING
+    /// Measure the time from kill -9 of the leader to the next offer and the next RUNNING
     Failover {
         #[arg(long, default_value_t = 3)]
         masters: usize,
         #[arg(long, default_value_t = 20)]
         kills: usize,
     },
-    /// Effect of SIGTERM to the leader on a framework behind a gateway or a follower
+    /// Measure how SIGTERM to the leader affects a framework behind a gateway or a follower
     Transfer {
         #[arg(long, default_value_t = 3)]
         masters: usize,
@@ -110,7 +110,7 @@ enum Command {
         #[arg(long, value_enum, default_value = "gateway")]
         behind: transfer::Behind,
     },
-    /// Resident memory of an idle master and agent, and after a number of tasks
+    /// Measure the resident memory of a master and an agent, when idle and after running tasks
     Memory {
         #[command(flatten)]
         size: Size,
@@ -125,7 +125,7 @@ enum Command {
     },
     /// Run all measurements except containers, one after another
     All,
-    /// Internal: the executor that the agents run
+    /// Run the benchmark executor (internal)
     #[command(hide = true)]
     Executor,
 }

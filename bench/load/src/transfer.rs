@@ -17,14 +17,14 @@ use crate::figures::{Figures, Times};
 /// The delay between the framework's calls.
 const PAUSE: Duration = Duration::from_millis(1);
 
-/// What a framework is connected to.
+/// The type of process that a framework is connected to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub enum Behind {
     Gateway,
     Follower,
 }
 
-/// Stops the leader again and again.
+/// Stops the leader repeatedly, and measures each transfer.
 pub async fn measure(masters: usize, transfers: usize, behind: Behind) -> Result<Figures> {
     let mut cluster = Cluster::start(masters, 1).await?;
     let (home, gateway) = match behind {
@@ -55,7 +55,7 @@ pub async fn measure(masters: usize, transfers: usize, behind: Behind) -> Result
         times.rescind_to_offers.record(offered - rescinded);
         let status = cluster.masters[leader].ended().await;
         if !status.success() {
-            bail!("the leader ended with {status}");
+            bail!("the leader exited with {status}");
         }
         times.calls.record(calls.longest().await?);
         cluster.masters[leader].start_again()?;
@@ -92,7 +92,9 @@ async fn subscribe(address: &str) -> Result<(Scheduler, EventStream<Event>)> {
     let mut scheduler = Scheduler::new(masters, info);
     let mut stream = scheduler.subscribe().await?;
     let first = next(&mut stream).await?;
-    let subscribed = first.subscribed.context("the first event is another")?;
+    let subscribed = first
+        .subscribed
+        .context("the first event is not SUBSCRIBED")?;
     scheduler.set_framework_id(subscribed.framework_id);
     Ok((scheduler, stream))
 }
@@ -103,7 +105,7 @@ async fn next(stream: &mut EventStream<Event>) -> Result<Event> {
     event.context("the stream ended")
 }
 
-/// When the next OFFERS came, and the first RESCIND before them.
+/// Returns the arrival times of the next OFFERS and of the first RESCIND before it.
 async fn next_offers(stream: &mut EventStream<Event>) -> Result<(Option<Instant>, Instant)> {
     let mut rescinded = None;
     loop {

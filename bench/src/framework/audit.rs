@@ -10,7 +10,7 @@ use tokio::sync::oneshot;
 use super::{AuditResult, Framework};
 use crate::world::count;
 
-/// Tasks of one probe.
+/// The number of tasks in one probe.
 const SAMPLE: usize = 20;
 /// The delay before unanswered tasks are reconciled again.
 const ASK_AGAIN: Duration = Duration::from_millis(500);
@@ -28,7 +28,7 @@ pub struct Probe {
     asked: Instant,
 }
 
-/// All tasks, each until it is answered.
+/// A reconciliation of all tasks, which is repeated until each is answered.
 #[derive(Debug)]
 pub struct Audit {
     unasked: Vec<String>,

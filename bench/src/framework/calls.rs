@@ -56,13 +56,13 @@ impl Caller {
         self.scheduler = Arc::new(scheduler.clone());
     }
 
-    /// Whether so many calls wait that more tasks would only fill the memory.
+    /// Whether so many calls are queued that more tasks would only use memory.
     pub fn is_behind(&self) -> bool {
         // Each call holds one of the two until it is answered.
         Arc::strong_count(&self.calls) + Arc::strong_count(&self.answers) > WAITING_MAX
     }
 
-    /// Launches tasks; `ids` are theirs.
+    /// Launches the tasks, whose IDs are `ids`.
     pub fn accept(&self, offer: OfferId, tasks: Vec<TaskInfo>, ids: Vec<String>) {
         let launch = Operation {
             r#type: Some(operation::Type::Launch as i32),

@@ -62,7 +62,7 @@ pub struct SetContextFlags {
     /// File with the password. Only its path is stored
     #[arg(long, value_name = "FILE")]
     pub secret_file: Option<PathBuf>,
-    /// CA certificates of the masters, in PEM; turns TLS on
+    /// PEM file with the masters' CA certificates; enables TLS
     #[arg(long, value_name = "FILE")]
     pub ca_file: Option<PathBuf>,
     /// Client certificate, in PEM

@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_member_with_an_address_of_this_machine() {
+    fn member_with_a_local_address_is_selected() {
         // 192.0.2.0/24 is reserved for documentation, so no machine has such an address.
         let members = quorum("1=192.0.2.1:5050,2=localhost:5050,3=[::ffff:192.0.2.3]:5050");
         assert_eq!(find(&members.unwrap(), 5050).unwrap(), 2);
@@ -51,7 +51,7 @@ mod tests {
     }
 
     #[test]
-    fn a_machine_that_is_no_member_or_two_is_told_what_to_do() {
+    fn zero_or_two_local_members_give_an_actionable_error() {
         let why = |members: &str| {
             find(&quorum(members).unwrap(), 5050)
                 .unwrap_err()

@@ -19,7 +19,7 @@ pub fn run(flags: &BenchFlags) -> anyhow::Result<ExitCode> {
     }
 }
 
-/// Runs a benchmark that tells on stderr how far it is.
+/// Runs a benchmark, and reports its progress on stderr.
 fn measure<T, F>(options: Options, run: impl FnOnce(Options) -> F) -> anyhow::Result<T>
 where
     F: Future<Output = anyhow::Result<T>>,

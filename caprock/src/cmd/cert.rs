@@ -26,9 +26,9 @@ struct CertificateRow {
     ends_ms: i64,
     revoked_ms: Option<i64>,
     revoked_cause: Option<String>,
-    /// SHA-256 of the authority.
+    /// The SHA-256 of the issuing CA.
     authority: String,
-    /// Id of the token that it was given for.
+    /// The ID of the token with which it was requested.
     token: Option<String>,
 }
 
@@ -133,7 +133,7 @@ fn list(query: &QueryFlags, authorities: bool) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// `agent/ID`, or a serial number.
+/// Parses `ROLE/ID` or a serial number.
 fn whose(text: &str) -> anyhow::Result<RevokeCertificatesRequest> {
     if let Some((role, id)) = text.trim().split_once('/') {
         let role: Role = role.to_ascii_lowercase().parse()?;
@@ -202,7 +202,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_certificate_is_named_by_its_owner_or_its_number() {
+    fn certificate_is_selected_by_owner_or_serial_number() {
         let agent = whose("Agent/1f0a-S3").unwrap();
         assert_eq!((agent.id.as_str(), agent.serial.len()), ("1f0a-S3", 0));
         assert_eq!(whose("40:ff:01").unwrap().serial, [0x40, 0xff, 1][..]);

@@ -1,4 +1,4 @@
-//! `caprock dev`: a whole cluster on this machine, each member a process of its own.
+//! `caprock dev`: a local cluster, with each member in its own process.
 
 mod certificates;
 
@@ -34,7 +34,7 @@ pub fn run(flags: &DevFlags) -> anyhow::Result<ExitCode> {
         flags.masters % 2 == 1,
         "--masters must be 1, 3 or 5, to have a majority"
     );
-    // Held until the end: dropping it removes the directory.
+    // Keep this until the end, because dropping it removes the directory.
     let temporary;
     let dir = match &flags.data_dir {
         Some(dir) => dir.as_path(),
@@ -84,7 +84,7 @@ fn address(port: u16) -> String {
     format!("127.0.0.1:{port}")
 }
 
-/// Refuses another number of masters than the cluster in this directory has.
+/// Checks that the number of masters matches the cluster in this directory.
 fn check_masters(masters: u16, dir: &Path) -> anyhow::Result<()> {
     let has_data = |id: &u16| {
         let data = std::fs::read_dir(dir.join(format!("master-{id}")));
@@ -102,7 +102,7 @@ fn check_masters(masters: u16, dir: &Path) -> anyhow::Result<()> {
 
 type Planned = (String, u16, Vec<String>);
 
-/// The command lines of all members. A port in use is found before anything is started.
+/// Builds the command lines of all members, and detects ports in use before anything starts.
 fn plan(flags: &DevFlags, dir: &Path) -> anyhow::Result<Vec<Planned>> {
     check_masters(flags.masters, dir)?;
     let master_port = |i: u16| {
@@ -179,13 +179,13 @@ fn start(dir: &Path, name: &str, arguments: Vec<String>) -> anyhow::Result<Proce
         arguments,
         environment: Vec::new(),
         log: dir.join(format!("{name}.log")),
-        // Ctrl-C is for this process, which then stops the members in order.
+        // Ctrl-C must reach only this process, which then stops the members in order.
         own_group: true,
     };
     Process::start(name, spec)
 }
 
-/// Waits for a leader that sees all agents; a member that ends before is an error.
+/// Waits for a leader that has all agents. Fails if a member exits first.
 async fn wait_until_up(masters: &str, agents: usize, members: &mut [Member]) -> anyhow::Result<()> {
     let progress = ProgressBar::new_spinner().with_message("starting the cluster");
     progress.enable_steady_tick(Duration::from_millis(100));
@@ -237,16 +237,16 @@ fn describe(masters: &str, members: &[Member], dir: &Path, tls: bool) {
     }
     println!("  caprock run --name hello --command 'echo hi'");
     println!("  caprock quorum status");
-    println!("  kill -9 <pid of the leader>\n\nCtrl-C ends it.");
+    println!("  kill -9 <pid of the leader>\n\nCtrl-C stops the cluster.");
 }
 
-/// Says which member ended and how to start it again; goes on until told to stop.
+/// Reports each member that exits and how to restart it, until a stop signal arrives.
 async fn watch(members: &mut [Member]) {
     loop {
         for Member { process, .. } in members.iter_mut() {
             if let Ok(Some(status)) = process.take_end() {
-                println!("{} ended with {status}. To start it again:", process.name);
-                // Flags may have come from there, and another shell does not have them.
+                println!("{} exited with {status}. To restart it:", process.name);
+                // Flags may come from environment variables, which another shell does not have.
                 let variables = std::env::vars().filter(|(name, _)| name.starts_with("CAPROCK_"));
                 let variables = variables.map(|(name, value)| format!("{name}='{value}' "));
                 let arguments = process.spec.arguments.join(" ");
@@ -257,14 +257,14 @@ async fn watch(members: &mut [Member]) {
     }
 }
 
-/// Stops the agents first, so that nobody reports them as lost; then the masters.
+/// Stops the agents first, so that they are not reported as lost, and then the masters.
 async fn stop(members: &mut [Member]) {
     eprintln!("stopping the cluster");
     for Member { process, .. } in members.iter_mut().rev() {
         if process.pid().is_none() {
             continue;
         }
-        // An agent's tasks end with the cluster: nobody would ever look after them again.
+        // Make agents kill their tasks, which would otherwise be orphaned.
         let signal = match process.name.starts_with("agent") {
             true => Signal::USR1,
             false => Signal::TERM,
@@ -290,7 +290,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_number_of_masters_is_that_of_the_data() {
+    fn number_of_masters_must_match_the_data_directory() {
         let dir = tempfile::tempdir().unwrap();
         check_masters(3, dir.path()).unwrap();
         for id in 1..=3 {

@@ -19,7 +19,7 @@ use super::lookup::{self, State};
 use crate::block_on;
 use crate::cli::ExecFlags;
 
-/// What shells add to the number of a signal.
+/// The offset that shells add to a signal number in an exit status.
 const SIGNALLED: i32 = 128;
 const PIECE_BYTES: usize = 16 * 1024;
 
@@ -77,7 +77,7 @@ async fn find(flags: &ExecFlags) -> anyhow::Result<(Agent, ContainerId)> {
     Ok((state.agent_of(task, &flags.target), container.clone()))
 }
 
-/// Sends what is typed, and each new size of the window.
+/// Forwards the user's input and every change of the window size.
 async fn forward(input: Input, is_terminal: bool) {
     let mut typed = keyboard();
     let mut resized = signal(SignalKind::window_change())
@@ -108,8 +108,8 @@ async fn forward(input: Input, is_terminal: bool) {
     }
 }
 
-/// What comes on standard input, and nothing at its end. The thread is not one of the runtime,
-/// which would wait for the next key before it ends.
+/// Reads standard input, and sends an empty piece at its end. It uses a plain thread, because the
+/// runtime would wait for the next key before shutting down.
 fn keyboard() -> mpsc::Receiver<Bytes> {
     let (sender, typed) = mpsc::channel(1);
     std::thread::spawn(move || {

@@ -1,4 +1,4 @@
-//! `caprock explain`: the leader's answer, for a person.
+//! `caprock explain`: formats the leader's explanation for the terminal.
 
 use std::fmt::Write;
 use std::process::ExitCode;
@@ -17,7 +17,7 @@ use crate::block_on;
 use crate::cli::{ExplainFlags, Kind};
 use crate::output::{Format, number, visible_lines, write_out};
 
-/// Lines of one kind that are printed; the rest is counted.
+/// The maximum number of printed lines of each type. The rest are only counted.
 const LINES: usize = 10;
 
 pub fn run(flags: &ExplainFlags) -> anyhow::Result<ExitCode> {
@@ -295,7 +295,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_list_says_how_much_is_left_out() {
+    fn truncated_list_shows_the_number_of_omitted_lines() {
         let line = OfferLine {
             offer_id: "o".to_owned(),
             framework_id: "f".to_owned(),
@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn amounts_are_short() {
+    fn amounts_are_formatted_compactly() {
         assert_eq!(amounts(&Amounts::new()), "nothing");
         let some = Amounts::from([("mem".to_owned(), 512.0), ("cpus".to_owned(), 0.5)]);
         assert_eq!(amounts(&some), "cpus:0.5; mem:512");

@@ -4,7 +4,9 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use caprock_identity::client::{Proof, describe};
-use caprock_identity::{AnyToken, Applicant, Folder, IdentityError, Masters, Own, Request};
+use caprock_identity::{
+    AnyToken, Applicant, CertificateDir, IdentityError, LocalCertificate, Masters, Request,
+};
 use caprock_proto::caprock::identity::RenewRequest;
 use caprock_tls::{Mode, Role, Tls};
 
@@ -25,7 +27,7 @@ pub fn run(flags: &LoginFlags) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-async fn log_in(flags: &LoginFlags) -> anyhow::Result<Own> {
+async fn log_in(flags: &LoginFlags) -> anyhow::Result<LocalCertificate> {
     let addresses = flags.target.masters.addresses();
     let name = flags.name.clone().or_else(user);
     if let Some(principal) = &flags.principal {
@@ -59,8 +61,9 @@ async fn log_in(flags: &LoginFlags) -> anyhow::Result<Own> {
             }
         }
         Some(AnyToken::New(_)) => anyhow::bail!(
-            "this token is for the first masters of a new cluster; on a master's machine log in \
-             with --data-dir, elsewhere with a token of `caprock token create --role operator`"
+            "this token is for the first masters of a new cluster; log in with --data-dir on a \
+             master's machine, or elsewhere with a token from `caprock token create --role \
+             operator`"
         ),
         None => as_master(flags, name).await,
     }
@@ -71,7 +74,7 @@ async fn join(
     addresses: &[String],
     name: Option<String>,
     proof: Proof<'_>,
-) -> anyhow::Result<Own> {
+) -> anyhow::Result<LocalCertificate> {
     let applicant = Applicant {
         role: Role::Operator,
         id: name,
@@ -85,15 +88,15 @@ async fn join(
 }
 
 /// A user who can read a master's data directory has that master's rights.
-async fn as_master(flags: &LoginFlags, name: Option<String>) -> anyhow::Result<Own> {
+async fn as_master(flags: &LoginFlags, name: Option<String>) -> anyhow::Result<LocalCertificate> {
     let data_dir = flags
         .data_dir
         .as_deref()
         .unwrap_or(operator::MASTER.as_ref());
-    let folder: Folder = caprock_master::pki::folder_in(data_dir);
+    let folder: CertificateDir = caprock_master::pki::folder_in(data_dir);
     let own = folder.load()?.with_context(|| {
         format!(
-            "there is nothing to log in with: give a token of `caprock token create --role \
+            "no credentials to log in with: pass a token from `caprock token create --role \
              operator` in --join-token-file, or run this on a master's machine with its \
              --data-dir ({} has no certificate)",
             data_dir.display()

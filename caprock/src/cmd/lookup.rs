@@ -40,12 +40,12 @@ impl std::fmt::Display for NoMatch {
 
 impl std::error::Error for NoMatch {}
 
-/// Something that users name on the command line.
+/// An object that users can name on the command line.
 pub trait Named {
     fn id(&self) -> &str;
     fn name(&self) -> &str;
 
-    /// Tells it apart from others with the same name.
+    /// Returns a description that distinguishes it from objects with the same name.
     fn describe(&self) -> String {
         format!("{} ({})", self.id(), self.name())
     }
@@ -141,9 +141,9 @@ pub fn container_of(task: &Task) -> Option<&ContainerId> {
 #[derive(Debug)]
 pub struct State {
     pub agents: Vec<AgentState>,
-    /// Completed frameworks included.
+    /// All frameworks, including completed ones.
     pub frameworks: Vec<FrameworkState>,
-    /// Unreachable and terminal tasks included.
+    /// All tasks, including unreachable and terminal ones.
     pub tasks: Vec<Task>,
 }
 

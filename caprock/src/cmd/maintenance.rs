@@ -61,7 +61,7 @@ pub fn run(flags: &MaintenanceFlags) -> anyhow::Result<ExitCode> {
     })?
 }
 
-/// The call that carries out a command; none if it changes nothing.
+/// Returns the call that implements a command, or `None` if the command changes nothing.
 async fn change(operator: &Operator, command: &MaintenanceCommand) -> anyhow::Result<Option<Call>> {
     let mut schedule = match command {
         MaintenanceCommand::List(_) => return Ok(None),
@@ -145,7 +145,8 @@ fn new_id(name: &str) -> MachineId {
     }
 }
 
-/// The entry of a machine as the schedule has it: another tool may have given both name and IP.
+/// Returns a machine's entry as stored in the schedule, where another tool may have set both name
+/// and IP.
 fn scheduled(schedule: &Schedule, name: &str) -> Option<MachineId> {
     let mut ids = schedule.windows.iter().flat_map(|it| &it.machine_ids);
     let is_named = |id: &&MachineId| id.hostname().eq_ignore_ascii_case(name) || id.ip() == name;
@@ -168,7 +169,7 @@ fn remove(schedule: &mut Schedule, ids: &[MachineId]) {
     });
 }
 
-/// A machine without an agent may be scheduled, but more often its name has a typing error.
+/// Warns about machines without an agent. They can be scheduled, but usually the name is mistyped.
 async fn warn_about_unknown(operator: &Operator, named: &Machines) -> anyhow::Result<()> {
     let agents = lookup::agents(operator).await?;
     for name in &named.machines {

@@ -14,6 +14,6 @@ pub fn run(dir: &Path) -> anyhow::Result<ExitCode> {
         std::fs::create_dir_all(dir)?;
         clap_mangen::generate_to(Cli::command().propagate_version(true), dir)
     };
-    pages().with_context(|| format!("the pages cannot be written to {}", dir.display()))?;
+    pages().with_context(|| format!("cannot write the manual pages to {}", dir.display()))?;
     Ok(ExitCode::SUCCESS)
 }

@@ -19,7 +19,7 @@ use crate::cli::operate::{AgentCommand, DrainFlags, OneAgent};
 use crate::output::{self, Fact, Format, Row};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// The exit status when `--deadline` passes, as of timeout(1).
+/// The exit status when `--deadline` passes, the same as that of timeout(1).
 const TIMED_OUT: u8 = 124;
 
 pub fn run(command: &AgentCommand) -> anyhow::Result<ExitCode> {

@@ -1,4 +1,4 @@
-//! `caprock offers`: what frameworks have been offered and not answered.
+//! `caprock offers`: the outstanding offers.
 
 use std::process::ExitCode;
 

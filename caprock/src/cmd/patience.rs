@@ -1,4 +1,4 @@
-//! Commands that need a leader wait for one during an election.
+//! Retries for commands that need a leader, so that they survive an election.
 
 use std::time::{Duration, Instant};
 
@@ -7,11 +7,10 @@ use caprock_identity::IdentityError;
 
 use crate::cli::Target;
 
-/// Between two tries.
+/// The delay between attempts.
 pub const PAUSE: Duration = Duration::from_millis(200);
 
-/// Tries again while there is no leader, or another change is in progress, for as long as the
-/// user is ready to wait.
+/// Retries while there is no leader or another change is in progress, until the user's timeout.
 pub async fn patiently<T>(
     target: &Target,
     mut call: impl AsyncFnMut() -> Result<T, ClientError>,
@@ -27,7 +26,7 @@ pub async fn patiently<T>(
     }
 }
 
-/// The same for certificates: until a master answers.
+/// Retries a certificate request until a master responds.
 pub async fn until_answered<T>(
     target: &Target,
     mut call: impl AsyncFnMut() -> Result<T, IdentityError>,

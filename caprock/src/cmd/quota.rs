@@ -1,4 +1,4 @@
-//! `caprock quota`: what roles are guaranteed and limited to.
+//! `caprock quota`: the guarantees and limits of roles.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -86,7 +86,7 @@ fn row(config: &QuotaConfig) -> QuotaRow {
     }
 }
 
-/// `cpus:10;mem:4096` as the API has it. A limit of zero is one, so zeros stay.
+/// Converts `cpus:10;mem:4096` to the API's form. Zeros are kept, because zero is a valid limit.
 fn scalars(text: &str) -> anyhow::Result<BTreeMap<String, Scalar>> {
     let quantities = Quantities::parse(text).map_err(|error| anyhow!("{error}"))?;
     let pairs = text.split(';').filter_map(|part| part.split_once(':'));
@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_limit_of_zero_is_a_limit() {
+    fn zero_limit_is_kept() {
         let limits = scalars("cpus:0; mem:64.5;").unwrap();
         let limits: Vec<_> = limits
             .iter()

@@ -1,4 +1,4 @@
-//! `caprock simulate`: who would get what, on the live cluster's state or on a saved one.
+//! `caprock simulate`: simulates an allocation on the live cluster's state or on a snapshot.
 
 use std::path::Path;
 use std::process::ExitCode;

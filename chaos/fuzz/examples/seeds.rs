@@ -1,5 +1,4 @@
-//! Writes the seeds of every target, for a fuzzer to start from: `seeds DIR` makes
-//! `DIR/TARGET/N`.
+//! Writes the seed corpus of every target: `seeds DIR` creates `DIR/TARGET/N`.
 
 use std::path::PathBuf;
 use std::{env, fs, io};

@@ -28,14 +28,14 @@ const KINDS: u8 = 7;
 /// The message comes with the highest epoch and term so far.
 const TRUE_TERM: u8 = 0x80;
 
-/// Each piece is one input.
+/// Runs each piece as one input to the agent.
 pub fn run(input: &[u8]) {
-    let mut told = Told::new();
+    let mut told = Harness::new();
     play(&mut told, input);
     told.restart();
 }
 
-fn play(told: &mut Told, input: &[u8]) {
+fn play(told: &mut Harness, input: &[u8]) {
     for piece in pieces::cut(input) {
         match piece.kind % TRUE_TERM % KINDS {
             MASTER => told.master(piece.bytes, piece.kind & TRUE_TERM != 0),
@@ -51,9 +51,9 @@ fn play(told: &mut Told, input: &[u8]) {
 }
 
 /// An agent under test, with the state needed to check its guarantees.
-struct Told {
+struct Harness {
     rig: AgentRig,
-    /// The highest epoch and term that it has obeyed.
+    /// The highest epoch and term that it has accepted.
     fence: (u64, u64),
     next: u64,
     containers: Vec<ContainerId>,
@@ -61,7 +61,7 @@ struct Told {
     answers: BTreeMap<RequestId, u32>,
 }
 
-impl Told {
+impl Harness {
     fn new() -> Self {
         let mut told = Self {
             rig: AgentRig::new(),
@@ -237,7 +237,7 @@ fn orders() -> Vec<order::Order> {
     orders
 }
 
-/// An agent that attaches and is given one order or all of them, in the company of executors.
+/// Seeds in which an agent attaches and receives one or all orders, along with executor calls.
 pub fn seeds() -> Vec<Vec<u8>> {
     let from = |message| {
         let message = FromMaster {
@@ -299,7 +299,7 @@ mod tests {
     #[test]
     fn the_seeds_launch_containers() {
         let launches = |seed: &Vec<u8>| {
-            let mut told = Told::new();
+            let mut told = Harness::new();
             play(&mut told, seed);
             !told.rig.timers.is_empty() && told.launched > 0
         };

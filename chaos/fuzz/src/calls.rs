@@ -6,12 +6,12 @@ use std::fmt::Debug;
 use caprock_proto::mesos::v1::{agent, executor, master, scheduler};
 use caprock_proto::{MediaType, MesosMessage, decode, encode};
 
-/// Each input is taken for a call of each API.
+/// Decodes the input as a JSON call of each API.
 pub fn json(input: &[u8]) {
     each(MediaType::Json, input);
 }
 
-/// The same for protobuf.
+/// Decodes the input as a protobuf call of each API.
 pub fn protobuf(input: &[u8]) {
     each(MediaType::Protobuf, input);
 }
@@ -63,7 +63,7 @@ fn list<T: MesosMessage>(text: &str) -> Vec<T> {
     T::list_from_json(text.as_bytes()).expect("the examples are tested by caprock-proto")
 }
 
-/// Calls of schedulers that are valid for themselves.
+/// Scheduler calls that pass stateless validation.
 pub fn scheduler_calls() -> Vec<scheduler::Call> {
     list(SCHEDULER)
 }

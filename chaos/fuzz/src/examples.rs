@@ -5,14 +5,14 @@ use caprock_proto::MesosMessage;
 use caprock_proto::mesos::v1::scheduler::Call;
 use caprock_proto::mesos::v1::{ExecutorInfo, FrameworkInfo, TaskGroupInfo, TaskInfo};
 
-/// Who the framework is.
+/// The framework's ID.
 pub const FRAMEWORK: &str = "2c7d-0003";
 
 fn read<T: MesosMessage>(json: &str) -> T {
     T::from_json(json.as_bytes()).expect("the examples are right")
 }
 
-/// A framework with all that matters to status updates and resources.
+/// A framework with every setting that affects status updates and resources.
 pub fn framework() -> FrameworkInfo {
     read(
         r#"{"user":"u","name":"n","roles":["web"],"failover_timeout":60,"checkpoint":true,
@@ -69,7 +69,7 @@ pub fn pod() -> (ExecutorInfo, TaskGroupInfo) {
 
 const UUID: &str = r#""uuid":"dXV1dXV1dXV1dXV1dXV1dQ==""#;
 
-/// What a scheduler does with offers and tasks.
+/// Scheduler calls that act on offers and tasks.
 pub fn scheduler_calls() -> Vec<Call> {
     let id = r#""framework_id":{"value":"2c7d-0003"}"#;
     let accept = |operations: &str| {

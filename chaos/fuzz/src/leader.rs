@@ -23,12 +23,12 @@ pub fn run(input: &[u8]) {
     play(input);
 }
 
-/// What the leader wrote to the log for this input.
+/// Returns the entries that the leader writes for this input.
 pub fn entries_of(input: &[u8]) -> Vec<Entry> {
     play(input).log
 }
 
-/// What the registry is after this input.
+/// Returns the registry after this input.
 pub fn registry_of(input: &[u8]) -> Registry {
     play(input).rig.registry
 }
@@ -42,8 +42,8 @@ const AGENT_RETURNS: u8 = 5;
 const KINDS: u8 = 6;
 const TRUE_IDS: u8 = 0x80;
 
-fn play(input: &[u8]) -> Told {
-    let mut told = Told::new();
+fn play(input: &[u8]) -> Harness {
+    let mut told = Harness::new();
     for piece in pieces::cut(input) {
         let true_ids = piece.kind & TRUE_IDS != 0;
         match piece.kind % TRUE_IDS % KINDS {
@@ -62,7 +62,7 @@ fn play(input: &[u8]) -> Told {
 
 /// A leader under test with one agent and at most one scheduler, and the state needed to check its
 /// guarantees.
-struct Told {
+struct Harness {
     rig: LeaderRig,
     log: Vec<Entry>,
     answers: BTreeMap<RequestId, u32>,
@@ -72,7 +72,7 @@ struct Told {
     agent: AgentSessionId,
 }
 
-impl Told {
+impl Harness {
     fn new() -> Self {
         let mut rig = LeaderRig::new();
         // Skip the slow check to keep the fuzzer's throughput high.
@@ -138,7 +138,7 @@ impl Told {
         );
     }
 
-    /// Makes a call one of the subscribed framework, about what it was offered.
+    /// Sets the IDs in a call to those of the subscribed framework and its offers.
     fn set_ids(&self, call: &mut Call) {
         if !self.framework_id.is_empty() {
             let value = self.framework_id.clone();

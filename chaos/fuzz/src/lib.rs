@@ -29,7 +29,7 @@ pub mod zookeeper;
 pub struct Target {
     /// Also the name of its file below `fuzz/fuzz_targets`.
     pub name: &'static str,
-    /// Panics if a promise is broken.
+    /// Runs one input, and panics if a guarantee is violated.
     pub run: fn(&[u8]),
     /// Valid inputs.
     pub seeds: fn() -> Vec<Vec<u8>>,

@@ -1,4 +1,4 @@
-//! Messages of libmesos' drivers: each is refused, or becomes a call that the v1 API can read.
+//! Fuzzes libmesos driver messages. Each is rejected, or becomes a call that the v1 API can read.
 
 use std::sync::LazyLock;
 
@@ -45,7 +45,7 @@ fn check<M: MesosMessage>(call: &M) {
     M::decode_checked(call.encode_to_vec()).expect("a whole call");
 }
 
-/// The calls of the v1 API, and what only drivers say.
+/// The v1 API calls, and the messages that only drivers send.
 pub fn seeds() -> Vec<Vec<u8>> {
     let subscribe = Some(v0::Subscribe {
         force: Some(true),

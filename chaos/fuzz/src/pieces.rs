@@ -9,7 +9,7 @@ pub struct Piece<'a> {
     pub bytes: &'a [u8],
 }
 
-/// Cuts an input.
+/// Splits an input into pieces.
 pub fn cut(mut input: &[u8]) -> impl Iterator<Item = Piece<'_>> {
     std::iter::from_fn(move || {
         let [kind, high, low, rest @ ..] = input else {
@@ -22,7 +22,7 @@ pub fn cut(mut input: &[u8]) -> impl Iterator<Item = Piece<'_>> {
     })
 }
 
-/// The input that is cut into these pieces. What is too long for a piece is left out.
+/// Builds the input that splits into these pieces, omitting any that is too long.
 pub fn join<'a>(pieces: impl IntoIterator<Item = (u8, &'a [u8])>) -> Vec<u8> {
     let mut input = Vec::new();
     for (kind, bytes) in pieces {

@@ -8,7 +8,7 @@ const RECORD_MAX_BYTES: usize = 1_000;
 
 type Decoded = (Vec<Bytes>, Option<RecordIoError>);
 
-/// The first byte says into which pieces the rest is cut.
+/// The first byte sets the chunk size for the rest.
 pub fn run(input: &[u8]) {
     let [size, stream @ ..] = input else { return };
     let whole = decode(stream, stream.len().max(1));

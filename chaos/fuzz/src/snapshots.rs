@@ -10,7 +10,7 @@ use prost::Message;
 
 use crate::leader;
 
-/// Chunks, each behind its length as protobuf writes it.
+/// Reads the input as length-delimited protobuf chunks.
 pub fn run(input: &[u8]) {
     let mut rest = Bytes::copy_from_slice(input);
     let mut chunks = Vec::new();
@@ -34,7 +34,7 @@ fn check(chunks: Vec<SnapshotChunk>) {
     assert_eq!(again.applied(), registry.applied());
 }
 
-/// Replaces the trailer by one that fits what comes before it.
+/// Replaces the trailer with one that matches the preceding chunks.
 fn fit(chunks: &mut Vec<SnapshotChunk>) {
     chunks.retain(|chunk| !matches!(chunk.chunk, Some(Chunk::Trailer(_))));
     let trailer = |count: usize, digest: Vec<u8>| SnapshotChunk {

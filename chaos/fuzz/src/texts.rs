@@ -3,7 +3,7 @@
 
 use caprock_model::{Quantities, Resources, attribute, role, time, validate};
 
-/// Each input is taken for a text of each kind.
+/// Parses the input in each text format.
 pub fn run(input: &[u8]) {
     let Ok(text) = std::str::from_utf8(input) else {
         return;

@@ -5,7 +5,7 @@ use caprock_zookeeper::answer::Folder;
 use caprock_zookeeper::request::{Connect, Request};
 use caprock_zookeeper::wire::Writer;
 
-/// Each input is taken for the first message of a connection, and for a later one.
+/// Parses the input as a connect message and as a request.
 pub fn run(input: &[u8]) {
     let folder = Folder {
         number: 7,
@@ -46,7 +46,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
     }
     let watches = Writer::default().int(-8).int(101).long(3).int(0).int(0);
     messages.push(watches.int(1).buffer(b"/mesos"));
-    // Without the length before them.
+    // Strip the length prefixes.
     let bytes = messages
         .into_iter()
         .map(|message| message.framed().split_off(4));

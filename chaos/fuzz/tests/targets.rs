@@ -13,7 +13,7 @@ enum Mutation {
     Set(Index, u8),
     Insert(Index, Vec<u8>),
     Remove(Index, usize),
-    /// A piece of another seed, put over or between.
+    /// A piece of another seed, which is inserted or overwrites bytes.
     Splice {
         seed: Index,
         from: Index,

@@ -1,5 +1,5 @@
-//! Moments at which a fault does the most harm, read off what members say of themselves, and
-//! blows that wait for one.
+//! Targeted faults: detects the moments at which a fault does the most harm, from the members'
+//! status, and holds the faults that wait for them.
 
 use std::collections::BTreeMap;
 
@@ -8,11 +8,11 @@ use caprock_raft_store::{MemberId, Role};
 use crate::event::{Event, View, What};
 use crate::rng::Rng;
 
-/// What a blow waits for. Something has been said or decided just now that perhaps is not on
-/// every disk yet.
+/// The trigger of a targeted fault. Something was just sent or decided that may not be on every
+/// disk yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Moment {
-    /// A member stands for election.
+    /// A member becomes a candidate.
     Candidacy,
     /// A member gave its vote to another.
     Vote,
@@ -20,36 +20,36 @@ pub enum Moment {
     Election,
     /// A leader learned that entries are committed.
     Commit,
-    /// The end of a member's log gave way to what a new leader has.
+    /// A new leader overwrote the end of a member's log.
     Truncation,
     /// A member has a new snapshot, its own or the leader's.
     Snapshot,
 }
 
-/// Whom a blow hits.
+/// The members that a targeted fault hits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Whom {
-    /// The member whose moment it is.
+pub enum Victims {
+    /// The member that triggered it.
     It,
-    /// Most of the others.
+    /// Most of the other members.
     Others,
-    /// Some of all.
+    /// A random subset of all members.
     Some,
 }
 
-/// A blow that waits for its moment.
+/// A fault that waits for its trigger.
 #[derive(Clone, Copy, Debug)]
-pub struct Blow {
-    /// When.
+pub struct TargetedFault {
+    /// The trigger.
     pub moment: Moment,
-    /// Who loses power.
-    pub whom: Whom,
-    /// The member whose moment it is loses its connections as well.
+    /// The members that lose power.
+    pub whom: Victims,
+    /// Whether the triggering member also loses its connections.
     pub cuts: bool,
 }
 
-impl Blow {
-    /// Elections are where most can go wrong.
+impl TargetedFault {
+    /// Draws a fault, favouring elections because most can go wrong there.
     pub fn draw(rng: &mut Rng) -> Self {
         let moment = match rng.between(0, 99) {
             0..8 => Moment::Candidacy,
@@ -60,9 +60,9 @@ impl Blow {
             _ => Moment::Snapshot,
         };
         let whom = match rng.between(0, 9) {
-            0..3 => Whom::It,
-            3..8 => Whom::Others,
-            _ => Whom::Some,
+            0..3 => Victims::It,
+            3..8 => Victims::Others,
+            _ => Victims::Some,
         };
         Self {
             moment,
@@ -72,26 +72,26 @@ impl Blow {
     }
 }
 
-/// Follows the members, and holds the blows that wait.
+/// Watches the members, and holds the pending targeted faults.
 #[derive(Debug, Default)]
 pub struct Aim {
     views: BTreeMap<MemberId, (u64, View)>,
-    blows: Vec<Blow>,
+    blows: Vec<TargetedFault>,
 }
 
 impl Aim {
-    /// Another blow waits.
-    pub fn add(&mut self, blow: Blow) {
+    /// Adds a pending fault.
+    pub fn add(&mut self, blow: TargetedFault) {
         self.blows.push(blow);
     }
 
-    /// No blow waits any more.
+    /// Drops all pending faults.
     pub fn clear(&mut self) {
         self.blows.clear();
     }
 
-    /// The blow whose moment this is, and the member whose moment it is.
-    pub fn observe(&mut self, event: &Event) -> Option<(MemberId, Blow)> {
+    /// Returns the fault that this event triggers, and the triggering member.
+    pub fn observe(&mut self, event: &Event) -> Option<(MemberId, TargetedFault)> {
         let What::Status { member, life, view } = &event.what else {
             return None;
         };

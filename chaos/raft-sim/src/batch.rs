@@ -1,4 +1,4 @@
-//! Many seeds, a process for each.
+//! Runs many seeds, each in its own process.
 
 use std::collections::VecDeque;
 use std::io::Read;
@@ -8,34 +8,34 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Resource, Rlimit, setrlimit};
 
-/// Between two looks at the processes.
+/// The interval between polls of the processes.
 const POLL: Duration = Duration::from_millis(20);
 
-/// What to run.
+/// The parameters of a batch.
 #[derive(Clone, Debug)]
 pub struct Batch {
-    /// This program.
+    /// The path of this binary.
     pub program: PathBuf,
-    /// Arguments for each process beside its seed.
+    /// Additional arguments for each process.
     pub arguments: Vec<String>,
     /// The first seed.
     pub from: u64,
-    /// How many.
+    /// The number of seeds.
     pub seeds: u64,
-    /// How many at a time.
+    /// The number of concurrent processes.
     pub jobs: usize,
-    /// End at the first failure.
+    /// Whether to stop at the first failure.
     pub stop_at_failure: bool,
 }
 
-/// How it went.
+/// The results of a batch.
 #[derive(Clone, Debug, Default)]
 pub struct Summary {
     /// Seeds that ran.
     pub run: u64,
     /// Seeds that failed, and how.
     pub failures: Vec<(u64, String)>,
-    /// Time on the wall.
+    /// The elapsed wall-clock time.
     pub took: Duration,
 }
 
@@ -46,13 +46,14 @@ struct Running {
 }
 
 impl Batch {
-    /// Runs all; `report` gets a line for each seed as it ends.
+    /// Runs all seeds, and passes `report` a line for each as it finishes.
     pub fn run(&self, report: &mut dyn FnMut(&str)) -> std::io::Result<Summary> {
         let start = Instant::now();
         let mut waiting: VecDeque<u64> = (self.from..self.from + self.seeds).collect();
         let mut running: Vec<Running> = Vec::new();
         let mut summary = Summary::default();
-        // Processes that are ended from outside leave their disks behind: here they go.
+        // Killed processes leave their disks behind, so put all disks in a directory that is
+        // deleted here.
         let disks = crate::disks::place()?;
         while !(waiting.is_empty() && running.is_empty()) {
             while running.len() < self.jobs.max(1)
@@ -107,8 +108,9 @@ impl Batch {
 }
 
 impl Running {
-    /// The line that the process printed, or how it failed; none while it runs. It prints too
-    /// little to fill the pipe. One that hangs ends itself, see `limit_processor_time`.
+    /// Returns the line that the process printed or its failure, or `None` while it runs. Its
+    /// output is too short to fill the pipe. A hung process kills itself; see
+    /// `limit_processor_time`.
     fn poll(&mut self) -> std::io::Result<Option<Result<String, String>>> {
         let status = match self.child.try_wait()? {
             Some(status) => status,
@@ -134,8 +136,8 @@ impl Running {
     }
 }
 
-/// Ends this process when it has used this much of a processor: it hangs in one moment of virtual
-/// time. Time on the wall says nothing on a busy machine.
+/// Kills this process after this much CPU time, which means that it hangs at one instant of virtual
+/// time. Wall-clock time is meaningless on a busy machine.
 pub fn limit_processor_time(limit_s: u64) -> std::io::Result<()> {
     let limit = Rlimit {
         current: Some(limit_s),

@@ -1,4 +1,5 @@
-//! What clients and the operator say to members: one request and one answer to a connection.
+//! The protocol between clients or the operator and members: one request and response per
+//! connection.
 
 use std::io;
 use std::time::Duration;
@@ -12,34 +13,34 @@ use turmoil::net::TcpStream;
 pub const PEER_PORT: u16 = 7000;
 /// Where members listen for clients.
 pub const CLIENT_PORT: u16 = 7001;
-/// A client gives an answer up after this time and asks again.
-const PATIENCE: Duration = Duration::from_millis(1_500);
-/// Larger messages are a mistake.
+/// The timeout after which a client retries.
+const TIMEOUT: Duration = Duration::from_millis(1_500);
+/// The maximum size of a message.
 const MESSAGE_BYTES_MAX: u32 = 4 * 1024 * 1024;
 
-/// An operation that a client carries out until it knows how it ended.
+/// An operation that a client retries until it knows the outcome.
 #[derive(Clone, Debug)]
 pub struct Operation {
-    /// Unique; the idempotency key of a write.
+    /// A unique key, which is the idempotency key of a write.
     pub key: String,
-    /// What is asked of a member.
+    /// The request to send.
     pub request: Request,
-    /// For the trace.
+    /// A description for the trace.
     pub text: String,
     /// The role whose weight a read looks at.
     pub role: Option<String>,
 }
 
-/// What a member is asked.
+/// A request to a member.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Request {
     /// Commit this entry of the registry.
     Write(Vec<u8>),
-    /// Tell the weight of a role, as of now.
+    /// Read the current weight of a role.
     Read {
         role: String,
     },
-    /// As an operator.
+    /// An operator's request to add a learner.
     AddLearner {
         id: MemberId,
     },
@@ -53,7 +54,7 @@ pub enum Request {
     Snapshot,
 }
 
-/// What a member answers.
+/// A member's response.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Response {
     Written {
@@ -65,13 +66,13 @@ pub enum Response {
         applied: u64,
         weight: Option<f64>,
     },
-    /// Done, as the operator asked.
+    /// The operator's request succeeded.
     Done,
-    /// Refused for good.
+    /// The request was rejected permanently.
     Refused(String),
-    /// Ask that member.
+    /// Retry at the given leader.
     NotLeader(Option<MemberId>),
-    /// Perhaps it was done.
+    /// The outcome is unknown.
     Unknown(String),
 }
 
@@ -93,14 +94,14 @@ pub fn address(id: MemberId) -> String {
     format!("{}:{PEER_PORT}", host(id))
 }
 
-/// Asks a member; an error leaves it open whether it did what was asked.
+/// Sends a request to a member. After an error, the outcome is unknown.
 pub async fn ask(id: MemberId, request: &Request) -> io::Result<Response> {
     let call = async {
         let mut stream = TcpStream::connect((host(id), CLIENT_PORT)).await?;
         send(&mut stream, request).await?;
         receive(&mut stream).await
     };
-    match tokio::time::timeout(PATIENCE, call).await {
+    match tokio::time::timeout(TIMEOUT, call).await {
         Ok(result) => result,
         Err(_) => Err(io::ErrorKind::TimedOut.into()),
     }

@@ -15,10 +15,10 @@ use crate::rng::Rng;
 use crate::workload::Workload;
 use crate::world::World;
 
-/// So many operations are asked for several times at once.
-const IMPATIENT_PERCENT: u64 = 30;
+/// The percentage of operations that are sent several times concurrently.
+const DUPLICATED_PERCENT: u64 = 30;
 
-/// The life of a client; it ends when its last operation has.
+/// Runs a client until its last operation has finished.
 pub async fn run(client: u64, world: World) -> turmoil::Result {
     let plan = world.plan();
     let mut rng = Rng::new(plan.seed).fork(100 + client);
@@ -35,13 +35,13 @@ pub async fn run(client: u64, world: World) -> turmoil::Result {
         });
         tokio::time::sleep(Duration::from_millis(rng.between(0, 40))).await;
     }
-    world.client_rests();
+    world.note_client_idle();
     Ok(())
 }
 
-/// Asks several times at once, as those do who do not wait for an answer before they repeat
-/// themselves. The first outcome counts.
-async fn ask_impatiently(id: MemberId, request: &Request, times: u64) -> io::Result<Response> {
+/// Sends a request several times concurrently, like a client that retries without waiting for a
+/// response. The first outcome counts.
+async fn ask_concurrently(id: MemberId, request: &Request, times: u64) -> io::Result<Response> {
     let mut answers: FuturesUnordered<_> = (0..times).map(|_| ask(id, request)).collect();
     let mut last = Err(io::ErrorKind::TimedOut.into());
     while let Some(answer) = answers.next().await {
@@ -54,13 +54,13 @@ async fn ask_impatiently(id: MemberId, request: &Request, times: u64) -> io::Res
 }
 
 async fn until_known(operation: &Operation, target: &mut MemberId, rng: &mut Rng) -> Answer {
-    let times = if rng.chance(IMPATIENT_PERCENT) {
+    let times = if rng.chance(DUPLICATED_PERCENT) {
         rng.between(2, 6)
     } else {
         1
     };
     loop {
-        match ask_impatiently(*target, &operation.request, times).await {
+        match ask_concurrently(*target, &operation.request, times).await {
             Ok(Response::Written {
                 index,
                 first,

@@ -1,8 +1,8 @@
-//! The members' directories. Each life of a member has one of its own: at a crash, what the disk
-//! has at that moment is copied, and the copy is what the next life finds.
+//! The members' data directories. Each incarnation of a member has its own: a crash copies the
+//! disk's current contents, and the next incarnation starts from the copy.
 //!
-//! The database keeps what is not synced in memory, so the copy has what was synced. Depending on
-//! the kind of crash, all or a part of the rest was written by the operating system as well.
+//! The database keeps unsynced writes in memory, so the copy has the synced data. Depending on the
+//! type of crash, the operating system has also flushed some or all of the rest.
 
 use std::ffi::{OsStr, OsString};
 use std::fs;
@@ -16,27 +16,27 @@ use tempfile::TempDir;
 use crate::rng::Rng;
 use crate::world::World;
 
-/// RocksDB begins each log with an empty record: a member that has lost it has lost nothing.
+/// RocksDB starts each log with an empty record, whose loss is harmless.
 const EMPTY_LOG_BYTES: usize = 19;
 
-/// What a crash leaves on the disk.
+/// The data that a crash loses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Loss {
-    /// What was synced.
+    /// All unsynced writes.
     Unsynced,
-    /// That, and the first part of what was written, which ends anywhere.
+    /// The unsynced writes after a random offset.
     Torn,
-    /// Everything that was written: only the process died.
+    /// Nothing, because only the process died.
     Nothing,
-    /// Something that was synced: a bit of the log has changed.
+    /// Synced data, because a bit of the log is flipped.
     Damaged,
     /// Everything since the image that `Disks::take_image` made.
     RolledBack,
-    /// Nothing is left: the machine was replaced.
+    /// Everything, because the machine was replaced.
     Everything,
 }
 
-/// A directory that is deleted at the end: in memory where the system has a place for that.
+/// Creates a temporary directory, in memory if the system supports that.
 pub fn place() -> io::Result<TempDir> {
     let memory = Path::new("/dev/shm");
     let mut builder = tempfile::Builder::new();
@@ -57,7 +57,7 @@ pub struct Disks {
 }
 
 impl Disks {
-    /// Below `within`, or else where `place` is.
+    /// Creates the directories under `within`, or else in `place`.
     pub fn new(world: World, within: Option<&Path>) -> io::Result<Self> {
         let root = match within {
             Some(within) => tempfile::tempdir_in(within)?,
@@ -71,7 +71,7 @@ impl Disks {
         self.root.path().join(format!("m{id}-{life}"))
     }
 
-    /// An empty disk for a member's first life.
+    /// Creates an empty disk for a member's first start.
     pub fn create(&self, id: MemberId) -> io::Result<()> {
         let (_, life) = self.world.life(id);
         let directory = self.directory(id, life + 1);
@@ -91,8 +91,8 @@ impl Disks {
         self.copy(id, &from, &to, Loss::Unsynced).map(drop)
     }
 
-    /// The disk of the next life, as a crash at this moment leaves it; says what was lost. To be
-    /// called before the process is ended, since a process that ends writes what it has.
+    /// Prepares the disk that a crash at this moment leaves, and describes what was lost. Call it
+    /// before stopping the process, which flushes its writes on exit.
     pub fn crash(&mut self, id: MemberId, loss: Loss) -> io::Result<String> {
         let (old, life) = self.world.life(id);
         let next = self.directory(id, life + 1);
@@ -144,7 +144,7 @@ impl Disks {
         Ok(format!("{kept} of {rest} unsynced bytes are kept"))
     }
 
-    /// Changes a bit in the first half of the newest log: what comes after it is not read again.
+    /// Flips a bit in the first half of the newest log, which makes the rest unreadable.
     fn damage(&mut self, folder: &Path, names: &[OsString]) -> io::Result<String> {
         let newest = names.iter().rfind(|name| is_write_ahead_log(name));
         let path = newest.map(|name| folder.join(name));
@@ -163,7 +163,7 @@ impl Disks {
         Ok(format!("its log is damaged at byte {place}"))
     }
 
-    /// Deletes what a life that ended has left.
+    /// Deletes the directories of previous incarnations.
     pub fn clean(&self, id: MemberId) -> io::Result<()> {
         let (_, life) = self.world.life(id);
         let old = self.directory(id, life.saturating_sub(1));

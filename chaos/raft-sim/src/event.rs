@@ -1,4 +1,4 @@
-//! What happens in a run, as oracles and the trace see it.
+//! The events of a run, as seen by the oracles and the trace.
 
 use std::fmt;
 
@@ -7,33 +7,33 @@ use caprock_registry::Registry;
 
 use crate::call::Operation;
 
-/// Something that happened.
+/// An event with its time.
 #[derive(Clone, Debug)]
 pub struct Event {
     /// Virtual time in milliseconds since the start.
     pub at_ms: u64,
-    /// What it was.
+    /// The type and details of the event.
     pub what: What,
 }
 
 /// A member's state, as far as it is observed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct View {
-    /// See `caprock_raft_store::Status`.
+    /// Its current term.
     pub term: u64,
-    /// Leader, follower and so on.
+    /// Its Raft role.
     pub role: Role,
-    /// Whom it follows.
+    /// The leader that it follows.
     pub leader: Option<MemberId>,
-    /// What its state machine has.
+    /// The last entry that it has applied.
     pub applied: LogIndex,
-    /// What it knows as committed.
+    /// The last entry that it knows to be committed.
     pub committed: LogIndex,
     /// The end of its log.
     pub last_log: LogIndex,
-    /// What its newest snapshot has.
+    /// The last entry in its newest snapshot.
     pub snapshot: LogIndex,
-    /// It may answer.
+    /// Whether it may serve requests.
     pub ready: bool,
     /// Voters and learners as it knows them.
     pub members: Vec<(MemberId, bool)>,
@@ -58,7 +58,7 @@ pub enum What {
         life: u64,
         view: View,
     },
-    /// A command reached a member's registry.
+    /// A command was applied to a member's registry.
     Applied(Applied),
     /// A member's registry was replaced by that of a snapshot.
     Restored {
@@ -67,9 +67,9 @@ pub enum What {
     },
     /// A client began an operation. Its key is unique.
     Invoked(Operation),
-    /// The client knows how it ended.
+    /// The client learned the outcome.
     Answered { key: String, answer: Answer },
-    /// This member is to leave: it may stop by itself.
+    /// This member is being removed, so it may stop by itself.
     Leaves { member: MemberId },
     /// This member lost its disk: it has to be replaced.
     Wiped { member: MemberId },
@@ -80,9 +80,9 @@ pub enum What {
 /// A command that was applied.
 #[derive(Clone, Debug)]
 pub struct Applied {
-    /// By whom.
+    /// The member that applied it.
     pub member: MemberId,
-    /// Its place in the log.
+    /// Its index in the log.
     pub index: u64,
     /// The term of the entry.
     pub term: u64,
@@ -90,7 +90,7 @@ pub struct Applied {
     pub key: String,
     /// A hash of the command's bytes.
     pub hash: u64,
-    /// It was a repetition of the one at that index.
+    /// If it was a duplicate, the index of the original.
     pub first: Option<u64>,
     /// Why it was rejected.
     pub rejection: Option<String>,
@@ -98,10 +98,10 @@ pub struct Applied {
     pub registry: Registry,
 }
 
-/// How an operation ended.
+/// The outcome of an operation.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Answer {
-    /// A write is committed; `first` is where it took effect if it was a repetition.
+    /// A write is committed. For a duplicate, `first` is the index at which it took effect.
     Written {
         index: u64,
         first: Option<u64>,

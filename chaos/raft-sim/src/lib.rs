@@ -1,5 +1,5 @@
-//! Simulated logs: the real store with the real consensus engine, database, gRPC
-//! and registry, several members in one thread on virtual time, driven by a seed.
+//! A deterministic simulation of the replicated log: several members with the real store, consensus
+//! engine, database, gRPC and registry, in one thread on virtual time, driven by a seed.
 //!
 //! Real: raft-store as it is, openraft, RocksDB, tonic and HTTP/2, the registry with its
 //! snapshots. Modelled: the network (turmoil), time, how long a sync takes, which unsynced writes
@@ -16,8 +16,8 @@
 //!                   oracles ◄── events ──► trace
 //! ```
 //!
-//! One run to a process: some libraries carry random state of their own from one run to the next
-//! in the same thread. `batch` starts a process for each seed.
+//! Each run needs its own process, because some libraries keep random state between runs on one
+//! thread. `batch` starts a process for each seed.
 //!
 //! Reading order: `run`, `plan`, `world`, `member`, `machine`, `disks`, `nemesis` with
 //! `network` and `aim`, `client`, `workload`, `operator`, `event`, then `oracles`, one file for

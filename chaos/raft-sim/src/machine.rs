@@ -1,4 +1,4 @@
-//! The real registry as the state machine, watched.
+//! The real registry as the state machine, with its events recorded.
 
 use bytes::{Bytes, BytesMut};
 use caprock_model::faults::{self, Fault};
@@ -11,10 +11,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use crate::event::{Applied, What};
 use crate::world::World;
 
-/// Small, so that a snapshot has many pieces.
+/// The chunk size is small, so that a snapshot has many chunks.
 const PIECE_BYTES: usize = 2 * 1024;
 
-/// The registry of one member in one life, for whoever reads it.
+/// The shared registry of one incarnation of a member.
 pub type Shared = Arc<Mutex<Registry>>;
 
 /// Applies entries to the registry and records each.
@@ -27,7 +27,7 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// An empty registry.
+    /// Creates a machine with an empty registry.
     pub fn new(member: MemberId, world: World) -> Self {
         let registry = Registry::new(Limits::default());
         Self {
@@ -38,7 +38,7 @@ impl Machine {
         }
     }
 
-    /// Follows the registry.
+    /// Returns a handle to the registry.
     pub fn shared(&self) -> Shared {
         self.shared.clone()
     }
@@ -75,7 +75,7 @@ impl Machine {
     }
 }
 
-/// Where the outcome was reached first, if it is a repetition.
+/// Returns the index of the original, if the outcome belongs to a duplicate.
 pub fn first_of(outcome: &Outcome) -> Option<u64> {
     match outcome {
         Outcome::Duplicate { first, .. } => Some(*first),
@@ -83,7 +83,7 @@ pub fn first_of(outcome: &Outcome) -> Option<u64> {
     }
 }
 
-/// Why all of it, or one of its tasks, was rejected.
+/// Returns why the command, or one of its tasks, was rejected.
 pub fn rejection_of(outcome: &Outcome) -> Option<String> {
     let of_task = match outcome {
         Outcome::Launched { rejected, .. } => rejected.first().map(|(_, why)| why.to_string()),
@@ -96,7 +96,7 @@ pub fn rejection_of(outcome: &Outcome) -> Option<String> {
     outcome.rejection().or(of_task)
 }
 
-/// FNV-1a.
+/// Computes an FNV-1a hash.
 fn hash(bytes: &[u8]) -> u64 {
     bytes.iter().fold(0xcbf2_9ce4_8422_2325, |hash, byte| {
         (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3)

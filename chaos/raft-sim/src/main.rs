@@ -1,4 +1,4 @@
-//! `caprock-raft-sim`: runs seeds, and shows one.
+//! `caprock-raft-sim`: runs many seeds, or replays one.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -6,10 +6,10 @@ use std::process::ExitCode;
 use caprock_raft_sim::{Batch, Report};
 use clap::{Parser, Subcommand};
 
-/// A seed takes some seconds of a processor: one that takes so many hangs.
+/// The CPU time after which a seed counts as hung. A seed normally takes a few seconds.
 const PROCESSOR_TIME_S: u64 = 180;
 
-/// Simulates clusters of real masters' logs on virtual time, with faults.
+/// Simulate the masters' replicated log on virtual time, with injected faults
 #[derive(Debug, Parser)]
 #[command(
     version,
@@ -28,37 +28,37 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Subcommands {
-    /// Runs many seeds, a process for each, and says which fail.
+    /// Run many seeds, each in its own process, and report the failures
     Run {
-        /// How many.
+        /// Number of seeds to run
         #[arg(long, default_value_t = 20)]
         seeds: u64,
-        /// The first one.
+        /// First seed
         #[arg(long, default_value_t = 1)]
         from: u64,
-        /// How many at a time; 0: as many as there are processors.
+        /// Number of concurrent processes; 0 means one per CPU
         #[arg(long, default_value_t = 0)]
         jobs: usize,
-        /// End at the first failure.
+        /// Stop at the first failure
         #[arg(long)]
         stop_at_failure: bool,
-        /// Break the store on purpose; only in a build with the feature `fault-injection`.
+        /// Deliberate fault to inject; needs a build with the `fault-injection` feature
         #[arg(long)]
         fault: Option<String>,
     },
-    /// Runs one seed and prints all that happens in it.
+    /// Run one seed and print its trace
     Replay {
-        /// Which.
+        /// Seed to replay
         #[arg(long)]
         seed: u64,
-        /// As in `run`.
+        /// Deliberate fault to inject; needs a build with the `fault-injection` feature
         #[arg(long)]
         fault: Option<String>,
-        /// Also what the members log, for example `info` or `openraft=debug`; to standard error.
+        /// Filter for the members' logs on standard error, such as `info` or `openraft=debug`
         #[arg(long)]
         log: Option<String>,
     },
-    /// Runs one seed and prints one line.
+    /// Run one seed and print a one-line result
     #[command(hide = true)]
     One {
         #[arg(long)]
@@ -164,7 +164,7 @@ fn inject(fault: Option<&str>) -> anyhow::Result<()> {
 
     let Some(name) = fault else { return Ok(()) };
     let Some(fault) = Fault::named(name) else {
-        anyhow::bail!("there is no fault '{name}'; there are {:?}", Fault::ALL)
+        anyhow::bail!("unknown fault '{name}'; available faults: {:?}", Fault::ALL)
     };
     faults::set(Some(fault));
     Ok(())

@@ -22,10 +22,10 @@ use crate::event::{View, What};
 use crate::machine::{Machine, Shared, first_of, rejection_of};
 use crate::world::World;
 
-/// A learner may be promoted when it is at most so many entries behind.
+/// The maximum lag at which a learner may be promoted.
 const LAG_ENTRIES_MAX: u64 = 50;
 
-/// The life of one process; ends when the store stops by itself.
+/// Runs one member's process until its store stops by itself.
 pub async fn run(id: MemberId, world: World) -> turmoil::Result {
     let (data_dir, life) = world.life(id);
     world.record(What::Started { member: id, life });
@@ -54,19 +54,19 @@ pub async fn run(id: MemberId, world: World) -> turmoil::Result {
     Ok(())
 }
 
-/// The watchdogs of all members, on a host of their own: no cut keeps a resignation away.
+/// Runs the watchdogs of all members on a separate host, so that no partition blocks a resignation.
 pub async fn watchdogs(world: World) -> turmoil::Result {
     loop {
         for (id, resignation) in world.take_resignations() {
             let surroundings = world.surroundings(id);
-            // Who cannot be told waits for the lease.
+            // Members that cannot be notified wait for the lease to expire.
             tokio::spawn(async move { resignation.deliver(None, Some(surroundings)).await });
         }
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
 }
 
-/// Directories have random names, which are not for the trace.
+/// Removes the random directory names, which would make the trace non-deterministic.
 fn without_path(text: &str) -> String {
     let words = text.split(' ');
     let words = words.map(|word| if word.contains("/m") { "DIR" } else { word });
@@ -75,7 +75,8 @@ fn without_path(text: &str) -> String {
 
 fn options(id: MemberId, world: &World) -> Options {
     let plan = world.plan();
-    // One that comes later is told of all before it: the first ones may be gone by then.
+    // A member that is added later is given all earlier ones, because the initial members may be
+    // gone.
     let known = 1..=plan.members.max(id);
     let members = known.map(|id| (id, address(id))).collect();
     Options {
@@ -136,7 +137,7 @@ async fn serve_clients(listener: TcpListener, store: Store<Machine>, registry: S
     while let Ok((mut stream, _)) = listener.accept().await {
         let (store, registry) = (store.clone(), registry.clone());
         tokio::spawn(async move {
-            // A broken connection is the client's to notice.
+            // The client handles a broken connection.
             if let Ok(request) = receive(&mut stream).await {
                 let response = answer(&store, &registry, request).await;
                 drop(send(&mut stream, &response).await);
@@ -177,7 +178,7 @@ async fn write(store: &Store<Machine>, entry: Bytes) -> Response {
     }
 }
 
-/// As a leader answers from its registry: only within its lease, and confirmed by a quorum.
+/// Reads from the registry as a leader does: within its lease, and confirmed by a quorum.
 async fn read(store: &Store<Machine>, registry: &Shared, role: &str) -> Response {
     match store.ensure_linearizable().await {
         Ok(_) => {
@@ -228,7 +229,7 @@ fn incoming(listener: TcpListener) -> impl futures::Stream<Item = io::Result<Acc
     })
 }
 
-/// An accepted connection, as tonic wants it.
+/// An accepted connection, wrapped for tonic.
 struct Accepted(TcpStream);
 
 impl tonic::transport::server::Connected for Accepted {

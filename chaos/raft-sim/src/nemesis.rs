@@ -1,5 +1,5 @@
-//! Faults, chosen by the seed: where the network is cut, who crashes and with which loss, whose
-//! disk is slow. From `calm_ms` on everything works again.
+//! Injects the faults that the seed chooses: network partitions, crashes with data loss, and slow
+//! disks. From `calm_ms` on, there are no faults.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -8,7 +8,7 @@ use std::time::Duration;
 use caprock_raft_store::MemberId;
 use turmoil::Sim;
 
-use crate::aim::{Aim, Blow, Whom};
+use crate::aim::{Aim, TargetedFault, Victims};
 use crate::call::{OPERATOR_HOST, client_host, host};
 use crate::disks::{Disks, Loss};
 use crate::event::{Event, What};
@@ -16,35 +16,35 @@ use crate::member;
 use crate::network::{Cut, Network};
 use crate::plan::{CLIENTS, Plan};
 use crate::rng::Rng;
-use crate::world::{Wish, World};
+use crate::world::{OperatorRequest, World};
 
 /// How long a member is down after a crash.
 const DOWN_MS: (u64, u64) = (20, 2_500);
-/// Who is hit at a chosen moment is back before the moment is over for the others.
+/// The downtime after a targeted crash, short enough that the others are still in the same phase.
 const DOWN_SHORTLY_MS: (u64, u64) = (1, 60);
-/// How long a cut of the network lasts.
+/// The duration of a network partition.
 const CUT_MS: (u64, u64) = (100, 3_000);
-/// The same at a chosen moment: the others start again and elect a leader meanwhile.
+/// The duration of a targeted partition, during which the others restart and elect a leader.
 const CUT_OFF_MS: (u64, u64) = (600, 3_000);
-/// A crash comes after what was sent has arrived: at the next step but one.
+/// A crash is delayed by two steps, so that the messages already sent arrive first.
 const CRASH_DELAY_MS: u64 = 2;
-/// Nothing else happens for so long after a chosen moment, so that it can have consequences.
+/// The quiet period after a targeted fault, which lets its consequences play out.
 const AFTERMATH_MS: u64 = 1_200;
 /// How long a member is down while its disk is rolled back: the others elect a leader meanwhile.
 const DOWN_FOR_ROLLBACK_MS: (u64, u64) = (800, 1_500);
-/// No other fault follows for so long. The others remember only in memory what the member has
-/// acknowledged, so a rollback cannot be detected if all of them restart at the same time.
+/// The quiet period after a rollback. The other members keep the member's acknowledgements only in
+/// memory, so a rollback cannot be detected if all of them restart at the same time.
 const ROLLBACK_AFTERMATH_MS: u64 = 3_000;
 
-/// A crash that is about to happen: what was sent arrives before it.
+/// A scheduled crash, delayed so that the messages already sent arrive first.
 #[derive(Clone, Copy, Debug)]
-struct Doom {
+struct PendingCrash {
     loss: Loss,
     back_in_ms: u64,
     due_ms: u64,
 }
 
-/// Brings faults about.
+/// The fault injector.
 #[derive(Debug)]
 pub struct Nemesis {
     plan: Plan,
@@ -53,18 +53,18 @@ pub struct Nemesis {
     disks: Disks,
     /// Hosts that exist, running or not.
     present: BTreeSet<MemberId>,
-    doomed: BTreeMap<MemberId, Doom>,
+    doomed: BTreeMap<MemberId, PendingCrash>,
     /// Crashed members and when they start again.
     down: BTreeMap<MemberId, u64>,
     retired: BTreeSet<MemberId>,
     network: Network,
-    /// Who loses its connections at which time.
+    /// The member to isolate, and when.
     to_cut_off: Option<(MemberId, u64)>,
     slow_links_until_ms: Option<u64>,
     next_fault_ms: u64,
     next_wipe_ms: Option<u64>,
     next_rollback_ms: Option<u64>,
-    /// The member of whose disk there is an image.
+    /// The member whose disk has an image.
     imaged: Option<MemberId>,
     leader: Option<MemberId>,
     aim: Aim,
@@ -72,7 +72,7 @@ pub struct Nemesis {
 }
 
 impl Nemesis {
-    /// Nothing happens before the plan says so.
+    /// Creates a nemesis that stays idle until the plan's first fault.
     pub fn new(world: World, disks: Disks) -> Self {
         let plan = world.plan();
         Self {
@@ -101,7 +101,7 @@ impl Nemesis {
         self.world.record(What::Note(text));
     }
 
-    /// Members that run.
+    /// Returns the running members.
     pub fn up(&self) -> Vec<MemberId> {
         let is_up = |id: &&MemberId| !self.down.contains_key(id) && !self.retired.contains(id);
         self.present.iter().filter(is_up).copied().collect()
@@ -116,7 +116,7 @@ impl Nemesis {
         Ok(())
     }
 
-    /// Follows what happened, to aim.
+    /// Observes an event, which may trigger a targeted fault.
     pub fn observe(&mut self, sim: &Sim<'_>, event: &Event) {
         if let What::Status { member, view, .. } = &event.what
             && view.ready
@@ -128,17 +128,17 @@ impl Nemesis {
         }
     }
 
-    /// What is due at this moment.
+    /// Performs the actions that are due.
     pub fn step(&mut self, sim: &mut Sim<'_>) -> io::Result<()> {
         let now_ms = self.world.now_ms();
-        for wish in self.world.take_wishes() {
+        for wish in self.world.take_requests() {
             match wish {
-                Wish::Start(id) => self.start(sim, id)?,
-                Wish::Retire(id) => self.retire(sim, id)?,
+                OperatorRequest::Start(id) => self.start(sim, id)?,
+                OperatorRequest::Retire(id) => self.retire(sim, id)?,
             }
         }
         let due = self.doomed.iter().filter(|(_, doom)| doom.due_ms <= now_ms);
-        let due: Vec<(MemberId, Doom)> = due.map(|(id, doom)| (*id, *doom)).collect();
+        let due: Vec<(MemberId, PendingCrash)> = due.map(|(id, doom)| (*id, *doom)).collect();
         for (id, doom) in due {
             self.doomed.remove(&id);
             self.crash(sim, id, doom)?;
@@ -151,7 +151,7 @@ impl Nemesis {
             self.disks.clean(id)?;
         }
         if self.network.is_due(now_ms) {
-            self.mend(sim);
+            self.heal(sim);
         }
         if self.slow_links_until_ms.is_some_and(|at| at <= now_ms) {
             self.slow_links_until_ms = None;
@@ -185,9 +185,9 @@ impl Nemesis {
         self.calm = true;
         self.note("no more faults".to_owned());
         self.aim.clear();
-        self.mend(sim);
+        self.heal(sim);
         sim.set_fail_rate(0.0);
-        // A link that has failed at random mends only by chance, and only while it is used.
+        // A randomly failed link recovers only by chance, and only while it is used.
         for caller in (1..=CLIENTS).map(client_host).chain([OPERATOR_HOST.into()]) {
             for id in &self.present {
                 sim.repair(caller.as_str(), host(*id));
@@ -206,7 +206,7 @@ impl Nemesis {
         }
     }
 
-    /// Whom the next fault hits.
+    /// Picks the member for the next fault.
     fn victim(&mut self) -> Option<MemberId> {
         let up = self.up();
         let aimed = self.rng.chance(self.plan.aim_at_leader);
@@ -245,23 +245,23 @@ impl Nemesis {
                 self.slow_links_until_ms = Some(now_ms + self.rng.between(300, 2_000));
             }
             _ => {
-                let blow = Blow::draw(&mut self.rng);
+                let blow = TargetedFault::draw(&mut self.rng);
                 self.aim.add(blow);
             }
         }
     }
 
-    /// The moment that a blow waited for has come.
-    fn deal(&mut self, sim: &Sim<'_>, member: MemberId, blow: Blow) {
-        let Blow { moment, whom, cuts } = blow;
+    /// Injects a targeted fault whose trigger has occurred.
+    fn deal(&mut self, sim: &Sim<'_>, member: MemberId, blow: TargetedFault) {
+        let TargetedFault { moment, whom, cuts } = blow;
         self.note(format!(
-            "m{member}: {moment:?}, which is when {whom:?} fall"
+            "m{member}: {moment:?} triggers a crash of {whom:?}"
         ));
         for id in self.up() {
             let hit = match whom {
-                Whom::It => id == member,
-                Whom::Others => id != member && self.rng.chance(85),
-                Whom::Some => self.rng.chance(50),
+                Victims::It => id == member,
+                Victims::Others => id != member && self.rng.chance(85),
+                Victims::Some => self.rng.chance(50),
             };
             if hit {
                 self.doom(sim, id, Loss::Unsynced, DOWN_SHORTLY_MS);
@@ -270,16 +270,16 @@ impl Nemesis {
         let now_ms = self.world.now_ms();
         self.next_fault_ms = self.next_fault_ms.max(now_ms + AFTERMATH_MS);
         if cuts {
-            // With the crashes: what was sent arrives before.
+            // Delay it like the crashes, so that the messages already sent arrive first.
             self.to_cut_off = Some((member, now_ms + CRASH_DELAY_MS));
         }
     }
 
-    /// Instead of other cuts.
+    /// Isolates a member, replacing any other partition.
     fn cut_off(&mut self, sim: &Sim<'_>, member: MemberId, now_ms: u64) {
         let until_ms = now_ms + self.rng.between(CUT_OFF_MS.0, CUT_OFF_MS.1);
         self.note(format!("m{member} and nobody else is cut off"));
-        self.network.mend(sim, &self.present);
+        self.network.heal(sim, &self.present);
         let others = self.others(member);
         let cuts = others.iter().map(|other| Cut::Both(member, *other));
         self.network.cut(sim, cuts.collect(), until_ms);
@@ -293,8 +293,7 @@ impl Nemesis {
         }
     }
 
-    /// Once in a run a member loses its disk, or a part of its log. The others keep theirs,
-    /// whatever else happens.
+    /// Once per run, a member loses its disk or part of its log. The others always keep theirs.
     fn wipe(&mut self, sim: &Sim<'_>) {
         let settled = self.down.is_empty() && self.doomed.is_empty() && self.network.is_whole();
         let founders = self.up().into_iter();
@@ -335,7 +334,7 @@ impl Nemesis {
         Ok(())
     }
 
-    /// The member crashes in a moment.
+    /// Schedules a crash of the member.
     fn doom(&mut self, sim: &Sim<'_>, id: MemberId, loss: Loss, down_ms: (u64, u64)) {
         let back_in_ms = self.rng.between(down_ms.0, down_ms.1);
         let is_up = !self.down.contains_key(&id) && !self.retired.contains(&id);
@@ -343,7 +342,7 @@ impl Nemesis {
             return;
         }
         Network::let_arrive(sim, id);
-        let doom = Doom {
+        let doom = PendingCrash {
             loss,
             back_in_ms,
             due_ms: self.world.now_ms() + CRASH_DELAY_MS,
@@ -351,7 +350,7 @@ impl Nemesis {
         self.doomed.insert(id, doom);
     }
 
-    fn crash(&mut self, sim: &mut Sim<'_>, id: MemberId, doom: Doom) -> io::Result<()> {
+    fn crash(&mut self, sim: &mut Sim<'_>, id: MemberId, doom: PendingCrash) -> io::Result<()> {
         let disk = self.disks.crash(id, doom.loss)?;
         if doom.loss == Loss::Nothing {
             sim.crash(host(id));
@@ -384,12 +383,12 @@ impl Nemesis {
         others.copied().collect()
     }
 
-    fn mend(&mut self, sim: &Sim<'_>) {
-        self.note("the network is whole".to_owned());
-        self.network.mend(sim, &self.present);
+    fn heal(&mut self, sim: &Sim<'_>) {
+        self.note("the network is healed".to_owned());
+        self.network.heal(sim, &self.present);
     }
 
-    /// One cut of the network at a time.
+    /// Starts a network partition, unless there already is one.
     fn cut(&mut self, sim: &Sim<'_>, now_ms: u64) {
         let victim = self.victim().filter(|_| self.network.is_whole());
         let Some(victim) = victim else {
@@ -424,7 +423,7 @@ impl Nemesis {
         self.network.cut(sim, cuts, until_ms);
     }
 
-    /// The victim and some others on one side, the rest on the other.
+    /// Puts the victim and some other members on one side, and the rest on the other.
     fn split(&mut self, victim: MemberId, others: &[MemberId]) -> (String, Vec<Cut>) {
         let mut here = vec![victim];
         let mut there = Vec::new();

@@ -1,4 +1,4 @@
-//! The links between members: which are cut, and how a machine without power falls silent.
+//! The links between members: partitions, and the silence of a machine that loses power.
 
 use std::collections::BTreeSet;
 
@@ -7,14 +7,14 @@ use turmoil::Sim;
 
 use crate::call::host;
 
-/// What is wrong between two members.
+/// A fault in the link between two members.
 #[derive(Clone, Copy, Debug)]
 pub enum Cut {
     /// Nothing passes.
     Both(MemberId, MemberId),
     /// Nothing passes from the first to the second.
     OneWay(MemberId, MemberId),
-    /// Everything waits until the link is whole again.
+    /// Messages are held until the link is repaired.
     Held(MemberId, MemberId),
 }
 
@@ -33,7 +33,7 @@ impl Cut {
     }
 }
 
-/// The cuts that last, one group at a time.
+/// The active link faults, one group at a time.
 #[derive(Debug, Default)]
 pub struct Network {
     cuts: Vec<Cut>,
@@ -41,17 +41,17 @@ pub struct Network {
 }
 
 impl Network {
-    /// Nothing is cut.
+    /// Whether no link is cut.
     pub fn is_whole(&self) -> bool {
         self.cuts.is_empty()
     }
 
-    /// The time of the cuts is over.
+    /// Whether the cuts are due to be repaired.
     pub fn is_due(&self, now_ms: u64) -> bool {
         !self.is_whole() && self.until_ms <= now_ms
     }
 
-    /// Cuts links until then.
+    /// Cuts links until the given time.
     pub fn cut(&mut self, sim: &Sim<'_>, cuts: Vec<Cut>, until_ms: u64) {
         for cut in &cuts {
             cut.begin(sim);
@@ -60,8 +60,8 @@ impl Network {
         self.until_ms = until_ms;
     }
 
-    /// Everything passes again between all of them.
-    pub fn mend(&mut self, sim: &Sim<'_>, members: &BTreeSet<MemberId>) {
+    /// Repairs all links between the members.
+    pub fn heal(&mut self, sim: &Sim<'_>, members: &BTreeSet<MemberId>) {
         self.cuts.clear();
         for a in members {
             for b in members.range(a + 1..) {
@@ -70,8 +70,8 @@ impl Network {
         }
     }
 
-    /// What the member has sent arrives, whatever becomes of it: to be called a step before a
-    /// crash. Else nobody would ever hear of a vote or an acknowledgement that the crash undoes.
+    /// Delivers everything that the member has sent. Call it one step before a crash, or no peer
+    /// would ever receive a vote or an acknowledgement that the crash undoes.
     pub fn let_arrive(sim: &Sim<'_>, id: MemberId) {
         let from = sim.lookup(host(id));
         sim.links(|links| {
@@ -82,8 +82,8 @@ impl Network {
         });
     }
 
-    /// Ends the member's process without a word to the others: a machine without power closes no
-    /// connections. Cuts stay as they are.
+    /// Kills the member's process without closing its connections, as a power failure does.
+    /// Existing cuts remain.
     pub fn silently(
         &self,
         sim: &mut Sim<'_>,

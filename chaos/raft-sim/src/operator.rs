@@ -1,5 +1,5 @@
-//! A simulated operator: grows and shrinks the quorum, replaces members that lost their disks,
-//! hands leadership over, asks for snapshots.
+//! A simulated operator, who grows and shrinks the quorum, replaces members that lost their disks,
+//! transfers leadership and requests snapshots.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,11 +10,11 @@ use crate::call::{Request, Response, ask};
 use crate::event::What;
 use crate::plan::MEMBERS_MAX;
 use crate::rng::Rng;
-use crate::world::{Wish, World};
+use crate::world::{OperatorRequest, World};
 
-/// Fewer voters are never left by the operator.
+/// The minimum number of voters that the operator leaves.
 const VOTERS_MIN: usize = 3;
-/// More are never made.
+/// The maximum number of voters.
 const VOTERS_MAX: usize = 5;
 
 struct Operator {
@@ -24,7 +24,7 @@ struct Operator {
     next_id: MemberId,
 }
 
-/// The life of the operator.
+/// Runs the operator.
 pub async fn run(world: World) -> turmoil::Result {
     let plan = world.plan();
     let mut operator = Operator {
@@ -47,7 +47,7 @@ pub async fn run(world: World) -> turmoil::Result {
         } else if operator.world.now_ms() < plan.calm_ms {
             operator.act(plan.changes_members).await;
         } else if operator.world.now_ms() > plan.workload_end_ms {
-            operator.world.client_rests();
+            operator.world.note_client_idle();
             return Ok(());
         }
     }
@@ -61,7 +61,7 @@ impl Operator {
     async fn act(&mut self, changes_members: bool) {
         match self.rng.between(0, 9) {
             0..3 => {
-                self.note("operator: hand leadership over".to_owned());
+                self.note("operator: transfer leadership".to_owned());
                 self.insist(&Request::Transfer, 5).await;
             }
             3..5 => {
@@ -78,7 +78,8 @@ impl Operator {
         }
     }
 
-    /// Asks whoever leads until somebody answers for good; none after so many tries.
+    /// Retries a request on the current leader until it gets a final response, or `None` after too
+    /// many attempts.
     async fn insist(&mut self, request: &Request, tries: u32) -> Option<Response> {
         let mut target = self.any_voter();
         for _ in 0..tries {
@@ -98,7 +99,7 @@ impl Operator {
         self.rng.pick(&voters).unwrap_or(1)
     }
 
-    /// A new member with an empty disk: learner, then voter.
+    /// Adds a member with an empty disk as a learner, and then promotes it.
     async fn grow(&mut self) {
         if self.next_id > MEMBERS_MAX {
             return;
@@ -108,11 +109,11 @@ impl Operator {
         self.note(format!("operator: add m{id}"));
         let start_first = self.rng.chance(50);
         if start_first {
-            self.world.wish(Wish::Start(id));
+            self.world.wish(OperatorRequest::Start(id));
         }
         let added = self.insist(&Request::AddLearner { id }, 200).await;
         if !start_first {
-            self.world.wish(Wish::Start(id));
+            self.world.wish(OperatorRequest::Start(id));
         }
         if !matches!(added, Some(Response::Done)) {
             self.note(format!("operator: m{id} is not added: {added:?}"));
@@ -131,7 +132,7 @@ impl Operator {
         self.note(format!("operator: m{id} stays a learner"));
     }
 
-    /// Removes a member for good. It may lead: then leadership is handed over first.
+    /// Removes a member permanently, after transferring leadership if it is the leader.
     async fn remove(&mut self, id: MemberId) {
         self.world.record(What::Leaves { member: id });
         loop {
@@ -146,7 +147,7 @@ impl Operator {
         }
         self.voters.remove(&id);
         self.note(format!("operator: m{id} is removed"));
-        self.world.wish(Wish::Retire(id));
+        self.world.wish(OperatorRequest::Retire(id));
     }
 
     async fn replace(&mut self, id: MemberId) {

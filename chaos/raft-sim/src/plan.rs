@@ -1,9 +1,9 @@
-//! What a seed decides before anything runs: how many members, how fast network and disks are,
-//! how often snapshots are taken.
+//! The parameters that a seed determines before a run: the number of members, network and disk
+//! latencies, and the snapshot policy.
 
 use crate::rng::Rng;
 
-/// Members that a run has at most, over its whole length: ids are never used twice.
+/// The maximum number of members over a whole run. IDs are never reused.
 pub const MEMBERS_MAX: u64 = 9;
 /// Simulated schedulers, each with a framework of its own.
 pub const CLIENTS: u64 = 3;
@@ -11,7 +11,7 @@ pub const CLIENTS: u64 = 3;
 /// The settings of one run.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// What all of it follows from.
+    /// The seed that determines everything else.
     pub seed: u64,
     /// Members that form the cluster.
     pub members: u64,
@@ -25,25 +25,25 @@ pub struct Plan {
     pub snapshot_every_entries: u64,
     /// See `caprock_raft_store::Options`.
     pub keep_entries_after_snapshot: u64,
-    /// Faults begin after so many milliseconds, and end at `calm_ms`.
+    /// The time at which faults start. They stop at `calm_ms`.
     pub faults_from_ms: u64,
-    /// From here on everything works, and has to come to rest.
+    /// The time at which faults stop and the cluster must start to converge.
     pub calm_ms: u64,
-    /// Clients start nothing new from here on.
+    /// The time after which clients start no new operations.
     pub workload_end_ms: u64,
-    /// By then everything must have come to rest.
+    /// The time by which the cluster must be idle.
     pub rest_by_ms: u64,
-    /// Between two faults, in milliseconds.
+    /// The range of the interval between faults, in milliseconds.
     pub fault_gap_ms: (u64, u64),
-    /// Faults in percent that hit whoever leads.
+    /// The percentage of faults that hit the current leader.
     pub aim_at_leader: u64,
-    /// From then on a member loses its disk, as soon as nothing else is wrong; none: nobody does.
+    /// If set, a member loses its disk after this time, as soon as no other fault is active.
     pub wipe_from_ms: Option<u64>,
     /// The operator changes the quorum.
     pub changes_members: bool,
     /// See `caprock_raft_store::Options`.
     pub snapshot_every_bytes: u64,
-    /// From then on the disk of a member is rolled back, in runs in which no disk is lost.
+    /// If set, a member's disk is rolled back after this time. Only in runs that lose no disk.
     pub rollback_from_ms: Option<u64>,
 }
 

@@ -1,19 +1,19 @@
-//! Random choices that follow from a seed alone.
+//! Random choices that depend only on a seed.
 
 use caprock_model::SplitMix64;
 
-/// A source of numbers; a fork of it goes its own way.
+/// A random number generator that can be forked into independent streams.
 #[derive(Clone, Debug)]
 pub struct Rng(SplitMix64);
 
 impl Rng {
-    /// The source of this seed.
+    /// Creates the generator for this seed.
     pub fn new(seed: u64) -> Self {
         Self(SplitMix64::new(seed))
     }
 
-    /// A source of its own for one part of the simulation, so that a change in one part does not
-    /// shift the choices of the others.
+    /// Forks a stream for one part of the simulation, so that a change in one part does not shift
+    /// the choices of the others.
     pub fn fork(&self, part: u64) -> Self {
         Self(self.0.fork(part))
     }
@@ -33,7 +33,7 @@ impl Rng {
         self.next() % 100 < percent
     }
 
-    /// One of them; none of none.
+    /// Picks a random item, or `None` if there are none.
     pub fn pick<T: Clone>(&mut self, items: &[T]) -> Option<T> {
         if items.is_empty() {
             return None;

@@ -1,4 +1,4 @@
-//! One run: builds the world of a seed, steps it to its end, and asks the oracles.
+//! One run: builds the world of a seed, steps it to the end, and checks the oracles.
 
 use std::path::Path;
 use std::time::{Duration, SystemTime};
@@ -15,10 +15,10 @@ use crate::plan::{CLIENTS, Plan};
 use crate::world::World;
 use crate::{client, member, operator};
 
-/// How a run went.
+/// The result of a run.
 #[derive(Clone, Debug, Default)]
 pub struct Report {
-    /// The first promise that was broken, by which oracle and how.
+    /// The first violation, with its oracle and details.
     pub failure: Option<String>,
     /// FNV-1a over the lines of the trace.
     pub trace_hash: u64,
@@ -30,12 +30,12 @@ pub struct Report {
     pub crashes: u64,
     /// Snapshots that were restored.
     pub restored: u64,
-    /// Virtual time until everything was at rest.
+    /// The virtual time at which the cluster became idle.
     pub rest_at_ms: u64,
 }
 
-/// Runs a seed, with its disks below `disks` if that is given; each line of the trace goes to
-/// `sink`. One run to a process: see the crate's documentation.
+/// Runs a seed, with its disks under `disks` if given, and passes each trace line to `sink`. Each
+/// run needs its own process; see the crate's documentation.
 pub fn run(seed: u64, disks: Option<&Path>, sink: &mut dyn FnMut(&str)) -> anyhow::Result<Report> {
     simulation::enter(seed);
     let plan = Plan::of(seed);
@@ -118,13 +118,13 @@ impl Progress<'_> {
                 continue;
             }
             let up = nemesis.up();
-            let clients_rest = world.clients_at_rest() == CLIENTS + 1;
-            let unrest = if clients_rest {
-                self.oracles.unrest(&up)
+            let clients_rest = world.idle_clients() == CLIENTS + 1;
+            let why_not_idle = if clients_rest {
+                self.oracles.why_not_idle(&up)
             } else {
                 Some("an operation of a client or the operator has not ended".to_owned())
             };
-            match unrest {
+            match why_not_idle {
                 None => {
                     self.report.rest_at_ms = now_ms;
                     return self.finish(world, &up);

@@ -16,9 +16,9 @@ use crate::rng::Rng;
 
 /// Virtual time zero on the wall clock, in milliseconds since 1970.
 const EPOCH_MS: i64 = 1_700_000_000_000;
-/// Roles whose weights are written and read by everybody.
+/// The roles whose weights all clients write and read.
 const ROLES: [&str; 3] = ["red", "green", "blue"];
-/// A client has at most so many tasks at a time.
+/// The maximum number of concurrent tasks per client.
 const TASKS_MAX: usize = 12;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +28,7 @@ enum State {
     Finished,
 }
 
-/// What is being done with a task, until the answer is known.
+/// The operation in flight on a task.
 #[derive(Clone, Debug)]
 enum Pending {
     Launch(String),
@@ -47,7 +47,7 @@ pub struct Workload {
 }
 
 impl Workload {
-    /// The workload of client `client`; all of it follows from `rng`.
+    /// Creates the workload of client `client`, which depends only on `rng`.
     pub fn new(client: u64, rng: Rng) -> Self {
         Self {
             client,
@@ -81,11 +81,11 @@ impl Workload {
                 self.pending = Some(Pending::Launch(task));
                 write(key, now_ms, &text, command)
             }
-            _ => self.go_on(key, now_ms),
+            _ => self.advance_task(key, now_ms),
         }
     }
 
-    /// The operation that `next` gave ended.
+    /// Records the outcome of the operation that `next` returned.
     pub fn ended(&mut self, answer: &Answer) {
         let done = matches!(
             answer,
@@ -118,8 +118,8 @@ impl Workload {
         }
     }
 
-    /// The next step of some task.
-    fn go_on(&mut self, key: String, now_ms: u64) -> Operation {
+    /// Returns the next operation on an existing task.
+    fn advance_task(&mut self, key: String, now_ms: u64) -> Operation {
         let Some((task, state)) = self.rng.pick(&self.tasks) else {
             return self.read(key);
         };

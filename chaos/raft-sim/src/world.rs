@@ -1,5 +1,5 @@
-//! What the simulated hosts and the one who drives them share: the events, the state of each
-//! member's disk, and wishes of the operator. All of it is on one thread.
+//! The state that the simulated hosts and their driver share: events, each member's disk, and the
+//! operator's requests. It is all used on one thread.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -16,16 +16,16 @@ use crate::event::{Event, What};
 use crate::plan::Plan;
 use crate::rng::Rng;
 
-/// What the operator wants of the driver.
+/// A request from the operator to the driver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wish {
+pub enum OperatorRequest {
     /// Start this member with an empty disk.
     Start(MemberId),
-    /// The member was removed: stop it for good.
+    /// Stop this removed member permanently.
     Retire(MemberId),
 }
 
-/// The shared state; a handle.
+/// A handle to the shared state.
 #[derive(Clone, Debug)]
 pub struct World(Arc<Mutex<Inner>>);
 
@@ -34,16 +34,16 @@ struct Inner {
     plan: Plan,
     now_ms: u64,
     events: Vec<Event>,
-    wishes: Vec<Wish>,
+    wishes: Vec<OperatorRequest>,
     disks: BTreeMap<MemberId, DiskState>,
     leases: BTreeSet<MemberId>,
-    /// What each member has left with its watchdog.
+    /// The resignation that each member has left with its watchdog.
     resignations: BTreeMap<MemberId, Resignation>,
-    /// Those of members whose process has ended.
+    /// The resignations of members whose process has exited.
     due_resignations: Vec<(MemberId, Resignation)>,
     wiped: BTreeSet<MemberId>,
     rolled_back: Option<MemberId>,
-    clients_at_rest: u64,
+    idle_clients: u64,
 }
 
 #[derive(Debug)]
@@ -69,7 +69,7 @@ impl World {
             due_resignations: Vec::new(),
             wiped: BTreeSet::new(),
             rolled_back: None,
-            clients_at_rest: 0,
+            idle_clients: 0,
         })))
     }
 
@@ -87,34 +87,34 @@ impl World {
         self.get().now_ms
     }
 
-    /// Time goes on.
+    /// Advances the virtual time.
     pub fn set_now_ms(&self, now_ms: u64) {
         self.get().now_ms = now_ms;
     }
 
-    /// Something happened.
+    /// Records an event.
     pub fn record(&self, what: What) {
         let mut inner = self.get();
         let at_ms = inner.now_ms;
         inner.events.push(Event { at_ms, what });
     }
 
-    /// What happened since the last call.
+    /// Takes the events since the last call.
     pub fn take_events(&self) -> Vec<Event> {
         std::mem::take(&mut self.get().events)
     }
 
-    /// The operator wants something.
-    pub fn wish(&self, wish: Wish) {
+    /// Queues a request from the operator.
+    pub fn wish(&self, wish: OperatorRequest) {
         self.get().wishes.push(wish);
     }
 
-    /// What the operator wanted since the last call.
-    pub fn take_wishes(&self) -> Vec<Wish> {
+    /// Takes the operator's requests since the last call.
+    pub fn take_requests(&self) -> Vec<OperatorRequest> {
         std::mem::take(&mut self.get().wishes)
     }
 
-    /// The member's next life begins on this directory.
+    /// Starts the member's next incarnation on this directory.
     pub fn begin_life(&self, id: MemberId, directory: PathBuf) {
         let mut inner = self.get();
         let rng = Rng::new(inner.plan.seed).fork(1_000 + id);
@@ -130,7 +130,7 @@ impl World {
         state.open = None;
     }
 
-    /// The member's directory and the number of its life.
+    /// Returns the member's directory and incarnation number.
     pub fn life(&self, id: MemberId) -> (PathBuf, u64) {
         let inner = self.get();
         let state = inner.disks.get(&id);
@@ -144,14 +144,14 @@ impl World {
         self.get().disks.get(&id)?.open.clone()
     }
 
-    /// Until then each sync of the member's disk takes long.
+    /// Makes the member's syncs slow until the given time.
     pub fn slow_disk(&self, id: MemberId, until_ms: u64) {
         if let Some(state) = self.get().disks.get_mut(&id) {
             state.slow_until_ms = until_ms;
         }
     }
 
-    /// The member says whether it may answer now.
+    /// Records whether the member holds the leader's lease.
     pub fn set_lease(&self, id: MemberId, held: bool) {
         let mut inner = self.get();
         if held {
@@ -161,24 +161,25 @@ impl World {
         }
     }
 
-    /// Who may answer now.
+    /// Returns the members that hold a lease.
     pub fn leases(&self) -> Vec<MemberId> {
         self.get().leases.iter().copied().collect()
     }
 
-    /// A leader gives its watchdog orders. They stay, as those of a real one may be old.
+    /// Stores a leader's resignation with its watchdog. It is never cleared, because a real
+    /// watchdog may also hold a stale one.
     pub fn leave_resignation(&self, id: MemberId, resignation: Resignation) {
         self.get().resignations.insert(id, resignation);
     }
 
-    /// The member's process has ended, and its watchdog has not.
+    /// Records that the member's process has exited while its watchdog is still alive.
     pub fn wake_watchdog(&self, id: MemberId) {
         let mut inner = self.get();
         let left = inner.resignations.remove_entry(&id);
         inner.due_resignations.extend(left);
     }
 
-    /// What watchdogs have to deliver since the last call.
+    /// Takes the resignations that watchdogs must deliver.
     pub fn take_resignations(&self) -> Vec<(MemberId, Resignation)> {
         std::mem::take(&mut self.get().due_resignations)
     }
@@ -209,19 +210,19 @@ impl World {
         self.get().wiped.clone()
     }
 
-    /// A client has nothing under way and starts nothing new.
-    pub fn client_rests(&self) {
-        self.get().clients_at_rest += 1;
+    /// Records that a client has nothing in flight and will start nothing new.
+    pub fn note_client_idle(&self) {
+        self.get().idle_clients += 1;
     }
 
-    /// How many clients are at rest.
-    pub fn clients_at_rest(&self) -> u64 {
-        self.get().clients_at_rest
+    /// Returns the number of idle clients.
+    pub fn idle_clients(&self) -> u64 {
+        self.get().idle_clients
     }
 
-    /// The surroundings of this member.
-    pub fn surroundings(&self, id: MemberId) -> Arc<Surroundings> {
-        Arc::new(Surroundings {
+    /// Returns this member's simulated environment.
+    pub fn surroundings(&self, id: MemberId) -> Arc<Environment> {
+        Arc::new(Environment {
             id,
             world: self.clone(),
         })
@@ -239,14 +240,14 @@ impl World {
     }
 }
 
-/// What one member sees of the world.
+/// One member's view of the world.
 #[derive(Debug)]
-pub struct Surroundings {
+pub struct Environment {
     id: MemberId,
     world: World,
 }
 
-impl simulation::World for Surroundings {
+impl simulation::World for Environment {
     fn dial(&self, address: String) -> BoxFuture<'static, io::Result<Box<dyn Connection>>> {
         async move {
             let stream = turmoil::net::TcpStream::connect(address).await?;

@@ -1,4 +1,4 @@
-//! A handful of seeds, and that a seed decides everything.
+//! Runs a few seeds, and checks that runs are deterministic.
 
 use std::process::Command;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -28,13 +28,13 @@ fn run(from: u64, seeds: u64) {
 }
 
 #[test]
-fn the_fixed_seeds_keep_every_promise() {
+fn fixed_seeds_violate_no_property() {
     run(1, 6);
 }
 
 #[test]
 #[ignore = "too few seeds have been run to tell a new fault from an old one; script/soak runs them"]
-fn fresh_seeds_keep_every_promise() {
+fn fresh_seeds_violate_no_property() {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();
     run(now.as_secs(), 4);
 }

@@ -1,5 +1,5 @@
-//! The end of all trouble: what is cut is mended, what is down comes up, and operators put
-//! everything back.
+//! Ends all faults: partitions are healed, processes are restarted, and operators undo their
+//! changes.
 
 use crate::event::Event;
 use crate::node::Node;
@@ -29,13 +29,13 @@ impl World {
             framework.away_until = 0;
         }
         self.members_changed();
-        // There has to be a leader first, and what is on its way has to have arrived.
+        // First wait for a leader, and for the messages in flight to arrive.
         let after = self.case.pace.election() * 8 + 2_000;
         let number = usize::MAX;
         self.after(after, Event::Operate { number, attempt: 0 });
     }
 
-    /// Founds the cluster: its first leader commits its first entry.
+    /// Forms the cluster: its first leader commits the first entry.
     pub fn found_cluster(&mut self) {
         let voters = 0..self.members.len();
         self.quorum.voters = voters.collect();
@@ -53,7 +53,7 @@ impl World {
         self.elect(0);
     }
 
-    /// Whom something can still be expected of.
+    /// Whether the node is still expected to make progress.
     pub fn is_up(&mut self, node: Node) -> bool {
         self.process(node).is_some_and(|process| process.is_up())
     }

@@ -1,5 +1,5 @@
-//! What a seed stands for: how many take part, what goes wrong and when, what operators do.
-//! A [`Cut`] takes parts of it away, to find out which of them a failure needs.
+//! The scenario of a seed: its participants, faults and operator actions. A [`Cut`] removes parts
+//! of it, to find out which ones a failure needs.
 
 use std::fmt;
 
@@ -9,16 +9,16 @@ use crate::operator::{self, Operation};
 use crate::pace::Pace;
 use crate::rng::Rng;
 
-/// Something that is going to happen at a time since the start, in milliseconds.
+/// An action scheduled at a time since the start, in milliseconds.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Planned<T> {
-    /// Its place in the plan of the whole seed, which a cut does not change.
+    /// Its index in the seed's full plan, which a cut does not change.
     pub number: usize,
     pub at: i64,
     pub what: T,
 }
 
-/// A world before anything has happened in it.
+/// The initial configuration of a simulated world.
 #[derive(Debug, Clone)]
 pub struct Case {
     pub seed: u64,
@@ -27,20 +27,20 @@ pub struct Case {
     pub agents: usize,
     /// The numbers of the frameworks that take part.
     pub frameworks: Vec<usize>,
-    /// How long things go wrong, in milliseconds.
+    /// The duration of the fault phase, in milliseconds.
     pub trouble: i64,
     pub faults: Vec<Planned<Fault>>,
     pub operations: Vec<Planned<Operation>>,
     /// The requests to the job runner. Without any, the runner is not started.
     pub job_requests: Vec<Planned<Request>>,
-    /// A member writes a snapshot every so many entries.
+    /// The number of entries between a member's snapshots.
     pub snapshot_every: usize,
 }
 
-/// What is left of a seed.
+/// The parts of a seed's scenario to keep.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Cut {
-    /// The faults to keep, by number; all if none is said.
+    /// The faults to keep, by number, or `None` for all.
     pub faults: Option<Vec<usize>>,
     pub operations: Option<Vec<usize>>,
     pub job_requests: Option<Vec<usize>>,
@@ -81,7 +81,7 @@ impl Case {
         case
     }
 
-    /// What the cut leaves of it.
+    /// Applies the cut to this case.
     pub fn cut(mut self, cut: &Cut) -> Self {
         if let Some(keep) = &cut.faults {
             self.faults.retain(|fault| keep.contains(&fault.number));
@@ -109,7 +109,7 @@ impl Case {
 }
 
 impl fmt::Display for Cut {
-    /// As arguments of the command line.
+    /// Formats the cut as command-line arguments.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let list = |numbers: &Vec<usize>| {
             let words: Vec<String> = numbers.iter().map(ToString::to_string).collect();

@@ -1,7 +1,6 @@
-//! Certificates of agents, as far as the log knows them. Each is noted there before its agent has
-//! it, and is renewed at half its time; an agent without a valid one gets a join token from an
-//! operator, and is not let in until then. Signing is left out, and the clocks that it needs are
-//! right.
+//! Agent certificates, as recorded in the log. Each is logged before its agent receives it, and is
+//! renewed at half its lifetime. An agent without a valid one is rejected until an operator gives
+//! it a join token. Signing is not modelled, and its clocks are assumed to be correct.
 
 use bytes::Bytes;
 use caprock_model::{AgentId, Millis};
@@ -22,38 +21,38 @@ pub struct Certificate {
     /// The agent's id.
     id: String,
     serial: Bytes,
-    /// In the time of the world.
+    /// The expiry time, on the world's clock.
     ends: i64,
 }
 
-/// Whether the log has it that somebody revoked the certificate.
+/// Whether the certificate is revoked in the log.
 fn is_revoked(registry: &Registry, own: &Certificate) -> bool {
     let identities = registry.identities();
     let known = identities.certificate(IdentityRole::Agent, &own.id, &own.serial);
     known.is_some_and(|record| record.revoked_ms.is_some())
 }
 
-/// Whether an operator has given up the agent.
+/// Whether an operator has marked the agent gone.
 fn is_gone(registry: &Registry, id: &str) -> bool {
     let removed = registry.removed_agent(&AgentId::from(id));
     removed.is_some_and(|removed| removed.removal == Removal::Gone)
 }
 
 impl World {
-    /// The certificate of the agent as it is called now.
+    /// Returns the certificate for the agent's current ID.
     fn certificate(&self, agent: usize) -> Option<&Certificate> {
         let host = &self.agents[agent];
         let own = host.certificate.as_ref();
         own.filter(|own| own.id == host.id)
     }
 
-    /// Whether members talk to the agent: a new one comes with a join token.
+    /// Whether members accept the agent's connections. A new agent uses a join token.
     pub fn is_let_in(&self, agent: usize) -> bool {
         self.certificate(agent)
             .is_none_or(|own| self.now < own.ends)
     }
 
-    /// The agent looks now and then whether it is time to renew.
+    /// Periodically checks whether the agent's certificate is due for renewal.
     pub fn look_at_certificate(&mut self, agent: usize, life: u32) {
         if !self.agents[agent].process.lives(life) {
             return;
@@ -71,7 +70,8 @@ impl World {
         let (renews, gone) = (valid.is_some(), is_gone(registry, &id));
         let revoked = valid.is_some_and(|own| is_revoked(registry, own));
         if gone && !renews {
-            // Nobody lets it in to tell it so: somebody clears the machine.
+            // No member accepts its connection to tell it that it is gone, so an operator wipes the
+            // machine.
             self.wipe_agent(agent);
             return self.end_agent(agent, "it was given up");
         }
@@ -102,14 +102,14 @@ impl World {
         self.write_to_log(leader, command);
     }
 
-    /// The shell of a leader writes what its core knows nothing of. The entry may be lost with the
-    /// leader, like any other.
+    /// Writes an entry from a leader's shell, bypassing its state machine. Like any entry, it may
+    /// be lost with the leader.
     fn write_to_log(&mut self, leader: usize, command: Command) {
         let entry = caprock_registry::entry(Millis(self.now), command);
         self.append(leader, entry);
     }
 
-    /// The log has the certificate: it is handed out, if the agent is still there to take it.
+    /// Delivers a logged certificate, if the agent is still running.
     pub fn hand_out(&mut self, record: &CertificateRecord) {
         let mut hosts = self.agents.iter_mut();
         if let Some(host) = hosts.find(|host| host.id == record.id && host.process.alive) {
@@ -121,7 +121,7 @@ impl World {
         }
     }
 
-    /// What is wrong with the certificate of an agent that works.
+    /// Checks the certificate of a working agent.
     pub fn check_certificate(&self, agent: usize, leader: usize) -> Result<(), String> {
         let id = &self.agents[agent].id;
         let own = self.certificate(agent);

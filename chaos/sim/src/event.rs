@@ -7,7 +7,7 @@ use caprock_proto::mesos::v1::{executor, master, scheduler};
 use crate::network::{End, Payload, PipeId};
 use crate::node::Node;
 
-/// One event. Large contents are in a box, since each event is moved several times.
+/// One event. Large contents are boxed, because each event is moved several times.
 #[derive(Debug)]
 pub enum Event {
     /// A member has written the log up to here, in this term.
@@ -17,12 +17,12 @@ pub enum Event {
         term: u64,
         upto: usize,
     },
-    /// A member learns how far the log is agreed on, and applies it.
+    /// A member learns the commit index, and applies the log.
     Apply {
         member: usize,
         life: u32,
     },
-    /// A leader's proposal ended.
+    /// A leader's proposal has completed.
     Answer {
         member: usize,
         life: u32,
@@ -30,13 +30,13 @@ pub enum Event {
         id: ProposalId,
         result: Result<Applied, ProposalFailure>,
     },
-    /// A member learns that it does not lead any more in this term.
+    /// A member learns that it is no longer the leader in this term.
     Depose {
         member: usize,
         life: u32,
         term: u64,
     },
-    /// The members look for a leader, if they have none by then.
+    /// The members hold an election, if they have no leader by then.
     Election {
         serial: u64,
     },
@@ -45,13 +45,13 @@ pub enum Event {
         node: Node,
         life: u32,
     },
-    /// Something comes out of a pipe.
+    /// A message arrives through a pipe.
     Arrive {
         pipe: PipeId,
         to: End,
         payload: Box<Payload>,
     },
-    /// One end of a pipe finds out that nothing comes through.
+    /// One end of a pipe notices that it has stalled.
     Suspect {
         pipe: PipeId,
         end: End,
@@ -62,7 +62,7 @@ pub enum Event {
         life: u32,
         member: usize,
     },
-    /// An agent looks whether its certificate is to be renewed.
+    /// An agent checks whether its certificate is due for renewal.
     LookAtCertificate {
         agent: usize,
         life: u32,
@@ -72,7 +72,7 @@ pub enum Event {
         request: RequestId,
         reply: Reply,
     },
-    /// The caller gives up: it does not know what became of its call.
+    /// A call times out, and its outcome is unknown.
     CallFailed {
         request: RequestId,
     },
@@ -86,7 +86,7 @@ pub enum Event {
         container: ContainerId,
         change: Change,
     },
-    /// A container's end or start is told to its agent.
+    /// A container's start or exit is reported to its agent.
     ContainerTold {
         agent: usize,
         life: u32,
@@ -131,7 +131,7 @@ pub enum Event {
         node: Node,
         pauses: u32,
     },
-    /// A cut in the network is mended.
+    /// A network partition is healed.
     Heal {
         cut: usize,
     },
@@ -141,11 +141,11 @@ pub enum Event {
     Lossless,
 }
 
-/// What becomes of a container.
+/// A change in a container's state.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Change {
     Starts,
-    /// Ends with this raw wait status.
+    /// It exits with this raw wait status.
     Ends(i32),
 }
 
@@ -157,7 +157,7 @@ pub struct Call {
     pub what: What,
 }
 
-/// What is asked for.
+/// The content of a request.
 #[derive(Debug, Clone)]
 #[expect(clippy::large_enum_variant, reason = "boxed with the call around it")]
 pub enum What {
@@ -171,6 +171,6 @@ pub enum What {
         caller: Caller,
         call: scheduler::Call,
     },
-    /// With the key that all attempts have in common.
+    /// An operator call, with the idempotency key that all its attempts share.
     Operator(Box<master::Call>, String),
 }

@@ -1,4 +1,4 @@
-//! What goes wrong: planned from the seed, begun when its time comes, over some time later.
+//! Faults. Each is planned from the seed, starts at its scheduled time, and ends some time later.
 
 use crate::case::{Case, Planned};
 use crate::event::Event;
@@ -7,8 +7,8 @@ use crate::node::{Clock, Node, Process};
 use crate::rng::Rng;
 use crate::world::{MEMBERS_APART_MS, World};
 
-/// One thing that goes wrong. Who is meant by number is found modulo how many there are;
-/// times are in milliseconds.
+/// One fault. Participant numbers are taken modulo the number of participants, and times are in
+/// milliseconds.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Fault {
     CrashLeader {
@@ -84,24 +84,24 @@ pub enum Fault {
         framework: usize,
         ms: i64,
     },
-    /// Nobody in the one half reaches the other; with `one_way` only in this direction.
+    /// The two halves cannot reach each other; with `one_way`, only in one direction.
     Partition {
         halves: u64,
         one_way: bool,
         ms: i64,
     },
-    /// One member is cut off from everybody.
+    /// One member is isolated from all other nodes.
     IsolateLeader {
         one_way: bool,
         ms: i64,
     },
-    /// One agent reaches, or is reached by, nobody.
+    /// One agent cannot send to, or receive from, any other node.
     IsolateAgent {
         agent: usize,
         one_way: bool,
         ms: i64,
     },
-    /// Two members do not reach each other; everybody else reaches both.
+    /// Two members cannot reach each other, but all other nodes reach both.
     SplitMembers {
         one: usize,
         other: usize,
@@ -240,7 +240,7 @@ impl World {
             Fault::CrashMember { member, back } => self.crash_for(member % count, back),
             Fault::WipeMember { member, back } => {
                 let member = member % count;
-                // Two disks at once are more than a quorum of three survives.
+                // A quorum of three does not survive the loss of two disks.
                 if self.can_spare_disk() && self.members[member].caught_up {
                     self.crash_for(member, back);
                     self.wipe_member(member);
@@ -363,7 +363,7 @@ impl World {
         self.disturb_cut_off();
     }
 
-    /// Everybody who is in the network.
+    /// Returns all nodes in the network.
     pub fn nodes(&self) -> Vec<Node> {
         let members = (0..self.members.len()).map(Node::Member);
         let agents = (0..self.agents.len()).map(Node::Agent);
@@ -396,7 +396,7 @@ impl World {
         self.break_pipe(pipe);
     }
 
-    /// Both ends find the connection reset, each at its time.
+    /// Resets the connection. Each end notices it after its own delay.
     fn break_pipe(&mut self, pipe: u64) {
         for end in [End::Client, End::Server] {
             let after = self.rngs.network.between(0, 20);
@@ -432,11 +432,11 @@ impl World {
             return;
         }
         process.paused = false;
-        self.note(|| format!("{node} goes on"));
+        self.note(|| format!("{node} resumes"));
         if let Node::Agent(agent) = node {
             self.harm(agent);
         }
-        self.go_on(node);
+        self.resume_process(node);
         if matches!(node, Node::Member(_)) {
             self.members_changed();
         }
@@ -481,7 +481,7 @@ impl World {
         }
     }
 
-    /// A new machine joins the quorum, without anything.
+    /// Adds a member with an empty disk to the quorum.
     pub fn add_member(&mut self) {
         let number = self.members.len();
         if self.quorum.voters.len() > 4 {

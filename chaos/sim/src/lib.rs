@@ -11,11 +11,11 @@
 //!                                     oracles: is every promise kept?
 //! ```
 //!
-//! Reading order: `case` and `fault` are what a seed means; `world` is the loop; `event`
-//! lists what can happen in it; `quorum` and `member`, `agent`, `framework`, `jobs` and
-//! `operator` are who takes part, with the `certificates` of agents; `network` and `node` are
-//! between them; `oracle` judges; `run` and `shrink` are about many runs, and `mutants` about the
-//! judges themselves.
+//! Reading order: `case` and `fault` define the scenario of a seed; `world` is the event loop;
+//! `event` lists its events; `quorum`, `member`, `agent`, `framework`, `jobs` and `operator` are
+//! the participants, and `certificates` models the agents' certificates; `network` and `node`
+//! connect them; `oracle` checks the properties; `run` and `shrink` handle many runs; `mutants`
+//! tests the oracles.
 
 #![allow(
     clippy::needless_pass_by_value,

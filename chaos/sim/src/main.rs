@@ -6,8 +6,8 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 
-/// Simulates whole clusters: every run is a cluster with masters, agents, schedulers and
-/// operators, in which things go wrong as its seed says. The same seed is the same story.
+/// Simulate whole clusters of masters, agents, schedulers and operators, with faults chosen by a
+/// seed. The same seed always gives the same run
 #[derive(Debug, Parser)]
 #[command(name = "caprock-sim", version)]
 struct Cli {
@@ -17,22 +17,22 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Runs many seeds and tells which of them break a promise
+    /// Run many seeds and report those that violate a property
     Run(command::run::Run),
-    /// Runs one seed again, with its story if you like
+    /// Run one seed again, optionally with its trace
     Replay(command::replay::Replay),
-    /// Takes away from a failing seed what the failure does not need
+    /// Reduce a failing seed to the parts that the failure needs
     Shrink(command::shrink::Shrink),
-    /// Runs with one deliberate fault after the other, to see that each is caught
+    /// Inject each deliberate fault in turn, and check that an oracle catches it
     Mutants(command::mutants::Mutants),
 }
 
-/// As in the program; a simulation does little else than make and drop small things.
+/// The same allocator as in the product. A simulation mostly allocates and frees small objects.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> anyhow::Result<ExitCode> {
-    // A panic is a broken promise like any other, and told as such.
+    // A panic is reported as a violation like any other.
     std::panic::set_hook(Box::new(|_| {}));
     match Cli::parse().command {
         Command::Run(args) => command::run::run(&args),

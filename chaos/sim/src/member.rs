@@ -23,30 +23,30 @@ use crate::world::World;
 #[derive(Debug)]
 pub struct Member {
     pub process: Process,
-    /// Belongs to the quorum, as voter or on its way there.
+    /// Whether it belongs to the quorum, as a voter or a learner.
     pub present: bool,
     pub leader: Leader,
     pub registry: Registry,
     /// The job runner, while this member leads.
     pub runner: Option<Box<Runner>>,
-    /// Length of the log as far as it is applied.
+    /// The length of the applied log.
     pub applied: usize,
-    /// Length of the log as far as it is on disk.
+    /// The length of the log on disk.
     pub stored: usize,
     pub snapshot: Option<Snapshot>,
     pub disk_full: bool,
-    /// It has had everything that was agreed on, at least once since its disk was empty.
+    /// Whether it has caught up with the commit index at least once since its disk was empty.
     pub caught_up: bool,
-    /// The term in which it leads, as far as it knows.
+    /// The term in which it believes itself to be the leader.
     pub office: Option<Term>,
     pub known_term: Term,
-    /// Its proposals by the length of the log with them, until they are applied.
+    /// Its unapplied proposals, by the log length that includes each.
     pub waiting: BTreeMap<usize, ProposalId>,
-    /// When the last answer to a proposal arrives: they keep their order.
+    /// The arrival time of the last proposal result, which keeps the results in order.
     answered_at: i64,
     timers: BTreeMap<(Millis, u64), TimerKey>,
     next_timer: u64,
-    /// Agents' sessions that are open.
+    /// The open agent sessions.
     pub hellos: BTreeMap<PipeId, Hello>,
 }
 
@@ -73,12 +73,12 @@ impl Member {
         }
     }
 
-    /// Whether its vote counts: a member that has lost its disk does not know what it voted.
+    /// Whether its vote counts. A member that has lost its disk has forgotten its vote.
     pub fn votes(&self) -> bool {
         self.present && self.caught_up && !self.disk_full
     }
 
-    /// Everything in memory is gone.
+    /// Drops all in-memory state.
     pub fn forget(&mut self) {
         self.office = None;
         self.runner = None;
@@ -139,7 +139,7 @@ impl World {
         self.answer(member, id, Ok(Applied { index, outcome }));
     }
 
-    /// Tells a leader what became of its proposal, in the order of the proposals.
+    /// Reports a proposal's result to the leader, in proposal order.
     pub fn answer(
         &mut self,
         member: usize,
@@ -184,7 +184,7 @@ impl World {
         self.observe_office(member);
     }
 
-    /// All streams and requests end; the sessions of agents stay.
+    /// Steps down: all streams and requests end, but agent sessions stay open.
     pub fn leave_office(&mut self, member: usize) {
         self.members[member].runner = None;
         self.step_member(member, Input::Deposed);
@@ -213,7 +213,7 @@ impl World {
         }
     }
 
-    /// Tells every agent where it stands with this member.
+    /// Tells every agent whether this member is the leader.
     fn announce(&mut self, member: usize) {
         let pipes: Vec<PipeId> = self.members[member].hellos.keys().copied().collect();
         for pipe in pipes {
@@ -243,7 +243,7 @@ impl World {
         self.send(pipe, End::Client, Payload::ToAgent(message));
     }
 
-    /// A message comes out of an agent's session.
+    /// Handles a message from an agent's session.
     pub fn member_hears(&mut self, member: usize, pipe: PipeId, message: from_agent::Message) {
         let leads = self.members[member].office.is_some();
         let session = AgentSessionId(pipe);

@@ -1,5 +1,5 @@
-//! Builds with one deliberate fault each, and which judge catches them: a judge that has never
-//! caught anything proves nothing.
+//! Mutation tests: each deliberate fault and the oracle that must catch it. An oracle that has
+//! never caught anything proves nothing.
 
 use caprock_model::faults::{self, Fault};
 
@@ -7,22 +7,22 @@ use crate::case::Case;
 use crate::oracle::property;
 use crate::run::run_case;
 
-/// How many seeds a fault may survive.
+/// The maximum number of seeds to try per fault.
 pub const SEEDS: u64 = 500;
 
-/// A fault, and who has to see it.
+/// A fault, and the oracles that must detect it.
 #[derive(Debug, Clone, Copy)]
 pub struct Mutant {
     pub fault: Fault,
-    /// Any of these; the first is the one that it is made for.
+    /// Any of these oracles may catch it. The first is the intended one.
     pub caught_by: &'static [&'static str],
 }
 
-/// What became of one.
+/// The result for one mutant.
 #[derive(Debug, Clone)]
 pub struct Caught {
     pub mutant: Mutant,
-    /// The first seed that shows it, and the promise that it breaks.
+    /// The first seed that exposes it, and the violated property.
     pub first: Option<(u64, &'static str)>,
 }
 
@@ -57,7 +57,7 @@ pub fn all() -> Vec<Mutant> {
         .collect()
 }
 
-/// Runs seeds with the fault until its judge sees it.
+/// Runs seeds with the fault until an oracle detects it.
 pub fn hunt(mutant: Mutant, seeds: u64) -> Caught {
     faults::set(Some(mutant.fault));
     let mut first = None;

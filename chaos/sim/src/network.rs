@@ -1,5 +1,5 @@
-//! The network: pipes are ordered streams that stall and break, calls and answers are lost, and
-//! some cannot reach others, in one direction or in both.
+//! The simulated network. Pipes are ordered streams that can stall and break, calls and responses
+//! can be lost, and partitions block one or both directions.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::world::World;
 /// A connection, by number.
 pub type PipeId = u64;
 
-/// One end of a pipe: who opened it, or whom it was opened to.
+/// One end of a pipe: the client or the server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum End {
     Client,
@@ -35,7 +35,7 @@ impl End {
     }
 }
 
-/// What goes through a pipe.
+/// The data that a pipe carries.
 #[derive(Debug, Clone)]
 #[expect(clippy::large_enum_variant, reason = "moved few times")]
 pub enum Payload {
@@ -54,9 +54,9 @@ pub struct Pipe {
     /// Client and server.
     pub ends: [Node; 2],
     pub open: [bool; 2],
-    /// What was sent keeps its order: when the last in each direction arrives.
+    /// The arrival time of the last message in each direction, which keeps messages in order.
     arrives: [i64; 2],
-    /// What does not get through, by the end that it is for.
+    /// The blocked messages, by destination end.
     held: [VecDeque<Payload>; 2],
 }
 
@@ -70,15 +70,15 @@ impl Pipe {
     }
 }
 
-/// Who cannot reach whom, and how bad the lines are.
+/// The partitions and the quality of the links.
 #[derive(Debug, Default)]
 pub struct Network {
     pub pipes: BTreeMap<PipeId, Pipe>,
-    /// From, to: how many cuts there are.
+    /// The number of active cuts for each (from, to) pair.
     blocked: BTreeMap<(Node, Node), u32>,
     cuts: BTreeMap<usize, Vec<(Node, Node)>>,
     next_cut: usize,
-    /// How many of a hundred messages take long or are lost.
+    /// The percentage of messages that are delayed or lost.
     pub loss_percent: u64,
 }
 
@@ -105,7 +105,7 @@ impl Network {
 }
 
 impl World {
-    /// How long a message takes: mostly short, now and then long.
+    /// Draws a message's latency, which is usually short and occasionally long.
     pub fn delay(&mut self) -> i64 {
         let percent = self.network.loss_percent;
         if percent > 0 && self.rngs.network.chance(percent) {
@@ -133,8 +133,8 @@ impl World {
         id
     }
 
-    /// Sends something to one end of a pipe. It arrives some time later, but never before
-    /// what was sent earlier; what cannot get through waits.
+    /// Sends a payload to one end of a pipe. It arrives after a delay and in order; blocked
+    /// payloads wait.
     pub fn send(&mut self, id: PipeId, to: End, payload: Payload) {
         let delay = self.delay();
         let Some(pipe) = self.network.pipes.get(&id) else {
@@ -175,7 +175,7 @@ impl World {
         self.forget_pipe(id);
     }
 
-    /// One end takes note that the pipe is gone.
+    /// Notifies one end that the pipe is gone.
     pub fn end_pipe(&mut self, id: PipeId, end: End) {
         self.note_end(id);
         if let Some(pipe) = self.network.pipes.get_mut(&id) {
@@ -199,7 +199,7 @@ impl World {
         }
     }
 
-    /// Nobody in `from` reaches anybody in `to` for a while; the number of the cut.
+    /// Blocks traffic from `from` to `to` for a while, and returns the number of the cut.
     pub fn cut_off(&mut self, from: &[Node], to: &[Node]) -> usize {
         let pairs = from
             .iter()
@@ -233,7 +233,7 @@ impl World {
         }
     }
 
-    /// A member does not move: schedulers miss its heartbeats.
+    /// Makes schedulers miss the heartbeats of a stalled member.
     pub fn miss_heartbeats(&mut self, member: usize) {
         let keepalive = self.case.pace.keepalive();
         for (pipe, _) in self.network.pipes_of(Node::Member(member)) {
@@ -246,7 +246,7 @@ impl World {
         }
     }
 
-    /// Whether the pipe still does not let anything through.
+    /// Whether the pipe is still blocked.
     pub fn is_stalled(&self, id: PipeId) -> bool {
         let Some(pipe) = self.network.pipes.get(&id) else {
             return false;
@@ -283,7 +283,7 @@ impl World {
         }
     }
 
-    /// What waited goes on its way.
+    /// Delivers the payloads that were held.
     fn release(&mut self) {
         let ids: Vec<PipeId> = self.network.pipes.keys().copied().collect();
         for id in ids {

@@ -1,4 +1,4 @@
-//! Who takes part: processes that can be paused, crash, and have clocks of their own.
+//! The participants: processes that can be paused, can crash, and have their own clocks.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -7,7 +7,7 @@ use caprock_model::Millis;
 
 use crate::event::Event;
 
-/// A place in the network.
+/// A node in the network.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Node {
     Member(usize),
@@ -27,27 +27,28 @@ impl fmt::Display for Node {
     }
 }
 
-/// A process on one of these places.
+/// The process on a node.
 #[derive(Debug, Default)]
 pub struct Process {
     pub alive: bool,
-    /// Grows with each start: what was meant for a former life is lost.
+    /// Increases with each start. Events for a previous incarnation are dropped.
     pub life: u32,
-    /// Stopped from outside, and how often: an end of a pause only ends its own.
+    /// Whether the process is paused. Pauses are numbered, so that each resume ends only its own
+    /// pause.
     pub paused: bool,
     pub pauses: u32,
-    /// Waits for its disk.
+    /// Whether it is waiting for its disk.
     pub busy: bool,
-    /// What happens to it when it goes on.
+    /// The events that it handles when it resumes.
     pub backlog: VecDeque<Event>,
     pub clock: Clock,
-    /// When the next wake comes that was asked for.
+    /// The time of the next requested wakeup.
     armed: Option<i64>,
 }
 
 impl Process {
-    /// Asks for a wake at this time of the world, unless an earlier one is to come; whether
-    /// there has to be a new one. An early wake asks again.
+    /// Requests a wakeup at this world time, unless an earlier one is pending. Returns whether a
+    /// new one must be scheduled. An early wakeup requests the next one.
     pub fn arm(&mut self, at: i64) -> bool {
         let news = self.armed.is_none_or(|armed| at < armed);
         if news {
@@ -56,7 +57,7 @@ impl Process {
         news
     }
 
-    /// A wake has come.
+    /// Records that a wakeup has occurred.
     pub fn disarm(&mut self, now: i64) {
         self.armed = self.armed.filter(|armed| *armed > now);
     }
@@ -69,7 +70,7 @@ impl Process {
         }
     }
 
-    /// Whether it takes nothing in at the moment.
+    /// Whether it is currently not handling events.
     pub fn is_held(&self) -> bool {
         self.paused || self.busy
     }
@@ -82,7 +83,7 @@ impl Process {
         self.alive && self.life == life
     }
 
-    /// The process is gone with everything in its memory.
+    /// Kills the process and drops its in-memory state.
     pub fn die(&mut self) {
         self.alive = false;
         self.paused = false;
@@ -94,13 +95,13 @@ impl Process {
     }
 }
 
-/// A machine's clock, and what a process on it takes for the time: it reads the clock when it
-/// starts, and counts evenly from there, whatever is done to the clock.
+/// A machine's clock, and a process's view of it. The process reads the clock at startup and counts
+/// monotonically from there, regardless of later clock steps.
 #[derive(Debug, Clone, Default)]
 pub struct Clock {
-    /// How far the machine's is ahead of the world's, in milliseconds.
+    /// The offset of the machine's clock from the world's, in milliseconds.
     pub offset: i64,
-    /// What that was when the process read it.
+    /// The offset at the time when the process read the clock.
     started_with: Option<i64>,
 }
 
@@ -112,12 +113,12 @@ impl Clock {
         }
     }
 
-    /// The time that the process reads at this time of the world.
+    /// Converts a world time to the process's time.
     pub fn read(&mut self, now: i64) -> Millis {
         Millis(now + *self.started_with.get_or_insert(self.offset))
     }
 
-    /// When it is this time for the process, in the time of the world.
+    /// Converts the process's time to a world time.
     pub fn when(&self, at: Millis) -> i64 {
         at.0.saturating_sub(self.started_with.unwrap_or(self.offset))
     }

@@ -1,4 +1,4 @@
-//! Operators: what they ask of the cluster, and how often they try.
+//! Simulated operators: their requests and retries.
 
 use caprock_leader::Reply;
 use caprock_model::Resources;
@@ -16,8 +16,7 @@ use crate::request::Asked;
 use crate::rng::Rng;
 use crate::world::World;
 
-/// One thing that an operator wants. Agents and members are meant by number, modulo how many
-/// there are.
+/// An operator action. Agent and member numbers are taken modulo their count.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Operation {
     SetQuota { role: &'static str, cpus: u64 },
@@ -37,7 +36,7 @@ pub enum Operation {
 }
 
 const ROLES: [&str; 3] = ["a", "b", "*"];
-/// An operator's patience.
+/// The maximum number of attempts per action.
 const ATTEMPTS: u32 = 5;
 /// Reactivates agents and lifts quotas after the last fault.
 const CALM: usize = usize::MAX / 2;
@@ -90,7 +89,7 @@ fn draw(rng: &mut Rng) -> Operation {
     }
 }
 
-/// A reservation that anybody might have made.
+/// Builds a generic reservation for the role.
 pub fn reservation(role: &str) -> ReservationInfo {
     ReservationInfo {
         r#type: Some(reservation_info::Type::Dynamic as i32),
@@ -136,7 +135,7 @@ fn of(kind: call::Type, rest: Call) -> Call {
 }
 
 impl World {
-    /// The call of an operation; none if it is not done by a call, or makes no sense now.
+    /// Returns the call for an operation, or `None` if it needs no call or does not apply now.
     fn operator_call(&self, operation: Operation) -> Option<Call> {
         use Operation as O;
 
@@ -275,7 +274,7 @@ impl World {
             return self.calm_operation(number - CALM, attempt);
         }
         if self.quiet {
-            // Nobody insists on what would undo the calm.
+            // Do not retry operations that would disturb the cluster after the faults have stopped.
             return;
         }
         let planned = self.case.operations.iter();
@@ -305,7 +304,7 @@ impl World {
         self.call(Node::Operator, member, what, asked);
     }
 
-    /// What was not taken is tried again for a while.
+    /// Retries a call that was not accepted, for a limited number of attempts.
     pub fn operator_answered(&mut self, asked: Asked, reply: Option<Reply>) {
         let Asked::Operation { number, attempt } = asked else {
             return;
@@ -321,7 +320,8 @@ impl World {
         self.after(tick * 3, Event::Operate { number, attempt });
     }
 
-    /// After the faults everything is put back: agents work, machines are up, no quotas.
+    /// Undoes all operations after the faults: agents are active, machines are up, and quotas are
+    /// lifted.
     pub fn calm_operations(&mut self) {
         for which in 0..self.agents.len() * 2 + 3 {
             self.calm_operation(which, 0);

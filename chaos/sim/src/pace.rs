@@ -1,15 +1,15 @@
-//! How fast a world lives: with the timeouts of the product and hours to watch, or with short
-//! ones and something happening in every moment.
+//! The time scale of a world: either the product's timeouts over hours, or short timeouts with
+//! dense activity.
 
 use caprock_agent_core as agent;
 use caprock_leader::Config;
 use caprock_model::{DurationMs, Resources};
 use caprock_proto::mesos::v1::AgentInfo;
 
-/// The measure of everything that takes its time.
+/// The scale of all durations.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Pace {
-    /// Seconds of dense trouble.
+    /// A few seconds with frequent faults.
     Dense,
     /// Hours at the product's own timeouts.
     Real,
@@ -32,7 +32,7 @@ impl Pace {
         }
     }
 
-    /// How long a connection may be silent before its ends call it broken.
+    /// How long a connection may be idle before its ends consider it broken.
     pub fn keepalive(self) -> i64 {
         match self {
             Self::Dense => 1_000,
@@ -40,7 +40,7 @@ impl Pace {
         }
     }
 
-    /// When a call without an answer is given up.
+    /// The timeout of a call.
     pub fn call_timeout(self) -> i64 {
         match self {
             Self::Dense => 2_000,
@@ -62,7 +62,7 @@ impl Pace {
     }
 
     pub fn leader(self, member: usize) -> Config {
-        // Zero is nobody.
+        // Member IDs start at 1.
         let member_id = member as u64 + 1;
         let real = Config {
             member_id,

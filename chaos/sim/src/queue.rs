@@ -42,7 +42,7 @@ impl Queue {
 }
 
 impl Ord for Slot {
-    /// The heap gives its greatest first: that is the earliest.
+    /// The heap pops its greatest element first, so the earliest event must compare greatest.
     fn cmp(&self, other: &Self) -> Ordering {
         (other.at, other.sequence).cmp(&(self.at, self.sequence))
     }

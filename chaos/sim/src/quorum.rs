@@ -1,5 +1,5 @@
-//! A model of an agreed log: what a majority has written is committed and stays; of what it has
-//! not, an election keeps what the winner has. Members apply at times of their own.
+//! A model of a replicated log. Entries that a majority has written are committed; of the others,
+//! an election keeps those that the winner has. Each member applies entries at its own pace.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -11,22 +11,22 @@ use crate::event::Event;
 use crate::node::Node;
 use crate::world::World;
 
-/// A follower that is so far behind gets a snapshot instead of entries.
+/// The lag at which a follower gets a snapshot instead of entries.
 const LAG_MAX: usize = 30;
 
-/// What the members agree on.
+/// The state of the consensus model.
 #[derive(Debug, Default)]
 pub struct Quorum {
-    /// Entries, blank ones included; what is not committed may go again.
+    /// The entries, including blank ones. Uncommitted entries may be dropped.
     pub log: Vec<Option<Rc<Entry>>>,
-    /// Length of the log as far as a majority has it.
+    /// The length of the committed log.
     pub committed: usize,
     pub leader: Option<usize>,
     pub term: Term,
     pub voters: BTreeSet<usize>,
     /// Length of the log that the leader has to apply before it may act.
     takes_office: Option<usize>,
-    /// Grows with each election that is called for.
+    /// Increases with each scheduled election.
     serial: u64,
     called: bool,
 }
@@ -57,8 +57,8 @@ impl World {
             && self.followers_of(member).len() >= self.quorum.majority()
     }
 
-    /// Something has changed between the members: who was cut off catches up, and if the
-    /// leader has lost its majority, another is looked for.
+    /// Handles a change in connectivity: reconnected members catch up, and a leader that has lost
+    /// its majority is replaced.
     pub fn members_changed(&mut self) {
         self.replicate();
         let led = self
@@ -93,7 +93,7 @@ impl World {
         let candidates = self.candidates();
         match self.rngs.quorum.pick(&candidates).copied() {
             Some(winner) => self.elect(winner),
-            // Whatever changes this calls the next.
+            // The event that changes this schedules the next election.
             None if self.members.iter().any(|member| member.process.alive) => {
                 self.call_election();
             }
@@ -101,7 +101,7 @@ impl World {
         }
     }
 
-    /// Members that a majority would elect: none of it has a longer log.
+    /// Returns the members that could win, because a majority has no longer log.
     pub fn candidates(&self) -> Vec<usize> {
         let eligible = |member: &usize| {
             let stored = self.members[*member].stored;
@@ -122,7 +122,7 @@ impl World {
             .collect()
     }
 
-    /// The leader is one no more, and finds out sooner or later.
+    /// Deposes the leader, which finds out after a delay.
     pub fn lose_leader(&mut self) {
         let Some(former) = self.quorum.leader.take() else {
             return;
@@ -147,7 +147,8 @@ impl World {
         );
     }
 
-    /// Makes a member the leader. Of what its predecessors proposed it keeps what it has.
+    /// Makes a member the leader. Of its predecessors' uncommitted entries, those that it has are
+    /// kept.
     pub fn elect(&mut self, winner: usize) {
         self.lose_leader();
         self.quorum.term += 1;
@@ -165,7 +166,7 @@ impl World {
         self.replicate();
     }
 
-    /// Hands leadership to another member, if there is one that can take it.
+    /// Transfers leadership to another eligible member, if there is one.
     pub fn transfer(&mut self, choice: usize) {
         let mut others = self.candidates();
         others.retain(|member| Some(*member) != self.quorum.leader);
@@ -174,7 +175,7 @@ impl World {
         }
     }
 
-    /// Sends everybody within reach of the leader what it does not have.
+    /// Sends missing entries to every member that the leader can reach.
     fn replicate(&mut self) {
         for member in 0..self.members.len() {
             self.replicate_to(member);
@@ -225,7 +226,7 @@ impl World {
             known.caught_up = true;
             self.promote(member);
         }
-        // The answer has to get back.
+        // The response must also get through.
         if self.members_talk(leader, member) {
             self.advance();
             self.tell_committed(member);
@@ -238,7 +239,7 @@ impl World {
         snapshot.map_or(0, |snapshot| snapshot.length)
     }
 
-    /// Commits what a majority has.
+    /// Commits the entries that a majority has.
     fn advance(&mut self) {
         let mut stored: Vec<usize> = Vec::new();
         for voter in &self.quorum.voters {
@@ -247,7 +248,7 @@ impl World {
         stored.sort_unstable_by(|one, other| other.cmp(one));
         let agreed = stored.get(self.quorum.majority() - 1).copied();
         let agreed = agreed.unwrap_or(0);
-        // What former terms proposed is agreed on together with an entry of this term.
+        // Entries of earlier terms are committed only together with an entry of this term.
         let own = self.quorum.takes_office.unwrap_or(0);
         if agreed <= self.quorum.committed || agreed < own {
             return;
@@ -258,7 +259,7 @@ impl World {
         }
     }
 
-    /// A member learns how far the log is agreed on.
+    /// Sends the commit index to a member.
     pub fn tell_committed(&mut self, member: usize) {
         let Some(leader) = self.quorum.leader else {
             return;
@@ -294,14 +295,14 @@ impl World {
         }
     }
 
-    /// Whether a member leads and knows it. Who is elected again may still act as the leader of a
-    /// former term, whose memory says nothing of the registry any more.
+    /// Whether a member is the leader and knows it. A re-elected member may still act as the leader
+    /// of an earlier term, whose state no longer matches the registry.
     pub fn is_in_office(&self, member: usize) -> bool {
         let leads = self.quorum.leader == Some(member);
         leads && self.members[member].office == Some(self.quorum.term)
     }
 
-    /// A leader's proposal begins its way into the log.
+    /// Starts to replicate a leader's proposal.
     pub fn propose(&mut self, member: usize, id: ProposalId, entry: Entry) {
         if !self.is_in_office(member) {
             // It does not know yet that it was deposed.
@@ -326,7 +327,7 @@ impl World {
         }
     }
 
-    /// An entry gets into the log of a leader.
+    /// Appends an entry to the leader's log.
     pub fn append(&mut self, member: usize, entry: Entry) {
         if self.is_in_office(member) {
             self.quorum.log.push(Some(Rc::new(entry)));
@@ -353,13 +354,13 @@ impl World {
         );
     }
 
-    /// Takes a fresh member in, without anything on its disk and without a vote.
+    /// Adds a learner with an empty disk.
     pub fn add_learner(&mut self, member: usize) {
         self.members[member].present = true;
         self.members_changed();
     }
 
-    /// A learner that has the log gets its vote.
+    /// Promotes a learner that has caught up.
     fn promote(&mut self, member: usize) {
         let mut voters = self.quorum.voters.clone();
         if self.members[member].present && voters.insert(member) && self.agree(&voters) {
@@ -368,8 +369,8 @@ impl World {
         }
     }
 
-    /// Whether the leader could commit that these are the voters. A majority of them then has
-    /// everything, so that one of it can follow whatever happens next.
+    /// Whether the leader could commit this set of voters. A majority of them then has the whole
+    /// log, so one of them can take over after any failure.
     fn agree(&self, voters: &BTreeSet<usize>) -> bool {
         let Some(leader) = self.quorum.leader else {
             return false;
@@ -390,7 +391,7 @@ impl World {
         whole.count() > self.quorum.majority()
     }
 
-    /// A member is voted out and ends; never the leader, and never the last three.
+    /// Removes and stops a voter, but never the leader or one of the last three.
     pub fn remove_voter(&mut self, member: usize) -> bool {
         let mut voters = self.quorum.voters.clone();
         let enough = voters.len() > 3 && self.quorum.leader != Some(member);

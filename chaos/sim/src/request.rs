@@ -1,4 +1,4 @@
-//! Calls of schedulers and operators: on their way, taken, answered, or lost.
+//! Scheduler and operator calls: in flight, received, answered or lost.
 
 use caprock_leader::{Input, Reply, RequestId, SessionId};
 
@@ -7,7 +7,7 @@ use crate::network::{End, Payload};
 use crate::node::Node;
 use crate::world::World;
 
-/// A call, until its sender knows what became of it or has given up.
+/// A call whose sender is still waiting for the outcome.
 #[derive(Debug)]
 pub struct Request {
     pub from: Node,
@@ -17,7 +17,7 @@ pub struct Request {
     pub asked: Asked,
 }
 
-/// What a call was about, for those who judge its answer.
+/// The subject of a call, for the oracles that check its response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Asked {
     Subscribe(u64),
@@ -39,7 +39,7 @@ pub enum Asked {
 }
 
 impl World {
-    /// Sends a call; its sender hears of it once more, with an answer or without.
+    /// Sends a call. Its sender later gets either a response or a timeout.
     pub fn call(&mut self, from: Node, member: usize, what: What, asked: Asked) -> RequestId {
         let request = RequestId(self.fresh());
         let record = Request {
@@ -134,12 +134,12 @@ impl World {
         self.after(delay, Event::Reply { request, reply });
     }
 
-    /// The sender learns what became of its call, or that it will not.
+    /// Delivers a call's response or timeout to its sender.
     pub fn answer_arrives(&mut self, request: RequestId, reply: Option<Reply>) {
         let Some(known) = self.requests.get(&request) else {
             return;
         };
-        // A call that was given up while the member still works on it is done with here.
+        // A call that timed out while the member was still handling it is dropped here.
         let (from, asked) = (known.from, known.asked.clone());
         self.requests.remove(&request);
         match from {

@@ -1,5 +1,5 @@
-//! Random numbers that a seed determines. Each concern of a world has a stream
-//! of its own, so that a smaller workload or fewer faults leave the others' choices alone.
+//! Random numbers determined by a seed. Each concern has its own stream, so that a smaller workload
+//! or fewer faults do not change the other choices.
 
 use caprock_model::SplitMix64;
 
@@ -8,7 +8,7 @@ use caprock_model::SplitMix64;
 pub struct Rng(SplitMix64);
 
 impl Rng {
-    /// The stream of this name for a seed.
+    /// Creates the given stream of a seed.
     pub fn new(seed: u64, stream: u64) -> Self {
         let mut random = SplitMix64::new(seed ^ stream.wrapping_mul(0x2545_f491_4f6c_dd1d));
         // Neighbouring seeds must not have neighbouring streams.
@@ -19,17 +19,17 @@ impl Rng {
         self.0.next_u64()
     }
 
-    /// A number below the bound; zero if there is none.
+    /// Returns a number below the bound, or zero if the bound is zero.
     pub fn below(&mut self, bound: u64) -> u64 {
         self.draw() % bound.max(1)
     }
 
-    /// A place in a list of this length; zero if it is empty.
+    /// Returns an index into a list of this length, or zero if it is empty.
     pub fn index(&mut self, length: usize) -> usize {
         self.below(length as u64) as usize
     }
 
-    /// From low up to, and without, high.
+    /// Returns a number in `[low, high)`.
     pub fn between(&mut self, low: i64, high: i64) -> i64 {
         low + self.below((high - low).max(1) as u64) as i64
     }

@@ -1,4 +1,4 @@
-//! Runs of one world, and of many on all processors.
+//! Runs one world, or many on all CPUs.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
@@ -9,25 +9,25 @@ use crate::oracle::{Violation, property};
 use crate::trace::Trace;
 use crate::world::{START, Stats, World};
 
-/// A seed that breaks a promise.
+/// A seed that violates a property.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure {
     pub seed: u64,
     pub violation: Violation,
 }
 
-/// Runs one world to its end, or to the first broken promise.
+/// Runs one world to its end, or to the first violation.
 pub fn run_case(case: Case) -> Result<Stats, Violation> {
     run_traced(case, Trace::Off).0
 }
 
-/// The same, with its story.
+/// Like `run_case`, but with a trace.
 pub fn run_traced(case: Case, trace: Trace) -> (Result<Stats, Violation>, Trace) {
     let (result, mut world) = run_world(case, trace);
     (result, std::mem::take(&mut world.trace))
 }
 
-/// The same, with the world as it is in the end.
+/// Like `run_traced`, but also returns the final world.
 pub fn run_world(case: Case, trace: Trace) -> (Result<Stats, Violation>, World) {
     let mut world = World::new(case, trace);
     let result = catch_unwind(AssertUnwindSafe(|| world.run()));
@@ -45,7 +45,7 @@ pub fn run_world(case: Case, trace: Trace) -> (Result<Stats, Violation>, World) 
     (result, world)
 }
 
-/// How the members' registries differ from the first's, line by line.
+/// Lists how each member's registry differs from the first member's.
 pub fn differences(world: &World) -> Vec<String> {
     let mut lines = Vec::new();
     let present = world.members.iter().enumerate();
@@ -69,7 +69,7 @@ pub fn differences(world: &World) -> Vec<String> {
     lines
 }
 
-/// What became of many runs.
+/// The results of many runs.
 #[derive(Debug, Default)]
 pub struct Summary {
     pub runs: u64,
@@ -84,7 +84,7 @@ pub struct Plan<'a> {
     pub from: u64,
     pub seeds: u64,
     pub jobs: usize,
-    /// Ends with the first failure.
+    /// Whether to stop at the first failure.
     pub fail_fast: bool,
     pub is_over: &'a (dyn Fn() -> bool + Sync),
     pub prepare: &'a (dyn Fn() + Sync),
@@ -145,7 +145,7 @@ impl Summary {
     }
 }
 
-/// The command that repeats a failure with its story.
+/// Returns the command that replays a failure with its trace.
 pub fn replay_command(seed: u64, cut: &Cut) -> String {
     format!("caprock-sim replay --seed {seed}{cut} --trace")
 }

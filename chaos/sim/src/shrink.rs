@@ -1,16 +1,16 @@
-//! Makes a failure small: takes faults, operations, frameworks, agents and time away as long as
-//! the same promise is still broken.
+//! Minimizes a failure by removing faults, operations, frameworks, agents and time while the same
+//! property is still violated.
 
 use crate::case::{Case, Cut};
 use crate::oracle::Violation;
 use crate::run::run_case;
 
-/// What is left, and what it breaks.
+/// The minimized case and its violation.
 #[derive(Debug, Clone)]
 pub struct Shrunk {
     pub cut: Cut,
     pub violation: Violation,
-    /// How many worlds were run for it.
+    /// The number of runs that it took.
     pub runs: usize,
 }
 
@@ -23,7 +23,7 @@ struct Search {
     limit: usize,
 }
 
-/// Shrinks a seed, with at most so many runs. None if it breaks nothing.
+/// Shrinks a seed in at most `limit` runs. Returns `None` if the seed does not fail.
 pub fn shrink(seed: u64, limit: usize) -> Option<Shrunk> {
     let whole = Case::of(seed);
     let violation = run_case(whole.clone()).err()?;
@@ -62,7 +62,7 @@ pub fn shrink(seed: u64, limit: usize) -> Option<Shrunk> {
 }
 
 impl Search {
-    /// Takes the cut if it still breaks the same promise.
+    /// Keeps the cut if it still violates the same property.
     fn try_cut(&mut self, cut: Cut) -> bool {
         if cut == self.best || self.runs >= self.limit {
             return false;
@@ -78,7 +78,7 @@ impl Search {
         }
     }
 
-    /// Nothing has to go wrong after the promise is broken, and perhaps less before.
+    /// Shortens the fault phase, which need not extend past the violation.
     fn shorten(&mut self) {
         let Some(trouble) = self.best.trouble else {
             return;
@@ -98,7 +98,7 @@ impl Search {
         }
     }
 
-    /// Leaves parts of a list away: all of it, halves, quarters, at last single ones.
+    /// Removes parts of a list: all of it, then halves, quarters, and finally single items.
     fn thin(&mut self, list: impl Fn(&mut Cut) -> &mut Option<Vec<usize>>) {
         let length = list(&mut self.best).as_ref().map_or(0, Vec::len);
         let mut size = length;

@@ -1,4 +1,4 @@
-//! What a member keeps over a crash: snapshots in their encoded form, and the log after them.
+//! The state that survives a member's crash: encoded snapshots, and the log after them.
 
 use bytes::Bytes;
 use caprock_leader::Leader;
@@ -15,7 +15,7 @@ use crate::world::World;
 /// A state on disk.
 #[derive(Debug, Clone)]
 pub struct Snapshot {
-    /// Length of the log that it stands for.
+    /// The length of the log that it covers.
     pub length: usize,
     chunks: Vec<Bytes>,
 }
@@ -77,7 +77,7 @@ impl World {
             self.close_pipe(pipe, end);
         }
         if self.quorum.leader == Some(member) {
-            // However soon it is back, it begins as a follower.
+            // However quickly it restarts, it starts as a follower.
             self.lose_leader();
         }
         self.members[member].process.die();
@@ -86,7 +86,7 @@ impl World {
         self.members_changed();
     }
 
-    /// Everything on the member's disk is gone.
+    /// Erases the member's disk.
     pub fn wipe_member(&mut self, member: usize) {
         self.note(|| format!("member {member} has lost its disk"));
         let state = &mut self.members[member];
@@ -95,7 +95,7 @@ impl World {
         state.caught_up = false;
     }
 
-    /// Starts the process: the last snapshot, then what the log has after it.
+    /// Starts the process from the last snapshot and the log after it.
     pub fn start_member(&mut self, member: usize) {
         if self.members[member].process.alive || !self.members[member].present {
             return;
@@ -120,7 +120,7 @@ impl World {
         self.tell_committed(member);
     }
 
-    /// Another version takes over what this one has written.
+    /// Restarts the member as another version, on the same data.
     pub fn upgrade_member(&mut self, member: usize) {
         let state = &mut self.members[member];
         if state.process.alive && state.applied > 0 {
@@ -130,7 +130,7 @@ impl World {
         self.start_member(member);
     }
 
-    /// Requests that a member had taken when it died.
+    /// Drops the requests that a member was handling when it died.
     fn lose_requests(&mut self, member: usize) {
         let lost: Vec<_> = self
             .requests

@@ -1,11 +1,11 @@
-//! The story of a run, line by line: kept, printed, or not told.
+//! The trace of a run, which can be kept, printed or discarded.
 
-/// Where the story goes.
+/// The destination of the trace.
 #[derive(Debug, Default)]
 pub enum Trace {
     #[default]
     Off,
-    /// To standard output, as it happens.
+    /// Prints to standard output as events happen.
     Print,
     Keep(Vec<String>),
 }
@@ -19,7 +19,7 @@ impl Trace {
         !matches!(self, Self::Off)
     }
 
-    /// Adds what happened so many milliseconds after the start.
+    /// Adds a line with its time in milliseconds since the start.
     pub fn line(&mut self, at: i64, text: &str) {
         match self {
             Self::Off => {}
@@ -28,7 +28,7 @@ impl Trace {
         }
     }
 
-    /// What was kept.
+    /// Returns the lines that were kept.
     pub fn lines(&self) -> &[String] {
         match self {
             Self::Keep(lines) => lines,

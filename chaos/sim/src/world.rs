@@ -20,7 +20,7 @@ use crate::request::Request;
 use crate::rng::Rng;
 use crate::trace::Trace;
 
-/// The clocks of members are wrong by so much at most.
+/// The maximum offset of a member's clock.
 pub const MEMBERS_APART_MS: i64 = 6 * 3_600_000;
 /// The wall clock at the start of every world, in milliseconds since 1970.
 pub const START: i64 = 1_700_000_000_000;
@@ -36,7 +36,7 @@ pub struct Rngs {
     pub jobs: Rng,
 }
 
-/// What a run was like.
+/// The statistics of a run.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
 pub struct Stats {
     /// Steps of leaders and agents.
@@ -49,7 +49,7 @@ pub struct Stats {
     pub elections: u64,
 }
 
-/// Everything.
+/// The complete state of a simulation.
 #[derive(Debug)]
 pub struct World {
     pub case: Case,
@@ -64,12 +64,12 @@ pub struct World {
     pub user: User,
     pub requests: BTreeMap<RequestId, Request>,
     next_id: u64,
-    /// Nothing goes wrong any more.
+    /// Whether the faults have stopped.
     pub quiet: bool,
     pub trace: Trace,
     pub oracles: Oracles,
     pub violation: Option<Violation>,
-    /// Tasks of which the step that is being carried out tells.
+    /// The tasks for which the current step sends updates.
     pub told: BTreeSet<String>,
     pub stats: Stats,
 }
@@ -128,7 +128,7 @@ impl World {
         }
     }
 
-    /// Trouble, then quiet, then the final judgement.
+    /// Runs the fault phase, the quiet phase and the final checks.
     pub fn run(&mut self) -> Result<Stats, Violation> {
         self.begin();
         self.run_until(START + self.case.trouble);
@@ -136,7 +136,7 @@ impl World {
         self.settle_jobs();
         let end = self.now + self.case.pace.quiet();
         self.run_until(end);
-        // Certificates are renewed for ever, so an entry may be on its way at any moment.
+        // Certificates are renewed forever, so an entry may be in flight at any moment.
         for later in 1..=self.case.pace.election() {
             let mut present = self.members.iter().filter(|member| member.present);
             if present.all(|member| member.applied >= self.quorum.committed) {
@@ -189,7 +189,7 @@ impl World {
         }
     }
 
-    /// Notes a line of the story, if somebody wants it.
+    /// Adds a line to the trace, if tracing is enabled.
     pub fn note(&mut self, text: impl FnOnce() -> String) {
         if self.trace.is_on() {
             self.trace.line(self.now - START, &text());
@@ -263,8 +263,8 @@ impl World {
         self.handle(event);
     }
 
-    /// A process goes on: it handles the events that came while it was held.
-    pub fn go_on(&mut self, node: Node) {
+    /// Resumes a process, which handles the events that arrived while it was held.
+    pub fn resume_process(&mut self, node: Node) {
         while let Some(process) = self.process(node)
             && !process.is_held()
             && let Some(event) = process.backlog.pop_front()
@@ -363,7 +363,7 @@ impl World {
         }
     }
 
-    /// Something comes out of a pipe.
+    /// Delivers a payload from a pipe.
     fn arrive(&mut self, id: PipeId, to: End, payload: Payload) {
         let Some(pipe) = self.network.pipes.get(&id) else {
             return;

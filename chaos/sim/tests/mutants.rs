@@ -1,5 +1,5 @@
-//! Every deliberate fault is caught by the judge of the promise that it breaks.
-//! Run with `cargo nextest run -p caprock-sim --features fault-injection`.
+//! Checks that every deliberate fault is caught by the oracle of the property that it violates. Run
+//! with `cargo nextest run -p caprock-sim --features fault-injection`.
 
 #![cfg(feature = "fault-injection")]
 

@@ -1,5 +1,5 @@
-//! A failure is made smaller, and what is left still fails.
-//! Run with `cargo nextest run -p caprock-sim --features fault-injection`.
+//! Checks that a failure is minimized and still fails. Run with `cargo nextest run -p caprock-sim
+//! --features fault-injection`.
 
 #![cfg(feature = "fault-injection")]
 
@@ -8,7 +8,7 @@ use caprock_sim::shrink::shrink;
 use caprock_sim::{Case, run_case};
 
 #[test]
-fn a_failure_shrinks_to_what_it_needs() {
+fn failure_shrinks_to_a_minimal_case() {
     faults::set(Some(Fault::OfferTwice));
     let seed = (0..500)
         .find(|seed| run_case(Case::of(*seed)).is_err())

@@ -1,13 +1,12 @@
-//! Seeds that every change has to pass. `script/test` also runs some that nobody has run before.
+//! Seeds that every change must pass. `script/test` also runs fresh ones.
 //!
-//! `CAPROCK_SEEDS` says how many each of the tests runs, `CAPROCK_SEED` runs a single one. A
+//! `CAPROCK_SEEDS` sets the number of seeds per test, and `CAPROCK_SEED` runs a single one. A
 //! failure prints the command that repeats it.
 
 use caprock_sim::run::{replay_command, run_traced};
 use caprock_sim::{Case, Cut, Trace, run_case};
 
-/// Seeds per test unless `CAPROCK_SEEDS` says otherwise; there are four tests so that they
-/// share the processors.
+/// The default number of seeds per test. There are four tests, so that they run on several CPUs.
 const SEEDS: u64 = 40;
 
 fn number_from(variable: &str) -> Option<u64> {
@@ -57,17 +56,17 @@ fn seeds_of_block_3() {
 }
 
 #[test]
-fn a_renewal_in_the_last_moment_is_no_failure() {
+fn last_moment_certificate_renewal_is_not_a_violation() {
     run(77_000_000_083);
 }
 
 #[test]
-fn an_agent_that_crashes_while_it_gives_up_its_id_has_it_again() {
+fn agent_that_crashes_while_discarding_its_id_keeps_it() {
     run(88_120_023_015);
 }
 
 #[test]
-fn an_agent_cannot_know_a_term_whose_record_is_destroyed() {
+fn agent_may_forget_a_term_whose_record_is_destroyed() {
     run(731_250_030_015);
 }
 
@@ -93,7 +92,7 @@ fn story(seed: u64) -> Vec<String> {
 }
 
 #[test]
-fn a_seed_is_one_story() {
+fn same_seed_gives_the_same_trace() {
     for seed in [3, 7] {
         let first = story(seed);
         assert!(first.len() > 1_000, "only {} lines", first.len());
@@ -102,7 +101,7 @@ fn a_seed_is_one_story() {
 }
 
 #[test]
-fn a_seed_is_the_same_story_in_every_process() {
+fn same_seed_gives_the_same_trace_in_every_process() {
     let told = || {
         let output = std::process::Command::new(env!("CARGO_BIN_EXE_caprock-sim"))
             .args(["replay", "--seed", "7", "--trace"])

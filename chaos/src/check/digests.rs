@@ -57,7 +57,7 @@ mod tests {
     }
 
     #[test]
-    fn members_that_differ_lag_or_are_missing_are_found() {
+    fn differing_lagging_and_missing_members_are_detected() {
         assert_eq!(of(&[(5, "x"), (5, "x")]), 0);
         assert_eq!(of(&[(5, "x"), (5, "y")]), 1);
         assert_eq!(of(&[(5, "x"), (6, "x")]), 1);

@@ -1,4 +1,4 @@
-//! Each accepted launch takes place once, and what ends of it is told.
+//! Each accepted launch happens once, and its terminal state is reported.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -8,13 +8,13 @@ use crate::work::book::is_terminal;
 
 const PROMISE: &str = "accepted launches take place once, none is lost, nothing healthy ends";
 
-/// What the history says of one task.
+/// The history of one task.
 #[derive(Debug, Default)]
-struct Story<'a> {
+struct TaskHistory<'a> {
     kind: Option<TaskKind>,
     accept: Option<Outcome>,
     starts: usize,
-    /// The first end that was told, and why.
+    /// The first reported terminal state, and its reason.
     end: Option<(&'a str, &'a str)>,
     killed: bool,
 }
@@ -30,8 +30,8 @@ pub fn check(records: &[Record]) -> Finding {
     Finding::new(PROMISE, stories.len() as u64, violations)
 }
 
-fn stories(records: &[Record]) -> BTreeMap<&str, Story<'_>> {
-    let mut stories: BTreeMap<&str, Story<'_>> = BTreeMap::new();
+fn stories(records: &[Record]) -> BTreeMap<&str, TaskHistory<'_>> {
+    let mut stories: BTreeMap<&str, TaskHistory<'_>> = BTreeMap::new();
     let mut accepts: HashMap<u64, &Vec<String>> = HashMap::new();
     let mut asked: BTreeSet<&str> = BTreeSet::new();
     for record in records {
@@ -75,7 +75,7 @@ fn stories(records: &[Record]) -> BTreeMap<&str, Story<'_>> {
     stories
 }
 
-fn problem(story: &Story<'_>) -> Option<&'static str> {
+fn problem(story: &TaskHistory<'_>) -> Option<&'static str> {
     if story.starts > 1 {
         return Some("started more than once");
     }
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn what_may_happen_is_accepted() {
+    fn valid_launch_histories_are_accepted() {
         assert_eq!(of(Outcome::Ok, 1, Some("TASK_FINISHED")), 0);
         assert_eq!(of(Outcome::Unknown, 1, Some("TASK_FINISHED")), 0);
         assert_eq!(of(Outcome::Unknown, 0, None), 0);
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn what_must_not_happen_is_found() {
+    fn invalid_launch_histories_are_detected() {
         assert_eq!(of(Outcome::Ok, 2, Some("TASK_FINISHED")), 1, "twice");
         assert_eq!(of(Outcome::Unknown, 2, Some("TASK_FINISHED")), 1, "twice");
         assert_eq!(of(Outcome::Ok, 0, None), 1, "lost");

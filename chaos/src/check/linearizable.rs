@@ -1,24 +1,23 @@
 //! Whether a history of one register is linearizable, where each value is written once.
 //!
-//! Then it is known which write each read saw, and the question has a simple answer
-//! (Gibbons and Korach, "Testing shared memories", 1997). A value lives at least from the
-//! first end among its calls to the last begin: if they come in this order, it must be the
-//! register's value all that time, and no other value may live then. Otherwise all its
-//! calls overlap at one moment, and they need one such moment without another value.
-//! Registers are independent of each other, so each is checked alone. Tests compare the
-//! answers with those of a search through all orders.
+//! It is then known which write each read saw, and the check is simple (Gibbons and Korach,
+//! "Testing shared memories", 1997). Take the earliest end and the latest start among a value's
+//! calls. If the end comes first, the register must hold that value throughout the interval, and no
+//! other value may be current then. Otherwise all its calls overlap, and they need one common
+//! instant without another value. Registers are independent, so each is checked separately. Tests
+//! compare the results with an exhaustive search.
 
 use std::collections::BTreeMap;
 
-/// An operation on a register. None is the value that it has before any write.
+/// An operation on a register. `None` is its initial value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Act {
     Write(Option<u64>),
     Read(Option<u64>),
 }
 
-/// A call with the times of its begin and of its answer. A write whose answer is not known
-/// ends when the first read that saw it has ended; one that nobody saw is left out.
+/// A call with its start and end times. A write with an unknown outcome ends when the first read
+/// that saw it ends; a write that no read saw is omitted.
 #[derive(Debug, Clone, Copy)]
 pub struct Call {
     pub begin: u64,
@@ -37,16 +36,16 @@ struct Life {
 }
 
 impl Life {
-    /// It has to be the value of the register from the one time to the other.
+    /// Whether the register must hold this value throughout the interval.
     fn must_hold(&self) -> bool {
         self.first_end < self.last_begin
     }
 }
 
-/// Looks for an order in which each call takes effect between its begin and its end.
+/// Looks for an order in which each call takes effect between its start and its end.
 ///
 /// # Errors
-/// There is none: the time and the values that contradict each other.
+/// If there is none, returns the time and the conflicting values.
 pub fn check(calls: &[Call]) -> Result<(), (u64, String)> {
     let lives = lives(calls);
     for life in &lives {
@@ -75,7 +74,7 @@ pub fn check(calls: &[Call]) -> Result<(), (u64, String)> {
             return Err((b.first_end, text));
         }
     }
-    // Those that hold do not overlap: the last one that begins before is the one in question.
+    // The held intervals do not overlap, so only the last one that starts earlier can conflict.
     for life in short {
         let place = held.partition_point(|h| h.first_end < life.last_begin);
         let around = place.checked_sub(1).map(|p| held[p]);
@@ -90,7 +89,7 @@ pub fn check(calls: &[Call]) -> Result<(), (u64, String)> {
 
 fn lives(calls: &[Call]) -> Vec<Life> {
     let mut lives: BTreeMap<Option<u64>, Life> = BTreeMap::new();
-    // Before everything else the register has no value: all other times are later by one.
+    // Shift all times by one, to leave time zero for the initial value.
     let later = |call: &Call| Call {
         begin: call.begin.saturating_add(1),
         end: call.end.saturating_add(1),
@@ -162,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_that_comes_back_is_found() {
+    fn overwritten_value_that_reappears_is_detected() {
         // Both writes overlap, but reads one after the other see both orders.
         let calls = [
             write(1, 100, 1),
@@ -175,14 +174,14 @@ mod tests {
     }
 
     #[test]
-    fn a_value_from_nowhere_or_from_the_future_is_found() {
+    fn read_of_an_unwritten_or_future_value_is_detected() {
         assert!(check(&[read(1, 2, Some(7))]).is_err());
         assert!(check(&[read(1, 2, Some(7)), write(3, 4, 7)]).is_err());
     }
 
-    /// Random short histories: both methods give the same answer, and both answers come.
+    /// On random short histories, both methods must agree, and both results must occur.
     #[test]
-    fn a_search_through_all_orders_agrees() {
+    fn checker_agrees_with_an_exhaustive_search() {
         let mut answers = [0, 0];
         for seed in 0..20_000 {
             let mut random = StdRng::seed_from_u64(seed);

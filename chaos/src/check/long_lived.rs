@@ -1,4 +1,4 @@
-//! Long-lived tasks outlive everything: the same process from the start to the end.
+//! Long-lived tasks survive all faults: each is the same process from start to end.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -38,7 +38,7 @@ pub fn check(records: &[Record]) -> Finding {
         match alive.get(task) {
             Some(true) => {}
             Some(false) => violations.push(format!("the process of {task} is gone")),
-            None => violations.push(format!("nobody has looked at the process of {task}")),
+            None => violations.push(format!("the process of {task} was not checked")),
         }
     }
     Finding::new(PROMISE, checked, violations)
@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_that_is_gone_is_found() {
+    fn missing_long_lived_process_is_detected() {
         assert_eq!(of(Some(true)), 0);
         assert_eq!(of(Some(false)), 1);
         assert_eq!(of(None), 1);

@@ -1,4 +1,4 @@
-//! No process ends by itself, but a master whose disk is full may.
+//! No process exits by itself, except a master whose disk is full.
 
 use super::Finding;
 use crate::clock::seconds;
@@ -40,7 +40,7 @@ pub fn check(records: &[Record]) -> Finding {
     Finding::new(PROMISE, checked, violations)
 }
 
-/// Whose disk was full from when to when.
+/// Returns the intervals during which each disk was full.
 fn full_disks(records: &[Record]) -> Vec<(String, u64, u64)> {
     let mut full: Vec<(String, u64, u64)> = Vec::new();
     for record in records {
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_full_disk_explains_an_end() {
+    fn only_a_full_disk_excuses_an_exit() {
         assert_eq!(died("master-1", "died"), 0);
         assert_eq!(died("master-2", "died"), 1);
         assert_eq!(died("master-2", "killed"), 0);

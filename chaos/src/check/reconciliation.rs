@@ -1,4 +1,4 @@
-//! The answer to the last reconciliation is what is.
+//! The response to the last reconciliation matches the actual state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,13 +37,17 @@ pub fn check(records: &[Record]) -> Finding {
         for task in believed {
             match told.get(task) {
                 Some(&"TASK_RUNNING") => {}
-                Some(state) => violations.push(format!("{task} runs, and is told to be {state}")),
-                None => violations.push(format!("{task} runs, and is not told of")),
+                Some(state) => {
+                    violations.push(format!("{task} is running, but was reported as {state}"))
+                }
+                None => violations.push(format!("{task} is running, but was not reported")),
             }
         }
         for (task, state) in told {
             if !believed.contains(task) && !is_terminal(state) {
-                violations.push(format!("{task} is told to be {state}, and does not run"));
+                violations.push(format!(
+                    "{task} was reported as {state}, but is not running"
+                ));
             }
         }
     }
@@ -66,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_wrong_or_invented_is_found() {
+    fn missing_wrong_and_invented_tasks_are_detected() {
         assert_eq!(of(&[("t", "TASK_RUNNING")]), 0);
         assert_eq!(of(&[]), 1);
         assert_eq!(of(&[("t", "TASK_STAGING")]), 1);

@@ -9,7 +9,7 @@ use crate::history::{Op, Outcome, Record, Registers, What};
 
 const PROMISE: &str = "weights and quotas are linearizable, and no acknowledged write is lost";
 
-/// A call and how it ended.
+/// A call and its outcome.
 struct Done<'a> {
     begin: u64,
     op: &'a Op,
@@ -67,8 +67,8 @@ fn calls(records: &[Record]) -> Vec<Done<'_>> {
     calls
 }
 
-/// The calls that say something of one key. A write without answer whose value nobody has
-/// read is as good as one that never took effect, and is left out; so is a refused one.
+/// Returns the calls that concern one key. Rejected writes are omitted, as are unanswered writes
+/// whose value was never read, which may never have taken effect.
 fn of_key(calls: &[Done<'_>], key: &str, violations: &mut Vec<String>) -> Vec<Call> {
     let reads = calls.iter().filter_map(|c| read_of(c, key));
     let mut read: BTreeMap<u64, u64> = BTreeMap::new();
@@ -114,7 +114,7 @@ fn of_key(calls: &[Done<'_>], key: &str, violations: &mut Vec<String>) -> Vec<Ca
     of_key
 }
 
-/// When a read of this key's family ended and what it says of the key.
+/// Returns the end time of a read of this key's family, and the key's value in it.
 fn read_of(call: &Done<'_>, key: &str) -> Option<(u64, Option<u64>)> {
     let Op::Read { family } = call.op else {
         return None;
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_written_is_read() {
+    fn reads_of_written_values_are_accepted() {
         assert_eq!(check(&history(Ok, Some(1)).done()).count, 0);
         assert_eq!(check(&history(Unknown, Some(1)).done()).count, 0);
         assert_eq!(check(&history(Unknown, None).done()).count, 0);

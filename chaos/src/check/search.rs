@@ -1,19 +1,19 @@
-//! The search of Wing and Gong through all orders, with the memory of Lowe ("Testing for
-//! linearizability", 2017): what the checker's answers are compared with in tests.
+//! Wing and Gong's exhaustive search, with Lowe's memoization ("Testing for linearizability",
+//! 2017). Tests compare the checker's results with it.
 
 use std::collections::HashSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use super::linearizable::{Act, Call};
 
-/// Entries of the list: the calls' begins and ends in the order of time.
+/// An entry of the list, which holds the calls' starts and ends in time order.
 #[derive(Debug, Clone, Copy)]
 struct Entry {
     call: usize,
     is_end: bool,
     next: usize,
     previous: usize,
-    /// Of a begin: where its end is.
+    /// For a start, the position of its end.
     end: usize,
 }
 
@@ -68,7 +68,7 @@ impl List {
         self.0[next].previous = place;
     }
 
-    /// Takes a call out: it is next in the order.
+    /// Removes a call from the list, making it the next in the order.
     fn lift(&mut self, begin: usize) {
         self.unlink(begin);
         self.unlink(self.0[begin].end);
@@ -84,7 +84,7 @@ impl List {
 pub fn is_linearizable(calls: &[Call]) -> bool {
     let mut list = List::new(calls);
     let mut seen: HashSet<(u128, Option<u64>)> = HashSet::new();
-    // Which calls are in the order, as the sum of their marks: enough to know it again.
+    // The sum of the ordered calls' marks identifies their set.
     let mut marks = 0u128;
     let mut state = None;
     let mut order: Vec<(usize, Option<u64>)> = Vec::new();
@@ -109,7 +109,7 @@ pub fn is_linearizable(calls: &[Call]) -> bool {
             }
             continue;
         }
-        // This call has ended and must come before what follows: go back.
+        // This call has ended and must precede what follows, so backtrack.
         let Some((last, before)) = order.pop() else {
             return false;
         };
@@ -128,7 +128,7 @@ fn apply(state: Option<u64>, act: Act) -> Option<Option<u64>> {
     }
 }
 
-/// 128 bits that are as good as random for each call.
+/// Returns 128 pseudo-random bits for a call.
 fn mark(call: usize) -> u128 {
     let half = |which: u8| {
         let mut hasher = DefaultHasher::new();

@@ -1,4 +1,5 @@
-//! Reservations and volumes: what was added and not taken is there, what was taken is not.
+//! Reservations and volumes behave as sets: added elements are present, and removed ones are
+//! absent.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -7,7 +8,7 @@ use crate::history::{Fact, Op, Outcome, Record, What};
 
 const PROMISE: &str = "no acknowledged reservation or volume is lost, none comes back";
 
-/// What is known of an element.
+/// The expected state of an element.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Known {
     There,
@@ -30,7 +31,7 @@ pub fn check(records: &[Record]) -> Finding {
     }
     let mut violations = Vec::new();
     if !was_read && !known.is_empty() {
-        violations.push("what there is was not read at the end".to_owned());
+        violations.push("the final elements were not read".to_owned());
     }
     for (element, state) in &known {
         match (state, found.contains(element)) {
@@ -40,7 +41,7 @@ pub fn check(records: &[Record]) -> Finding {
         }
     }
     for element in found.iter().filter(|e| !known.contains_key(*e)) {
-        violations.push(format!("{element} is there, and nobody asked for it"));
+        violations.push(format!("{element} exists, but was never requested"));
     }
     Finding::new(PROMISE, known.len() as u64, violations)
 }
@@ -99,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_acknowledged_holds() {
+    fn acknowledged_additions_and_removals_persist() {
         use Outcome::{Fail, Ok, Unknown};
         assert_eq!(of(&[(true, Ok)], true), 0);
         assert_eq!(of(&[(true, Ok)], false), 1);

@@ -1,9 +1,9 @@
-//! After the last fault everything comes to rest in time.
+//! After the last fault, the cluster becomes idle in time.
 
 use super::Finding;
 use crate::history::{Fact, Record, What};
 
-const PROMISE: &str = "everything comes to rest after the last fault";
+const PROMISE: &str = "the cluster becomes idle after the last fault";
 
 pub fn check(records: &[Record]) -> Finding {
     let mut violations = Vec::new();
@@ -22,7 +22,7 @@ pub fn check(records: &[Record]) -> Finding {
         }
     }
     if checked == 0 {
-        violations.push("the run did not come to its end".to_owned());
+        violations.push("the run did not finish".to_owned());
     }
     Finding::new(PROMISE, checked, violations)
 }
@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_run_without_rest_is_found() {
+    fn run_that_never_settles_is_detected() {
         assert_eq!(check(&[]).count, 1);
         for ok in [true, false] {
             let mut history = History::default();

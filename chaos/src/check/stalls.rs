@@ -1,4 +1,4 @@
-//! A fault that leaves a majority of the masters whole stops nothing for long.
+//! A fault that leaves a majority of the masters intact causes no long stall.
 
 use super::Finding;
 use crate::clock::seconds;
@@ -6,9 +6,9 @@ use crate::history::{Record, What};
 use crate::report::faults;
 
 const PROMISE: &str = "a fault that leaves a majority stalls nothing for longer than the limit";
-/// For histories of runs that did not know of a limit.
+/// The default limit, for histories that do not record one.
 const LIMIT_SECONDS: f64 = 5.0;
-/// These leave no majority, or slow everything down.
+/// These faults leave no majority, or slow everything down.
 const EXCUSED: [&str; 3] = ["kill-all", "rolling-restart", "slow-network"];
 
 pub fn check(records: &[Record]) -> Finding {
@@ -19,7 +19,7 @@ pub fn check(records: &[Record]) -> Finding {
     for stall in stalls.iter().filter(|s| seconds(s.length()) > limit) {
         let during = |f: &&faults::Fault| f.begin < stall.end && stall.begin < f.end;
         let during: Vec<&faults::Fault> = faults.iter().filter(during).collect();
-        // Two at a time may well leave no majority.
+        // Two concurrent faults may leave no majority.
         let excused = match during.as_slice() {
             [only] => EXCUSED.contains(&only.kind.as_str()),
             _ => during.len() > 1,
@@ -52,7 +52,7 @@ mod tests {
 
     const SECOND: u64 = 1_000_000_000;
 
-    /// A stall of so many seconds while these faults last.
+    /// Checks a stall of this many seconds during these faults.
     fn of(length: u64, kinds: &[&str]) -> usize {
         let mut history = History::default();
         for (fault, kind) in (1..).zip(kinds) {
@@ -69,7 +69,7 @@ mod tests {
         for at in [10, 30, 30 + length] {
             history.accept(at * SECOND - 1, at * SECOND, "t", Outcome::Ok);
         }
-        // Nobody is asked between the two faults' begin and the first answer.
+        // No call is made between the start of the two faults and the first response.
         history.accept(20 * SECOND - 1, 20 * SECOND, "t", Outcome::Ok);
         history.accept(25 * SECOND - 1, 25 * SECOND, "t", Outcome::Ok);
         check(&history.done()).count

@@ -1,4 +1,4 @@
-//! Streams behind gateways and followers stay, and none is ever confused.
+//! Streams through gateways and followers stay open, and their events are never mixed up.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -10,7 +10,7 @@ use crate::work::pymesos;
 const PROMISE: &str = "streams are intact: one SUBSCRIBED, no error, no silence, no needless end";
 /// Heartbeats come every 15 seconds; a client may call two missed ones a dead stream.
 const SILENCE_NS: u64 = 35_000_000_000;
-/// The end of a process or of a leadership explains the end of a stream for so long.
+/// How long after a process exit or leader change a stream may end because of it.
 const EXPLAINS_NS: u64 = 20_000_000_000;
 
 /// An open stream.
@@ -23,14 +23,14 @@ struct Open<'a> {
     offers: BTreeSet<&'a str>,
 }
 
-/// What may end streams of a process.
+/// The events that may legitimately end a process's streams.
 #[derive(Debug, Default)]
 struct Causes<'a> {
     /// Names of processes by their addresses.
     names: HashMap<&'a str, &'a str>,
     /// Starts and ends of processes.
     lives: HashMap<&'a str, Vec<u64>>,
-    /// When another one began to lead, and who.
+    /// The time and the winner of each leader change.
     leaders: Vec<(u64, &'a str)>,
 }
 
@@ -123,7 +123,8 @@ fn causes(records: &[Record]) -> Causes<'_> {
             What::Process { event, .. } if event != "trouble" => {
                 causes.lives.entry(&record.by).or_default().push(record.at);
             }
-            // Such a master closes its port until there is room, although its process goes on.
+            // Such a master closes its port until space is freed, although its process keeps
+            // running.
             What::Fault { kind, detail, .. } if kind == "full-disk" => {
                 causes.lives.entry(detail).or_default().push(record.at);
             }
@@ -135,7 +136,7 @@ fn causes(records: &[Record]) -> Causes<'_> {
 }
 
 impl Causes<'_> {
-    /// The process at this address has ended, or it was the leader and is it no more.
+    /// Whether the process at this address has exited or lost its leadership.
     fn explain(&self, address: &str, at: u64) -> bool {
         let Some(name) = self.names.get(address) else {
             return false;
@@ -148,7 +149,7 @@ impl Causes<'_> {
         let next = self.leaders.iter().skip(1).map(|(then, _)| *then);
         let ends = next.chain([u64::MAX - EXPLAINS_NS]);
         let mut led = self.leaders.iter().zip(ends);
-        // A leader that was cut off may notice only much later that it has been one.
+        // An isolated leader may notice much later that it was deposed.
         led.any(|((begin, who), end)| who == name && *begin <= at && at <= end + EXPLAINS_NS)
     }
 }
@@ -188,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn an_end_without_a_cause_is_found() {
+    fn unexplained_end_of_a_stream_is_detected() {
         let second = 1_000_000_000;
         let mut history = opened("gateway-1");
         close(&mut history, 100 * second, "ended");
@@ -210,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_explains_the_ends_of_its_own_master_only() {
+    fn full_disk_excuses_only_the_streams_of_its_own_master() {
         for (full, violations) in [("master-1", 0), ("master-2", 1)] {
             let mut history = opened("master-1");
             let fault = What::Fault {
@@ -226,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn confused_streams_are_found() {
+    fn mixed_up_streams_are_detected() {
         for (name, detail) in [("SUBSCRIBED", ""), ("ERROR", "failed over")] {
             let mut history = opened("gateway-1");
             event(&mut history, 3, name, detail);

@@ -2,7 +2,7 @@
 
 use crate::history::{Ended, Fact, Op, Outcome, Record, Registers, TaskKind, Update, What};
 
-/// A history that is written down line by line.
+/// A builder for a history.
 #[derive(Default)]
 pub struct History {
     records: Vec<Record>,

@@ -1,4 +1,4 @@
-//! The updates of a task follow the order of its life, on whatever stream they come.
+//! A task's updates follow its lifecycle, whichever stream they arrive on.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use crate::work::book::is_terminal;
 
 const PROMISE: &str = "updates of a task never go back, and no healthy agent is unreachable";
 
-/// The furthest state of a task, and the update that told it.
+/// A task's most advanced state, and the update that reported it.
 struct Furthest<'a> {
     rank: u8,
     update: &'a Update,
@@ -53,18 +53,18 @@ pub fn check(records: &[Record]) -> Finding {
 fn goes_back(before: &Furthest<'_>, rank: u8, update: &Update) -> Option<&'static str> {
     let is_same = update.uuid.is_some() && update.uuid == before.update.uuid;
     if is_same {
-        // It comes again until its acknowledgement has reached the agent.
+        // An update is resent until its acknowledgement reaches the agent.
         return (before.update.state != update.state).then_some("one uuid, two states");
     }
     if rank < before.rank {
-        // An update of a state that is over may still be repeated, but only by its agent.
+        // An update for an earlier state may still be repeated, but only by its agent.
         let is_repeated = update.uuid.is_some() && !is_terminal(&before.update.state);
         return (!is_repeated).then_some("a state that is over");
     }
     let two_ends = rank == before.rank
         && is_terminal(&update.state)
         && before.update.state != update.state
-        // The master forgets a task when its end was acknowledged.
+        // The master forgets a task once its terminal update is acknowledged.
         && update.state != "TASK_UNKNOWN"
         && update.state != "TASK_LOST";
     two_ends.then_some("two ends")
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn a_life_in_order_is_accepted() {
+    fn updates_in_lifecycle_order_are_accepted() {
         let life = [
             ("TASK_STARTING", Some("a")),
             ("TASK_RUNNING", Some("b")),
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_life_out_of_order_is_found() {
+    fn updates_out_of_lifecycle_order_are_detected() {
         let (running, finished) = ("TASK_RUNNING", "TASK_FINISHED");
         assert_eq!(of(&[(finished, Some("a")), (running, Some("b"))]), 1);
         assert_eq!(of(&[(finished, Some("a")), (running, None)]), 1);

@@ -1,4 +1,4 @@
-//! kill -9 of an agent; its tasks go on, and it finds them again.
+//! kill -9 of an agent. Its tasks keep running, and it recovers them.
 
 use std::time::Duration;
 

@@ -10,7 +10,7 @@ use rand::rngs::StdRng;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use super::{PATIENCE, eventually, leader_or_any};
+use super::{TIMEOUT, eventually, leader_or_any};
 use crate::history::{Fact, Outcome};
 use crate::http::{Http, Stream};
 use crate::work::book::is_terminal;
@@ -47,7 +47,7 @@ pub async fn run(world: &World, random: &mut StdRng) -> Result<()> {
 
 async fn inject(world: &World, random: &mut StdRng, name: &str) -> Result<()> {
     let mut observer = Observer::subscribe(world, name).await?;
-    let started = timeout(PATIENCE, observer.serve_until(|it| it.is_running)).await;
+    let started = timeout(TIMEOUT, observer.serve_until(|it| it.is_running)).await;
     started.context("the task on the spare agent did not start")??;
     let agent = observer.agent.clone().context("no agent was offered")?;
 

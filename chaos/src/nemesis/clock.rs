@@ -1,4 +1,4 @@
-//! A wall clock that jumps, forth and back.
+//! A wall clock that jumps forwards and backwards.
 
 use std::time::Duration;
 

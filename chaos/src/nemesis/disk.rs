@@ -11,9 +11,9 @@ use super::some_master;
 use crate::disk::Disk;
 use crate::world::World;
 
-/// After space is free again, a master that has stopped working gets so long before it is
-/// started again, as its operator would.
-const PATIENCE: Duration = Duration::from_secs(3);
+/// How long a failed master gets to recover after space is freed, before it is restarted as an
+/// operator would do.
+const TIMEOUT: Duration = Duration::from_secs(3);
 
 fn disk_of(world: &World, name: &str) -> Result<Disk> {
     let slots = world.slots();
@@ -47,7 +47,7 @@ pub async fn full(world: &World, random: &mut StdRng, span: Duration) -> Result<
     tokio::time::sleep(span).await;
     disk.empty()?;
     filled?;
-    tokio::time::sleep(PATIENCE).await;
+    tokio::time::sleep(TIMEOUT).await;
     let said = world.view().remove(&name).and_then(|said| said.status);
     let works = said.is_some_and(|s| s.failure.is_empty() && s.leader.is_some());
     if !works {

@@ -1,4 +1,4 @@
-//! A member goes for good, and one with a new id and an empty disk takes its place.
+//! A member is removed permanently, and replaced by one with a new ID and an empty disk.
 
 use anyhow::{Context, Result};
 use rand::rngs::StdRng;
@@ -62,8 +62,8 @@ pub async fn replace(world: &World, random: &mut StdRng) -> Result<()> {
     Ok(())
 }
 
-/// Whether the leader counts it among the members, and if so, whether it has a vote. The
-/// answer to a change may have been lost.
+/// Returns whether the member is a voter, or `None` if the leader does not list it. The response to
+/// a change may have been lost.
 async fn member(world: &World, id: u64) -> Option<Option<bool>> {
     let leader = world.leader()?;
     let slots = world.slots();

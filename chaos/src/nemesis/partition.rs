@@ -1,4 +1,4 @@
-//! Processes that cannot reach each other, wholly, in one direction, or only some of them.
+//! Network partitions: complete, one-way or partial.
 
 use std::time::Duration;
 
@@ -11,12 +11,12 @@ use super::{any_master, leader_or_any};
 use crate::net::Rules;
 use crate::world::World;
 
-/// How a partition looks from the ends.
+/// How a partition appears to its endpoints.
 #[derive(Debug, Clone, Copy)]
 enum Style {
-    /// What is sent is lost without a word: connections open, nothing passes.
+    /// Packets are dropped silently: connections open, but no data passes.
     Silent,
-    /// Connections are reset, and new ones, too.
+    /// Existing and new connections are reset.
     Reset,
 }
 
@@ -30,7 +30,7 @@ impl Style {
     }
 }
 
-/// Pairs (who connects, to whom) and how they were changed.
+/// The (client, server) pairs whose links were changed.
 struct Cut<'a> {
     world: &'a World,
     links: Vec<(String, String)>,
@@ -49,7 +49,7 @@ impl<'a> Cut<'a> {
         self.links.push((from.to_owned(), to.to_owned()));
     }
 
-    /// Nothing passes between the two, whoever connects.
+    /// Blocks traffic between the two, whichever side connects.
     fn apart(&mut self, a: &str, b: &str, style: Style) {
         for (from, to) in [(a, b), (b, a)] {
             self.change(from, to, |rules| match style {
@@ -62,7 +62,7 @@ impl<'a> Cut<'a> {
         }
     }
 
-    /// What `from` sends does not reach `to`.
+    /// Blocks traffic from `from` to `to`.
     fn one_way(&mut self, from: &str, to: &str) {
         self.change(from, to, |rules| rules.there.held = true);
         self.change(to, from, |rules| rules.back.held = true);
@@ -101,7 +101,7 @@ pub async fn leader(world: &World, random: &mut StdRng, span: Duration) -> Resul
     for peer in masters(world).iter().filter(|m| **m != leader) {
         cut.apart(&leader, peer, style);
     }
-    // Half of the time agents and gateways still reach it: it must do no harm.
+    // Half of the time, agents and gateways can still reach it, which must do no harm.
     let with_others = random.random_bool(0.5);
     if with_others {
         for other in others(world) {
@@ -158,18 +158,18 @@ pub async fn one_way(world: &World, random: &mut StdRng, span: Duration) -> Resu
             for peer in &peers {
                 cut.one_way(&leader, peer);
             }
-            format!("nobody hears {leader}")
+            format!("traffic from {leader} is blocked")
         }
         1 => {
             for peer in &peers {
                 cut.one_way(peer, &leader);
             }
-            format!("{leader} hears nobody")
+            format!("traffic to {leader} is blocked")
         }
         _ => {
             let peer = peers.choose(random).map_or("", |p| p.as_str());
             cut.one_way(&leader, peer);
-            format!("{peer} does not hear {leader}")
+            format!("traffic from {leader} to {peer} is blocked")
         }
     };
     hold(world, "one-way", &detail, cut, span).await

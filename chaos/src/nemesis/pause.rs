@@ -1,4 +1,4 @@
-//! SIGSTOP: a master that stands still, and goes on later as if nothing had happened.
+//! SIGSTOP: a master is frozen, and later resumes as if nothing had happened.
 
 use std::time::Duration;
 

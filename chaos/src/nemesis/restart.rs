@@ -8,7 +8,7 @@ use rand::rngs::StdRng;
 use super::some_master;
 use crate::world::World;
 
-/// A master has to end within this time after SIGTERM.
+/// The time within which a master must exit after SIGTERM.
 const STOP: Duration = Duration::from_secs(20);
 const CATCH_UP: Duration = Duration::from_secs(45);
 
@@ -33,7 +33,7 @@ pub async fn rolling(world: &World) -> Result<()> {
     for name in names {
         world.nodes.stop(&name, STOP).await;
         world.nodes.start(&name)?;
-        // What is seen must be newer than the restart.
+        // Wait, so that the observed status is newer than the restart.
         tokio::time::sleep(Duration::from_secs(1)).await;
         let whole = world.is_whole(CATCH_UP).await;
         whole.with_context(|| format!("after the restart of {name}"))?;

@@ -1,9 +1,9 @@
 //! A network namespace for each process: partitions made by the kernel (root only).
 //!
-//! Processes reach each other over a bridge without any proxy. What is held is dropped by
-//! nftables where it arrives, so that connections cannot even be opened and TCP sends again
-//! with growing pauses; what is cut is answered with a reset. Delay, jitter and bandwidth
-//! are the proxies' part: a kernel with netem is rare.
+//! Processes reach each other over a bridge, without a proxy. nftables drops held traffic on
+//! arrival, so that connections cannot be opened and TCP retransmits with backoff; cut traffic gets
+//! a reset. Only the proxies support latency, jitter and bandwidth limits, because few kernels have
+//! netem.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -15,15 +15,15 @@ use anyhow::{Context, Result, ensure};
 
 use super::Rules;
 
-/// What arrives at `to` from `from` is dropped or refused.
+/// How traffic from `from` to `to` is blocked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Fate {
+enum Block {
     Dropped,
     Refused,
 }
 
-/// All fates, by (to, from).
-type Fates = BTreeMap<(String, String), Fate>;
+/// The blocking rules, by (to, from).
+type Blocks = BTreeMap<(String, String), Block>;
 
 /// The namespaces of a run; removed with [`Kernel::remove`].
 #[derive(Debug, Clone)]
@@ -31,15 +31,15 @@ pub struct Kernel {
     bridge: String,
     number: u8,
     seats: Arc<Mutex<BTreeMap<String, u8>>>,
-    wanted: Arc<Mutex<Fates>>,
+    wanted: Arc<Mutex<Blocks>>,
     wake: mpsc::Sender<()>,
 }
 
 impl Kernel {
-    /// Makes the bridge.
+    /// Creates the bridge.
     ///
     /// # Errors
-    /// Not root, or `ip` or `nft` is missing.
+    /// Fails without root, `ip` or `nft`.
     pub fn create() -> Result<Self> {
         let number = u8::try_from(std::process::id() % 250 + 1).unwrap_or(1);
         let bridge = format!("chaos{number}");
@@ -63,7 +63,7 @@ impl Kernel {
         Ok(kernel)
     }
 
-    /// A namespace for a process; its address.
+    /// Creates a namespace for a process, and returns its address.
     pub fn add(&self, name: &str) -> Result<Ipv4Addr> {
         let seat = {
             let mut seats = lock(&self.seats);
@@ -93,14 +93,14 @@ impl Kernel {
         words.map(str::to_owned).to_vec()
     }
 
-    /// Follows a change of the rules for connections between two processes.
+    /// Applies a change of the rules for connections between two processes.
     pub fn change(&self, from: &str, to: &str, rules: &Rules, reverse: &Rules) {
         let mut wanted = lock(&self.wanted);
         for (a, b, there, back) in [(from, to, rules, reverse), (to, from, reverse, rules)] {
             let fate = if rules.cut || reverse.cut {
-                Some(Fate::Refused)
+                Some(Block::Refused)
             } else if there.there.held || back.back.held {
-                Some(Fate::Dropped)
+                Some(Block::Dropped)
             } else {
                 None
             };
@@ -115,9 +115,9 @@ impl Kernel {
         self.wake.send(()).unwrap_or_default();
     }
 
-    /// Applies what is wanted, where it has changed.
+    /// Applies the requested rules wherever they have changed.
     fn follow(&self, inbox: &mpsc::Receiver<()>) {
-        let mut applied = Fates::new();
+        let mut applied = Blocks::new();
         while inbox.recv().is_ok() {
             while inbox.try_recv().is_ok() {}
             let wanted = lock(&self.wanted).clone();
@@ -136,7 +136,7 @@ impl Kernel {
     }
 
     /// Replaces all rules of a namespace.
-    fn nft(&self, name: &str, fates: &BTreeMap<String, Fate>) -> Result<()> {
+    fn nft(&self, name: &str, fates: &BTreeMap<String, Block>) -> Result<()> {
         let seats = lock(&self.seats).clone();
         let mut script = "add table inet chaos\ndelete table inet chaos\nadd table inet chaos\n\
             add chain inet chaos in { type filter hook input priority 0; }\n"
@@ -146,8 +146,8 @@ impl Kernel {
                 continue;
             };
             let verdict = match fate {
-                Fate::Dropped => "drop",
-                Fate::Refused => "meta l4proto tcp reject with tcp reset",
+                Block::Dropped => "drop",
+                Block::Refused => "meta l4proto tcp reject with tcp reset",
             };
             let number = self.number;
             let rule =

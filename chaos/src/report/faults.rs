@@ -7,9 +7,9 @@ use serde::Serialize;
 use crate::clock;
 use crate::history::{Op, Outcome, Phase, Record, What};
 
-/// Shorter times without an acknowledged write are no stall.
+/// The minimum time without an acknowledged write that counts as a stall.
 const STALL_NS: u64 = 500_000_000;
-/// A stall that begins so long after a fault is not its own.
+/// A stall that starts this long after a fault is not attributed to it.
 const AFTER_NS: u64 = 5_000_000_000;
 
 /// One fault, in nanoseconds of the history's clock.
@@ -35,12 +35,12 @@ impl Stall {
     }
 }
 
-/// Faults of one kind together.
+/// The totals for one type of fault.
 #[derive(Debug, Default, Serialize)]
 pub struct Sum {
     pub times: u64,
-    /// Of all stalls while such a fault lasted or just after; those of two faults at a time
-    /// count for both.
+    /// The sum of the stalls during or just after such a fault. A stall during two faults counts
+    /// for both.
     pub unavailable_seconds: f64,
     pub worst_stall_seconds: f64,
 }

@@ -6,20 +6,20 @@ use serde::Serialize;
 
 use crate::history::{Op, Outcome, Record, What};
 
-/// What ended within one second.
+/// The calls that ended within one second.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct Second {
     /// Acknowledged writes and launches.
     pub acknowledged: u64,
-    /// Calls of all sorts whose outcome stays open.
+    /// Calls of any type with an unknown outcome.
     pub unknown: u64,
-    /// Tasks that were told to be running.
+    /// Tasks that were reported as running.
     pub running: u64,
     /// The slowest acknowledged write or launch, in milliseconds.
     pub slowest_ms: f64,
 }
 
-/// From the first line of the history on.
+/// Splits the history into seconds, starting at its first line.
 pub fn of(records: &[Record]) -> Vec<Second> {
     let zero = records.first().map_or(0, |r| r.at);
     let mut seconds: Vec<Second> = Vec::new();

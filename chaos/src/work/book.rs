@@ -1,17 +1,17 @@
-//! What a scheduler knows of its tasks.
+//! A scheduler's record of its tasks.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
 use crate::history::TaskKind;
 
-/// A victim is killed so long after it has been seen running.
+/// How long a victim task runs before it is killed.
 const VICTIM_AGE: Duration = Duration::from_secs(2);
-/// A KILL is repeated, as every scheduler has to: it may get lost.
+/// The interval at which KILL is repeated, because the call may be lost.
 const KILL_AGAIN: Duration = Duration::from_secs(10);
-/// Tasks of which nothing was heard for so long are asked for.
+/// The time without an update after which a task is reconciled.
 const ASK_AFTER: Duration = Duration::from_secs(25);
-/// Launches that wait for an offer; more are shed.
+/// The maximum number of launches that wait for an offer. Further ones are shed.
 const WAITING_MAX: usize = 500;
 
 /// A task that has not ended.
@@ -20,9 +20,9 @@ pub struct Task {
     pub kind: TaskKind,
     pub agent: String,
     pub running: bool,
-    /// The ACCEPT is still under way.
+    /// Whether the ACCEPT is still in flight.
     pub in_flight: bool,
-    /// The ACCEPT was refused or its outcome is open.
+    /// Whether the ACCEPT was rejected or has an unknown outcome.
     pub doubtful: bool,
     pub heard: Instant,
     killed: Option<Instant>,
@@ -35,7 +35,7 @@ pub struct Book {
     pub waiting: VecDeque<(String, TaskKind)>,
     pub shed: u64,
     pub terminal: u64,
-    /// When all tasks were asked for.
+    /// The time of the last full reconciliation.
     asked: Option<Instant>,
 }
 
@@ -64,7 +64,7 @@ impl Book {
         self.tasks.insert(id.to_owned(), task);
     }
 
-    /// The master's answer to the ACCEPT. What was refused was not launched.
+    /// Records the master's response to the ACCEPT. A rejected task was not launched.
     pub fn answered(&mut self, id: &str, accepted: bool, refused: bool) {
         if let Some(task) = self.tasks.get_mut(id) {
             task.in_flight = false;
@@ -76,7 +76,7 @@ impl Book {
         }
     }
 
-    /// A status of a task.
+    /// Records a task's status.
     pub fn heard(&mut self, id: &str, state: &str) {
         if is_terminal(state) {
             if self.tasks.remove(id).is_some() {
@@ -120,19 +120,19 @@ impl Book {
         questions
     }
 
-    /// All open tasks, of which an answer is expected from now on.
+    /// Returns all open tasks, and expects a status for each from now on.
     pub fn ask_for_all(&mut self) -> Vec<String> {
         self.asked = Some(Instant::now());
         self.tasks.keys().cloned().collect()
     }
 
-    /// Whether nothing was heard of some task since all were asked for, or none was yet.
+    /// Whether the full reconciliation has not been requested, or has not covered every task yet.
     pub fn waits_for_answers(&self) -> bool {
         let silent = |asked: Instant| self.tasks.values().any(|task| task.heard < asked);
         self.asked.is_none_or(silent)
     }
 
-    /// Tasks that have to end by themselves or by a kill, and have not.
+    /// Returns the tasks that should have exited or been killed, but have not.
     pub fn unsettled(&self) -> Vec<String> {
         let open = self
             .tasks
@@ -142,8 +142,8 @@ impl Book {
     }
 }
 
-/// The states that end a task, among those that a partition-aware framework is told.
-/// UNKNOWN is the answer for a task that the master has never accepted.
+/// Whether the state is terminal for a partition-aware framework. UNKNOWN is reported for a task
+/// that the master never accepted.
 pub fn is_terminal(state: &str) -> bool {
     matches!(
         state,

@@ -10,7 +10,7 @@ use crate::history::TaskKind;
 pub const CPUS: f64 = 0.01;
 pub const MEM: f64 = 2.0;
 
-/// SUBSCRIBE of a framework that is partition-aware and may be away for a week.
+/// Builds the SUBSCRIBE of a partition-aware framework with a failover timeout of one week.
 pub fn subscribe(name: &str, framework: Option<&str>) -> Value {
     let capabilities = ["MULTI_ROLE", "PARTITION_AWARE", "RESERVATION_REFINEMENT"];
     let mut info = json!({
@@ -67,14 +67,14 @@ pub fn acknowledge(framework: &str, status: &Value) -> Value {
     call(framework, "ACKNOWLEDGE", "acknowledge", acknowledge)
 }
 
-/// What tasks are made of.
+/// The template for tasks.
 #[derive(Debug, Clone)]
 pub struct Tasks {
     /// The scheduler's name, which is its role, too.
     pub name: String,
-    /// This program.
+    /// The path of this binary.
     pub program: String,
-    /// Where starts are written down.
+    /// The location where task starts are recorded.
     pub starts: String,
 }
 
@@ -100,7 +100,7 @@ impl Tasks {
         task
     }
 
-    /// A shell command that writes its start down and goes on.
+    /// Builds a shell command that records its start and then runs `then`.
     fn command(&self, id: &str, then: &str) -> Value {
         let file = format!("{}/commands.txt", self.starts);
         json!({"value": format!("echo {id} $$ >> {file}; {then}")})

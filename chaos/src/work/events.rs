@@ -1,4 +1,4 @@
-//! What a scheduler does with the events of its stream.
+//! How a scheduler handles the events of its stream.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use super::calls::{self, CPUS, MEM};
 use super::scheduler::{Connected, Scheduler};
 use crate::history::{Op, Outcome, Update, What};
 
-/// Tasks of one ACCEPT at most.
+/// The maximum number of tasks per ACCEPT.
 const TASKS_PER_OFFER: usize = 10;
 
 impl Scheduler {
@@ -48,7 +48,7 @@ impl Scheduler {
         };
         self.shared.history.note(&self.shared.name, what);
         if kind == "SUBSCRIBED" {
-            // As every scheduler should: updates may have been missed.
+            // Reconcile, as every scheduler should, because updates may have been missed.
             self.reconcile(connected, Vec::new());
         }
     }
@@ -68,13 +68,13 @@ impl Scheduler {
                 uuid: uuid.clone(),
             };
             let call = calls::acknowledge(framework, status);
-            // What is not acknowledged comes again.
+            // An unacknowledged update is resent, so failures are ignored.
             self.send(connected, op, call, |_| {});
         }
         update
     }
 
-    /// Launches what waits, or gives the offer back.
+    /// Launches waiting tasks, or declines the offer.
     fn offered(&self, connected: &Connected, offer: &Value) {
         let Some(framework) = &self.framework else {
             return;
@@ -120,8 +120,8 @@ fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-/// How many tasks fit into what is offered and reserved for nobody; the first one may
-/// need an executor as well, a command one of its own.
+/// Returns how many tasks fit into the offer's unreserved resources. The first may also need an
+/// executor, and each command needs its own.
 fn room(resources: &Value) -> usize {
     let amount = |name: &str| -> f64 {
         let resources = resources.as_array().into_iter().flatten();

@@ -22,7 +22,7 @@ const NAME: &str = "jobs";
 const PERIOD: Duration = Duration::from_secs(2);
 const RETRY: Duration = Duration::from_millis(300);
 const SERVICES: [&str; 2] = ["service-a", "service-b"];
-/// A service is updated or scaled with every so many batch jobs.
+/// The number of batch jobs between updates or scalings of a service.
 const UPDATE_EVERY: u64 = 8;
 
 /// A batch job that was accepted.
@@ -71,7 +71,7 @@ pub async fn run(world: Arc<World>, stop: Arc<AtomicBool>) {
     }
     // The caller waits for SETTLE, and the facts must be recorded before that.
     let deadline = Instant::now() + SETTLE / 3 * 2;
-    while !workload.is_at_rest() && Instant::now() < deadline {
+    while !workload.is_idle() && Instant::now() < deadline {
         tokio::time::sleep(RETRY).await;
         workload.poll().await;
     }
@@ -170,7 +170,7 @@ impl Workload {
         }
     }
 
-    fn is_at_rest(&self) -> bool {
+    fn is_idle(&self) -> bool {
         let has_converged = |fact| {
             matches!(fact, Fact::Service { wanted, reported, current, outdated: 0, .. }
                 if reported == wanted && current == wanted)

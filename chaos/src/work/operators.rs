@@ -1,5 +1,5 @@
-//! Operators who set and read weights and quotas of roles that nobody uses: registers whose
-//! history can be checked for linearizability.
+//! Operators who write and read the weights and quotas of unused roles. These act as registers,
+//! whose history can be checked for linearizability.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -21,7 +21,7 @@ const KEYS: usize = 4;
 pub const WEIGHTS: &str = "weight";
 pub const QUOTAS: &str = "quota";
 
-/// Starts them. Each asks another member or gateway each time; calls overlap.
+/// Starts the operators. Each call goes to a different member or gateway, and calls overlap.
 pub fn start(world: &Arc<World>, stop: &Arc<AtomicBool>) -> Vec<JoinHandle<()>> {
     let values = Arc::new(AtomicU64::new(1));
     (0..OPERATORS)
@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn answers_of_both_families_are_understood() {
+    fn weight_and_quota_responses_are_parsed() {
         let weights = json!({"type": "GET_WEIGHTS", "get_weights": {"weight_infos": [
             {"weight": 3.0, "role": "key-1"}, {"weight": 2.0, "role": "other"}]}});
         let read = registers(WEIGHTS, &weights).unwrap();

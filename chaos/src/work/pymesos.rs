@@ -1,4 +1,4 @@
-//! A scheduler that nobody here wrote: pymesos, behind a gateway.
+//! A third-party scheduler, pymesos, behind a gateway.
 
 use std::path::Path;
 
@@ -12,15 +12,15 @@ use crate::world::World;
 
 pub const NAME: &str = "pymesos";
 const SCRIPT: &str = include_str!("../../clients/pymesos_chaos.py");
-/// It waits this long for its open tasks, and a little more.
-const PATIENCE: Duration = Duration::from_secs(90);
+/// Slightly longer than the client waits for its open tasks.
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The running client.
 #[derive(Debug)]
 pub struct Client;
 
 impl Client {
-    /// Starts it under the cluster's other processes; it is no target of a nemesis.
+    /// Starts it with the cluster's other processes. No fault targets it.
     pub fn start(world: &World, python: &Path, address: &str) -> Result<Self> {
         let dir = &world.settings.dir;
         let script = dir.join("pymesos_chaos.py");
@@ -42,8 +42,8 @@ impl Client {
         Ok(Client)
     }
 
-    /// Has it come to its end and write its verdict.
+    /// Makes it finish and write its verdict.
     pub async fn finish(&self, world: &World) {
-        world.nodes.stop(NAME, PATIENCE).await;
+        world.nodes.stop(NAME, TIMEOUT).await;
     }
 }

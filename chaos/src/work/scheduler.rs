@@ -1,4 +1,4 @@
-//! A scheduler over the raw v1 API: one stream, and calls that wait for nothing.
+//! A scheduler on the raw v1 API, with one stream and asynchronous calls.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,32 +21,32 @@ use crate::world::World;
 pub const PATH: &str = "/api/v1/scheduler";
 const TICK: Duration = Duration::from_millis(500);
 const RETRY: Duration = Duration::from_millis(100);
-/// Mesos' clients give a connection up after five heartbeats of 15 seconds that did not
-/// come; this one is less patient, but not less than the interval.
+/// The idle timeout of a stream. Mesos clients allow five missed heartbeats of 15 seconds; this
+/// timeout is shorter, but longer than the interval.
 const SILENCE: Duration = Duration::from_secs(40);
-/// Long-lived tasks: so many at the start, and one more in each such time.
+/// The number of long-lived tasks at the start, and the interval at which one is added.
 const LONG_AT_START: u64 = 3;
 const LONG_EVERY: Duration = Duration::from_secs(240);
 
 /// Where it subscribes.
 #[derive(Debug, Clone)]
 pub enum Home {
-    /// Always here, as a client that was given one address.
+    /// Always this address, like a client that was given only one.
     Fixed(String),
-    /// At whichever takes it, one after the other.
+    /// Each address in turn, until one accepts.
     Any(Vec<String>),
 }
 
-/// What it is told from outside.
+/// A command from the test driver.
 #[derive(Debug, Clone)]
 pub enum Command {
-    /// Launch no more.
+    /// Stop launching tasks.
     Stop,
-    /// Die, and come back as another process after this time.
+    /// Crash, and restart as a new process after this time.
     Crash(Duration),
-    /// Ask for all tasks.
+    /// Reconcile all tasks.
     LastReconciliation,
-    /// End all tasks.
+    /// Kill all tasks.
     KillAll,
 }
 
@@ -75,17 +75,17 @@ impl Shared {
 
 impl Handle {
     pub fn tell(&self, command: Command) {
-        // It lives as long as the run.
+        // The receiver lives as long as the run.
         drop(self.commands.send(command));
     }
 
-    /// Nothing waits, and nothing runs but what shall run on.
-    pub fn is_at_rest(&self) -> bool {
+    /// Whether nothing is waiting, and only long-lived tasks are running.
+    pub fn is_idle(&self) -> bool {
         let book = self.shared.book();
         book.waiting.is_empty() && book.unsettled().is_empty()
     }
 
-    /// For people.
+    /// Describes the open tasks for a message.
     pub fn open_tasks(&self) -> String {
         let book = self.shared.book();
         let unsettled = book.unsettled();
@@ -97,7 +97,7 @@ impl Handle {
         )
     }
 
-    /// Whether nothing was heard of some task since the last reconciliation.
+    /// Whether some task has had no status since the last reconciliation.
     pub fn waits_for_answers(&self) -> bool {
         self.shared.book().waits_for_answers()
     }
@@ -123,7 +123,7 @@ impl Handle {
     }
 }
 
-/// Starts one.
+/// Starts a scheduler.
 pub fn start(world: &World, name: &str, home: Home, random: StdRng) -> Handle {
     let (commands, inbox) = mpsc::unbounded_channel();
     let program = std::env::current_exe().unwrap_or_else(|_| "caprock-chaos".into());
@@ -228,7 +228,7 @@ impl Scheduler {
             self.shared.history.note(&self.shared.name, what);
             drop(connected);
             if let Some(away) = away {
-                // Another process has other connections.
+                // A new process would have new connections.
                 self.http = Http::default();
                 tokio::time::sleep(away).await;
             }
@@ -275,7 +275,7 @@ impl Scheduler {
         })
     }
 
-    /// Serves a stream until it ends: why, and for how long to stay away.
+    /// Handles a stream until it ends. Returns the reason, and how long to stay disconnected.
     async fn serve(&mut self, connected: &mut Connected) -> (String, Option<Duration>) {
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -336,7 +336,7 @@ impl Scheduler {
         }
     }
 
-    /// Asks for these tasks; for all if none is named.
+    /// Reconciles these tasks, or all if none is given.
     pub fn reconcile(&self, connected: &Connected, tasks: Vec<String>) {
         let Some(framework) = &self.framework else {
             return;

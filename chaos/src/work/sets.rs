@@ -1,5 +1,5 @@
-//! An operator who reserves ports and makes volumes, and gives some back: sets of which
-//! nothing that was acknowledged may be missing at the end.
+//! An operator who reserves ports and creates volumes, and releases some of them. They form sets in
+//! which every acknowledged element must be present at the end.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,7 +22,7 @@ const PERIOD: Duration = Duration::from_millis(1000);
 const FIRST_PORT: u64 = 31_000;
 const PORTS: u64 = 9_000;
 const DISK_MB: f64 = 4_000.0;
-/// Elements that are there at a time; more are given back.
+/// The maximum number of elements. Further ones are released.
 const KEPT: usize = 200;
 
 /// An element of one of the sets.
@@ -34,7 +34,7 @@ struct Element {
     is_volume: bool,
 }
 
-/// Adds and takes until it is told to stop.
+/// Adds and removes elements until it is stopped.
 pub async fn run(world: Arc<World>, stop: Arc<AtomicBool>) {
     let http = Http::default();
     let mut random = StdRng::seed_from_u64(world.settings.seed ^ 77);
@@ -67,7 +67,8 @@ pub async fn run(world: Arc<World>, stop: Arc<AtomicBool>) {
                 "UNRESERVE_RESOURCES"
             };
             let outcome = change(&world, &http, &address, op, kind, &element).await;
-            // What was refused, because it was offered at this moment say, is still there.
+            // If the removal was rejected, for example because the element was on offer, it is
+            // still present.
             if outcome == Outcome::Fail {
                 there.push(element);
             }
@@ -213,7 +214,7 @@ async fn agents(world: &World, http: &Http) -> Vec<String> {
         .collect()
 }
 
-/// Notes what the agents have at the end, as the leader tells it.
+/// Records the agents' final elements, as reported by the leader.
 pub async fn note_elements(world: &World) {
     let http = Http::default();
     let agents = get_agents(world, &http).await;

@@ -11,22 +11,22 @@ use rcgen::{
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 
 use crate::request::PublicKey;
-use crate::{IdentityError, Own, Request, UnlockKey, hex, random, sha256};
+use crate::{IdentityError, LocalCertificate, Request, UnlockKey, hex, random, sha256};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// A CA is valid from 1970 until long after its creation, so that it stays usable even if it was
 /// created while the clock was wrong. Operators replace it with `caprock cert rotate-ca`.
 const LIFETIME: Duration = DAY.saturating_mul(100 * 365);
 /// Certificates are backdated, because clocks differ by hours if one is set to local time.
-const CLOCKS_DIFFER: Duration = DAY;
+const CLOCK_SKEW_MAX: Duration = DAY;
 /// Maximum number of host names and addresses in one certificate.
 pub const NAMES_MAX: usize = 32;
 
-/// An authority with its private key.
+/// A CA with its private key.
 #[derive(Debug)]
 pub struct Authority {
     certificate: CertificateDer<'static>,
-    /// The same, signed by the authority before it.
+    /// The CA's certificate, cross-signed by the previous CA.
     cross: Option<CertificateDer<'static>>,
     issuer: Issuer<'static, KeyPair>,
 }
@@ -34,7 +34,7 @@ pub struct Authority {
 /// A certificate that was just signed.
 #[derive(Debug)]
 pub struct Signed {
-    /// The certificate, then what leads to an older authority.
+    /// The certificate, followed by any cross-signed certificate that chains to an older CA.
     pub chain: Vec<CertificateDer<'static>>,
     pub serial: Vec<u8>,
     /// SHA-256 of the public key.
@@ -46,13 +46,13 @@ impl Authority {
     /// Creates a CA. It is cross-signed by `former`, for clients that trust only that one.
     ///
     /// # Errors
-    /// The system gives no random numbers.
+    /// Fails if the system provides no random numbers.
     pub fn new(
         cluster: &str,
         former: Option<&Self>,
         now: SystemTime,
     ) -> Result<Self, IdentityError> {
-        // Authorities are told apart by their names.
+        // A random suffix gives each CA a distinct name.
         let number: [u8; 4] = random()?;
         let name = format!("Caprock {cluster} {}", hex::encode(&number));
         let mut params = params(&name, UNIX_EPOCH, now + LIFETIME);
@@ -68,8 +68,9 @@ impl Authority {
         })
     }
 
-    /// One whose key and certificate follow from what several masters know: each makes the same.
-    pub(crate) fn same_for_all(
+    /// Derives a CA deterministically, so that several masters create the same one from a shared
+    /// secret.
+    pub(crate) fn from_shared_secret(
         name: &str,
         key: KeyPair,
         ends: SystemTime,
@@ -83,10 +84,10 @@ impl Authority {
         })
     }
 
-    /// One from the log.
+    /// Opens a CA that is stored in the log.
     ///
     /// # Errors
-    /// It was sealed with another key.
+    /// Fails if it was sealed with another key.
     pub fn open(
         certificate: &[u8],
         cross: &[u8],
@@ -96,7 +97,7 @@ impl Authority {
         let certificate = CertificateDer::from(certificate.to_vec());
         let key = PrivatePkcs8KeyDer::from(unlock.open(sealed_key)?);
         let key = KeyPair::try_from(&key)?;
-        // What counts of an issuer is its name, and how its certificate names its key.
+        // Only the issuer's name and key identifier matter for signing.
         let read = Certificate::read(&certificate);
         let name = read.map_err(|_| IdentityError::OtherUnlockKey)?.name;
         let cross = (!cross.is_empty()).then(|| CertificateDer::from(cross.to_vec()));
@@ -107,10 +108,10 @@ impl Authority {
         })
     }
 
-    /// Its private key, for the log.
+    /// Returns the encrypted private key, for storage in the log.
     ///
     /// # Errors
-    /// The system gives no random numbers.
+    /// Fails if the system provides no random numbers.
     pub fn sealed_key(&self, unlock: &UnlockKey) -> Result<Vec<u8>, IdentityError> {
         unlock.seal(&self.issuer.key().serialize_der())
     }
@@ -120,7 +121,7 @@ impl Authority {
         &self.certificate
     }
 
-    /// The same, signed by the authority before it.
+    /// The CA's certificate, cross-signed by the previous CA.
     pub fn cross_certificate(&self) -> Option<&CertificateDer<'static>> {
         self.cross.as_ref()
     }
@@ -128,23 +129,23 @@ impl Authority {
     /// Issues a certificate for a new key, for a process that holds the CA's private key itself.
     ///
     /// # Errors
-    /// A name is not a host name, or the system provides no random numbers.
+    /// Fails if a name is not a host name, or if the system provides no random numbers.
     pub fn issue_own(
         &self,
         identity: &Identity,
         names: &[String],
         lifetime: Duration,
-    ) -> Result<Own, IdentityError> {
+    ) -> Result<LocalCertificate, IdentityError> {
         let request = Request::new()?;
         let now = SystemTime::now();
         let signed = self.sign(request.as_bytes(), identity, names, now, lifetime)?;
-        Own::new(request.signed(signed.chain), vec![self.certificate.clone()])
+        LocalCertificate::new(request.signed(signed.chain), vec![self.certificate.clone()])
     }
 
     /// Signs the key in a request. The identity and the names never come from the request.
     ///
     /// # Errors
-    /// The request is none, or names something that is no host.
+    /// Fails if the request is malformed, or if a name is not a host name.
     pub fn sign(
         &self,
         request: &[u8],
@@ -162,7 +163,7 @@ impl Authority {
         }
         let key = PublicKey::read(request)?;
         let mut serial: [u8; 16] = random()?;
-        // A positive number without leading zeros.
+        // A serial number must be positive and have no leading zeros.
         serial[0] = serial[0] & 0x3f | 0x40;
         let ends = now + lifetime;
         let mut params = CertificateParams::default();
@@ -170,7 +171,7 @@ impl Authority {
         params
             .distinguished_name
             .push(DnType::CommonName, identity.id());
-        let begins = now - CLOCKS_DIFFER.min(lifetime / 10);
+        let begins = now - CLOCK_SKEW_MAX.min(lifetime / 10);
         params.not_before = date_time_ymd(1970, 1, 1) + since_1970(begins);
         params.not_after = date_time_ymd(1970, 1, 1) + since_1970(ends);
         params.serial_number = Some(SerialNumber::from_slice(&serial));
@@ -211,7 +212,7 @@ fn params(name: &str, begins: SystemTime, ends: SystemTime) -> CertificateParams
     params
 }
 
-/// In whole seconds, as certificates have it.
+/// Returns the time since 1970 in whole seconds, the precision of certificates.
 fn since_1970(at: SystemTime) -> Duration {
     let since = at.duration_since(UNIX_EPOCH).unwrap_or_default();
     Duration::from_secs(since.as_secs())
@@ -226,7 +227,7 @@ mod tests {
     const HOUR: Duration = Duration::from_secs(3_600);
 
     #[test]
-    fn a_new_certificate_counts_where_the_clock_is_hours_behind() {
+    fn new_certificate_is_valid_on_a_clock_that_is_hours_behind() {
         let (now, request) = (SystemTime::now(), crate::Request::new().unwrap());
         let identity = "caprock://c/master/1".parse().unwrap();
         let first = Authority::new("c", None, now).unwrap();
@@ -248,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_names_whom_the_authority_says() {
+    fn certificate_has_the_identity_that_the_ca_assigns() {
         let now = SystemTime::now();
         let authority = Authority::new("c", None, now).unwrap();
         let identity = Identity::new("c", Role::Agent, "a1").unwrap();
@@ -280,7 +281,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_authority_is_trusted_through_the_one_before() {
+    fn new_ca_is_trusted_through_cross_signing() {
         let now = SystemTime::now();
         let unlock = UnlockKey::new().unwrap();
         let first = Authority::new("c", None, now).unwrap();

@@ -1,4 +1,4 @@
-//! Asks the masters: whom to trust, and for certificates.
+//! The client that fetches trusted CAs and certificates from the masters.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::{Duration, Instant};
@@ -13,41 +13,40 @@ use rustls::pki_types::CertificateDer;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Response, Status};
 
-use crate::{IdentityError, JoinToken, Own, Request, hex, sha256};
+use crate::{IdentityError, JoinToken, LocalCertificate, Request, hex, sha256};
 
-/// Where a follower says who leads.
+/// The metadata key in which a follower returns the leader's address.
 pub const LEADER: &str = "caprock-leader";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
-/// Before the masters are asked again to let somebody join.
+/// The delay between attempts to join.
 const RETRY: Duration = Duration::from_secs(1);
-/// How often the log says that somebody still waits.
-const REMIND: Duration = Duration::from_secs(10);
+/// How often a process logs that it is still waiting.
+const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The masters, and how they are spoken to.
+/// The masters' addresses and the connector that reaches them.
 #[derive(Debug, Clone)]
 pub struct Masters {
-    /// `host:port`
+    /// Their addresses, as `host:port`.
     pub addresses: Vec<String>,
     pub tls: Tls,
 }
 
-/// Who wants a certificate.
+/// The process or operator that requests a certificate.
 #[derive(Debug, Clone)]
 pub struct Applicant {
     pub role: Role,
-    /// Who it was before, or wants to be; else the masters choose.
+    /// Its previous or requested ID. If there is none, the masters choose one.
     pub id: Option<String>,
     /// Hosts and IP addresses at which clients reach it.
     pub names: Vec<String>,
 }
 
-/// Why the masters may give it one.
+/// How an applicant authenticates to the masters.
 #[derive(Debug, Clone, Copy)]
 pub enum Proof<'a> {
     Token(&'a JoinToken),
-    /// Credentials of the masters, for operators; `authority` is what `fingerprint` gives of
-    /// theirs.
+    /// An operator's credentials. `authority` is the expected `fingerprint` of the masters' CA.
     Credentials {
         principal: &'a str,
         secret: &'a str,
@@ -55,21 +54,21 @@ pub enum Proof<'a> {
     },
 }
 
-/// Names an authority for people.
+/// Returns a CA's fingerprint for display.
 pub fn fingerprint(authority: &[u8]) -> String {
     hex::encode(&sha256(authority))
 }
 
 impl Masters {
-    /// Connects to one of them.
+    /// Connects to one master.
     ///
     /// # Errors
-    /// It is not there, or is somebody else.
+    /// Fails if the master is unreachable or has the wrong identity.
     pub async fn connect(&self, address: &str) -> Result<IdentitiesClient<Channel>, Status> {
-        // Operators may write it before; on a link the mode says what to speak.
+        // Operators may write the scheme, but on cluster links the TLS mode selects the protocol.
         let address = address.strip_prefix("https://").unwrap_or(address);
         let endpoint = Endpoint::from_shared(format!("http://{address}"))
-            .map_err(|_| Status::invalid_argument(format!("'{address}' is no address")))?
+            .map_err(|_| Status::invalid_argument(format!("invalid address '{address}'")))?
             .connect_timeout(CONNECT_TIMEOUT * 2)
             .http2_keep_alive_interval(CALL_TIMEOUT)
             .keep_alive_while_idle(true);
@@ -85,7 +84,7 @@ impl Masters {
     /// Makes a call that the leader answers.
     ///
     /// # Errors
-    /// It refuses, or nobody knows who leads.
+    /// Fails if the leader rejects the call, or if no leader is known.
     pub async fn ask_leader<Q, T, F>(
         &self,
         request: &Q,
@@ -97,7 +96,7 @@ impl Masters {
     {
         let mut next: VecDeque<String> = self.addresses.iter().cloned().collect();
         let mut asked = BTreeSet::new();
-        let mut last = "no address".to_owned();
+        let mut last = "no master address is known".to_owned();
         while let Some(address) = next.pop_front() {
             if !asked.insert(address.clone()) {
                 continue;
@@ -107,7 +106,7 @@ impl Masters {
             let status = match answer.await {
                 Ok(Ok(answer)) => return Ok(answer.into_inner()),
                 Ok(Err(status)) => status,
-                Err(_) => Status::deadline_exceeded("it does not answer"),
+                Err(_) => Status::deadline_exceeded("the request timed out"),
             };
             if let Some(leader) = status.metadata().get(LEADER)
                 && let Ok(leader) = leader.to_str()
@@ -122,16 +121,17 @@ impl Masters {
         Err(IdentityError::Unreachable(last))
     }
 
-    /// A first certificate for the key in the request.
+    /// Requests a first certificate for the key in the request.
     ///
     /// # Errors
-    /// The masters are of another cluster than the token says, refuse, or do not answer.
+    /// Fails if the masters belong to another cluster than the token, reject the request, or do not
+    /// respond.
     pub async fn join(
         addresses: &[String],
         applicant: &Applicant,
         proof: Proof<'_>,
         request: &Request,
-    ) -> Result<Own, IdentityError> {
+    ) -> Result<LocalCertificate, IdentityError> {
         let tls = trusting(vec![pinned(addresses, proof).await?])?;
         let masters = Self {
             addresses: addresses.to_vec(),
@@ -159,21 +159,21 @@ impl Masters {
         own(request, issued.await?)
     }
 
-    /// The same, as soon as a master answers.
+    /// Like `join`, but retries until a master responds.
     ///
     /// # Errors
-    /// The masters are of another cluster than the token says, or refuse.
-    pub async fn join_when_there(
+    /// Fails if the masters belong to another cluster than the token, or reject the request.
+    pub async fn join_with_retries(
         addresses: &[String],
         applicant: &Applicant,
         proof: Proof<'_>,
         request: &Request,
-    ) -> Result<Own, IdentityError> {
+    ) -> Result<LocalCertificate, IdentityError> {
         let mut told: Option<Instant> = None;
         loop {
             match Self::join(addresses, applicant, proof, request).await {
                 Err(IdentityError::Unreachable(cause)) => {
-                    if told.is_none_or(|told| told.elapsed() > REMIND) {
+                    if told.is_none_or(|told| told.elapsed() > LOG_INTERVAL) {
                         tracing::info!(cause, "waiting for a master to join the cluster");
                         told = Some(Instant::now());
                     }
@@ -188,12 +188,12 @@ impl Masters {
     /// the request presents none and is signed with its key instead.
     ///
     /// # Errors
-    /// The masters refuse, or do not answer.
+    /// Fails if the masters reject the request or do not respond.
     pub async fn reissue(
         addresses: &[String],
-        present: &Own,
+        present: &LocalCertificate,
         names: &[String],
-    ) -> Result<Own, IdentityError> {
+    ) -> Result<LocalCertificate, IdentityError> {
         let masters = Self {
             addresses: addresses.to_vec(),
             tls: trusting(present.authorities.clone())?,
@@ -216,8 +216,8 @@ impl Masters {
     /// Renews the certificate that this process presents.
     ///
     /// # Errors
-    /// The masters refuse, or do not answer.
-    pub async fn renew(&self, wanted: &RenewRequest) -> Result<Own, IdentityError> {
+    /// Fails if the masters reject the request or do not respond.
+    pub async fn renew(&self, wanted: &RenewRequest) -> Result<LocalCertificate, IdentityError> {
         let request = Request::new()?;
         let ask = RenewRequest {
             request: request.as_bytes().to_vec().into(),
@@ -231,7 +231,7 @@ impl Masters {
     }
 }
 
-/// Waiting or another master may help but for these.
+/// Whether the error is permanent, so that neither a retry nor another master can help.
 fn is_final(status: &Status) -> bool {
     let codes = [
         Code::InvalidArgument,
@@ -244,17 +244,17 @@ fn is_final(status: &Status) -> bool {
     codes.contains(&status.code())
 }
 
-/// The certificate for the key in the request.
+/// Combines an issued certificate with the key in the request.
 ///
 /// # Errors
-/// It names nobody.
-pub fn own(request: &Request, issued: Issued) -> Result<Own, IdentityError> {
+/// Fails if the certificate has no Caprock identity.
+pub fn own(request: &Request, issued: Issued) -> Result<LocalCertificate, IdentityError> {
     let certificates = |all: Vec<bytes::Bytes>| {
         let all = all.into_iter();
         all.map(|der| CertificateDer::from(der.to_vec())).collect()
     };
     let trust = issued.trust.unwrap_or_default();
-    Own::new(
+    LocalCertificate::new(
         request.signed(certificates(issued.chain)),
         certificates(trust.authorities),
     )
@@ -272,13 +272,13 @@ fn trusting(authorities: Vec<CertificateDer<'static>>) -> Result<Tls, IdentityEr
     Ok(tls)
 }
 
-/// The authority of the masters that the proof is for. Whoever answers is not trusted yet: the
-/// authority is known by its hash.
+/// Fetches the CA that the proof refers to. The server is not trusted yet, so the CA is identified
+/// by its hash.
 async fn pinned(
     addresses: &[String],
     proof: Proof<'_>,
 ) -> Result<CertificateDer<'static>, IdentityError> {
-    let mut last = "no address".to_owned();
+    let mut last = "no master address is known".to_owned();
     let mut others = None;
     for address in addresses {
         let bundle = match tokio::time::timeout(CALL_TIMEOUT, trust_of(address)).await {
@@ -288,7 +288,7 @@ async fn pinned(
                 continue;
             }
             Err(_) => {
-                last = format!("{address}: it does not answer");
+                last = format!("{address}: the request timed out");
                 continue;
             }
         };
@@ -323,7 +323,7 @@ async fn pinned(
     }))
 }
 
-/// What somebody at this address says, whoever it is.
+/// Fetches the trust bundle from an address without authenticating the server.
 async fn trust_of(address: &str) -> Result<TrustBundle, Status> {
     let tls = Tls::new(Mode::Allow).map_err(|error| Status::internal(error.to_string()))?;
     let masters = Masters {
@@ -333,10 +333,10 @@ async fn trust_of(address: &str) -> Result<TrustBundle, Status> {
     let mut client = masters.connect(address).await?;
     let mut answer = client.trust(TrustRequest {}).await?.into_inner();
     let first = answer.message().await?;
-    first.ok_or_else(|| Status::unavailable("it stops"))
+    first.ok_or_else(|| Status::unavailable("the master is shutting down"))
 }
 
-/// The role as the log has it.
+/// Converts a role to its protobuf form.
 pub fn role_to_proto(role: Role) -> IdentityRole {
     match role {
         Role::Master => IdentityRole::Master,
@@ -346,7 +346,7 @@ pub fn role_to_proto(role: Role) -> IdentityRole {
     }
 }
 
-/// The role that the log has.
+/// Converts a role from its protobuf form.
 pub fn role_from_proto(role: IdentityRole) -> Option<Role> {
     match role {
         IdentityRole::UnknownRole => None,
@@ -357,15 +357,15 @@ pub fn role_from_proto(role: IdentityRole) -> Option<Role> {
     }
 }
 
-/// What TLS needs of a certificate and of what masters say.
-pub fn material(own: &Own, revoked: &[bytes::Bytes]) -> Material {
+/// Builds the TLS material from a certificate and the masters' revocation list.
+pub fn material(own: &LocalCertificate, revoked: &[bytes::Bytes]) -> Material {
     Material {
         revoked: revoked.iter().map(|serial| Serial::new(serial)).collect(),
         ..own.material()
     }
 }
 
-/// Who somebody is, for messages.
+/// Formats an identity for messages.
 pub fn describe(identity: &Identity) -> String {
     format!("{} {}", identity.role(), identity.id())
 }

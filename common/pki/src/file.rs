@@ -7,7 +7,7 @@ use std::path::Path;
 
 use crate::IdentityError;
 
-/// The file, if it is there.
+/// Reads the file, or returns `None` if it does not exist.
 pub(crate) fn read(path: &Path) -> Result<Option<Vec<u8>>, IdentityError> {
     match fs::read(path) {
         Ok(bytes) => Ok(Some(bytes)),
@@ -16,7 +16,7 @@ pub(crate) fn read(path: &Path) -> Result<Option<Vec<u8>>, IdentityError> {
     }
 }
 
-/// Replaces the file as a whole, or not at all. Its folder is made if it is not there.
+/// Replaces the file atomically, and creates its directory if necessary.
 pub(crate) fn write(path: &Path, bytes: &[u8]) -> Result<(), IdentityError> {
     let written = || {
         let folder = path.parent().filter(|it| !it.as_os_str().is_empty());
@@ -26,7 +26,7 @@ pub(crate) fn write(path: &Path, bytes: &[u8]) -> Result<(), IdentityError> {
             .mode(0o700)
             .create(folder)?;
         let new = path.with_added_extension("new");
-        // One that a dead process left may have another mode.
+        // A temporary file left by a crashed process may have different permissions.
         match fs::remove_file(&new) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ => {}

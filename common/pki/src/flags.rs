@@ -8,7 +8,7 @@ use clap::Args;
 
 use crate::{AnyToken, IdentityError};
 
-/// Where the join token is.
+/// The source of the join token.
 #[derive(Debug, Clone, Default, Args)]
 pub struct JoinFlags {
     /// Join token from `caprock token create`, needed for the first start only. It is visible in
@@ -21,7 +21,7 @@ pub struct JoinFlags {
     pub join_token_file: Option<PathBuf>,
 }
 
-/// A text that is not printed. It is checked later: a message about a wrong flag would show it.
+/// A string that is never printed. It is validated later, because clap's error would show it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct SecretText(String);
 
@@ -43,7 +43,7 @@ impl JoinFlags {
     /// The token, if there is one.
     ///
     /// # Errors
-    /// It is none, or its file cannot be read.
+    /// Fails if the token is invalid or its file cannot be read.
     pub fn token(&self) -> Result<Option<AnyToken>, IdentityError> {
         let text = match (&self.join_token, &self.join_token_file) {
             (Some(SecretText(text)), _) => text.clone(),
@@ -71,7 +71,7 @@ mod tests {
     use crate::JoinToken;
 
     #[test]
-    fn a_token_comes_from_a_flag_or_a_file_that_may_be_gone() {
+    fn token_is_read_from_a_flag_or_an_optional_file() {
         let token = JoinToken::new(b"authority").unwrap().to_string();
         let flags = JoinFlags {
             join_token: Some(token.parse().unwrap()),

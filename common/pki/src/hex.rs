@@ -1,17 +1,17 @@
-//! Bytes as people copy them: in any case, and nothing that a terminal would break.
+//! Hexadecimal encoding, which is case-insensitive and safe to copy from a terminal.
 
 use std::fmt::Write;
 
 pub(crate) fn encode(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len() * 2);
     for byte in bytes {
-        // A String takes everything.
+        // Writing to a String cannot fail.
         let _ = write!(text, "{byte:02x}");
     }
     text
 }
 
-/// Exactly so many bytes, or none.
+/// Decodes exactly `N` bytes, or returns `None`.
 pub(crate) fn decode<const N: usize>(text: &str) -> Option<[u8; N]> {
     let digits = text.as_bytes();
     if digits.len() != N * 2 || !digits.iter().all(u8::is_ascii_hexdigit) {

@@ -11,7 +11,10 @@ use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tonic::Status;
 
 use crate::client::{Proof, describe, material};
-use crate::{AnyToken, Applicant, Folder, IdentityError, JoinToken, Masters, Own, Request, random};
+use crate::{
+    AnyToken, Applicant, CertificateDir, IdentityError, JoinToken, LocalCertificate, Masters,
+    Request, random,
+};
 
 /// Delay before a master is asked again.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -71,7 +74,7 @@ impl MasterList {
 /// The settings of a [`Keeper`].
 #[derive(Debug)]
 pub struct Start {
-    pub folder: Folder,
+    pub folder: CertificateDir,
     pub token: Option<AnyToken>,
     pub applicant: Applicant,
     pub masters: MasterList,
@@ -81,7 +84,7 @@ pub struct Start {
 
 impl Start {
     /// Returns the stored certificate or a new one, or the reason why there is none.
-    async fn certificate(&self, tls: &Tls) -> Result<Own, IdentityError> {
+    async fn certificate(&self, tls: &Tls) -> Result<LocalCertificate, IdentityError> {
         // A gateway needs no directory, and may be started in one that it cannot enter.
         let stored = match self.folder.path().exists() {
             true => self.folder.load()?,
@@ -114,7 +117,9 @@ impl Start {
         // A token that was used before may have uses left.
         if let Some(used) = token {
             match self.join(used, stored.as_ref()).await {
-                Err(IdentityError::Refused(reason)) => tracing::debug!(reason, "token is spent"),
+                Err(IdentityError::Refused(reason)) => {
+                    tracing::debug!(reason, "the join token is no longer valid")
+                }
                 joined => return joined,
             }
         }
@@ -132,7 +137,11 @@ impl Start {
     }
 
     /// Continues with the stored certificate, if the masters will accept it.
-    async fn resume(&self, stored: Option<Own>, tls: &Tls) -> Result<Own, IdentityError> {
+    async fn resume(
+        &self,
+        stored: Option<LocalCertificate>,
+        tls: &Tls,
+    ) -> Result<LocalCertificate, IdentityError> {
         let refused = |problem: &str| Err(IdentityError::Refused(problem.to_owned()));
         let Some(mut own) = stored else {
             return refused("there is no certificate");
@@ -176,7 +185,11 @@ impl Start {
         Ok(own)
     }
 
-    async fn join(&self, token: &JoinToken, stored: Option<&Own>) -> Result<Own, IdentityError> {
+    async fn join(
+        &self,
+        token: &JoinToken,
+        stored: Option<&LocalCertificate>,
+    ) -> Result<LocalCertificate, IdentityError> {
         let request = &match stored {
             Some(own) => Request::again(&own.certificate.key)?,
             None => Request::new()?,
@@ -197,9 +210,12 @@ impl Start {
     }
 
     /// Repeats a request, with the addresses known at that moment, until a master answers.
-    async fn until_answered<F>(&self, ask: impl Fn(Vec<String>) -> F) -> Result<Own, IdentityError>
+    async fn until_answered<F>(
+        &self,
+        ask: impl Fn(Vec<String>) -> F,
+    ) -> Result<LocalCertificate, IdentityError>
     where
-        F: Future<Output = Result<Own, IdentityError>>,
+        F: Future<Output = Result<LocalCertificate, IdentityError>>,
     {
         let mut logged: Option<Instant> = None;
         loop {
@@ -222,8 +238,8 @@ impl Start {
 pub struct Keeper {
     masters: MasterList,
     tls: Tls,
-    folder: Folder,
-    own: Own,
+    folder: CertificateDir,
+    own: LocalCertificate,
     names: Vec<String>,
     trust: TrustBundle,
     /// A renewal is due regardless of the dates: the host names have changed, or the masters have
@@ -237,7 +253,7 @@ impl Keeper {
     /// Returns `None` if the process runs without a certificate of the cluster's CA.
     ///
     /// # Errors
-    /// The token is refused or TLS is required, and there is no usable certificate.
+    /// Fails if there is no usable certificate and either the token is rejected or TLS is required.
     pub async fn start(start: Start, tls: Tls) -> Result<Option<Self>, IdentityError> {
         if tls.mode() == Mode::Off || start.is_certified {
             return Ok(None);
@@ -278,7 +294,7 @@ impl Keeper {
         loop {
             for address in self.masters.addresses() {
                 if let Err(status) = Box::pin(self.follow(&address)).await {
-                    tracing::debug!(address, %status, "cannot follow the trusted CAs");
+                    tracing::debug!(address, %status, "cannot watch the trusted CAs");
                 }
                 Box::pin(self.renew_if_due()).await;
                 tokio::time::sleep(PAUSE).await;

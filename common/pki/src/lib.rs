@@ -1,23 +1,23 @@
-//! Certificates that cost nothing: the authority of a cluster, the tokens that processes join with,
-//! and the certificates that they then keep and renew by themselves.
+//! The built-in PKI: a cluster's CA, join tokens, and certificates that processes store and renew
+//! automatically.
 //!
 //! ```text
 //!   operator                     leader                         process
 //!     create token ────────────► hash of it, in the log
 //!     ◄──────────── JoinToken ──────────────────────────────► --join-token
 //!                                Authority::sign ◄─ Join ──── Request: a new key
-//!                                       └─────── Issued ────► Folder, on disk
+//!                                       └─────── Issued ────► CertificateDir, on disk
 //!                                Trust, Renew ◄─────────────► Keeper, until the process ends
 //! ```
 //!
-//! Reading order: [`token`], [`request`], [`authority`], [`folder`], [`client`], [`keeper`]; then
-//! [`new_cluster`], for masters that have nobody to ask yet.
+//! Reading order: [`token`], [`request`], [`authority`], [`directory`], [`client`], [`keeper`];
+//! then [`new_cluster`], for masters of a cluster that has no CA yet.
 
 pub mod authority;
 pub mod client;
+pub mod directory;
 mod file;
 pub mod flags;
-pub mod folder;
 mod hex;
 pub mod keeper;
 pub mod names;
@@ -28,8 +28,8 @@ pub mod unlock;
 
 pub use authority::{Authority, Signed};
 pub use client::{Applicant, Masters};
+pub use directory::{CertificateDir, LocalCertificate};
 pub use flags::JoinFlags;
-pub use folder::{Folder, Own};
 pub use keeper::{Keeper, MasterList};
 pub use new_cluster::NewCluster;
 pub use request::Request;
@@ -38,17 +38,17 @@ pub use unlock::UnlockKey;
 
 use ring::digest::{SHA256, digest};
 
-/// SHA-256.
+/// Computes a SHA-256 hash.
 pub fn sha256(bytes: &[u8]) -> [u8; 32] {
     let mut hash = [0; 32];
     hash.copy_from_slice(digest(&SHA256, bytes).as_ref());
     hash
 }
 
-/// Bytes that nobody can guess.
+/// Returns cryptographically secure random bytes.
 ///
 /// # Errors
-/// The system gives none.
+/// Fails if the system provides no random numbers.
 pub fn random<const N: usize>() -> Result<[u8; N], IdentityError> {
     let mut bytes = [0; N];
     ring::rand::SecureRandom::fill(&ring::rand::SystemRandom::new(), &mut bytes)
@@ -56,7 +56,7 @@ pub fn random<const N: usize>() -> Result<[u8; N], IdentityError> {
     Ok(bytes)
 }
 
-/// Why there is no certificate.
+/// An error from obtaining or storing a certificate.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
     #[error("the system provides no random numbers")]
@@ -72,7 +72,7 @@ pub enum IdentityError {
         path: std::path::PathBuf,
         error: std::io::Error,
     },
-    /// In a line that says what to do.
+    /// The request was rejected. The message says what to do.
     #[error("{0}")]
     Refused(String),
     #[error("no master answered: {0}")]

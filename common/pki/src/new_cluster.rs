@@ -1,7 +1,7 @@
-//! Masters that form a cluster have nobody to ask for certificates yet. They share the token of a
-//! new cluster; an authority follows from it, with which each signs its own certificate. The first
-//! leader makes the cluster's real authority, and nobody trusts this one as soon as all masters
-//! have certificates of the other.
+//! Bootstraps a new cluster, whose masters have no CA to ask for certificates yet. They share a
+//! new-cluster token, from which each derives the same temporary CA and signs its own certificate.
+//! The first leader creates the cluster's real CA, and the temporary one is distrusted once all
+//! masters have certificates from the real one.
 
 use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -10,9 +10,9 @@ use caprock_tls::{Identity, Role};
 use rcgen::{KeyPair, PKCS_ED25519};
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 
-use crate::{Authority, IdentityError, Own, Request, random, sha256, token};
+use crate::{Authority, IdentityError, LocalCertificate, Request, random, sha256, token};
 
-/// How an Ed25519 key begins in PKCS #8 (RFC 8410); its 32 bytes follow.
+/// The PKCS #8 prefix of an Ed25519 key (RFC 8410), which its 32 bytes follow.
 const PKCS8: [u8; 16] = [
     0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20,
 ];
@@ -20,16 +20,16 @@ const PKCS8: [u8; 16] = [
 /// A secret that the first masters of a cluster share.
 #[derive(Clone, PartialEq, Eq)]
 pub struct NewCluster {
-    /// Seconds since 1970.
+    /// The expiry time, in seconds since 1970.
     until: [u8; 4],
     seed: [u8; 32],
 }
 
 impl NewCluster {
-    /// A new one, with which a cluster can be formed for so long.
+    /// Creates a token that can form a cluster during `lifetime`.
     ///
     /// # Errors
-    /// The system gives no random numbers.
+    /// Fails if the system provides no random numbers.
     pub fn new(lifetime: Duration) -> Result<Self, IdentityError> {
         let until = SystemTime::now() + lifetime;
         let until = until.duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -44,12 +44,12 @@ impl NewCluster {
         (until != [0; 4]).then_some(Self { until, seed })
     }
 
-    /// What masters are started with. It is secret until the cluster is formed.
+    /// Returns the token that masters are started with. It is secret until the cluster is formed.
     pub fn token(&self) -> String {
         token::of_new_cluster(&self.until, &self.seed)
     }
 
-    /// When it cannot be used any more.
+    /// Returns the expiry time.
     pub fn until(&self) -> SystemTime {
         UNIX_EPOCH + Duration::from_secs(u32::from_be_bytes(self.until).into())
     }
@@ -62,23 +62,23 @@ impl NewCluster {
         uuid::Builder::from_random_bytes(id).into_uuid().to_string()
     }
 
-    /// The authority that all who have the token can act for.
+    /// Returns the temporary CA, which any holder of the token can derive.
     ///
     /// # Errors
-    /// Never, but for a change in the libraries.
+    /// Fails only if the cryptography libraries change their behaviour.
     pub fn authority(&self) -> Result<Authority, IdentityError> {
         let key = [&PKCS8[..], &self.derive("authority")].concat();
         let key = PrivatePkcs8KeyDer::from(key);
         let key = KeyPair::from_pkcs8_der_and_sign_algo(&key, &PKCS_ED25519)?;
         let name = format!("Caprock {} (being formed)", self.cluster());
-        Authority::same_for_all(&name, key, self.until())
+        Authority::from_shared_secret(&name, key, self.until())
     }
 
     /// A first certificate for a master.
     ///
     /// # Errors
-    /// The token has ended.
-    pub fn certificate(&self, member: u64) -> Result<Own, IdentityError> {
+    /// Fails if the token has expired.
+    pub fn certificate(&self, member: u64) -> Result<LocalCertificate, IdentityError> {
         let now = SystemTime::now();
         let left = self.until().duration_since(now).map_err(|_| {
             IdentityError::Refused(
@@ -93,7 +93,7 @@ impl NewCluster {
         let request = Request::new()?;
         let signed = authority.sign(request.as_bytes(), &identity, &[], now, left)?;
         let authorities: Vec<CertificateDer<'static>> = vec![authority.certificate().clone()];
-        Own::new(request.signed(signed.chain), authorities)
+        LocalCertificate::new(request.signed(signed.chain), authorities)
     }
 
     fn derive(&self, what: &str) -> [u8; 32] {
@@ -113,7 +113,7 @@ mod tests {
     use crate::AnyToken;
 
     #[test]
-    fn all_who_have_the_token_trust_each_other() {
+    fn holders_of_the_token_trust_each_other() {
         let mine = NewCluster::new(Duration::from_secs(60)).unwrap();
         let Ok(AnyToken::New(yours)) = mine.token().parse() else {
             panic!("the token of a new cluster");
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn an_old_token_forms_nothing() {
+    fn expired_token_cannot_form_a_cluster() {
         let old = NewCluster::new(Duration::ZERO).unwrap();
         let error = old.certificate(1).unwrap_err().to_string();
         assert!(error.contains("token create --new-cluster"), "{error}");

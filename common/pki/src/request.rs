@@ -1,4 +1,4 @@
-//! A new key, and the request to have it signed: the public key, signed by itself.
+//! A certificate request: a new public key, signed with its own private key.
 
 use caprock_tls::OwnCertificate;
 use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256, PublicKeyData, SignatureAlgorithm, SigningKey};
@@ -7,12 +7,13 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 
 use crate::IdentityError;
 
-/// An uncompressed point of P-256.
+/// The size of an uncompressed P-256 point.
 const KEY_BYTES: usize = 65;
-/// Before the key in what is signed, so that the signature is good for nothing else.
+/// A prefix of the signed data, so that the signature cannot be reused for another purpose.
 const PURPOSE: &[u8] = b"caprock certificate request\0";
 
-/// A private key that does not leave this process but for its own disk.
+/// A private key and its certificate request. The key leaves this process only to be stored on
+/// disk.
 #[derive(Debug)]
 pub struct Request {
     key: KeyPair,
@@ -20,19 +21,19 @@ pub struct Request {
 }
 
 impl Request {
-    /// Of a new key.
+    /// Creates a request for a new key.
     ///
     /// # Errors
-    /// The system gives no random numbers.
+    /// Fails if the system provides no random numbers.
     pub fn new() -> Result<Self, IdentityError> {
         Self::of(KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)?)
     }
 
-    /// Of the key of an older certificate: so a process whose certificate has ended shows that it
-    /// is the same.
+    /// Creates a request for the key of an older certificate, with which a process whose
+    /// certificate has expired proves its identity.
     ///
     /// # Errors
-    /// It is no key that this build can use.
+    /// Fails if this build does not support the key.
     pub fn again(key: &PrivateKeyDer<'_>) -> Result<Self, IdentityError> {
         Self::of(KeyPair::try_from(key)?)
     }
@@ -44,7 +45,7 @@ impl Request {
         Ok(Self { key, bytes })
     }
 
-    /// What is sent.
+    /// Returns the encoded request.
     pub fn as_bytes(&self) -> &[u8] {
         &self.bytes
     }
@@ -61,7 +62,7 @@ impl Request {
 /// The SHA-256 of the public key in a request, as the registry records it.
 ///
 /// # Errors
-/// The request is malformed or not signed by that key.
+/// Fails if the request is malformed or not signed by that key.
 pub fn key_hash(request: &[u8]) -> Result<[u8; 32], IdentityError> {
     Ok(crate::sha256(&PublicKey::read(request)?.0))
 }
@@ -71,7 +72,7 @@ pub fn key_hash(request: &[u8]) -> Result<[u8; 32], IdentityError> {
 pub(crate) struct PublicKey(Vec<u8>);
 
 impl PublicKey {
-    /// The key in a request, if whoever made that has the private one.
+    /// Returns the key in a request, after verifying that the sender has the private key.
     pub fn read(request: &[u8]) -> Result<Self, IdentityError> {
         let refused = || IdentityError::Refused("the certificate request is malformed".to_owned());
         let (public, signature) = request.split_at_checked(KEY_BYTES).ok_or_else(refused)?;

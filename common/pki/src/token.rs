@@ -1,5 +1,5 @@
-//! What an operator gives a process so that it can join: it pins the authority of the cluster, so
-//! that the process does not join another one, and has a secret that proves that it may.
+//! Join tokens. A token pins the cluster's CA, so that a process cannot join the wrong cluster, and
+//! contains a secret that authorizes the process to join.
 
 use std::fmt;
 use std::str::FromStr;
@@ -10,7 +10,7 @@ const JOIN: &str = "caprock-join";
 const NEW: &str = "caprock-new";
 const PIN_BYTES: usize = 20;
 
-/// `caprock-join-PIN-ID-SECRET`
+/// A token of the form `caprock-join-PIN-ID-SECRET`.
 #[derive(Clone, PartialEq, Eq)]
 pub struct JoinToken {
     pin: [u8; PIN_BYTES],
@@ -18,32 +18,32 @@ pub struct JoinToken {
     secret: [u8; 16],
 }
 
-/// What `--join-token` takes.
+/// A value of `--join-token`.
 #[derive(Debug, Clone)]
 pub enum AnyToken {
-    /// Of a cluster that is there.
+    /// A token for an existing cluster.
     Join(JoinToken),
-    /// Of one that is formed by those who have it.
+    /// A token whose holders form a new cluster.
     New(NewCluster),
 }
 
-/// Why a text is no token. The text itself may be a secret, and is not repeated.
+/// An error from parsing a token. It never includes the input, which may be a secret.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum BadToken {
     #[error(
-        "this is no join token: one begins with {JOIN}- or {NEW}-, and `caprock token create` \
-         prints it"
+        "invalid join token: a token starts with {JOIN}- or {NEW}-, and is printed by `caprock \
+         token create`"
     )]
     Form,
-    #[error("the join token is incomplete, or has a typing error: copy it as a whole")]
+    #[error("the join token is incomplete or mistyped: copy the whole token")]
     Damaged,
 }
 
 impl JoinToken {
-    /// A new one for the cluster of this authority.
+    /// Creates a token for the cluster with this CA.
     ///
     /// # Errors
-    /// The system gives no random numbers.
+    /// Fails if the system provides no random numbers.
     pub fn new(authority: &[u8]) -> Result<Self, IdentityError> {
         Ok(Self {
             pin: pin(authority),
@@ -52,17 +52,17 @@ impl JoinToken {
         })
     }
 
-    /// Names the token in lists; not secret.
+    /// Returns the public ID that identifies the token in listings.
     pub fn id(&self) -> String {
         hex::encode(&self.id)
     }
 
-    /// What the masters compare with the hash that they keep.
+    /// Returns the secret, whose hash the masters store.
     pub fn secret(&self) -> String {
         hex::encode(&self.secret)
     }
 
-    /// Whether it was made for the cluster of this authority.
+    /// Whether the token was created for the cluster with this CA.
     pub fn pins(&self, authority: &[u8]) -> bool {
         self.pin == pin(authority)
     }
@@ -89,7 +89,7 @@ impl fmt::Debug for JoinToken {
     }
 }
 
-/// As people paste it: with spaces or quotes around it, or with capitals.
+/// Accepts a pasted token with surrounding spaces or quotes, in any case.
 impl FromStr for AnyToken {
     type Err = BadToken;
 
@@ -122,7 +122,7 @@ impl FromStr for AnyToken {
     }
 }
 
-/// The text of a token that forms a cluster.
+/// Formats a new-cluster token.
 pub(crate) fn of_new_cluster(until: &[u8; 4], seed: &[u8; 32]) -> String {
     format!("{NEW}-{}-{}", hex::encode(until), hex::encode(seed))
 }
@@ -132,7 +132,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_is_read_as_people_paste_it() {
+    fn pasted_token_is_parsed_despite_quotes_spaces_and_case() {
         let token = JoinToken::new(b"authority").unwrap();
         let text = token.to_string();
         let upper = text.to_uppercase();
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_token_is_refused_without_repeating_it() {
+    fn invalid_token_is_rejected_without_being_echoed() {
         let text = JoinToken::new(b"authority").unwrap().to_string();
         let new = NewCluster::new(std::time::Duration::from_secs(60)).unwrap();
         let new = new.token();

@@ -1,4 +1,4 @@
-//! The key that the private keys of authorities are sealed with before they go into the log.
+//! The key that encrypts the CAs' private keys before they are written to the log.
 
 use std::fmt;
 use std::path::Path;
@@ -7,26 +7,27 @@ use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundK
 
 use crate::{IdentityError, file, hex, random, sha256};
 
-/// Shorter texts could be guessed.
+/// The minimum length of a key file, so that it cannot be guessed.
 const TEXT_BYTES_MIN: usize = 32;
 
-/// Opens the keys of authorities. Whoever has it and a master's data can make any certificate.
+/// Decrypts the CAs' private keys. Together with a master's data, it allows issuing any
+/// certificate.
 #[derive(Clone, PartialEq, Eq)]
 pub struct UnlockKey([u8; 32]);
 
 impl UnlockKey {
-    /// A new one.
+    /// Generates a random key.
     ///
     /// # Errors
-    /// The system gives no random numbers.
+    /// Fails if the system provides no random numbers.
     pub fn new() -> Result<Self, IdentityError> {
         random().map(Self)
     }
 
-    /// The one in a file of the operator's, whatever its form.
+    /// Derives a key from an operator's file, which may have any format.
     ///
     /// # Errors
-    /// It cannot be read, or is so short that it could be guessed.
+    /// Fails if the file cannot be read or is too short.
     pub fn from_file(path: &Path) -> Result<Self, IdentityError> {
         let text = std::fs::read(path).map_err(|error| IdentityError::File {
             path: path.to_owned(),
@@ -35,8 +36,8 @@ impl UnlockKey {
         let text = text.trim_ascii();
         if text.len() < TEXT_BYTES_MIN {
             return Err(IdentityError::Refused(format!(
-                "the unlock key in {} has {} characters and needs {TEXT_BYTES_MIN}; make one with \
-                 `openssl rand -hex 32`",
+                "the unlock key in {} has {} characters but needs {TEXT_BYTES_MIN}; generate \
+                 one with `openssl rand -hex 32`",
                 path.display(),
                 text.len()
             )));
@@ -44,10 +45,10 @@ impl UnlockKey {
         Ok(Self(sha256(text)))
     }
 
-    /// Those that a master keeps for itself, the newest first.
+    /// Loads the keys that a master has stored, newest first.
     ///
     /// # Errors
-    /// The file cannot be read.
+    /// Fails if the file cannot be read.
     pub fn load(path: &Path) -> Result<Vec<Self>, IdentityError> {
         let text = file::read(path)?.unwrap_or_default();
         let lines = std::str::from_utf8(&text).ok().map(str::lines);
@@ -58,10 +59,10 @@ impl UnlockKey {
         keys.ok_or_else(|| IdentityError::Damaged(path.to_owned()))
     }
 
-    /// Keeps them in a file that only this user can read.
+    /// Stores keys in a file that only this user can read.
     ///
     /// # Errors
-    /// The file cannot be written.
+    /// Fails if the file cannot be written.
     pub fn store(keys: &[Self], path: &Path) -> Result<(), IdentityError> {
         let lines: String = keys
             .iter()
@@ -70,12 +71,12 @@ impl UnlockKey {
         file::write(path, lines.as_bytes())
     }
 
-    /// As it is sent to another master.
+    /// Returns the bytes that are sent to another master.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
 
-    /// As another master has sent it.
+    /// Parses the bytes that another master has sent.
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         bytes.try_into().ok().map(Self)
     }
@@ -83,7 +84,7 @@ impl UnlockKey {
     /// Encrypts a secret.
     ///
     /// # Errors
-    /// The system gives no random numbers.
+    /// Fails if the system provides no random numbers.
     pub fn seal(&self, secret: &[u8]) -> Result<Vec<u8>, IdentityError> {
         let nonce: [u8; NONCE_LEN] = random()?;
         let mut sealed = secret.to_vec();
@@ -97,10 +98,10 @@ impl UnlockKey {
         Ok([&nonce[..], &sealed].concat())
     }
 
-    /// Decrypts it.
+    /// Decrypts a secret.
     ///
     /// # Errors
-    /// It was sealed with another key, or has been changed.
+    /// Fails if it was sealed with another key or has been modified.
     pub fn open(&self, sealed: &[u8]) -> Result<Vec<u8>, IdentityError> {
         let other = || IdentityError::OtherUnlockKey;
         let (nonce, secret) = sealed.split_at_checked(NONCE_LEN).ok_or_else(other)?;
@@ -129,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_same_key_opens() {
+    fn only_the_same_key_decrypts() {
         let key = UnlockKey::new().unwrap();
         let mut sealed = key.seal(b"secret").unwrap();
         assert_eq!(key.open(&sealed).unwrap(), b"secret");
@@ -140,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_of_the_operator_has_to_be_long_and_may_end_with_a_newline() {
+    fn key_file_must_be_long_enough_and_may_end_with_a_newline() {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("key");
         let read = |text: &str| {

@@ -1,4 +1,4 @@
-//! The server's side of a new connection: TLS or plain text, and who is there.
+//! The server side of a new connection: detects TLS or plaintext, and identifies the peer.
 
 use std::io;
 use std::net::SocketAddr;
@@ -16,12 +16,12 @@ use crate::peer::Peer;
 use crate::stream::Stream;
 use crate::trust::Side;
 
-/// The first byte of every connection with TLS; no request in plain text begins with it.
+/// The first byte of every TLS connection. No plaintext request starts with it.
 const HANDSHAKE: u8 = 22;
-/// How long somebody who is refused may take to read why.
-const LAST_WORDS: Duration = Duration::from_secs(1);
+/// How long a rejected client may take to read the reason.
+const REJECTION_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Why there is no connection. The log has been told already.
+/// The reason why a connection was not accepted. It has already been logged.
 #[derive(Debug, thiserror::Error)]
 pub enum NotAccepted {
     #[error("the connection broke: {0}")]
@@ -31,10 +31,10 @@ pub enum NotAccepted {
 }
 
 impl Tls {
-    /// Learns what a new connection speaks, and who is at its other end.
+    /// Detects the protocol of a new connection, and identifies its peer.
     ///
     /// # Errors
-    /// Plain text is not accepted, or the certificate; or the client has gone.
+    /// Fails if plaintext or the certificate is rejected, or if the client disconnects.
     pub async fn accept(
         &self,
         tcp: TcpStream,
@@ -48,7 +48,7 @@ impl Tls {
         if tcp.peek(&mut first).await? > 0 && first[0] == HANDSHAKE {
             let handshake = tokio::time::timeout(handshake_timeout, self.handshake(tcp, &peer));
             let accepted = handshake.await.unwrap_or_else(|_| {
-                let text = "no TLS handshake in time (--tls-handshake-timeout)".to_owned();
+                let text = "the TLS handshake timed out (--tls-handshake-timeout)".to_owned();
                 Err(NotAccepted::Refused(text))
             });
             return accepted.inspect_err(|error| self.complain(peer.address, error));
@@ -57,11 +57,11 @@ impl Tls {
         if accepted {
             return Ok((Stream::plain(tcp), peer));
         }
-        let last_words = tokio::time::timeout(LAST_WORDS, refuse_plain_text(tcp));
-        if let Ok(Err(error)) = last_words.await {
-            tracing::debug!(%error, "somebody did not wait for the refusal");
+        let rejection = tokio::time::timeout(REJECTION_TIMEOUT, refuse_plain_text(tcp));
+        if let Ok(Err(error)) = rejection.await {
+            tracing::debug!(%error, "the client did not read the rejection");
         }
-        let error = NotAccepted::Refused("it speaks plain text, and --tls is require".to_owned());
+        let error = NotAccepted::Refused("it uses plaintext, but --tls is require".to_owned());
         self.complain(peer.address, &error);
         Err(error)
     }
@@ -99,22 +99,22 @@ impl Tls {
 
     fn complain(&self, from: SocketAddr, error: &NotAccepted) {
         let NotAccepted::Refused(cause) = error else {
-            return tracing::debug!(%from, %error, "no connection");
+            return tracing::debug!(%from, %error, "cannot accept a connection");
         };
-        // Each attempt has a port of its own.
+        // Throttle by IP address, because each attempt has a different port.
         if self
             .shared
             .complaints
             .is_due(&format!("{} {cause}", from.ip()))
         {
-            tracing::warn!("a connection from {from} was refused: {cause}");
+            tracing::warn!(%from, %cause, "rejected a connection");
         }
     }
 }
 
-/// Says so in the language of whoever asks.
+/// Sends the rejection in the client's protocol, HTTP/1.1 or HTTP/2.
 async fn refuse_plain_text(mut tcp: TcpStream) -> io::Result<()> {
-    const TEXT: &str = "This port speaks TLS only: use https:// instead of http://.\n";
+    const TEXT: &str = "This port accepts only TLS: use https:// instead of http://.\n";
     let mut request = [0; 4096];
     let length = tcp.read(&mut request).await?;
     let answer = match request[..length].starts_with(b"PRI") {
@@ -128,7 +128,8 @@ async fn refuse_plain_text(mut tcp: TcpStream) -> io::Result<()> {
     };
     tcp.write_all(&answer).await?;
     tcp.shutdown().await?;
-    // What is still on its way when the connection ends would tear the answer away.
+    // Drain the request, because closing with unread data would reset the connection and lose the
+    // response.
     while tcp.read(&mut request).await? > 0 {}
     Ok(())
 }

@@ -43,7 +43,7 @@ impl fmt::Debug for Serial {
 /// A parsed certificate. Parsing does not verify it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Certificate {
-    /// None for a certificate that has nothing to do with Caprock.
+    /// `None` for a certificate without a Caprock identity.
     pub identity: Option<Identity>,
     /// The common name, or else the id, mail address or first host name.
     pub name: String,
@@ -58,7 +58,7 @@ impl Certificate {
     /// Parses a certificate in DER.
     ///
     /// # Errors
-    /// The encoding is invalid, or the certificate has a malformed or ambiguous identity.
+    /// Fails if the encoding is invalid, or if the identity is malformed or ambiguous.
     pub fn read(der: &[u8]) -> Result<Self, CertificateError> {
         let bad = || CertificateError::BadEncoding;
         let parsed = parse(der).ok_or_else(bad)?;
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn an_identity_is_a_uri_among_the_names() {
+    fn identity_is_read_from_a_uri_san() {
         let read = read(|params| {
             params.serial_number = Some(SerialNumber::from_slice(&[0, 0, 7, 255]));
             let dns = SanType::DnsName("M1.example.com".try_into().unwrap());

@@ -1,4 +1,4 @@
-//! The client's side of a connection, for hyper's client and for tonic.
+//! The client side of a connection, for hyper and tonic.
 
 use std::collections::BTreeMap;
 use std::error::Error as StdError;
@@ -23,11 +23,12 @@ use crate::handle::{Mode, Settings, Tls};
 use crate::stream::{ClientGuard, Stream};
 use crate::trust::{Expected, Side};
 
-/// How long a connection may take by default, and the handshake again.
+/// The default timeout for connecting, and separately for the handshake.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// For how long a server that knows no TLS is not asked again: it may be upgraded.
+/// How long plaintext is used for a server without TLS before TLS is tried again, in case it was
+/// upgraded.
 const PLAIN_TEXT_FOR: Duration = Duration::from_secs(5);
-/// Servers that are remembered.
+/// The maximum number of remembered servers.
 const SERVERS_MAX: usize = 4_096;
 
 type BoxError = Box<dyn StdError + Send + Sync>;
@@ -43,20 +44,20 @@ pub struct Connector {
     servers: Arc<Mutex<Servers>>,
 }
 
-/// What is known of servers, by `host:port`.
+/// Per-server state, by `host:port`.
 #[derive(Debug, Default)]
 struct Servers {
-    /// Those that the sessions were made with.
+    /// The settings with which the sessions were created.
     settings: Option<Arc<Settings>>,
     sessions: BTreeMap<String, Arc<ClientConfig>>,
     plain: BTreeMap<String, Instant>,
 }
 
-/// What to speak.
+/// The protocol to use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Language {
     Plain,
-    /// TLS, or plain text with those that do not know it.
+    /// TLS, with a fallback to plaintext for servers that do not support it.
     Either,
     Tls,
 }
@@ -77,7 +78,7 @@ impl Connector {
         .with_timeout(TIMEOUT)
     }
 
-    /// Waits so long for a connection, and again for its handshake.
+    /// Sets the timeout for connecting, and separately for the handshake.
     #[must_use]
     pub fn with_timeout(mut self, timeout: Duration) -> Self {
         self.tcp.set_connect_timeout(Some(timeout));
@@ -85,7 +86,8 @@ impl Connector {
         self
     }
 
-    /// Addresses without their `https://`. If one has it, only TLS is spoken with all of them.
+    /// Strips `https://` from the addresses. If any address has it, TLS is required for all of
+    /// them.
     #[must_use]
     pub fn with_addresses(mut self, addresses: &[String]) -> (Self, Vec<String>) {
         let bare = |address: &String| {
@@ -100,7 +102,7 @@ impl Connector {
     /// Connects to the host and port of a URL.
     ///
     /// # Errors
-    /// Nobody listens there, or it is somebody else than expected.
+    /// Fails if the server is unreachable or has the wrong identity.
     pub async fn connect(mut self, to: Uri) -> Result<Stream, BoxError> {
         let address = to.authority().map_or_else(String::new, ToString::to_string);
         let language = self.language(&to, &address)?;
@@ -113,7 +115,7 @@ impl Connector {
         let error = match handshake.await {
             Ok(Ok(stream)) => return Ok(stream),
             Ok(Err(error)) => error,
-            Err(_) => io::Error::new(io::ErrorKind::TimedOut, "no answer to the TLS handshake"),
+            Err(_) => io::Error::new(io::ErrorKind::TimedOut, "the TLS handshake timed out"),
         };
         if language == Language::Either && explain::is_plain_text(&error) {
             self.servers().remember_plain(address);
@@ -124,7 +126,7 @@ impl Connector {
         };
         let complaints = &self.tls.shared.complaints;
         if complaints.is_due(&format!("{address} {cause}")) {
-            tracing::warn!("no connection to {address}: {cause}");
+            tracing::warn!(%address, %cause, "cannot establish a TLS connection");
         }
         Err(io::Error::new(error.kind(), cause).into())
     }
@@ -161,11 +163,11 @@ impl Connector {
         let link = matches!(self.expected, Expected::Role(_));
         match (mode, to.scheme() == Some(&Scheme::HTTPS)) {
             (Mode::Off, true) => Err(io::Error::other(format!(
-                "https://{address} speaks TLS, and --tls is off"
+                "https://{address} requires TLS, but --tls is off"
             ))),
             (_, true) | (Mode::Require, _) => Ok(Language::Tls),
             (Mode::Allow, false) if self.only_tls => Ok(Language::Tls),
-            // Whoever says whom to trust does not want to speak with anybody else.
+            // A client that is configured with CAs must not fall back to an unauthenticated server.
             (Mode::Allow, false) if !link && self.tls.settings().trust.has_authorities() => {
                 Ok(Language::Tls)
             }
@@ -189,7 +191,7 @@ impl Connector {
             servers.sessions.clear();
             servers.settings = Some(Arc::clone(settings));
         }
-        // For one address the language never changes but with the mode.
+        // The protocol for an address changes only with the mode.
         if let Some(config) = servers.sessions.get(address) {
             return Ok(Arc::clone(config));
         }

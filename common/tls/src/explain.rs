@@ -1,4 +1,4 @@
-//! Errors of TLS in words that say what to do, told once in a while.
+//! Turns TLS errors into actionable messages, and rate-limits their logging.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -7,17 +7,17 @@ use std::time::{Duration, Instant};
 
 use rustls::{AlertDescription, CertificateError, Error, InvalidMessage};
 
-/// How often the same is told of the same peer.
+/// The minimum interval between identical messages about one peer.
 const INTERVAL: Duration = Duration::from_secs(60);
-/// Peers that are remembered for that.
+/// The maximum number of remembered messages.
 const PEERS_MAX: usize = 1_000;
 
-/// Keeps those who try again and again from filling the log.
+/// Prevents peers that keep retrying from flooding the log.
 #[derive(Debug, Default)]
 pub(crate) struct Complaints(Mutex<BTreeMap<String, Instant>>);
 
 impl Complaints {
-    /// Whether to tell this now.
+    /// Whether this message should be logged now.
     pub(crate) fn is_due(&self, text: &str) -> bool {
         let mut told = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if told.get(text).is_some_and(|at| at.elapsed() < INTERVAL) {
@@ -31,12 +31,12 @@ impl Complaints {
     }
 }
 
-/// The error of TLS behind one of a connection.
+/// Returns the TLS error inside an I/O error.
 pub(crate) fn of_tls(error: &io::Error) -> Option<&Error> {
     error.get_ref()?.downcast_ref()
 }
 
-/// Whether the other side has answered, and not in TLS.
+/// Whether the peer responded with something other than TLS.
 pub(crate) fn is_plain_text(error: &io::Error) -> bool {
     matches!(
         of_tls(error),
@@ -44,13 +44,13 @@ pub(crate) fn is_plain_text(error: &io::Error) -> bool {
     )
 }
 
-/// What went wrong.
+/// Describes a TLS error.
 pub(crate) fn cause(error: &Error) -> String {
     match error {
         Error::InvalidCertificate(error) => format!("its certificate {}", of_certificate(error)),
-        Error::AlertReceived(alert) => format!("the other side {}", of_alert(*alert)),
+        Error::AlertReceived(alert) => format!("the peer {}", of_alert(*alert)),
         Error::InvalidMessage(InvalidMessage::InvalidContentType) => {
-            "the other side does not speak TLS".to_owned()
+            "the peer does not support TLS".to_owned()
         }
         error => error.to_string(),
     }
@@ -66,14 +66,15 @@ fn of_certificate(error: &CertificateError) -> String {
         }
         CertificateError::Revoked => "was revoked".to_owned(),
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
-            "is of no authority that is trusted here; is it of another cluster?".to_owned()
+            "is signed by an untrusted CA; does it belong to another cluster?".to_owned()
         }
-        CertificateError::BadEncoding => "cannot be read".to_owned(),
+        CertificateError::BadEncoding => "cannot be parsed".to_owned(),
         CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
-            "is not for this purpose: processes need both, TLS server and TLS client".to_owned()
+            "has the wrong key usage: processes need both TLS server and TLS client authentication"
+                .to_owned()
         }
-        CertificateError::Other(error) => format!("is refused: {}", error.0),
-        error => format!("is refused: {error}"),
+        CertificateError::Other(error) => format!("was rejected: {}", error.0),
+        error => format!("was rejected: {error}"),
     }
 }
 
@@ -82,14 +83,14 @@ fn of_alert(alert: AlertDescription) -> String {
         AlertDescription::CertificateExpired => "it has expired",
         AlertDescription::CertificateRevoked => "it was revoked",
         AlertDescription::UnknownCA | AlertDescription::DecryptError => {
-            "it trusts another authority; is it of another cluster?"
+            "it trusts another CA; does it belong to another cluster?"
         }
-        AlertDescription::CertificateRequired => return "asks for a certificate".to_owned(),
+        AlertDescription::CertificateRequired => return "requires a client certificate".to_owned(),
         AlertDescription::CertificateUnknown
         | AlertDescription::AccessDenied
         | AlertDescription::BadCertificate
-        | AlertDescription::UnsupportedCertificate => "its log says why",
+        | AlertDescription::UnsupportedCertificate => "see its log for the reason",
         alert => return format!("refuses: {alert:?}"),
     };
-    format!("refuses the certificate of this process: {reason}")
+    format!("rejected the certificate of this process: {reason}")
 }

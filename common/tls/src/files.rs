@@ -1,4 +1,4 @@
-//! Certificates and keys of a PKI that exists already, as people have them in files.
+//! Loads certificates and keys of an external PKI from files.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -13,20 +13,20 @@ use crate::handle::Tls;
 use crate::material::{Material, OwnCertificate};
 use crate::roles::Roles;
 
-/// How often the files are looked at.
+/// How often the files are checked for changes.
 const INTERVAL: Duration = Duration::from_secs(5);
 
-/// The files that flags name.
+/// The files named by the TLS flags.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Files {
     pub certificate: Option<PathBuf>,
-    /// None if the key is in the file of the certificate.
+    /// `None` if the key is in the certificate file.
     pub key: Option<PathBuf>,
     pub authorities: Option<PathBuf>,
     pub roles: Roles,
 }
 
-/// What is wrong with a file.
+/// An error in a certificate or key file.
 #[derive(Debug, thiserror::Error)]
 #[error("{}: {reason}", path.display())]
 pub struct FilesError {
@@ -41,7 +41,7 @@ impl Files {
     }
 
     /// # Errors
-    /// A file cannot be read, or has something else in it.
+    /// Fails if a file cannot be read or has unexpected contents.
     pub fn read(&self) -> Result<Material, FilesError> {
         let authorities = match &self.authorities {
             Some(path) => certificates(path)?,
@@ -59,8 +59,9 @@ impl Files {
         })
     }
 
-    /// Reads the files again whenever they change, for as long as the process lives. What cannot be
-    /// used is logged, and what was read before stays: programs write one file after the other.
+    /// Reloads the files whenever they change, until the process exits. Unusable contents are
+    /// logged and the previous certificates stay in use, because tools update the files one at a
+    /// time.
     pub async fn watch(self, tls: Tls) {
         let mut seen = self.contents();
         loop {
@@ -75,14 +76,14 @@ impl Files {
                 replaced.map_err(|error| error.to_string())
             });
             match replaced {
-                Ok(()) => tracing::info!("the certificates were read again"),
-                Err(error) => tracing::warn!("the certificates stay as they were: {error}"),
+                Ok(()) => tracing::info!("reloaded the certificates"),
+                Err(error) => tracing::warn!(%error, "cannot reload the certificates"),
             }
             seen = now;
         }
     }
 
-    /// Whatever is in the files: their dates may stay the same.
+    /// Returns the files' contents, because their modification times may not change.
     fn contents(&self) -> Vec<Option<Vec<u8>>> {
         let paths = [&self.certificate, &self.key, &self.authorities];
         let read = |path: &Option<PathBuf>| std::fs::read(path.as_ref()?).ok();
@@ -97,16 +98,13 @@ fn own(path: &Path, key_path: &Path) -> Result<OwnCertificate, FilesError> {
     let signer = provider.key_provider.load_private_key(key.clone_key());
     let signer = signer.map_err(|error| {
         let cure = "use an RSA key of 2048 bits or more, ECDSA with P-256 or P-384, or Ed25519";
-        wrong(
-            key_path,
-            format!("the key is of no kind that works ({error}): {cure}"),
-        )
+        wrong(key_path, format!("unsupported key type ({error}): {cure}"))
     })?;
     let belongs = |certificate: &CertificateDer<'static>| {
         let pair = CertifiedKey::new(vec![certificate.clone()], signer.clone());
         pair.keys_match().is_ok()
     };
-    // Its own one first, as the protocol wants it; the others may come in any order.
+    // TLS requires the leaf certificate first. The others may be in any order.
     let Some(place) = chain.iter().position(belongs) else {
         let text = format!(
             "no certificate in it belongs to the key in {}",
@@ -116,18 +114,19 @@ fn own(path: &Path, key_path: &Path) -> Result<OwnCertificate, FilesError> {
     };
     chain.swap(0, place);
     let certificate = Certificate::read(&chain[0]).map_err(|_| {
-        let text = "its caprock:// name is not caprock://CLUSTER/ROLE/ID, or it has two";
+        let text = "its caprock:// name is not of the form caprock://CLUSTER/ROLE/ID, or it has \
+                    more than one";
         wrong(path, text.to_owned())
     })?;
     if certificate.not_after < SystemTime::now() {
-        tracing::warn!("{}: the certificate has expired", path.display());
+        tracing::warn!(path = %path.display(), "the certificate has expired");
     }
     Ok(OwnCertificate { chain, key })
 }
 
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, FilesError> {
     let content = read(path)?;
-    // The form that Windows exports by default.
+    // DER is the format that Windows exports by default.
     if content.starts_with(&[0x30]) && Certificate::read(&content).is_ok() {
         return Ok(vec![content.into()]);
     }
@@ -137,7 +136,7 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, FilesError>
         .map(|(_, der)| CertificateDer::from(der))
         .collect();
     match certificates.is_empty() {
-        true => Err(wrong(path, instead(&content, "certificate"))),
+        true => Err(wrong(path, format_advice(&content, "certificate"))),
         false => Ok(certificates),
     }
 }
@@ -151,27 +150,27 @@ fn key(path: &Path) -> Result<PrivateKeyDer<'static>, FilesError> {
     let key = keys
         .into_iter()
         .find_map(|(kind, der)| PrivateKeyDer::from_pem(kind, der));
-    key.ok_or_else(|| wrong(path, instead(&content, "private key")))
+    key.ok_or_else(|| wrong(path, format_advice(&content, "private key")))
 }
 
 fn sections(path: &Path, content: &[u8]) -> Result<Vec<(SectionKind, Vec<u8>)>, FilesError> {
     if has(content, "ENCRYPTED") {
-        return Err(wrong(path, instead(content, "private key")));
+        return Err(wrong(path, format_advice(content, "private key")));
     }
     let sections = <(SectionKind, Vec<u8>)>::pem_slice_iter(content).collect::<Result<_, _>>();
     sections.map_err(|error| wrong(path, format!("it is damaged: {error}")))
 }
 
-/// What somebody should do who has no such thing in this file.
-fn instead(content: &[u8], wanted: &str) -> String {
+/// Returns advice for a file that does not contain the expected item.
+fn format_advice(content: &[u8], wanted: &str) -> String {
     let cure = if has(content, "ENCRYPTED") {
         "the key in it is encrypted; `openssl pkey -in FILE -out PLAIN` decrypts it"
     } else if has(content, "BEGIN TRUSTED CERTIFICATE") {
         "`openssl x509 -in FILE -out PLAIN` writes the certificate without OpenSSL's additions"
     } else if has(content, "BEGIN PKCS7") || has(content, "BEGIN CMS") {
-        "`openssl pkcs7 -print_certs -in FILE -out PLAIN` takes the certificates out of it"
+        "`openssl pkcs7 -print_certs -in FILE -out PLAIN` extracts the certificates"
     } else if has(content, "BEGIN CERTIFICATE REQUEST") {
-        "it is a request that an authority has not signed yet"
+        "it is a certificate signing request that a CA has not signed yet"
     } else if has(content, "BEGIN CERTIFICATE") {
         "it has only certificates"
     } else if has(content, "PRIVATE KEY") {
@@ -179,9 +178,9 @@ fn instead(content: &[u8], wanted: &str) -> String {
     } else if content.starts_with(&[0x30]) {
         "if it is PKCS #12, `openssl pkcs12 -nodes -in FILE -out PLAIN` converts it"
     } else {
-        "it is expected in PEM, between -----BEGIN and -----END lines"
+        "expected PEM, between -----BEGIN and -----END lines"
     };
-    format!("there is no {wanted} in it that can be used: {cure}")
+    format!("it contains no usable {wanted}: {cure}")
 }
 
 fn has(content: &[u8], text: &str) -> bool {
@@ -190,7 +189,7 @@ fn has(content: &[u8], text: &str) -> bool {
         .any(|part| part == text.as_bytes())
 }
 
-/// The file without what editors add: UTF-16, a byte-order mark, spaces before lines.
+/// Reads a file and undoes what editors add: UTF-16, a byte-order mark and indentation.
 fn read(path: &Path) -> Result<Vec<u8>, FilesError> {
     let bytes = std::fs::read(path).map_err(|error: io::Error| wrong(path, error.to_string()))?;
     let unit: Option<fn([u8; 2]) -> u16> = match bytes[..] {

@@ -8,31 +8,31 @@ use crate::files::{Files, FilesError};
 use crate::handle::{Mode, Tls, TlsError};
 use crate::roles::Roles;
 
-/// How a process speaks with others.
+/// The TLS flags of a process.
 #[derive(Debug, Clone, Default, Args)]
 pub struct Flags {
-    /// Whom to speak with: everybody in plain text (off), with TLS whoever knows it (allow), or
-    /// only who speaks TLS, and as a member, agent or gateway only who proves to be one (require)
+    /// TLS mode: off (plaintext), allow (TLS where the peer supports it) or require (TLS only;
+    /// masters, agents and gateways must present a certificate for their role)
     #[arg(long, default_value = "allow", value_name = "off|allow|require")]
     #[arg(help_heading = "TLS")]
     pub tls: Mode,
-    /// Certificate of your own PKI, in PEM, with those that lead to its authority; read again when
-    /// it changes
+    /// PEM file with a certificate from your own PKI and its intermediate certificates; reloaded
+    /// when it changes
     #[arg(long, value_name = "FILE", help_heading = "TLS")]
     pub tls_cert: Option<PathBuf>,
-    /// Its private key, if that is not in the same file
+    /// PEM file with the private key, if it is not in the --tls-cert file
     #[arg(long, value_name = "FILE", requires = "tls_cert", help_heading = "TLS")]
     pub tls_key: Option<PathBuf>,
-    /// Authorities whose certificates are trusted, in PEM
+    /// PEM file with the trusted CA certificates
     #[arg(long, value_name = "FILE", help_heading = "TLS")]
     pub tls_ca: Option<PathBuf>,
-    /// Who the hosts in certificates without a caprock:// name are, such as
+    /// Roles for certificates without a caprock:// name, by host name, such as
     /// master=m*.example.com,agent=*.nodes.example.com
     #[arg(long, value_name = "ROLE=HOST,...", help_heading = "TLS")]
     pub tls_roles: Option<Roles>,
 }
 
-/// Why there can be no TLS.
+/// An error from setting up TLS.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     #[error(transparent)]
@@ -42,16 +42,17 @@ pub enum StartError {
 }
 
 impl Flags {
-    /// TLS as these flags say. The files are watched from now on, so there has to be a runtime.
+    /// Sets up TLS from these flags. It starts watching the files, so it needs a runtime.
     ///
     /// # Errors
-    /// A file cannot be read or used; the error names it.
+    /// Fails if a file cannot be read or used. The error names the file.
     pub fn start(&self) -> Result<Tls, StartError> {
         let tls = Tls::new(self.tls)?;
         if self.tls != Mode::Require {
             tracing::warn!(
-                "whoever reaches this port may act as a master, agent or gateway: `caprock token \
-                 create` and `--tls require` close it, see docs/operating/security.md"
+                "any client that can reach this port can act as a master, agent or gateway; to \
+                 prevent this, use `caprock token create` and `--tls require` (see \
+                 docs/operating/security.md)"
             );
         }
         let files = Files {

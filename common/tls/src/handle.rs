@@ -20,23 +20,23 @@ use crate::material::{Material, OwnCertificate};
 use crate::peer::Peer;
 use crate::trust::{Clients, Expected, Servers, Trust};
 
-/// curl and browsers speak HTTP/1.1 here, as on a port without TLS; clients of gRPC know only the
-/// other.
+/// HTTP/1.1 comes first, so that curl and browsers use it as on a plaintext port. gRPC clients
+/// offer only HTTP/2.
 const PROTOCOLS: [&[u8]; 2] = [b"http/1.1", b"h2"];
-/// Sessions with one server that can be resumed.
+/// The number of resumable sessions per server.
 const SESSIONS: usize = 8;
 /// Timers do not follow a step of the wall clock, so expiry is also checked at this interval.
 const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(60 * 60);
 
-/// What a process speaks, and asks of others.
+/// Whether a process uses and requires TLS.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Mode {
-    /// Plain text only.
+    /// Plaintext only.
     Off,
-    /// TLS with everybody who knows it, plain text with the others.
+    /// TLS with peers that support it, and plaintext with the others.
     #[default]
     Allow,
-    /// TLS only, with processes of the own cluster only.
+    /// TLS only, and only with processes of the same cluster.
     Require,
 }
 
@@ -63,53 +63,53 @@ impl FromStr for Mode {
     fn from_str(text: &str) -> Result<Self, String> {
         let modes = [Self::Off, Self::Allow, Self::Require];
         let named = modes.into_iter().find(|mode| mode.as_str() == text);
-        named.ok_or_else(|| format!("'{text}' is none of off, allow, require"))
+        named.ok_or_else(|| format!("invalid TLS mode '{text}': expected off, allow or require"))
     }
 }
 
-/// Certificates that cannot be used.
+/// An error from loading certificates.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
     #[error("the private key does not belong to the certificate")]
     OtherKey,
-    #[error("no certificate could be made: {0}")]
+    #[error("cannot create a certificate: {0}")]
     SelfMade(#[from] rcgen::Error),
     #[error("{}", crate::explain::cause(.0))]
     Rustls(#[from] Error),
 }
 
-/// TLS of a process. Clones share everything.
+/// The TLS state of a process, shared by all clones.
 #[derive(Debug, Clone)]
 pub struct Tls {
     pub(crate) shared: Arc<Shared>,
-    /// Whether processes of this machine may speak plain text, whatever the mode.
+    /// Whether local processes may use plaintext in any mode.
     pub(crate) plain_from_here: bool,
 }
 
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) mode: Mode,
-    /// What files say, and what the cluster says.
+    /// The material from files, and the material from the cluster.
     sources: Mutex<(Material, Material)>,
     pub(crate) now: watch::Sender<Arc<Settings>>,
     pub(crate) complaints: Complaints,
 }
 
-/// What follows from one [`Material`].
+/// The settings derived from one [`Material`].
 #[derive(Debug)]
 pub(crate) struct Settings {
     pub(crate) server: Arc<ServerConfig>,
     pub(crate) trust: Arc<Trust>,
-    /// The own certificate; none if nobody else has signed it.
+    /// This process's certificate, or `None` if it is self-signed.
     own: Option<(Certificate, Arc<SingleCertAndKey>)>,
 }
 
 impl Tls {
-    /// TLS with a certificate that this process makes for itself: until there is a better one,
-    /// connections are encrypted but not authenticated.
+    /// Sets up TLS with a self-signed certificate. Until it is replaced, connections are encrypted
+    /// but not authenticated.
     ///
     /// # Errors
-    /// The system gives no random numbers.
+    /// Fails if the system provides no random numbers.
     pub fn new(mode: Mode) -> Result<Self, TlsError> {
         let settings = Settings::new(&Material::default())?;
         Ok(Self {
@@ -123,7 +123,7 @@ impl Tls {
         })
     }
 
-    /// Lets processes of this machine speak plain text even where TLS is required.
+    /// Lets local processes use plaintext even if TLS is required.
     #[must_use]
     pub fn with_plain_text_from_here(self) -> Self {
         Self {
@@ -132,43 +132,45 @@ impl Tls {
         }
     }
 
-    /// What this process asks of others.
+    /// Returns the TLS mode.
     pub fn mode(&self) -> Mode {
         self.shared.mode
     }
 
-    /// Who this process is, by its certificate.
+    /// Returns the identity in this process's certificate.
     pub fn identity(&self) -> Option<Identity> {
         let settings = self.settings();
         let (certificate, _) = settings.own.as_ref()?;
         certificate.identity.clone()
     }
 
-    /// When the own certificate ends, in seconds since 1970; 0 without one.
+    /// Returns the expiry time of this process's certificate in seconds since 1970, or 0 if it has
+    /// none.
     pub fn certificate_end(&self) -> f64 {
         let end = self.settings().own.as_ref().map(|(own, _)| own.not_after);
         let since = end.and_then(|end| end.duration_since(std::time::UNIX_EPOCH).ok());
         since.unwrap_or_default().as_secs_f64()
     }
 
-    /// Uses the certificates that the cluster has given from now on; those of files stay in force
-    /// beside them. Connections stay open unless their peer is no longer trusted.
+    /// Switches to these certificates from the cluster. Certificates from files remain in use too.
+    /// Connections stay open unless their peer is no longer trusted.
     ///
     /// # Errors
-    /// They are no certificates, or the key is that of another one. Nothing has changed then.
+    /// Fails without any change if the certificates are invalid or the key does not match.
     pub fn replace(&self, material: Material) -> Result<(), TlsError> {
         self.change(|(_, cluster)| *cluster = material)
     }
 
-    /// Uses the certificates of files from now on, before those that the cluster gives.
+    /// Switches to these certificates from files, which take precedence over the cluster's.
     ///
     /// # Errors
-    /// As for [`Self::replace`].
+    /// Fails like [`Self::replace`].
     pub fn replace_files(&self, material: Material) -> Result<(), TlsError> {
         self.change(|(files, _)| *files = material)
     }
 
-    /// What is in force, from both sources: for a child process that speaks in this one's name.
+    /// Returns the merged material from both sources, for a child process that acts on behalf of
+    /// this one.
     pub fn material(&self) -> Material {
         let sources = self.shared.sources.lock();
         let sources = sources.unwrap_or_else(PoisonError::into_inner);
@@ -206,23 +208,23 @@ impl Tls {
         }
     }
 
-    /// Logs once in a while that a peer was refused something.
+    /// Logs, with rate limiting, that a peer's request was denied.
     pub fn note_refusal(&self, peer: &Peer, reason: &str) {
         let complaint = format!("{} {reason}", peer.address.ip());
         if self.shared.complaints.is_due(&complaint) {
-            tracing::warn!("{} was refused: {reason}", peer.address);
+            tracing::warn!(peer = %peer.address, %reason, "denied a request");
         }
     }
 
-    /// Connects to processes with this role, wherever they run. Their addresses have no scheme, or
-    /// `http://`: what is spoken is for the mode to say. Without TLS it is plain text towards those
-    /// that know nothing else.
+    /// Returns a connector for processes with this role, at any host. Their addresses have no
+    /// scheme or `http://`; the TLS mode selects the protocol, and may allow plaintext for peers
+    /// without TLS.
     pub fn link(&self, role: Role) -> Connector {
         Connector::new(self.clone(), Expected::Role(role))
     }
 
-    /// Connects to the hosts of URLs: with TLS to `https://`, else in plain text unless this
-    /// process knows whom to trust.
+    /// Returns a connector for URLs. It uses TLS for `https://` or if this process has trusted CAs,
+    /// and plaintext otherwise.
     pub fn client(&self) -> Connector {
         Connector::new(self.clone(), Expected::Host)
     }
@@ -264,7 +266,7 @@ impl Settings {
             .with_client_cert_verifier(Arc::new(Clients(Arc::clone(&trust))))
             .with_cert_resolver(shown);
         server.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).to_vec();
-        // Sessions are kept by the clients, sealed; one ticket is enough for one connection.
+        // Clients keep their sessions as encrypted tickets, and each connection needs only one.
         server.ticketer = ring::Ticketer::new()?;
         server.send_tls13_tickets = 1;
         Ok(Self {
@@ -283,7 +285,7 @@ impl Settings {
         let provider = Arc::new(ring::default_provider());
         let trust = match anybody || self.trust.has_authorities() {
             true => Arc::clone(&self.trust),
-            // As curl does without --cacert.
+            // Use the system's CAs, as curl does without --cacert.
             false => Arc::new(Trust::of_this_machine(Arc::clone(&provider))),
         };
         let verifier = Servers {
@@ -304,7 +306,7 @@ impl Settings {
     }
 }
 
-/// A certificate that proves nothing.
+/// Creates a self-signed certificate, which authenticates nothing.
 fn self_made() -> Result<OwnCertificate, rcgen::Error> {
     let made = rcgen::generate_simple_self_signed(["caprock".to_owned()])?;
     Ok(OwnCertificate {

@@ -4,13 +4,12 @@ use std::fmt;
 use std::str::FromStr;
 
 const SCHEME: &str = "caprock://";
-/// Longest name of a cluster, and longest id.
+/// The maximum length of a cluster name and of an ID.
 const NAME_BYTES_MAX: usize = 255;
-/// A cluster's name that means whichever is asked: for sites with one cluster and a PKI of their
-/// own.
+/// A cluster name that matches any cluster, for sites with one cluster and their own PKI.
 const ANY: &str = "any";
 
-/// What somebody is in a cluster.
+/// The role of a process or operator in a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Role {
     /// A member of the quorum.
@@ -22,7 +21,7 @@ pub enum Role {
 }
 
 impl Role {
-    /// All of them.
+    /// All roles.
     pub const ALL: [Self; 4] = [Self::Master, Self::Agent, Self::Gateway, Self::Operator];
 
     /// The name in identities and on the command line.
@@ -51,7 +50,7 @@ impl FromStr for Role {
     }
 }
 
-/// Who a certificate names. Its text form is a URI among the certificate's alternative names.
+/// The identity in a certificate. It is encoded as a URI among the subject alternative names.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Identity {
     cluster: String,
@@ -59,20 +58,20 @@ pub struct Identity {
     id: String,
 }
 
-/// Why a text names nobody.
+/// An error from parsing an identity.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum BadIdentity {
-    #[error("'{0}' is not caprock://CLUSTER/ROLE/ID")]
+    #[error("invalid identity '{0}': expected caprock://CLUSTER/ROLE/ID")]
     Form(String),
-    #[error("'{0}' is none of master, agent, gateway, operator")]
+    #[error("invalid role '{0}': expected master, agent, gateway or operator")]
     Role(String),
-    #[error("'{0}' is no name: it needs 1 to 255 letters, digits or any of -._~@+")]
+    #[error("invalid name '{0}': expected 1 to 255 letters, digits or any of -._~@+")]
     Name(String),
 }
 
 impl Identity {
     /// # Errors
-    /// One of the names has other characters than letters, digits and `-._~@+`.
+    /// Fails if a name contains characters other than letters, digits and `-._~@+`.
     pub fn new(cluster: &str, role: Role, id: &str) -> Result<Self, BadIdentity> {
         for name in [cluster, id] {
             if !is_name(name) {
@@ -86,10 +85,10 @@ impl Identity {
         })
     }
 
-    /// Somebody of whichever cluster asks.
+    /// Creates an identity that is valid in any cluster.
     ///
     /// # Errors
-    /// The id is no name.
+    /// Fails if the ID is not a valid name.
     pub fn of_any_cluster(role: Role, id: &str) -> Result<Self, BadIdentity> {
         Self::new(ANY, role, id)
     }
@@ -106,12 +105,12 @@ impl Identity {
         &self.id
     }
 
-    /// Whether both are of one cluster.
+    /// Whether this identity is valid in the given cluster.
     pub fn is_of_cluster(&self, cluster: &str) -> bool {
         [self.cluster.as_str(), cluster].contains(&ANY) || self.cluster == cluster
     }
 
-    /// Whether a text claims to be an identity, perhaps a wrong one.
+    /// Whether the URI has the scheme of an identity, even if it is malformed.
     pub(crate) fn is_claimed_by(uri: &str) -> bool {
         let scheme = uri.get(..SCHEME.len());
         scheme.is_some_and(|scheme| scheme.eq_ignore_ascii_case(SCHEME))
@@ -151,7 +150,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_text_says_all(
+        fn identity_round_trips_through_its_uri(
             cluster in "[a-zA-Z0-9._~@+-]{1,40}",
             role in 0_usize..4,
             id in "[a-zA-Z0-9._~@+-]{1,40}",
@@ -161,7 +160,7 @@ mod tests {
         }
 
         #[test]
-        fn only_one_text_names_somebody(
+        fn identity_has_exactly_one_text_form(
             text in "(caprock://)?[a/%? ]{0,4}/(agent|Agent)/[a/%#]{0,4}",
         ) {
             if let Ok(identity) = text.parse::<Identity>() {
@@ -171,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_identity_is_refused() {
+    fn malformed_identity_is_rejected() {
         let long = format!("caprock://c/agent/{}", "a".repeat(256));
         for bad in [
             "",
@@ -193,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn clusters_are_told_apart() {
+    fn identity_matches_only_its_own_cluster() {
         let a: Identity = "caprock://a/master/1".parse().unwrap();
         assert!(a.is_of_cluster("a") && a.is_of_cluster("any") && !a.is_of_cluster("b"));
         let any = Identity::of_any_cluster(Role::Master, "1").unwrap();

@@ -1,10 +1,10 @@
-//! Who is who between masters, agents, gateways and operators, and TLS on every link.
+//! The identities of masters, agents, gateways and operators, and TLS on every link.
 //!
 //! ```text
-//!   Material: own certificate, authorities, revoked ones ── replace() ──►┐
+//!   Material: own certificate, trusted CAs, revocations ─── replace() ──►┐
 //!                                                                       Tls
-//!   connection ──► accept(): TLS or plain text, by the first byte ◄──────┤
-//!        └──► Stream, and Peer: who is at the other end                  │
+//!   connection ──► accept(): TLS or plaintext, by the first byte ◄───────┤
+//!        └──► Stream, and Peer: the peer's identity                      │
 //!   request ◄── Connector, for hyper and tonic ◄── link(), client() ◄────┘
 //! ```
 //!

@@ -1,4 +1,4 @@
-//! What a process needs to prove who it is, and to check others.
+//! The certificates with which a process authenticates itself and verifies its peers.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +10,7 @@ use crate::roles::Roles;
 /// A certificate with its key.
 #[derive(Debug)]
 pub struct OwnCertificate {
-    /// The certificate first, then those that lead to an authority.
+    /// The leaf certificate, followed by its intermediate certificates.
     pub chain: Vec<CertificateDer<'static>>,
     pub key: PrivateKeyDer<'static>,
 }
@@ -24,22 +24,22 @@ impl Clone for OwnCertificate {
     }
 }
 
-/// A process's certificate, and whom it trusts.
+/// A process's certificate and the CAs that it trusts.
 #[derive(Debug, Clone, Default)]
 pub struct Material {
-    /// None for somebody who has not joined yet.
+    /// `None` until the process has joined.
     pub own: Option<OwnCertificate>,
-    /// Certificates that they have signed are trusted; several while an authority is replaced.
+    /// The trusted CAs. There are several during a CA rotation.
     pub authorities: Vec<CertificateDer<'static>>,
-    /// Certificates that are not trusted any more.
+    /// The serial numbers of revoked certificates.
     pub revoked: BTreeSet<Serial>,
-    /// Who the owners of certificates without an identity are.
+    /// The rules that assign roles to certificates without an identity.
     pub roles: Roles,
 }
 
 impl Material {
-    /// What follows from both: this one's certificate and rules, if it has any, and everybody whom
-    /// either trusts.
+    /// Merges two sources. This one's certificate and rules take precedence, and the CAs of both
+    /// are trusted.
     pub(crate) fn over(&self, below: &Self) -> Self {
         let mut authorities = self.authorities.clone();
         authorities.extend(below.authorities.iter().cloned());

@@ -1,4 +1,4 @@
-//! Who is at the other end of a connection, and whether they may ask for something.
+//! The peer of a connection, and the check of its role.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -8,15 +8,15 @@ use crate::handle::Mode;
 use crate::identity::{Identity, Role};
 use crate::trust::VerifiedChain;
 
-/// The other end of a connection that was accepted. It is an extension of each of its requests.
+/// The peer of an accepted connection. It is attached to each request as an extension.
 #[derive(Debug, Clone)]
 pub struct Peer {
     pub address: SocketAddr,
     /// Whether it is a process on this machine.
     pub is_local: bool,
-    /// Whether it speaks TLS.
+    /// Whether it uses TLS.
     pub is_encrypted: bool,
-    /// Its certificate, which an authority of this process has signed.
+    /// Its certificate, signed by a CA that this process trusts.
     pub certificate: Option<Arc<Certificate>>,
     /// The chain of that certificate.
     pub chain: Option<Arc<VerifiedChain>>,
@@ -24,19 +24,19 @@ pub struct Peer {
     pub mode: Mode,
 }
 
-/// Why a peer may not do something, in a line for both sides.
+/// The reason why a peer's request is denied. Both sides see the message.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum NotAllowed {
-    #[error("only {allowed} may do this, and {who} is none")]
+    #[error("only {allowed} may do this, but the caller is {who}")]
     Role { who: String, allowed: String },
-    #[error("only {allowed} may do this: a certificate is needed that says so, and none was shown")]
+    #[error("only {allowed} may do this, but the caller presented no certificate with such a role")]
     Nobody { allowed: String },
-    #[error("{who} may speak only for itself, not for '{other}'")]
+    #[error("{who} may act only for itself, not for '{other}'")]
     Other { who: String, other: String },
 }
 
 impl Peer {
-    /// Somebody who speaks plain text.
+    /// Creates a peer that uses plaintext.
     pub fn plain(address: SocketAddr, own: IpAddr, mode: Mode) -> Self {
         let ip = address.ip().to_canonical();
         Self {
@@ -49,13 +49,13 @@ impl Peer {
         }
     }
 
-    /// Who it has proved to be in a cluster.
+    /// Returns its authenticated identity in the cluster.
     pub fn identity(&self) -> Option<&Identity> {
         self.certificate.as_ref()?.identity.as_ref()
     }
 
-    /// The principal that its certificate proves: an operator, somebody of a PKI that knows no
-    /// roles, or whoever may use the certificate of a master.
+    /// Returns the principal that its certificate authenticates: an operator, the subject of an
+    /// external certificate without a role, or the holder of a master's certificate.
     pub fn principal(&self) -> Option<String> {
         let certificate = self.certificate.as_ref()?;
         let Some(identity) = &certificate.identity else {
@@ -68,11 +68,10 @@ impl Peer {
         }
     }
 
-    /// Checks that it has one of these roles. Whoever shows none may pass, as long as this process
-    /// does not require it.
+    /// Checks that it has one of these roles. A peer without a role passes unless TLS is required.
     ///
     /// # Errors
-    /// It has another role, or none where one is needed.
+    /// Fails if it has another role, or has none when one is required.
     pub fn check_role(&self, roles: &[Role]) -> Result<(), NotAllowed> {
         match self.identity() {
             Some(identity) if roles.contains(&identity.role()) => Ok(()),
@@ -116,12 +115,12 @@ mod tests {
     }
 
     #[test]
-    fn a_role_is_asked_for_where_it_matters() {
+    fn wrong_role_is_rejected_and_missing_role_only_if_tls_is_required() {
         let allowed = |identity, mode| peer(identity, mode).check_role(&[Role::Master]).is_ok();
         let (master, agent) = (Some("caprock://c/master/1"), Some("caprock://c/agent/1"));
         for mode in [Mode::Allow, Mode::Require] {
             assert!(allowed(master, mode));
-            assert!(!allowed(agent, mode), "whoever shows a role is held to it");
+            assert!(!allowed(agent, mode), "a presented role is always checked");
             assert_eq!(allowed(Some("alice"), mode), mode == Mode::Allow);
             assert_eq!(allowed(None, mode), mode == Mode::Allow);
         }
@@ -134,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn this_machine_has_more_than_one_address() {
+    fn peer_on_any_address_of_this_machine_is_local() {
         assert!(peer(None, Mode::Allow).is_local);
         let own = IpAddr::from([10, 0, 0, 1]);
         for (address, local) in [

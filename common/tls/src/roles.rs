@@ -1,4 +1,4 @@
-//! Roles for certificates that do not name one: those of a PKI that knows nothing of Caprock.
+//! Assigns roles to certificates from an external PKI, which carry no Caprock identity.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,27 +6,27 @@ use std::str::FromStr;
 use crate::certificate::Certificate;
 use crate::identity::{Identity, Role};
 
-/// Which hosts are what: `master=m*.example.com,agent=*.nodes.example.com`. The first rule that
-/// fits decides.
+/// Rules that map host names to roles, such as `master=m*.example.com,agent=*.nodes.example.com`.
+/// The first matching rule applies.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Roles(Vec<(Role, String)>);
 
 impl Roles {
-    /// Who the owner of a certificate is by these rules. Only names of hosts count, which
-    /// authorities check; the common name is whatever somebody asked for.
+    /// Returns the identity that these rules give a certificate. Only host names count, because CAs
+    /// validate them; the requester can choose the common name freely.
     pub fn identity(&self, certificate: &Certificate) -> Option<Identity> {
         self.0.iter().find_map(|(role, pattern)| {
             let mut hosts = certificate.hosts.iter();
             let host = hosts.find(|host| fits(pattern, host))?;
-            // A wildcard certificate is for many hosts, not for one with that name. Colons of an
-            // IPv6 address are no part of an id.
+            // A wildcard certificate covers many hosts, so its name identifies none. An ID cannot
+            // contain the colons of an IPv6 address.
             let id = host.replace(':', "-");
             Identity::of_any_cluster(*role, &id).ok()
         })
     }
 }
 
-/// Whether a name fits a pattern in which `*` stands for any text without a dot.
+/// Whether a name matches a pattern in which `*` stands for any text without a dot.
 fn fits(pattern: &str, name: &str) -> bool {
     match pattern.split_once('*') {
         None => pattern == name,
@@ -44,7 +44,8 @@ impl FromStr for Roles {
         let rules = text.split([',', ';']).map(str::trim);
         let rules = rules.filter(|rule| !rule.is_empty()).map(|rule| {
             let parts = rule.split_once('=');
-            let (role, host) = parts.ok_or_else(|| format!("'{rule}' is not ROLE=HOST"))?;
+            let (role, host) =
+                parts.ok_or_else(|| format!("invalid rule '{rule}': expected ROLE=HOST"))?;
             let role: Role = role.trim().parse().map_err(|error| format!("{error}"))?;
             let host = host.trim().to_ascii_lowercase();
             match host.trim_matches(['*', '.']).is_empty() {
@@ -78,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn hosts_have_the_role_of_the_first_rule_that_fits() {
+    fn first_matching_rule_assigns_the_role() {
         let roles = "master=m*.example.com, agent=*.nodes.example.com; agent=10.0.0.7";
         let of = |host| identity(roles, &[host]);
         assert_eq!(
@@ -110,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn rules_are_checked_and_shown_as_they_are() {
+    fn rules_are_validated_and_round_trip() {
         let roles: Roles = "master=M1 , operator=ops".parse().unwrap();
         assert_eq!(roles.to_string(), "master=m1,operator=ops");
         for bad in ["master", "boss=x", "master=", "agent=*", "agent=*.*"] {

@@ -30,8 +30,8 @@ enum Kind {
 #[derive(Debug)]
 struct Encrypted {
     stream: TlsStream<TcpStream>,
-    /// Who was called. Only when something comes from there it shows whether our certificate was
-    /// good enough.
+    /// The server's address, for error messages. A rejection of our certificate shows up only on
+    /// the first read.
     called: Option<(String, Arc<Shared>)>,
     /// Present on the client side of a connection to an authenticated server.
     guard: Option<ClientGuard>,
@@ -106,15 +106,15 @@ impl Stream {
         })))
     }
 
-    /// Whether it speaks TLS.
+    /// Whether it uses TLS.
     pub fn is_encrypted(&self) -> bool {
         matches!(self.0, Kind::Tls(_))
     }
 
-    /// Lets another runtime wait for the bytes from now on.
+    /// Moves the connection to another runtime.
     ///
     /// # Errors
-    /// No file is left; nothing has changed then.
+    /// Fails without any change if no file descriptor is available.
     pub fn move_to(&mut self, runtime: &Handle) -> io::Result<()> {
         let tcp = match &mut self.0 {
             Kind::Plain(tcp) => tcp,
@@ -151,7 +151,7 @@ impl Encrypted {
         if let Some((address, shared)) = self.called.take()
             && shared.complaints.is_due(&format!("{address} {cause}"))
         {
-            tracing::warn!("no connection to {address}: {cause}");
+            tracing::warn!(%address, %cause, "cannot establish a TLS connection");
         }
         io::Error::new(error.kind(), cause)
     }

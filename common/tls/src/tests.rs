@@ -1,4 +1,4 @@
-//! Both sides of a connection, with authorities that the tests make.
+//! Tests both sides of a connection, with CAs that the tests create.
 
 use std::io;
 use std::time::{Duration, SystemTime};
@@ -15,7 +15,7 @@ use tokio::net::{TcpListener, TcpStream};
 
 use crate::{Connector, Material, Mode, OwnCertificate, Peer, Role, Serial, Stream, Tls};
 
-/// Far longer than anything takes.
+/// A deadline far longer than any operation takes.
 const PATIENCE: Duration = Duration::from_secs(60);
 const MASTER: &str = "caprock://c/master/1";
 const AGENT: &str = "caprock://c/agent/a";
@@ -79,7 +79,7 @@ fn bare(mode: Mode) -> Tls {
     Tls::new(mode).unwrap()
 }
 
-/// Both ends of a connection that was used, and who the server met.
+/// Both ends of a used connection, and the peer that the server saw.
 type Met = (Stream, Stream, Peer);
 
 struct Server {
@@ -98,13 +98,13 @@ impl Server {
         format!("{scheme}://{address}").parse().unwrap()
     }
 
-    /// Lets somebody ask something; else what each side says of the other.
+    /// Connects and exchanges a message. On failure, returns the errors of both sides.
     async fn meet(&self, connector: Connector, scheme: &str) -> Result<Met, [String; 2]> {
         let calling = async {
             let mut stream = connector.connect(self.uri(scheme)).await?;
             stream.write_all(b"GET").await?;
             stream.flush().await?;
-            // Only now it is certain that the server has taken the certificate.
+            // Only the response proves that the server has accepted the certificate.
             let mut answer = [0; 2];
             stream.read_exact(&mut answer).await?;
             Ok::<_, Box<dyn std::error::Error + Send + Sync>>(stream)
@@ -118,7 +118,7 @@ impl Server {
                     .await?;
                 let mut request = [0; 3];
                 match stream.read_exact(&mut request).await {
-                    // It comes back with plain text.
+                    // The client retries with plaintext.
                     Err(_) if self.tls.mode() == Mode::Off => continue,
                     read => read?,
                 };
@@ -146,12 +146,12 @@ impl Server {
 }
 
 #[tokio::test]
-async fn without_certificates_links_are_encrypted_and_nobody_is_known() {
+async fn links_without_certificates_are_encrypted_but_anonymous() {
     let server = Server::new(bare(Mode::Allow)).await;
     let (client, _, peer) = server.link(&bare(Mode::Allow)).await.unwrap();
     assert!(client.is_encrypted() && peer.is_encrypted && peer.is_local);
     assert_eq!(peer.identity(), None);
-    // Somebody with a certificate that nobody here can check.
+    // This client has a certificate that the server cannot verify.
     let (_, _, peer) = server
         .link(&Authority::new().tls(Mode::Allow, AGENT))
         .await
@@ -160,7 +160,7 @@ async fn without_certificates_links_are_encrypted_and_nobody_is_known() {
 }
 
 #[tokio::test]
-async fn identities_are_proved_on_both_sides() {
+async fn both_sides_authenticate_each_other() {
     let authority = Authority::new();
     for mode in [Mode::Allow, Mode::Require] {
         let server = Server::new(authority.tls(mode, MASTER)).await;
@@ -171,9 +171,9 @@ async fn identities_are_proved_on_both_sides() {
     }
 }
 
-/// Each of these would be somebody in the cluster if it were good.
+/// Each of these certificates would have an identity in the cluster if it were valid.
 #[tokio::test]
-async fn who_cannot_prove_it_is_refused_by_the_server() {
+async fn server_rejects_invalid_client_certificates() {
     let (authority, other) = (Authority::new(), Authority::new());
     let mut revoking = authority.material(MASTER);
     revoking.revoked.insert(Serial::new(&[9]));
@@ -191,26 +191,26 @@ async fn who_cannot_prove_it_is_refused_by_the_server() {
         let server = Server::new(tls(mode, revoking.clone())).await;
         for (stranger, reason) in &strangers {
             let stranger = Material {
-                // It takes anybody for a master, to get as far as it can.
+                // The client accepts any server, so that it gets as far as possible.
                 authorities: Vec::new(),
                 ..stranger.clone()
             };
             let met = server.link(&tls(Mode::Allow, stranger)).await;
             let [client, server] = met.map(|_| ()).unwrap_err();
             assert!(server.contains(reason), "{server} is not for '{reason}'");
-            assert!(client.contains("refuses the certificate"), "{client}");
+            assert!(client.contains("rejected the certificate"), "{client}");
         }
     }
 }
 
 #[tokio::test]
-async fn who_is_no_master_is_refused_by_the_client() {
+async fn client_rejects_a_server_that_is_not_a_master() {
     let (authority, other) = (Authority::new(), Authority::new());
     let client = authority.tls(Mode::Allow, AGENT);
     for (server, reason) in [
         (
             authority.tls(Mode::Allow, "caprock://c/agent/b"),
-            "not of a master",
+            "the role master is required",
         ),
         (
             authority.tls(Mode::Allow, "caprock://d/master/1"),
@@ -222,7 +222,7 @@ async fn who_is_no_master_is_refused_by_the_client() {
         let [client, _] = server.link(&client).await.map(|_| ()).unwrap_err();
         assert!(client.contains(reason), "{client} is not for '{reason}'");
     }
-    // One that shows nothing is good enough only where nothing is required.
+    // A server without a certificate is accepted only if TLS is not required.
     let server = Server::new(bare(Mode::Allow)).await;
     assert!(server.link(&client).await.is_ok());
     let strict = authority.tls(Mode::Require, AGENT);
@@ -230,10 +230,10 @@ async fn who_is_no_master_is_refused_by_the_client() {
 }
 
 #[tokio::test]
-async fn members_that_know_no_tls_are_spoken_to_in_plain_text() {
+async fn links_fall_back_to_plaintext_for_members_without_tls() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    // What earlier versions answer to whatever is no HTTP.
+    // This is how earlier versions respond to anything other than HTTP.
     let old = async {
         loop {
             let (mut tcp, _) = listener.accept().await?;
@@ -250,7 +250,7 @@ async fn members_that_know_no_tls_are_spoken_to_in_plain_text() {
     let calling = async {
         let refused = bare(Mode::Require).link(Role::Master).connect(uri.clone());
         let refused = refused.await.unwrap_err().to_string();
-        assert!(refused.contains("does not speak TLS"), "{refused}");
+        assert!(refused.contains("does not support TLS"), "{refused}");
         let mut stream = bare(Mode::Allow)
             .link(Role::Master)
             .connect(uri.clone())
@@ -265,7 +265,7 @@ async fn members_that_know_no_tls_are_spoken_to_in_plain_text() {
 }
 
 #[tokio::test]
-async fn plain_text_is_refused_in_its_own_language() {
+async fn plaintext_is_rejected_in_the_protocol_of_the_client() {
     let ask = async |tls: Tls, request: &[u8]| {
         let server = Server::new(tls).await;
         let address = server.listener.local_addr().unwrap();
@@ -273,7 +273,7 @@ async fn plain_text_is_refused_in_its_own_language() {
             let mut tcp = TcpStream::connect(address).await.unwrap();
             tcp.write_all(request).await.unwrap();
             let mut answer = Vec::new();
-            // Whoever is accepted here is dropped unread.
+            // An accepted connection is dropped without being read.
             let _ = tcp.read_to_end(&mut answer).await;
             String::from_utf8_lossy(&answer).into_owned()
         };
@@ -304,7 +304,7 @@ async fn plain_text_is_refused_in_its_own_language() {
 }
 
 #[tokio::test]
-async fn certificates_are_replaced_under_open_connections() {
+async fn certificates_are_replaced_without_closing_connections() {
     let (old, new) = (Authority::new(), Authority::new());
     let server = Server::new(old.tls(Mode::Require, MASTER)).await;
     let agent = old.tls(Mode::Require, AGENT);
@@ -412,7 +412,7 @@ async fn an_anonymous_client_reconnects_once_it_has_the_required_certificate() {
 }
 
 #[tokio::test]
-async fn a_key_of_somebody_else_changes_nothing() {
+async fn mismatched_key_is_rejected_without_any_change() {
     let authority = Authority::new();
     let tls = authority.tls(Mode::Require, MASTER);
     let (mut one, other) = (authority.material(AGENT), authority.material(AGENT));
@@ -431,7 +431,7 @@ async fn sessions_are_resumed_and_checked_again() {
         assert_eq!(client.handshake(), Some(expected));
         assert_eq!(peer.identity().unwrap().to_string(), AGENT);
     }
-    // A certificate may end while its session could go on.
+    // A certificate may expire while its session is still resumable.
     let certificate = authority.changed(AGENT, |params| {
         params.not_after = (SystemTime::now() - Duration::from_secs(60)).into();
     });
@@ -442,7 +442,7 @@ async fn sessions_are_resumed_and_checked_again() {
 }
 
 #[tokio::test]
-async fn urls_name_the_host() {
+async fn url_host_must_match_the_certificate() {
     let authority = Authority::new();
     let host = |name: &'static str| {
         move |params: &mut CertificateParams| {
@@ -465,12 +465,12 @@ async fn urls_name_the_host() {
             .await;
         assert_eq!(met.is_ok(), good, "{name}");
     }
-    // An agent is no other host, a master may be behind any name.
+    // An agent must match the host name, but a master may be behind any name.
     for (identity, good) in [(MASTER, true), (AGENT, false)] {
         let server = Server::new(authority.tls(Mode::Allow, identity)).await;
         let met = server.meet(client.clone(), "https").await;
         assert_eq!(met.is_ok(), good, "{identity}");
-        // Who knows whom to trust trusts nobody else, whatever the scheme.
+        // A client with trusted CAs accepts no other server, whatever the scheme.
         let met = server.meet(client.clone(), "http").await;
         assert_eq!(met.is_ok(), good, "{identity}");
         let (stream, ..) = server

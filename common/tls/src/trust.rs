@@ -20,31 +20,31 @@ use crate::identity::Role;
 use crate::material::Material;
 use crate::roles::Roles;
 
-/// Whom a process trusts.
+/// The CAs and revocations that a process applies.
 #[derive(Debug)]
 pub(crate) struct Trust {
     provider: Arc<CryptoProvider>,
     authorities: Arc<[CertificateDer<'static>]>,
     roots: Arc<RootCertStore>,
-    /// Checks the chains of clients; none without authorities.
+    /// Verifies client chains. `None` if there are no CAs.
     clients: Option<Arc<dyn ClientCertVerifier>>,
     revoked: BTreeSet<Serial>,
     roles: Roles,
-    /// The own cluster, if a certificate says so.
+    /// This process's cluster, if its certificate names one.
     cluster: Option<String>,
 }
 
-/// The certificate is of another cluster.
+/// The certificate belongs to another cluster.
 #[derive(Debug, thiserror::Error)]
-#[error("it is of another cluster: {who}, not of '{cluster}'")]
+#[error("it belongs to another cluster: it is {who}, but this cluster is '{cluster}'")]
 pub(crate) struct OtherCluster {
     who: String,
     cluster: String,
 }
 
-/// The certificate is that of somebody else.
+/// The certificate has the wrong role.
 #[derive(Debug, thiserror::Error)]
-#[error("it is that of {who}, not of a {wanted}")]
+#[error("it belongs to {who}, but the role {wanted} is required")]
 pub(crate) struct OtherRole {
     who: String,
     wanted: Role,
@@ -100,7 +100,7 @@ impl Trust {
         })
     }
 
-    /// Trusts whom the machine trusts, or `SSL_CERT_FILE`.
+    /// Trusts the system's CAs, or those in `SSL_CERT_FILE`.
     pub(crate) fn of_this_machine(provider: Arc<CryptoProvider>) -> Self {
         let authorities = rustls_native_certs::load_native_certs().certs;
         let mut roots = RootCertStore::empty();
@@ -161,7 +161,7 @@ impl Trust {
         self.revoked.contains(&certificate.serial)
     }
 
-    /// Whose certificate it is, by what it says and by the rules.
+    /// Parses a certificate and applies the role rules to it.
     pub(crate) fn read(&self, der: &[u8]) -> Result<Certificate, CertificateError> {
         let mut certificate = Certificate::read(der)?;
         certificate.identify(&self.roles);
@@ -272,7 +272,7 @@ fn refused(reason: impl std::error::Error + Send + Sync + 'static) -> Error {
     CertificateError::Other(OtherError(Arc::new(reason))).into()
 }
 
-/// Checks clients that show a certificate; they need not have one.
+/// Verifies client certificates, which are optional.
 #[derive(Debug)]
 pub(crate) struct Clients(pub(crate) Arc<Trust>);
 
@@ -323,16 +323,16 @@ impl ClientCertVerifier for Clients {
     }
 }
 
-/// Who a server has to be.
+/// The identity that a server must have.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Expected {
-    /// Somebody with this role, wherever it runs.
+    /// A process with this role, at any host.
     Role(Role),
-    /// The host that was asked for, or a master or gateway wherever it runs.
+    /// The requested host, or a master or gateway at any host.
     Host,
 }
 
-/// Checks servers.
+/// Verifies server certificates.
 #[derive(Debug)]
 pub(crate) struct Servers {
     pub(crate) trust: Arc<Trust>,

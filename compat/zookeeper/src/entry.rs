@@ -1,4 +1,4 @@
-//! The entry of a leader: Mesos' `MasterInfo` as JSON, under a name with a number.
+//! A leader's entry: Mesos' `MasterInfo` as JSON, in a znode with a sequence number.
 
 use std::net::Ipv4Addr;
 

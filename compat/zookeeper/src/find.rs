@@ -35,7 +35,7 @@ pub async fn masters(url: &ZkUrl) -> Result<Vec<String>, String> {
     }
 }
 
-/// Adds what one server knows, by the names of the entries.
+/// Adds the entries from one server, keyed by name.
 async fn ask(
     server: &str,
     url: &ZkUrl,

@@ -12,10 +12,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const SESSION: i64 = 77;
 
-/// A server whose entry has this port; it is usable until `usable` says otherwise.
+/// Starts a server whose entry has this port. The returned sender controls whether it is usable.
 async fn server(port: u16) -> (String, watch::Sender<bool>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -53,7 +53,7 @@ impl Client {
             self.0.read_exact(&mut message).await.unwrap();
             message
         };
-        tokio::time::timeout(PATIENCE, reading).await.unwrap()
+        tokio::time::timeout(TIMEOUT, reading).await.unwrap()
     }
 
     async fn exchange(&mut self, message: Writer) -> Vec<u8> {
@@ -74,7 +74,7 @@ impl Client {
         (change, error, reader.0.to_vec())
     }
 
-    /// Name and port of the only entry, and the last change.
+    /// Returns the name and port of the only entry, and the last transaction ID.
     async fn leader(&mut self) -> (String, u64, i64) {
         let (change, error, children) = self.ask(8, "/mesos").await;
         assert_eq!(error, 0);
@@ -97,7 +97,7 @@ async fn session_resumes_on_the_next_server() {
     assert_eq!(port, 1);
 
     usable.send_replace(false);
-    let ended = tokio::time::timeout(PATIENCE, client.0.read(&mut [0; 1])).await;
+    let ended = tokio::time::timeout(TIMEOUT, client.0.read(&mut [0; 1])).await;
     assert_eq!(ended.unwrap().unwrap(), 0, "it is sent away");
 
     // The leader has changed, so the client's watch fires.
@@ -150,7 +150,7 @@ async fn other_protocols_are_disconnected_and_health_checks_are_answered() {
         stream.write_all(sent).await.unwrap();
         let mut answer = Vec::new();
         // Unread data can turn the server's close into a connection error.
-        let read = tokio::time::timeout(PATIENCE, stream.read_to_end(&mut answer));
+        let read = tokio::time::timeout(TIMEOUT, stream.read_to_end(&mut answer));
         drop(read.await.unwrap());
         assert_eq!(answer, wanted);
     }

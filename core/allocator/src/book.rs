@@ -26,7 +26,7 @@ pub(crate) struct RoleState {
     pub(crate) clients: Clients,
 }
 
-/// Everything about roles and frameworks.
+/// The state of all roles and frameworks.
 #[derive(Debug, Clone)]
 pub(crate) struct Book {
     pub(crate) dimensions: Dimensions,

@@ -118,7 +118,7 @@ impl Clients {
         index
     }
 
-    /// Drops a framework that wants no offers in the role any more.
+    /// Removes a framework that no longer wants offers in the role.
     pub(crate) fn remove(&mut self, id: &FrameworkId) {
         let Some(index) = self.by_id.remove(id) else {
             return;

@@ -31,7 +31,7 @@ pub struct Explanation {
     pub consumed: Quantities,
     /// The unmet part of that role's guarantees.
     pub missing: Quantities,
-    /// That role's remaining room below its limits. Omitted resources are unlimited.
+    /// That role's remaining capacity below its limits. Omitted resources are unlimited.
     pub below_limits: BTreeMap<caprock_model::Name, Scalar>,
     /// A summary of the framework's turns.
     pub tally: Tally,

@@ -19,7 +19,7 @@ pub enum Sorter {
 /// broken at random.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub enum Placement {
-    /// As Mesos does.
+    /// In random order, as in Mesos.
     #[default]
     Random,
     /// The least used agents first: work is spread over the cluster.

@@ -79,7 +79,7 @@ pub struct ReasonLine {
     /// The machine-readable name of the reason.
     pub reason: String,
     pub text: String,
-    /// What to do about it.
+    /// Advice for the user.
     pub advice: String,
     pub agents: u32,
     /// A few of the affected agents.

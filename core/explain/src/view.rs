@@ -37,7 +37,7 @@ pub struct ClusterView {
 #[derive(Debug, Clone)]
 pub struct FrameworkView {
     pub name: String,
-    /// Subscribed, and with an open stream.
+    /// Whether it is subscribed and has an open stream.
     pub connected: bool,
     /// Its roles, and whether it has suppressed offers in them.
     pub roles: BTreeMap<Role, bool>,

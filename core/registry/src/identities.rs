@@ -1,6 +1,5 @@
-//! Who may speak as whom: the authorities of the cluster, the tokens that processes join with, and
-//! the certificates that were handed out. No secret is here: private keys are sealed, and of a
-//! token only the hash of its secret is kept.
+//! The cluster's CAs, join tokens and issued certificates. It holds no secrets: private keys are
+//! sealed, and only the hash of a token's secret is stored.
 
 use std::sync::Arc;
 
@@ -13,10 +12,10 @@ use caprock_proto::caprock::registry::{
 
 use crate::{Map, Registry};
 
-/// Role, id and serial number: the certificates of one identity are neighbours.
+/// The role, ID and serial number, so that the certificates of one identity sort together.
 type CertificateKey = (i32, Arc<str>, Bytes);
 
-/// Authorities, join tokens and certificates.
+/// CAs, join tokens and certificates.
 #[derive(Clone, Debug, Default)]
 pub struct Identities {
     pub(crate) generation: u64,
@@ -24,17 +23,17 @@ pub struct Identities {
     pub(crate) authorities: Arc<[AuthorityRecord]>,
     pub(crate) tokens: Map<Arc<str>, Arc<JoinTokenRecord>>,
     certificates: Map<CertificateKey, Arc<CertificateRecord>>,
-    /// Serial numbers of the revoked ones; follows from the certificates.
+    /// The serial numbers of revoked certificates, derived from the certificate records.
     revoked: Map<Bytes, ()>,
 }
 
 impl Identities {
-    /// Grows with each change of the authorities.
+    /// Returns the generation, which increases with each change of the CAs.
     pub fn generation(&self) -> u64 {
         self.generation
     }
 
-    /// All authorities that are trusted, the one that signs last.
+    /// Returns all trusted CAs. The last one signs.
     pub fn authorities(&self) -> &[AuthorityRecord] {
         &self.authorities
     }
@@ -78,7 +77,7 @@ impl Identities {
         self.certificates.get(&key)
     }
 
-    /// Serial numbers of revoked certificates that have not ended.
+    /// Returns the serial numbers of revoked certificates that have not expired.
     pub fn revoked(&self) -> impl Iterator<Item = &Bytes> {
         self.revoked.keys()
     }
@@ -89,7 +88,7 @@ impl Identities {
     }
 
     pub(crate) fn put_certificate(&mut self, mut record: CertificateRecord) {
-        // What was decoded shares its memory with the whole entry.
+        // Copy the fields, because decoded bytes keep the whole entry in memory.
         for bytes in [
             &mut record.serial,
             &mut record.authority,
@@ -104,7 +103,7 @@ impl Identities {
         self.certificates.insert_mut(key(&record), Arc::new(record));
     }
 
-    /// Forgets certificates of an identity that have ended.
+    /// Removes an identity's expired certificates.
     pub(crate) fn forget_ended_of(&mut self, role: IdentityRole, id: &str, before: Millis) {
         let own = self.certificates_of(role, id);
         let ended = own.filter(|record| record.ends_ms < before.0);
@@ -118,7 +117,7 @@ impl Identities {
         }
     }
 
-    /// Forgets tokens and certificates that have ended.
+    /// Removes expired tokens and certificates.
     pub(crate) fn forget_ended(&mut self, before: Millis) {
         let ended = |record: &&Arc<CertificateRecord>| record.ends_ms < before.0;
         self.forget_certificates(self.certificates().filter(ended).cloned().collect());
@@ -129,7 +128,7 @@ impl Identities {
         }
     }
 
-    /// The records of a snapshot; none before there is an authority.
+    /// Returns the records for a snapshot, which are empty until there is a CA.
     pub(crate) fn records(&self) -> impl Iterator<Item = Chunk> {
         let authorities = (self.generation > 0).then(|| {
             Chunk::Authorities(AuthoritiesRecord {
@@ -145,7 +144,7 @@ impl Identities {
         authorities.into_iter().chain(tokens).chain(certificates)
     }
 
-    /// Takes in a record of a snapshot.
+    /// Adds a record from a snapshot.
     pub(crate) fn add_record(&mut self, chunk: &Chunk) {
         match chunk {
             Chunk::Authorities(record) => {
@@ -158,7 +157,7 @@ impl Identities {
         }
     }
 
-    /// Each record by a name, as text: for comparisons.
+    /// Returns each record's name and text, for comparisons.
     pub(crate) fn texts(&self) -> impl Iterator<Item = (String, String)> {
         let authorities = (self.generation, &self.authorities);
         let authorities = ("authorities".to_owned(), format!("{authorities:?}"));
@@ -174,7 +173,7 @@ impl Identities {
             .chain(certificates)
     }
 
-    /// What is wrong, if anything.
+    /// Checks the invariants, and describes a violation.
     pub(crate) fn check(&self) -> Option<String> {
         let signing = |record: &&AuthorityRecord| record.trusted_until_ms.is_none();
         let one_signs = self.authorities.iter().filter(signing).count() == 1
@@ -213,7 +212,8 @@ pub(crate) fn role_name(role: IdentityRole) -> &'static str {
 }
 
 impl Registry {
-    /// Authorities, join tokens and certificates. The same `Arc` means that none has changed.
+    /// Returns the CAs, join tokens and certificates. An identical `Arc` means that nothing has
+    /// changed.
     pub fn identities(&self) -> &Arc<Identities> {
         &self.identities
     }
@@ -240,7 +240,7 @@ impl Registry {
         is_revoked
     }
 
-    /// A machine that is gone may not come back with what it has.
+    /// Revokes a gone agent's certificates, so that its machine cannot return with them.
     pub(crate) fn revoke_certificates_of_agent(&mut self, id: &AgentId, why: &str, now: Millis) {
         self.revoke_certificates(IdentityRole::Agent, id.as_str(), &[], why, now);
     }

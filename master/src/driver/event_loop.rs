@@ -24,7 +24,7 @@ use super::proposer::{Ended, LeadershipId, Proposer};
 use super::sessions::{Sessions, Undelivered};
 use super::timers::Timers;
 use crate::audit;
-use crate::identity::Identity;
+use crate::identity::MasterIdentity;
 use crate::machine::RegistryStore;
 use crate::published::{Open, Published};
 
@@ -45,7 +45,7 @@ pub struct DriverSettings {
 /// The leader's state machine, with the streams, timers and proposals that it works with.
 pub struct Driver {
     settings: DriverSettings,
-    identity: Identity,
+    identity: MasterIdentity,
     store: RegistryStore,
     published: Arc<Published>,
 
@@ -89,7 +89,7 @@ enum Wakeup {
 impl Driver {
     pub(crate) fn new(
         settings: DriverSettings,
-        identity: Identity,
+        identity: MasterIdentity,
         store: RegistryStore,
         published: Arc<Published>,
         commands: mpsc::Receiver<Command>,

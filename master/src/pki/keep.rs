@@ -6,7 +6,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::ensure;
 use caprock_identity::client::material;
-use caprock_identity::{Masters, Own, Request, sha256};
+use caprock_identity::{LocalCertificate, Masters, Request, sha256};
 use caprock_proto::caprock::identity::RenewRequest;
 use caprock_proto::caprock::registry::IdentityRole;
 use caprock_registry::IDENTITY_REVISION;
@@ -106,7 +106,7 @@ impl Identities {
     /// Signs a certificate locally if peers would reject the current one. This needs no leader:
     /// after a long outage none can be elected until a majority has done so.
     async fn reissue_if_unusable(&self, master: &Master) -> anyhow::Result<()> {
-        let is_usable = |own: &Own| {
+        let is_usable = |own: &LocalCertificate| {
             own.is_valid(SystemTime::now()) && own.authorities.iter().any(|ca| own.is_signed_by(ca))
         };
         if self.state().own.as_ref().is_some_and(is_usable) {
@@ -169,7 +169,12 @@ impl Identities {
         Ok(())
     }
 
-    fn install(&self, master: &Master, own: Own, is_from_leader: bool) -> anyhow::Result<()> {
+    fn install(
+        &self,
+        master: &Master,
+        own: LocalCertificate,
+        is_from_leader: bool,
+    ) -> anyhow::Result<()> {
         self.folder.store(&own)?;
         let mut state = self.state();
         (state.own, state.is_from_leader) = (Some(own), is_from_leader);
@@ -207,7 +212,7 @@ impl Identities {
         Ok(())
     }
 
-    async fn sign_own(&self, master: &Master) -> anyhow::Result<Own> {
+    async fn sign_own(&self, master: &Master) -> anyhow::Result<LocalCertificate> {
         let request = Request::new()?;
         let wanted = IssueRequest {
             role: Role::Master,
@@ -224,7 +229,7 @@ impl Identities {
         Ok(caprock_identity::client::own(&request, issued)?)
     }
 
-    async fn ask_leader(&self, master: &Master) -> anyhow::Result<Own> {
+    async fn ask_leader(&self, master: &Master) -> anyhow::Result<LocalCertificate> {
         let members = master.store.status().members;
         let masters = Masters {
             addresses: members.into_iter().map(|member| member.address).collect(),

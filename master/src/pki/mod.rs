@@ -26,10 +26,11 @@ use std::time::{Duration, Instant, SystemTime};
 use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
 use caprock_identity::client::Proof;
-pub use caprock_identity::folder::folder_in;
+pub use caprock_identity::directory::folder_in;
 use caprock_identity::names::names_of;
 use caprock_identity::{
-    AnyToken, Applicant, Authority, Folder, JoinToken, Masters, NewCluster, Own, Request, UnlockKey,
+    AnyToken, Applicant, Authority, CertificateDir, JoinToken, LocalCertificate, Masters,
+    NewCluster, Request, UnlockKey,
 };
 use caprock_tls::{Identity, Material, Mode, Role, Tls};
 use rustls::pki_types::CertificateDer;
@@ -48,7 +49,7 @@ const REJOIN_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub struct Identities {
     tls: Tls,
-    folder: Folder,
+    folder: CertificateDir,
     member: u64,
     /// Host names and addresses at which clients reach this master.
     names: BTreeSet<String>,
@@ -65,7 +66,7 @@ pub struct Identities {
 
 #[derive(Debug, Default)]
 struct State {
-    own: Option<Own>,
+    own: Option<LocalCertificate>,
     /// Whether the leader issued `own` to this process. The log then has it, even if this member
     /// has not applied that entry yet.
     is_from_leader: bool,
@@ -136,7 +137,12 @@ impl Identities {
 
     /// Joins again if there is an unused token. A token that fails never stops a master that has a
     /// certificate.
-    async fn rejoin(&self, config: &MasterConfig, token: Option<AnyToken>, stored: Own) -> Own {
+    async fn rejoin(
+        &self,
+        config: &MasterConfig,
+        token: Option<AnyToken>,
+        stored: LocalCertificate,
+    ) -> LocalCertificate {
         let token = match token {
             Some(AnyToken::Join(it)) if self.folder.joined_with() != Some(it.id()) => it,
             _ => return stored,
@@ -158,7 +164,7 @@ impl Identities {
         &mut self,
         config: &MasterConfig,
         token: Option<AnyToken>,
-    ) -> anyhow::Result<Option<Own>> {
+    ) -> anyhow::Result<Option<LocalCertificate>> {
         let has_log = config.data_dir.join("raft").exists();
         let can_reissue = has_log && (self.outside.is_some() || self.folder.unlock_key().exists());
         let cluster = match token {
@@ -185,8 +191,8 @@ impl Identities {
         &self,
         config: &MasterConfig,
         token: &JoinToken,
-        stored: Option<&Own>,
-    ) -> anyhow::Result<Own> {
+        stored: Option<&LocalCertificate>,
+    ) -> anyhow::Result<LocalCertificate> {
         let others = config.quorum.iter().filter(|(id, _)| **id != self.member);
         let others: Vec<String> = others.map(|(_, address)| address.clone()).collect();
         ensure!(
@@ -203,7 +209,7 @@ impl Identities {
             None => Request::new()?,
         };
         let proof = Proof::Token(token);
-        let own = Masters::join_when_there(&others, &applicant, proof, &request).await?;
+        let own = Masters::join_with_retries(&others, &applicant, proof, &request).await?;
         self.folder.store(&own)?;
         self.folder.note_token(&token.id())?;
         self.state().is_from_leader = true;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use caprock_identity::{Authority, IdentityError, Own, UnlockKey};
+use caprock_identity::{Authority, IdentityError, LocalCertificate, UnlockKey};
 use caprock_process::clock;
 use caprock_proto::caprock::registry::{AuthorityRecord, IdentityRole};
 use caprock_raft_store::offline::RestoreTarget;
@@ -76,7 +76,7 @@ pub(crate) struct Prepared {
     pub ca: Ca,
     /// Whether the registry differs from the snapshot now.
     pub changed_registry: bool,
-    own: Option<Own>,
+    own: Option<LocalCertificate>,
     stored_key: Option<UnlockKey>,
 }
 

@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lenient_where_mesos_is() {
+    fn base64_decoding_is_as_lenient_as_in_mesos() {
         for (text, bytes) in [
             ("", &b""[..]),
             ("aGVsbG8=", b"hello"),

@@ -178,7 +178,7 @@ fn put_map(
         let mut body = Vec::new();
         put_string(key_field, key, &mut body)?;
         match (value, value_field.kind) {
-            // As in Mesos, the pair is there; its value will miss its required fields.
+            // As in Mesos, the pair is created, and its value lacks its required fields.
             (Value::Null, Kind::Message(_)) => put_delimited(value_field, &[], &mut body),
             // The pair is one more level of nesting than the JSON shows.
             _ => {

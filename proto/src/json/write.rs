@@ -1,5 +1,5 @@
-//! The parts that the generated `Serialize` implementations are made of, and the number format of
-//! the JSON library that Mesos uses.
+//! Helpers for the generated `Serialize` implementations, and the number format of the JSON library
+//! that Mesos uses.
 
 use std::io;
 use std::ops::Range;

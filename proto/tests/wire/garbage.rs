@@ -6,7 +6,7 @@ use caprock_proto::{JsonError, MesosMessage};
 use proptest::prelude::*;
 use prost::Message as _;
 
-/// A container inside `levels` others.
+/// Builds a container that is nested in `levels` others.
 fn nested_json(levels: usize) -> String {
     let open = r#"{"value":"c","parent":"#.repeat(levels);
     format!(r#"{open}{{"value":"c"}}{}"#, "}".repeat(levels))

@@ -90,7 +90,7 @@ fn bytes_are_padded_base64_and_infinity_is_a_bare_token() {
 }
 
 #[test]
-fn a_duration_of_google_is_a_plain_message() {
+fn protobuf_duration_is_printed_as_a_plain_message() {
     let json = r#"{"type":"DRAIN_AGENT","drain_agent":{"agent_id":{"value":"S0"},"#.to_owned()
         + r#""max_grace_period":{"seconds":600},"mark_gone":false}}"#;
     let call = master::Call::from_json(json.as_bytes()).expect("the call is good");

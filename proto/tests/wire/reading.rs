@@ -27,7 +27,7 @@ fn syntax_error(json: &[u8]) -> String {
     }
 }
 
-/// A resource with a scalar, as the place for a double.
+/// Builds a scalar resource, which contains a double.
 fn scalar(value: &str) -> String {
     format!(r#"{{"value":{value}}}"#)
 }
@@ -101,7 +101,7 @@ fn an_unknown_enum_name_unsets_the_field_unless_it_is_required() {
 }
 
 #[test]
-fn one_value_stands_for_a_list_of_one() {
+fn single_value_is_read_as_a_list_of_one() {
     for roles in [r#""a""#, r#"["a"]"#, r#"[null,"a"]"#, r#"[["a"]]"#] {
         let framework: FrameworkInfo =
             read(&format!(r#"{{"user":"u","name":"n","roles":{roles}}}"#));

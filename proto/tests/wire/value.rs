@@ -2,8 +2,9 @@
 
 use serde_json::Value;
 
-/// Checks that everything in `part` is in `whole` too. Numbers are compared by value, since Mesos
-/// prints doubles with a fraction always; `whole` may have more fields, such as printed defaults.
+/// Checks that everything in `part` is also in `whole`. Numbers are compared by value, because
+/// Mesos always prints doubles with a fraction. `whole` may have more fields, such as printed
+/// defaults.
 pub fn assert_contains(whole: &Value, part: &Value, path: &str) {
     match (whole, part) {
         (Value::Object(whole), Value::Object(part)) => {

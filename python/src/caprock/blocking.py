@@ -1,4 +1,4 @@
-"""The blocking clients. A thread reads the events, so that the user may take time for each."""
+"""The blocking clients. A background thread reads events, so handlers may be slow."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def _run(steps: Steps[T], carry_out: Callable[[Step], Any]) -> T:
 
 
 class _Closing:
-    """Closed at the end of a `with` block."""
+    """A resource that is closed at the end of a `with` block."""
 
     def close(self) -> None:
         raise NotImplementedError
@@ -72,7 +72,7 @@ class _Caller(_Closing):
 
 
 class EventStream(_Closing, Iterator[Message]):
-    """Events in their order, whoever leads. Each new connection begins with SUBSCRIBED."""
+    """An ordered event stream that survives failovers. Each connection starts with SUBSCRIBED."""
 
     def __init__(
         self, subscription: Subscription, silence_seconds: float | None, tls: Tls | None = None
@@ -82,7 +82,7 @@ class EventStream(_Closing, Iterator[Message]):
         self._events: queue.Queue[Message | None] = queue.Queue()
         self._error: Exception | None = None
         self._closed = threading.Event()
-        # Guards the response: whoever closes the stream must not miss a new one.
+        # Guards the response, so that closing the stream cannot miss a new one.
         self._lock = threading.Lock()
         self._response: httpx.Response | None = None
         self._pieces: Iterator[bytes] = iter(())
@@ -109,7 +109,7 @@ class EventStream(_Closing, Iterator[Message]):
             self._error = error
         finally:
             self._events.put(None)
-            # An executor still reports the ends of its tasks, for which it has to be connected.
+            # An executor must stay connected to report the terminal states of its tasks.
             self._closed.wait()
             self._client.close()
 
@@ -143,14 +143,14 @@ class EventStream(_Closing, Iterator[Message]):
 
 
 def _hang_up(response: httpx.Response) -> None:
-    """Ends the connection under a thread that waits for its next bytes."""
+    """Closes the connection, even while another thread is reading from it."""
     connection = response.extensions["network_stream"].get_extra_info("socket")
     with contextlib.suppress(OSError):  # it has ended already
         connection.shutdown(socket.SHUT_RDWR)
 
 
 class Operator(_Closing):
-    """Calls to whichever master answers, for up to `patience_seconds` each."""
+    """An operator client. It retries each call on any master for up to `patience_seconds`."""
 
     def __init__(
         self,
@@ -168,15 +168,15 @@ class Operator(_Closing):
         self._caller = _Caller(self._tls)
 
     def call(self, message: Message) -> Message:
-        """Any call in the form of Mesos' JSON, and its answer; empty if it has none."""
+        """Sends a call in Mesos' JSON format, and returns the response, which may be empty."""
         return self._caller.run(self._session.send(message))
 
     def get(self, kind: str) -> Message:
-        """The answer to a call that needs only its type, such as GET_AGENTS."""
+        """Sends a call that has no arguments, such as GET_AGENTS, and returns the response."""
         return self.call({"type": kind})
 
     def subscribe(self) -> EventStream:
-        """The events of the cluster. SUBSCRIBED carries its whole state."""
+        """Subscribes to the cluster's events. SUBSCRIBED contains its full state."""
         return EventStream(self._session.subscription(), transport.SILENCE_SECONDS, self._tls)
 
     def close(self) -> None:
@@ -186,8 +186,9 @@ class Operator(_Closing):
 class Scheduler(_Closing, SchedulerCalls[None]):
     """A framework's scheduler: iterate over `events`, and make calls from any thread.
 
-    Calls wait up to `patience_seconds` for a leader. Closing it leaves the framework to its
-    `failover_timeout`; with its id in `framework` another scheduler can go on. `teardown` ends it.
+    Calls wait up to `patience_seconds` for a leader. After closing, the framework remains for its
+    `failover_timeout`, and another scheduler can resume it by passing its id in `framework`.
+    `teardown` removes the framework.
     """
 
     def __init__(
@@ -212,7 +213,7 @@ class Scheduler(_Closing, SchedulerCalls[None]):
 
     @property
     def framework_id(self) -> str | None:
-        """None before the first SUBSCRIBED event."""
+        """The framework's id, or None before the first SUBSCRIBED event."""
         return self._session.framework_id
 
     def call(self, message: Message) -> None:
@@ -231,7 +232,7 @@ class Executor(_Closing, ExecutorCalls[None]):
     ) -> None:
         self._session = ExecutorSession(environment, patience_seconds, time.monotonic)
         self._caller = _Caller()
-        # An agent may have nothing to say for days.
+        # An agent may send nothing for days.
         self.events = EventStream(self._session.subscription, None)
 
     def call(self, message: Message) -> None:

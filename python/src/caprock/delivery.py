@@ -1,4 +1,4 @@
-"""Gets one call to the leader: through redirects, elections and lost connections."""
+"""Delivers one call to the leader, despite redirects, elections and lost connections."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ Outcome = Union[Answer, Lost]
 
 
 def new_key() -> str:
-    """What is sent again under the same Caprock-Idempotency-Key is carried out once."""
+    """Returns a new Caprock-Idempotency-Key. Calls with the same key are executed once."""
     return str(uuid.uuid4())
 
 
@@ -37,10 +37,10 @@ def authorization(credentials: tuple[str, str] | None) -> dict[str, str]:
 class Call:
     path: str
     message: Message
-    # Ids that every call of a session carries, as they are known when it is sent.
+    # The ids that every call of a session carries, read when the call is sent.
     ids: Mapping[str, Message] = field(default_factory=dict)
     headers: Mapping[str, str] = field(default_factory=dict)
-    # False: it could be carried out twice, so it is repeated only if nobody has seen it.
+    # If False, the call is not idempotent, and is retried only if no server has received it.
     repeatable: bool = True
 
     def request(self, url: str, headers: Mapping[str, str]) -> Request:
@@ -56,17 +56,17 @@ class Endpoint:
 
 
 class Route(Protocol):
-    """Who gets the next attempt of a call."""
+    """Selects the endpoint for the next attempt of a call."""
 
     def endpoint(self) -> Endpoint | None:
-        """None: nobody at the moment."""
+        """Returns the endpoint, or None if there is none at the moment."""
 
     def pause_after(self, outcome: Outcome) -> float:
-        """An attempt has failed: how many seconds to wait before the next one."""
+        """Records a failed attempt, and returns the seconds to wait before the next one."""
 
 
 class AnyMaster:
-    """A route to whichever master answers. Waits only after all of them have failed."""
+    """A route to any responding master. It waits only after all masters have failed."""
 
     def __init__(self, masters: Masters) -> None:
         self._masters = masters
@@ -87,7 +87,7 @@ class AnyMaster:
 
 
 def deliver(route: Route, call: Call, clock: Clock, patience_seconds: float) -> Steps[Answer]:
-    """The successful answer to a call."""
+    """Delivers a call, and returns the successful response."""
     deadline = clock() + patience_seconds
     problem = "there is no connection to a master"
     while True:
@@ -110,14 +110,14 @@ def deliver(route: Route, call: Call, clock: Clock, patience_seconds: float) -> 
 def attempt(
     kind: type[Send] | type[Open], endpoint: Endpoint, call: Call
 ) -> Steps[tuple[str, Outcome]]:
-    """One attempt, through redirects; who answered, and what."""
+    """Makes one attempt, following redirects, and returns the final endpoint and its response."""
     url = endpoint.url
     for _ in range(REDIRECTS_MAX + 1):
         outcome: Outcome = yield kind(call.request(url, endpoint.headers))
         if isinstance(outcome, Lost) or outcome.status != 307:
             return url, outcome
         url = redirect_target(url, outcome.headers.get("location", ""))
-    return endpoint.url, Lost("redirected too often; the masters disagree who leads", sent=False)
+    return endpoint.url, Lost("too many redirects: the masters disagree on the leader", sent=False)
 
 
 def may_repeat(call: Call, outcome: Outcome) -> bool:
@@ -129,13 +129,13 @@ def may_repeat(call: Call, outcome: Outcome) -> bool:
 
 
 def is_stream_unknown(answer: Answer) -> bool:
-    """Another master leads now, so that the call belongs to no stream: it was not looked at."""
+    """Whether the call was ignored because the new leader does not know its stream."""
     lost = {403: b"not subscribed", 400: b"didn't match the stream ID"}
     return answer.status in lost and lost[answer.status] in answer.body
 
 
 def retry_after(outcome: Outcome) -> float:
-    """The seconds for which a 503 asks; masters never send a date."""
+    """Returns the Retry-After seconds of a 503 response. Masters never send a date."""
     if isinstance(outcome, Lost):
         return 0
     value = outcome.headers.get("retry-after", "")

@@ -1,14 +1,14 @@
-"""What can go wrong between a client and the cluster."""
+"""Errors between a client and the cluster."""
 
 from __future__ import annotations
 
 
 class CaprockError(Exception):
-    """Any error of this package."""
+    """The base class of this package's errors."""
 
 
 class BadAddress(CaprockError, ValueError):
-    """What was given is no list of masters."""
+    """The list of masters is invalid."""
 
 
 class NotAnExecutor(CaprockError):
@@ -16,16 +16,15 @@ class NotAnExecutor(CaprockError):
 
 
 class Unreachable(CaprockError):
-    """Nobody has answered in time, or it is unknown whether a call that must not be repeated
-    was carried out."""
+    """No master responded in time, or the outcome of a non-repeatable call is unknown."""
 
 
 class BadAnswer(CaprockError):
-    """The peer does not speak the Mesos v1 API."""
+    """The peer does not implement the Mesos v1 API."""
 
 
 class Refused(CaprockError):
-    """A call was answered, but not with success."""
+    """A call received an error response."""
 
     def __init__(self, address: str, status: int, text: str) -> None:
         super().__init__(f"{address} answered {status}: {text}")
@@ -34,4 +33,4 @@ class Refused(CaprockError):
 
 
 class SubscriptionEnded(CaprockError):
-    """The event stream is over for good, and no call can be made any more."""
+    """The event stream has ended permanently, and no more calls can be made."""

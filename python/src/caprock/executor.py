@@ -1,4 +1,4 @@
-"""What an executor says to its agent, and what it has to remember meanwhile."""
+"""The executor's calls to its agent, and the state that it keeps for resubscribing."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ _UNITS = {
 
 
 class ExecutorSession:
-    """An executor as its agent has started it, described by environment variables."""
+    """An executor's session, configured by the environment variables that its agent sets."""
 
     def __init__(
         self, environment: Mapping[str, str], patience_seconds: float, clock: Clock
@@ -44,10 +44,10 @@ class ExecutorSession:
         }
         token = environment.get("MESOS_EXECUTOR_AUTHENTICATION_TOKEN")
         self._headers = {"Authorization": f"Bearer {token}"} if token else {}
-        # What a restarted agent may not have heard of.
+        # The tasks and updates that a restarted agent may not know.
         self._tasks: dict[str, Message] = {}
         self._updates: dict[str, Message] = {}
-        # An agent without checkpoints does not come back for its executors.
+        # An agent without checkpointing does not recover its executors.
         checkpoint = environment.get("MESOS_CHECKPOINT") == "1"
         recovery = environment.get("MESOS_RECOVERY_TIMEOUT", "15mins")
         self.subscription = Subscription(
@@ -63,7 +63,7 @@ class ExecutorSession:
         if message["type"] == "UPDATE":
             update = message["update"]
             self._updates[update["status"]["uuid"]] = update
-        # The agent knows an update by its uuid.
+        # The agent deduplicates updates by their uuid.
         call = self._call(message, repeatable=message["type"] == "UPDATE")
         yield from deliver(self.subscription, call, self._clock, self._patience_seconds)
 
@@ -97,10 +97,10 @@ class ExecutorSession:
 class ExecutorCalls(ABC, Generic[R]):
     @abstractmethod
     def call(self, message: Message) -> R:
-        """Any call in the form of Mesos' JSON; the ids are filled in."""
+        """Sends a call in Mesos' JSON format. The ids are filled in."""
 
     def update(self, task_id: str, state: str, **fields: object) -> R:
-        """Reports the state of a task, such as TASK_RUNNING; `fields` are others of TaskStatus."""
+        """Reports a task's state, such as TASK_RUNNING. `fields` are further TaskStatus fields."""
         status = {
             "task_id": {"value": task_id},
             "state": state,
@@ -111,16 +111,16 @@ class ExecutorCalls(ABC, Generic[R]):
         return self.call({"type": "UPDATE", "update": {"status": status}})
 
     def message(self, data: bytes) -> R:
-        """Sends data to the scheduler. It may get lost."""
+        """Sends data to the scheduler. Delivery is best effort."""
         message = {"data": base64.b64encode(data).decode()}
         return self.call({"type": "MESSAGE", "message": message})
 
 
 def seconds(duration: str) -> float:
-    """The seconds of a duration as agents write it, such as 15mins."""
+    """Parses a duration in the agent's format, such as 15mins, into seconds."""
     match = re.fullmatch(r"([0-9.]+)([a-z]+)", duration)
     if match is None or match[2] not in _UNITS:
-        raise NotAnExecutor(f"{duration!r} is no duration such as 15mins")
+        raise NotAnExecutor(f"{duration!r} is not a duration such as 15mins")
     return float(match[1]) * _UNITS[match[2]]
 
 

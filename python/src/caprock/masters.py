@@ -43,7 +43,7 @@ def _base_url(address: str, scheme: str) -> str:
 
 
 def redirect_target(url: str, location: str) -> str:
-    """Where a redirect from `url` leads. Mesos leaves out the scheme: `//host:port/path`."""
+    """Returns the target of a redirect from `url`. Mesos omits the scheme: `//host:port/path`."""
     host = urlsplit(location).netloc
     if not host:
         raise BadAnswer(f"{url} redirects to {location!r}, which names no host")

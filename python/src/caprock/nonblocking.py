@@ -1,4 +1,4 @@
-"""The asyncio clients. A task reads the events, so that the user may take time for each."""
+"""The asyncio clients. A background task reads events, so handlers may be slow."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ async def _run(steps: Steps[T], carry_out: Callable[[Step], Awaitable[Any]]) -> 
 
 
 class _Closing:
-    """Closed at the end of an `async with` block."""
+    """A resource that is closed at the end of an `async with` block."""
 
     async def close(self) -> None:
         raise NotImplementedError
@@ -69,7 +69,7 @@ class _Caller(_Closing):
 
 
 class AsyncEventStream(_Closing, AsyncIterator[Message]):
-    """Events in their order, whoever leads. Each new connection begins with SUBSCRIBED."""
+    """An ordered event stream that survives failovers. Each connection starts with SUBSCRIBED."""
 
     def __init__(
         self, subscription: Subscription, silence_seconds: float | None, tls: Tls | None = None
@@ -139,7 +139,7 @@ class AsyncEventStream(_Closing, AsyncIterator[Message]):
 
 
 class AsyncOperator(_Closing):
-    """Calls to whichever master answers, for up to `patience_seconds` each."""
+    """An operator client. It retries each call on any master for up to `patience_seconds`."""
 
     def __init__(
         self,
@@ -157,15 +157,15 @@ class AsyncOperator(_Closing):
         self._caller = _Caller(self._tls)
 
     async def call(self, message: Message) -> Message:
-        """Any call in the form of Mesos' JSON, and its answer; empty if it has none."""
+        """Sends a call in Mesos' JSON format, and returns the response, which may be empty."""
         return await self._caller.run(self._session.send(message))
 
     async def get(self, kind: str) -> Message:
-        """The answer to a call that needs only its type, such as GET_AGENTS."""
+        """Sends a call that has no arguments, such as GET_AGENTS, and returns the response."""
         return await self.call({"type": kind})
 
     def subscribe(self) -> AsyncEventStream:
-        """The events of the cluster. SUBSCRIBED carries its whole state."""
+        """Subscribes to the cluster's events. SUBSCRIBED contains its full state."""
         return AsyncEventStream(self._session.subscription(), transport.SILENCE_SECONDS, self._tls)
 
     async def close(self) -> None:
@@ -199,7 +199,7 @@ class AsyncScheduler(_Closing, SchedulerCalls[Awaitable[None]]):
 
     @property
     def framework_id(self) -> str | None:
-        """None before the first SUBSCRIBED event."""
+        """The framework's id, or None before the first SUBSCRIBED event."""
         return self._session.framework_id
 
     async def call(self, message: Message) -> None:
@@ -218,7 +218,7 @@ class AsyncExecutor(_Closing, ExecutorCalls[Awaitable[None]]):
     ) -> None:
         self._session = ExecutorSession(environment, patience_seconds, time.monotonic)
         self._caller = _Caller()
-        # An agent may have nothing to say for days.
+        # An agent may send nothing for days.
         self.events = AsyncEventStream(self._session.subscription, None)
 
     async def call(self, message: Message) -> None:

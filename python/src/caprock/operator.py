@@ -1,4 +1,4 @@
-"""What an operator says, to any master."""
+"""The operator's calls, which any master accepts."""
 
 from __future__ import annotations
 
@@ -35,9 +35,9 @@ class OperatorSession:
         try:
             response = json.loads(answer.body)
         except ValueError as error:
-            raise BadAnswer(f"an answer that is no JSON: {answer.body[:100]!r}") from error
+            raise BadAnswer(f"the response is not JSON: {answer.body[:100]!r}") from error
         if not isinstance(response, dict):
-            raise BadAnswer(f"an answer that is no JSON object: {answer.body[:100]!r}")
+            raise BadAnswer(f"the response is not a JSON object: {answer.body[:100]!r}")
         return response
 
     def subscription(self) -> Subscription:

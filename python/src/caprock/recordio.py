@@ -6,19 +6,19 @@ from collections.abc import Iterator
 
 from .errors import BadAnswer
 
-# Longer records mean that the peer does not speak RecordIO.
+# A longer record means that the stream is not RecordIO.
 RECORD_BYTES_MAX = 64 * 1024 * 1024
 _LENGTH_DIGITS_MAX = len(str(RECORD_BYTES_MAX))
 
 
 class Decoder:
-    """Cuts the bytes of a stream into records, however they arrive."""
+    """Splits a byte stream into records, regardless of how it is chunked."""
 
     def __init__(self) -> None:
         self._buffer = bytearray()
 
     def feed(self, data: bytes) -> Iterator[bytes]:
-        """The records that are complete with these bytes."""
+        """Returns the records that these bytes complete."""
         self._buffer += data
         while True:
             end = self._buffer.find(b"\n", 0, _LENGTH_DIGITS_MAX + 1)

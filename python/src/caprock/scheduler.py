@@ -1,4 +1,4 @@
-"""What a scheduler says. The shells decide how it gets to the master."""
+"""The scheduler's calls. The I/O shells deliver them to the master."""
 
 from __future__ import annotations
 
@@ -36,8 +36,8 @@ class SchedulerSession:
         self._ids: dict[str, Message] = {}
         if "id" in self._framework:
             self._ids["framework_id"] = self._framework["id"]
-        # The same for each SUBSCRIBE: if the answer to the first one is lost, the next does not
-        # make a second framework.
+        # Every SUBSCRIBE uses this key, so a retry after a lost response does not create a second
+        # framework.
         self._subscribe_key = new_key()
         self.subscription = Subscription(
             Masters(masters), self._subscribe, self._note, clock, patience_seconds
@@ -52,13 +52,13 @@ class SchedulerSession:
         kind = message.get("type")
         if kind == "TEARDOWN":
             self.subscription.leaving = True
-        # The master's log has what came under a key, and does not carry it out twice. Messages to
-        # executors are not in the log.
+        # The master logs the key, and does not execute a call twice. Messages to executors are not
+        # logged.
         call = self._call(message, new_key(), repeatable=kind != "MESSAGE")
         try:
             yield from deliver(self.subscription, call, self._clock, self._patience_seconds)
         except SubscriptionEnded:
-            # The framework is gone: an attempt whose answer was lost has been carried out.
+            # The framework is gone, so an earlier attempt succeeded but its response was lost.
             if kind != "TEARDOWN":
                 raise
         if kind == "TEARDOWN":
@@ -82,12 +82,15 @@ class SchedulerSession:
 
 
 class SchedulerCalls(ABC, Generic[R]):
-    """The calls of a scheduler. Each returns when the master has taken it, which for launches
-    and other changes means that it is in the log of a majority."""
+    """The calls of a scheduler.
+
+    Each returns when the master has accepted it. For launches and other changes, this means that a
+    majority has it in its log.
+    """
 
     @abstractmethod
     def call(self, message: Message) -> R:
-        """Any call in the form of Mesos' JSON; the framework id is filled in."""
+        """Sends a call in Mesos' JSON format. The framework id is filled in."""
 
     def accept(
         self,
@@ -95,7 +98,7 @@ class SchedulerCalls(ABC, Generic[R]):
         operations: Iterable[Message],
         refuse_seconds: float | None = None,
     ) -> R:
-        """Uses offers of one agent; what the operations leave is refused for a while."""
+        """Accepts offers of one agent. Unused resources are declined for a while."""
         accept = {"offer_ids": list(offer_ids), "operations": list(operations)}
         return self.call({"type": "ACCEPT", "accept": {**accept, **_filters(refuse_seconds)}})
 
@@ -109,7 +112,7 @@ class SchedulerCalls(ABC, Generic[R]):
         return self.call({"type": "DECLINE", "decline": decline})
 
     def acknowledge(self, status: Message) -> R:
-        """Tells the agent that a status need not be sent again. Only those with a `uuid` are."""
+        """Acknowledges a status that has a `uuid`, so that the agent stops resending it."""
         acknowledge = {name: status[name] for name in ("agent_id", "task_id", "uuid")}
         return self.call({"type": "ACKNOWLEDGE", "acknowledge": acknowledge})
 
@@ -122,15 +125,15 @@ class SchedulerCalls(ABC, Generic[R]):
         return self.call({"type": "RECONCILE", "reconcile": {"tasks": tasks}})
 
     def revive(self, roles: Iterable[str] = ()) -> R:
-        """Asks for offers again, also for what was declined."""
+        """Resumes offers, including for resources that were declined."""
         return self.call({"type": "REVIVE", "revive": {"roles": list(roles)}})
 
     def suppress(self, roles: Iterable[str] = ()) -> R:
-        """Asks for no more offers."""
+        """Stops offers until they are revived."""
         return self.call({"type": "SUPPRESS", "suppress": {"roles": list(roles)}})
 
     def teardown(self) -> R:
-        """Ends the framework and its tasks for good."""
+        """Removes the framework permanently and kills its tasks."""
         return self.call({"type": "TEARDOWN"})
 
 

@@ -1,4 +1,4 @@
-"""What the core asks of a shell, and what it gets back."""
+"""The I/O steps that the core requests from a shell, and their results."""
 
 from __future__ import annotations
 
@@ -20,26 +20,26 @@ class Request:
 
 @dataclass(frozen=True)
 class Send:
-    """Send a request and read the whole answer: Answer or Lost."""
+    """Sends a request and reads the whole response. The result is Answer or Lost."""
 
     request: Request
 
 
 @dataclass(frozen=True)
 class Open:
-    """The same, but if the status is 200, the body stays open for Read."""
+    """Like Send, but if the status is 200, the body stays open for Read."""
 
     request: Request
 
 
 @dataclass(frozen=True)
 class Read:
-    """The next bytes of the open stream, none at its end: bytes or Lost."""
+    """Reads from the open stream. The result is bytes, which are empty at its end, or Lost."""
 
 
 @dataclass(frozen=True)
 class Emit:
-    """Hand an event to the user."""
+    """Passes an event to the user."""
 
     event: Message
 
@@ -58,7 +58,7 @@ class Answer:
 
 @dataclass(frozen=True)
 class Lost:
-    """No answer, or not all of it."""
+    """The response was lost or incomplete."""
 
     reason: str
     sent: bool  # False: certainly nobody has seen the request

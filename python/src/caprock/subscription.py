@@ -1,4 +1,4 @@
-"""Keeps an event stream open: at another master when the connection is lost."""
+"""Keeps an event stream open, and reconnects to another master when it is lost."""
 
 from __future__ import annotations
 
@@ -49,13 +49,13 @@ class Subscription:
         self._reconnect_seconds = reconnect_seconds
         self._endpoint: Endpoint | None = None
         self._end: Exception | None = None
-        # The framework is being torn down: if the master refuses it from now on, that is no error.
+        # The framework is being torn down, so a rejection by the master is no longer an error.
         self.leaving = False
         # No more events are wanted, but calls may follow while the connection is open.
         self.final = False
 
     def endpoint(self) -> Endpoint | None:
-        """Where calls go; None while there is no stream."""
+        """Returns the endpoint for calls, or None while there is no stream."""
         if self._end is not None:
             raise SubscriptionEnded(f"the subscription has ended: {self._end}") from self._end
         return self._endpoint
@@ -64,12 +64,12 @@ class Subscription:
         return max(RETRY_SECONDS, retry_after(outcome))
 
     def close(self) -> None:
-        """The user has no more use for it."""
+        """Closes the subscription."""
         self.final = True
         self._end = self._end or SubscriptionEnded("closed by this client")
 
     def run(self) -> Steps[None]:
-        """Emits events until no more are wanted, or the subscription has failed for good."""
+        """Emits events until no more are wanted, or the subscription fails permanently."""
         try:
             endpoint = yield from self._open(self._patience_seconds)
             while True:
@@ -107,7 +107,7 @@ class Subscription:
             yield Pause(pause)
 
     def _read(self, endpoint: Endpoint) -> Steps[str]:
-        """Emits the events of one connection; why it ended."""
+        """Emits the events of one connection, and returns why it ended."""
         decoder = Decoder()
         while True:
             data = yield Read()
@@ -123,7 +123,7 @@ class Subscription:
                     )
                 if event.get("type") != "HEARTBEAT":
                     self._note(event)
-                    # Not earlier: the first event brings the id that calls have to carry.
+                    # Set this only now, because the first event has the id that calls must carry.
                     self._endpoint = endpoint
                     yield Emit(event)
                     if self.final:
@@ -134,7 +134,7 @@ def _parse(record: bytes) -> Message:
     try:
         event = json.loads(record)
     except ValueError as error:
-        raise BadAnswer(f"an event that is no JSON: {record[:100]!r}") from error
+        raise BadAnswer(f"the event is not JSON: {record[:100]!r}") from error
     if not isinstance(event, dict):
-        raise BadAnswer(f"an event that is no JSON object: {record[:100]!r}")
+        raise BadAnswer(f"the event is not a JSON object: {record[:100]!r}")
     return event

@@ -1,4 +1,4 @@
-"""What both shells need to know of httpx."""
+"""The httpx configuration that both shells share."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ from .masters import Addresses, Masters
 from .steps import Answer, Lost, Request
 
 CONNECT_SECONDS = 2
-# Masters hold a call for 5 seconds at most while nobody leads.
+# Masters hold a call for at most 5 seconds while there is no leader.
 ANSWER_SECONDS = 15
-# Masters send a heartbeat every 15 seconds. A machine without power closes no connection, but who
-# misses three heartbeats is connected to nobody.
+# Masters send a heartbeat every 15 seconds. After three missed heartbeats the connection counts as
+# dead, because a machine that loses power closes no connections.
 SILENCE_SECONDS = 50
 NO_CONNECTION = (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout)
 
@@ -36,7 +36,7 @@ class Tls:
         if key_file is not None and cert_file is None:
             raise CaprockError("key_file needs the certificate that it belongs to in cert_file")
         self._has_files = ca_file is not None or cert_file is not None
-        # None: httpx trusts the public CAs of certifi.
+        # With None, httpx trusts the public CAs of certifi.
         self.context: ssl.SSLContext | None = None
         if not (self._has_files or os.getenv("SSL_CERT_FILE") or os.getenv("SSL_CERT_DIR")):
             return
@@ -57,7 +57,7 @@ class Tls:
 
 
 def options(read_seconds: float | None, tls: Tls | None = None) -> dict[str, Any]:
-    """For a client that talks to the cluster itself, whatever proxy the environment names."""
+    """Returns options for a client that connects directly, ignoring proxy variables."""
     return {
         "timeout": httpx.Timeout(read_seconds, connect=CONNECT_SECONDS),
         "trust_env": False,
@@ -66,7 +66,7 @@ def options(read_seconds: float | None, tls: Tls | None = None) -> dict[str, Any
 
 
 def request(client: httpx.Client | httpx.AsyncClient, wanted: Request) -> httpx.Request:
-    # Compressed events could be held back until more of them have come.
+    # Compression could delay events until more of them have arrived.
     headers = {"Accept-Encoding": "identity", **wanted.headers}
     return client.build_request(wanted.method, wanted.url, headers=headers, content=wanted.body)
 

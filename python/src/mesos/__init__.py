@@ -1,4 +1,4 @@
-"""Runs commands on a cluster without a scheduler of one's own."""
+"""Runs commands on a cluster without writing a scheduler."""
 
 import pkgutil
 

@@ -1,4 +1,4 @@
-"""A client for programs that only want to run commands: it takes offers by itself."""
+"""A client for programs that only want to run commands. It handles offers itself."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from caprock.transport import File, Tls
 
 from .constants import TaskState
 
-# How long get_tasks() waits for news, so that a loop around it does not keep a processor busy.
+# How long get_tasks() waits for a change, so that a polling loop does not keep a CPU busy.
 NEWS_SECONDS = 0.5
 
 
@@ -53,8 +53,8 @@ class _Task:
 class MesosClient:
     """Runs commands on the cluster of these masters.
 
-    When the program ends, the framework and its tasks end as well, after a few seconds; `close`
-    ends them at once.
+    When the program exits, the framework is removed and its tasks are killed after a few seconds.
+    `close` does this immediately.
     """
 
     def __init__(
@@ -67,7 +67,7 @@ class MesosClient:
         key_file: File | None = None,
         patience_seconds: float = 30,
     ) -> None:
-        """Gives up when there has been no leader for `patience_seconds`."""
+        """Calls fail after `patience_seconds` without a leader."""
         self._masters = Tls(ca_file, cert_file, key_file).urls(masters)
         self._ca_file, self._cert_file, self._key_file = ca_file, cert_file, key_file
         self._credentials = credentials
@@ -103,7 +103,7 @@ class MesosClient:
             self._changed.wait_for(lambda: scheduler.framework_id or self._error)
             error = self._error
             if error is not None:
-                # Another try may go better.
+                # Allow another attempt.
                 self._scheduler = self._error = None
         if error is not None:
             scheduler.close()
@@ -111,8 +111,11 @@ class MesosClient:
         return str(scheduler.framework_id)
 
     def launch(self, task: Mapping[str, Any]) -> str:
-        """Runs `{"name": ..., "command": ..., "resources": {"cpus": ..., "mem": ...}}` as soon as
-        an agent has room (`mem` in MB), and returns the id of the task."""
+        """Runs a task as soon as an agent has capacity, and returns its id.
+
+        The task is `{"name": ..., "command": ..., "resources": {"cpus": ..., "mem": ...}}`, with
+        `mem` in MB.
+        """
         scheduler = self._registered()
         new = _parse(task)
         with self._changed:
@@ -123,9 +126,9 @@ class MesosClient:
         return new.task_id
 
     def get_tasks(self) -> list[dict[str, Any]]:
-        """All tasks that were launched: task_id, name, command, state, agent_id and message.
+        """Returns all launched tasks: task_id, name, command, state, agent_id and message.
 
-        If nothing has changed since the last call, it waits half a second for news.
+        If nothing has changed since the last call, it waits up to half a second for a change.
         """
         with self._changed:
             self._changed.wait_for(
@@ -136,7 +139,7 @@ class MesosClient:
             return [task.public() for task in self._tasks.values()]
 
     def kill(self, task_id: str) -> None:
-        """Ends a task. Its state is TASK_KILLED when it has ended."""
+        """Kills a task. Its state becomes TASK_KILLED once it has exited."""
         scheduler = self._registered()
         with self._changed:
             if task_id not in self._tasks:
@@ -149,7 +152,7 @@ class MesosClient:
         scheduler.kill(task_id)
 
     def close(self) -> None:
-        """Ends the framework and its tasks."""
+        """Removes the framework and kills its tasks."""
         if self._scheduler is not None:
             try:
                 self._scheduler.teardown()
@@ -193,7 +196,7 @@ class MesosClient:
                 for task in self._tasks.values()
                 if not task.waiting and not TaskState(task.state).is_terminal
             ]
-        # What the master itself reported while there was no connection is not sent again.
+        # Updates that the master itself generated during the disconnection are not resent.
         if started:
             scheduler.reconcile(started)
 
@@ -216,8 +219,8 @@ class MesosClient:
                 yield task
 
     def _update(self, scheduler: Scheduler, status: Message) -> None:
-        # The offer was void before the task could start, for example because its leader had died:
-        # the next offer will do.
+        # The offer became invalid before the task started, for example because its leader died. Use
+        # the next offer.
         void = status.get("reason") == "REASON_INVALID_OFFERS"
         with self._changed:
             task = self._tasks.get(status["task_id"]["value"])
@@ -236,7 +239,7 @@ class MesosClient:
 
 
 def _unreserved(offer: Message) -> dict[str, int]:
-    """What any task may use of an offer: no reservations and no volumes."""
+    """Returns the resources of an offer that any task may use: no reservations or volumes."""
     free: dict[str, int] = {}
     for resource in offer.get("resources", []):
         if resource["type"] == "SCALAR" and not resource.keys() & {"reservations", "disk"}:

@@ -26,7 +26,7 @@ class TaskState(str, Enum):
 
     @property
     def is_terminal(self) -> bool:
-        """True if the task does not change any more."""
+        """Whether the state is terminal."""
         return self not in _OPEN
 
 

@@ -1,18 +1,19 @@
-//! Switches off the histograms of openraft, by taking the place of the crate that keeps them.
+//! Disables openraft's histograms by replacing the crate that implements them.
 //!
-//! openraft fills them always, but shows them only with its feature `runtime-stats`, which Caprock
-//! does not use. With the first one, base2histogram (up to 0.2.4) builds tables of 26 MB: three
-//! quarters of what an idle master allocates. This crate can go when either has changed.
+//! openraft always fills its histograms, but exposes them only with the `runtime-stats` feature,
+//! which Caprock does not use. For the first histogram, base2histogram (up to 0.2.4) builds 26 MB
+//! of tables, three quarters of an idle master's allocations. Remove this crate when either
+//! changes.
 
 use std::fmt;
 use std::marker::PhantomData;
 
-/// Stays empty.
+/// A histogram that records nothing.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Histogram<T = ()>(PhantomData<T>);
 
 impl<T> Histogram<T> {
-    /// An empty one.
+    /// Creates an empty histogram.
     pub fn new() -> Self {
         Self(PhantomData)
     }
@@ -23,13 +24,13 @@ impl<T> Histogram<T> {
     /// Drops the values.
     pub fn record_n(&mut self, _value: u64, _count: u64) {}
 
-    /// Those of no samples.
+    /// Returns the statistics of an empty histogram.
     pub fn percentile_stats(&self) -> PercentileStats {
         PercentileStats::default()
     }
 }
 
-/// All zero.
+/// Percentile statistics, which are always zero.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct PercentileStats {
     pub samples: u64,
@@ -45,12 +46,12 @@ impl fmt::Display for PercentileStats {
     }
 }
 
-/// Shows nothing.
+/// A chart that renders nothing.
 #[derive(Debug, Default)]
 pub struct AsciiChart;
 
 impl AsciiChart {
-    /// An empty one.
+    /// Creates an empty chart.
     pub fn new() -> Self {
         Self
     }

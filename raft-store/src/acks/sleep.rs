@@ -1,6 +1,6 @@
-//! Detects that the machine was suspended. Leases are measured by CLOCK_MONOTONIC, which stands
-//! still during a suspension, while the other members may elect another leader. CLOCK_BOOTTIME goes
-//! on, so the difference between the two clocks grows with each suspension.
+//! Detects a system suspend. Leases are measured with CLOCK_MONOTONIC, which stops during a
+//! suspend, while the other members may elect another leader. CLOCK_BOOTTIME keeps running, so the
+//! difference between the two clocks grows with each suspend.
 
 use std::time::Duration;
 
@@ -34,7 +34,7 @@ impl Reading {
 }
 
 fn read(clock: ClockId) -> Duration {
-    // Neither of the two is ever negative.
+    // Neither clock is ever negative.
     Duration::try_from(clock_gettime(clock)).unwrap_or_default()
 }
 
@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_suspension_is_noticed_once() {
+    fn each_suspend_is_detected_once() {
         let reading = |least, most| Reading {
             least: Duration::from_millis(least),
             most: Duration::from_millis(most),
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn a_machine_that_is_awake_is_not_taken_for_suspended() {
+    fn running_machine_is_not_reported_as_suspended() {
         let mut sleep = Sleep::default();
         assert!(!(0..10_000).any(|_| sleep.was_suspended()));
     }

@@ -1,5 +1,5 @@
-//! The log and the vote on disk. A new entry can be read from memory at once. The writer thread
-//! makes it durable; all writes go through the queue of that thread, in order.
+//! The log and the vote on disk. A new entry can be read from memory immediately. The writer thread
+//! makes it durable; all writes pass through that thread's queue in order.
 
 mod reader;
 mod store;
@@ -19,12 +19,12 @@ use crate::convert::vote_to_proto;
 use crate::db::{Db, LOG, META};
 use crate::types::{LogId, Vote};
 
-/// First and last entry of a log, and what is stored beside it.
+/// The first and last entry of a log, and the metadata stored with it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LogBounds {
     /// The last purged entry.
     pub(crate) purged: Option<LogId>,
-    /// The last entry; the purged one if there is none.
+    /// The last entry, or the last purged entry if the log is empty.
     pub(crate) last: Option<LogId>,
     pub(crate) vote: Option<Vote>,
     pub(crate) committed: Option<LogId>,

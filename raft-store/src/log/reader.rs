@@ -27,7 +27,7 @@ const APPLY_BYTES: usize = 4 * 1024 * 1024;
 impl LogStore {
     /// The entries of `[start, end)` that the log has, up to about `max_bytes`, at least one.
     pub(crate) fn read(&self, start: u64, end: u64, max_bytes: usize) -> io::Result<Vec<Entry>> {
-        // Memory first: an entry leaves it only when it can be read from disk.
+        // Check memory first: an entry is evicted only after it can be read from disk.
         let (start, on_disk_end, newest) = self.tail().range(start, end);
         let mut entries = Vec::new();
         let mut bytes_left = max_bytes;
@@ -68,7 +68,7 @@ impl LogStore {
                 let (expected, found) = (previous.index() + 1, entry.index());
                 if expected != found {
                     return Err(io::Error::other(format!(
-                        "the log has a hole: entry {expected} is missing, {found} follows"
+                        "the log has a gap: expected entry {expected}, found {found}"
                     )));
                 }
             }

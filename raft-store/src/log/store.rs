@@ -60,7 +60,7 @@ impl Drop for Queue {
     fn drop(&mut self) {
         self.operations.take();
         if let Some(Err(_)) = self.writer.take().map(JoinHandle::join) {
-            tracing::error!("the thread that writes the log panicked");
+            tracing::error!("the log writer thread panicked");
         }
     }
 }
@@ -128,7 +128,7 @@ impl LogStore {
         }
         match sent {
             Some(true) => Ok(()),
-            _ => Err(io::Error::other("the thread that writes the log has ended")),
+            _ => Err(io::Error::other("the log writer thread has exited")),
         }
     }
 }
@@ -138,7 +138,7 @@ fn start_thread(writer: Writer) -> Result<Queue, String> {
     let thread = std::thread::Builder::new()
         .name("raft-log".to_owned())
         .spawn(move || writer.run(&operations))
-        .map_err(|error| format!("cannot start the thread that writes the log: {error}"))?;
+        .map_err(|error| format!("cannot start the log writer thread: {error}"))?;
     Ok(Queue {
         operations: Some(Operations::Thread(queue)),
         writer: Some(thread),
@@ -215,7 +215,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.enqueue(Operation::Vote { vote: *vote, done })?;
         written
             .await
-            .map_err(|_| io::Error::other("the thread that writes the log has ended"))?
+            .map_err(|_| io::Error::other("the log writer thread has exited"))?
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {

@@ -7,8 +7,9 @@ use openraft::entry::RaftEntry;
 
 use crate::types::{Command, Entry, LogId, Vote};
 
-/// So much stays in memory although it is written: each entry is read again at once, to be applied
-/// and for each follower. The short logs of this crate's tests have to be read from RocksDB, too.
+/// How many bytes of written entries stay in memory. Each entry is read again immediately, to be
+/// applied and for each follower. Tests use a small limit so that their short logs are also read
+/// from RocksDB.
 const KEPT_BYTES: usize = if cfg!(test) { 512 } else { 256 * 1024 };
 
 #[derive(Debug, Default)]
@@ -19,8 +20,8 @@ pub(super) struct Tail {
     pub(super) last: Option<LogId>,
     pub(super) vote: Option<Vote>,
     pub(super) committed: Option<LogId>,
-    /// The end of the log, by index: all entries that are not written yet, and some before them.
-    /// Each has a number of its own, so that it is told apart from a former one at the same index.
+    /// The end of the log by index: all unwritten entries and some earlier ones. Each has a
+    /// sequence number that distinguishes it from a previous entry at the same index.
     pub(super) newest: BTreeMap<u64, (u64, Entry)>,
     /// The size of these entries.
     pub(super) bytes: usize,
@@ -39,7 +40,7 @@ impl Tail {
         number
     }
 
-    /// The entries up to this number can be read from RocksDB now.
+    /// Records that the entries up to this sequence number can be read from RocksDB.
     pub(super) fn written(&mut self, number: u64) {
         while self.bytes > KEPT_BYTES
             && let Some(oldest) = self.newest.first_entry()
@@ -74,8 +75,8 @@ impl Tail {
         self.purged = Some(upto);
     }
 
-    /// Cuts `[start, end)` to the entries that the log has. Returns the start, the end of the part
-    /// that is only on disk, and the entries after it.
+    /// Clamps `[start, end)` to the log. Returns the start, the end of the part that is only on
+    /// disk, and the entries after it.
     pub(super) fn range(&self, start: u64, end: u64) -> (u64, u64, Vec<Entry>) {
         let first = self.purged.as_ref().map_or(0, |id| id.index() + 1);
         let beyond = self.last.as_ref().map_or(0, |id| id.index() + 1);
@@ -115,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_that_was_rewritten_stays_until_its_own_write() {
+    fn overwritten_entry_stays_in_memory_until_it_is_written() {
         let mut tail = Tail::default();
         let old = tail.push(large(1, 0));
         tail.truncate_after(None);
@@ -127,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn written_entries_stay_as_far_as_there_is_room() {
+    fn written_entries_stay_in_memory_up_to_the_limit() {
         let mut tail = Tail::default();
         tail.push(large(1, 0));
         let last = tail.push(blank(1, 1));
@@ -138,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_is_cut_to_what_the_log_has() {
+    fn range_is_clamped_to_the_log() {
         let mut tail = Tail {
             purged: Some(log_id(1, 4)),
             last: Some(log_id(1, 6)),

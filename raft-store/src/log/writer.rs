@@ -22,11 +22,10 @@ use crate::db::{Db, LOG, META};
 use crate::simulation::World;
 use crate::types::{Entry, LogId, TypeConfig, Vote};
 
-/// No operation is added to a batch that has this size, so that its first caller does not wait for
-/// too long.
+/// The maximum size of a batch, which bounds how long its first caller waits.
 const BATCH_BYTES: usize = 4 * 1024 * 1024;
-/// After a write, a committed index waits so long for entries to be written with. Every other
-/// operation unparks the thread.
+/// How long a commit index waits after a write to be batched with entries. Any other operation
+/// unparks the thread.
 const COMMITTED_WAIT: Duration = Duration::from_millis(10);
 
 pub(super) enum Operation {
@@ -80,8 +79,8 @@ struct Group {
     /// The number that `Tail` gave the last entry.
     written: Option<u64>,
     vote: Option<Vote>,
-    /// Entries are deleted. That is always synced: after a power cut the next write could be on
-    /// disk without it.
+    /// Whether the batch deletes entries. Deletions are always synced, or a power failure could
+    /// leave the next write on disk without them.
     deletes: bool,
 }
 
@@ -105,7 +104,7 @@ impl Writer {
         }
     }
 
-    /// The same in a simulation, where the simulator says how long a sync takes.
+    /// Like `run`, but the simulator decides how long a sync takes.
     pub(super) async fn run_simulated(
         mut self,
         mut queue: UnboundedReceiver<Operation>,
@@ -182,7 +181,7 @@ impl Writer {
             tracing::error!(
                 path = %self.db.path().display(),
                 %error,
-                "the log cannot be written; this member stops: check the disk, then restart it"
+                "cannot write the log; stopping this member. Check the disk, then restart it"
             );
             self.failure = Some(error);
         }

@@ -1,5 +1,5 @@
-//! Makes fewer and larger messages of what the engine has for a follower: each one costs both
-//! members several wakeups and the follower a sync, however little it says.
+//! Merges openraft's messages to a follower into fewer, larger ones. However small, each message
+//! costs both members several wakeups and the follower a sync.
 //!
 //! | What | Waits |
 //! |---|---|
@@ -7,7 +7,7 @@
 //! | entries for a spare follower | for more, as long as the others commit them |
 //! | a new commit index | for entries; no client waits for followers to apply |
 //!
-//! So nothing that a commit needs waits on an idle log.
+//! On an idle log, nothing that a commit needs is delayed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,16 +24,16 @@ use crate::types::{LogId, TypeConfig};
 
 type Request = AppendEntriesRequest<TypeConfig>;
 
-/// How long entries wait at most while nothing is committed.
-const PATIENCE: Duration = Duration::from_millis(5);
-/// How long anything waits at most. Followers learn of commits at this pace, too: they apply many
-/// entries at once for much less than one by one.
+/// The maximum delay of entries while nothing is being committed.
+const ENTRY_DELAY_MAX: Duration = Duration::from_millis(5);
+/// The maximum delay of any message. Followers also learn of commits at this interval, because
+/// applying entries in batches is much cheaper.
 const HOLD: Duration = Duration::from_millis(20);
-/// A message of this size waits for nothing more.
+/// A message of this size is sent without further delay.
 const FULL_BYTES: usize = 256 << 10;
 
-/// Whether the members before this follower are a majority with the leader. These are the first to
-/// stand for election, and so should have the longest logs.
+/// Whether the members before this follower form a majority with the leader. They campaign first,
+/// so they should have the longest logs.
 pub(super) fn is_spare<'a>(
     follower: MemberId,
     leader: MemberId,
@@ -44,22 +44,22 @@ pub(super) fn is_spare<'a>(
     followers.any(|id| *id == follower)
 }
 
-/// What the two directions of a stream know of each other.
+/// The state shared by the two directions of a stream.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Progress(Arc<watch::Sender<State>>);
 
 #[derive(Debug, Default)]
 struct State {
-    /// Of the batches, and of the message with which the stream began.
+    /// The number of responses, to batches and to the stream's first message.
     answered: u64,
     matched: Option<LogId>,
     committed: Option<LogId>,
-    /// The others were too slow without this follower, and have not been ahead of it since.
+    /// Whether the other followers were too slow without this one, and have not overtaken it since.
     is_needed: bool,
 }
 
 impl Progress {
-    /// The follower has answered a message, and has the log up to here.
+    /// Records a response from the follower, whose log matches up to `matched`.
     pub(super) fn note_answer(&self, matched: Option<LogId>) {
         self.0.send_modify(|state| {
             state.answered += 1;
@@ -70,7 +70,7 @@ impl Progress {
         });
     }
 
-    /// A change that nobody waits for.
+    /// Changes the state without waking any waiter.
     fn note(&self, change: impl FnOnce(&mut State)) {
         self.0.send_if_modified(|state| {
             change(state);
@@ -109,7 +109,7 @@ impl<S: Stream<Item = Request> + Unpin> Batcher<S> {
     async fn gather(&mut self, mut batch: Request, is_spare: bool) -> Request {
         let latest = Instant::now() + HOLD;
         let mut bytes = bytes_of(&batch);
-        let mut stalled_at = Instant::now() + PATIENCE;
+        let mut stalled_at = Instant::now() + ENTRY_DELAY_MAX;
         let mut answers = self.progress.0.subscribe();
         while bytes < FULL_BYTES {
             let (committed, sent) = (batch.leader_commit, self.sent);
@@ -132,7 +132,7 @@ impl<S: Stream<Item = Request> + Unpin> Batcher<S> {
             };
             let Some(next) = next else { break };
             if !is_open || next.leader_commit > committed {
-                stalled_at = Instant::now() + PATIENCE;
+                stalled_at = Instant::now() + ENTRY_DELAY_MAX;
             }
             bytes += bytes_of(&next);
             join(&mut batch, next);
@@ -141,7 +141,7 @@ impl<S: Stream<Item = Request> + Unpin> Batcher<S> {
         self.pace_commit(batch)
     }
 
-    /// A commit index that is left out goes with a later message, or with the next heartbeat.
+    /// An omitted commit index is sent with a later message or the next heartbeat.
     fn pace_commit(&mut self, mut batch: Request) -> Request {
         let now = Instant::now();
         if batch.entries.is_empty() || now >= self.commit_due {

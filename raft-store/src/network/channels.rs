@@ -1,4 +1,5 @@
-//! Connections to the other members: made when first used, kept, and found dead by keepalive.
+//! Connections to other members. They are opened on first use, cached, and monitored with
+//! keepalives.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -12,8 +13,8 @@ use tonic::transport::{Channel, Endpoint, Uri};
 use super::MESSAGE_BYTES_MAX;
 use crate::simulation::World;
 
-/// What travels on a connection. Heartbeats and votes must not queue behind entries, entries not
-/// behind a snapshot.
+/// The type of traffic on a connection. Heartbeats and votes must not queue behind entries, nor
+/// entries behind a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Lane {
     Control,
@@ -25,7 +26,7 @@ pub(crate) enum Lane {
 pub(crate) struct Channels {
     open: Mutex<BTreeMap<(String, Lane), Channel>>,
     lease: Duration,
-    /// Speaks TLS, if anything does.
+    /// The TLS connector, if TLS is configured.
     connector: Option<Connector>,
     /// Makes the connections of a simulated member.
     world: Option<Arc<dyn World>>,
@@ -41,8 +42,8 @@ impl Channels {
         }
     }
 
-    /// A client of the member at `host:port`. It connects when it is used; after a failure each
-    /// further use tries again, so that a member that comes back is reached at once.
+    /// Returns a client for the member at `host:port`. It connects on use, and retries on each use
+    /// after a failure, so a member that returns is reached immediately.
     pub(crate) fn client(
         &self,
         address: &str,
@@ -68,7 +69,7 @@ impl Channels {
             .max_encoding_message_size(MESSAGE_BYTES_MAX))
     }
 
-    /// Gives a connection up, so that the next use makes a new one.
+    /// Drops a connection, so that the next use opens a new one.
     pub(crate) fn forget(&self, address: &str, lane: Lane) {
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
         open.remove(&(address.to_owned(), lane));
@@ -76,11 +77,11 @@ impl Channels {
 
     fn endpoint(&self, address: &str) -> Result<Endpoint, tonic::transport::Error> {
         let endpoint = Endpoint::from_shared(format!("http://{address}"))?
-            // One for the connection, one for the handshake.
+            // Allow one lease for the connection and one for the handshake.
             .connect_timeout(self.lease * 2)
             .tcp_nodelay(true)
-            // A stream of responses has no deadline of its own: without this, a connection that
-            // a dead host or a firewall half closed would hold up replication for ever.
+            // A response stream has no deadline. Without keepalives, a connection left half-open by
+            // a dead host or a firewall would block replication forever.
             .http2_keep_alive_interval(self.lease)
             .keep_alive_timeout(self.lease * 2)
             .keep_alive_while_idle(true)

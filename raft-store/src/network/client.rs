@@ -1,4 +1,4 @@
-//! The engine's network: sends its messages to one member.
+//! Implements openraft's network, which sends its messages to one member.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -32,7 +32,7 @@ use crate::addresses::Addresses;
 use crate::convert::{
     entry_to_proto, log_id_from_proto, log_id_to_proto, vote_from_proto, vote_to_proto,
 };
-use crate::identity::Identity;
+use crate::identity::MemberIdentity;
 use crate::match_index::MatchIndexes;
 use crate::rollback::Rollback;
 use crate::snapshot::Generation;
@@ -42,14 +42,14 @@ use pb::raft_client::RaftClient;
 type Error = RPCError<TypeConfig>;
 type Snapshot = openraft::alias::SnapshotOf<TypeConfig, Arc<Generation>>;
 
-/// Between two tries to reach a member. It does not grow: a member that is back is found quickly,
-/// and a try costs little.
+/// The delay between attempts to reach a member. There is no backoff, because attempts are cheap
+/// and a returning member should be found quickly.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
-/// Makes the clients of each member.
+/// Creates a client for each member.
 #[derive(Clone)]
 pub(crate) struct Network {
-    pub(crate) identity: Arc<Identity>,
+    pub(crate) identity: Arc<MemberIdentity>,
     pub(crate) channels: Arc<Channels>,
     pub(crate) addresses: Arc<Addresses>,
     pub(crate) cluster: watch::Receiver<ClusterState>,
@@ -62,20 +62,21 @@ pub(crate) struct Network {
     pub(crate) rollback: Arc<Rollback>,
 }
 
-/// Speaks to one member.
+/// The client for one member.
 pub(crate) struct Peer {
     network: Network,
     target: MemberId,
-    /// Where the log has it.
+    /// The member's address in the log.
     logged_address: String,
     lane: Lane,
 }
 
 impl Network {
-    /// An error while the heartbeats of this leader are paused.
-    fn may_speak(&self) -> Result<(), Error> {
+    /// Fails while this leader's heartbeats are paused.
+    fn check_not_paused(&self) -> Result<(), Error> {
         if self.paused.load(Ordering::Relaxed) {
-            let text = "no quorum answers this leader: its heartbeats are paused".to_owned();
+            let text =
+                "heartbeats are paused because no quorum is responding to this leader".to_owned();
             return Err(Unreachable::from_string(text).into());
         }
         Ok(())
@@ -108,8 +109,8 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 }
 
 impl Peer {
-    /// The last of these entries, if a vote has shown that the member has it. The engine is only
-    /// searching for the match index then, and needs no message.
+    /// Returns the last of these entries if a vote has shown that the member has it. In that case
+    /// openraft is only searching for the match index, and no message is needed.
     fn has_already(&self, request: &AppendEntriesRequest<TypeConfig>) -> Option<LogId> {
         let last = request.entries.last()?.log_id;
         let term = request.vote.leader_id.term;
@@ -119,7 +120,8 @@ impl Peer {
             .then_some(last)
     }
 
-    /// Says whether commits can do without this member; members come and go while a stream lasts.
+    /// Returns a check for whether commits can proceed without this member. Membership can change
+    /// during a stream.
     fn spare_check(&self) -> impl Fn() -> bool + use<> {
         let (target, leader) = (self.target, self.network.identity.member_id());
         let cluster = self.network.cluster.clone();
@@ -154,8 +156,8 @@ impl Peer {
     }
 }
 
-/// Every failure counts as unreachable, for which the engine waits before it tries again: its
-/// other kind of error is retried at once, in a loop.
+/// Reports every failure as unreachable, so that openraft waits before it retries. Its other error
+/// type is retried immediately, in a loop.
 fn unreachable(error: &(impl std::error::Error + 'static)) -> Error {
     Unreachable::new(error).into()
 }
@@ -171,8 +173,8 @@ impl Peer {
         match tokio::time::timeout(limit, call).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) => {
-                // Perhaps the store at the other end was closed and opened again by a process
-                // that kept the connection.
+                // The remote process may have closed and reopened its store while keeping the
+                // connection.
                 if status.code() == Code::FailedPrecondition {
                     self.network.channels.forget(&self.address(), lane);
                 }
@@ -250,17 +252,17 @@ fn append_result(
             Ok(Err(StreamAppendError::HigherVote(vote)))
         }
         None => {
-            let text = "the member's answer to an append is of an unknown kind".to_owned();
+            let text = "the member's response to an append has an unknown type".to_owned();
             Err(Unreachable::from_string(text).into())
         }
     }
 }
 
-/// What was sent and is not answered yet: the term of each message, and when. Answers come in
-/// the same order, one for each.
+/// The term and send time of each unanswered message. Responses arrive in the same order, one per
+/// message.
 type Unanswered = Arc<Mutex<VecDeque<(u64, Instant)>>>;
 
-/// Notes the message as sent now.
+/// Records that the message is being sent now.
 fn sent(unanswered: &Unanswered, message: pb::AppendRequest) -> pb::AppendRequest {
     let term = message.vote.as_ref().map_or(0, |vote| vote.term);
     let mut queue = unanswered.lock().unwrap_or_else(PoisonError::into_inner);
@@ -286,7 +288,7 @@ impl NetStreamAppend<TypeConfig> for Peer {
             let Some(first) = input.next().await else {
                 return Ok(stream::empty().boxed());
             };
-            self.network.may_speak()?;
+            self.network.check_not_paused()?;
             if let Some(last) = self.has_already(&first) {
                 return Ok(stream::once(std::future::ready(Ok(Ok(Some(last))))).boxed());
             }
@@ -332,7 +334,7 @@ impl NetSnapshot<TypeConfig> for Peer {
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        self.network.may_speak()?;
+        self.network.check_not_paused()?;
         let client = self.client(Lane::Snapshot)?;
         let start = pb::SnapshotStart {
             header: Some(self.header()),
@@ -374,7 +376,7 @@ impl NetTransferLeader<TypeConfig> for Peer {
         tracing::warn!(
             member = self.target,
             refusal = response.refusal,
-            "the member does not take over the leadership now"
+            "the member did not accept the leadership transfer"
         );
         let expected = request.last_log_id().copied();
         Ok(Err(TransferLeaderError::LogNotFlushed {

@@ -1,4 +1,4 @@
-//! Member to member over gRPC: the engine's messages one way, their handlers the other.
+//! Member-to-member gRPC: the client for openraft's messages, and their handlers.
 
 mod batching;
 mod channels;
@@ -9,18 +9,18 @@ mod snapshot;
 use caprock_proto::caprock::raft::Header;
 
 use crate::MemberId;
-use crate::identity::Identity;
+use crate::identity::MemberIdentity;
 
 pub(crate) use channels::{Channels, Lane};
 pub(crate) use client::Network;
 pub(crate) use server::{AdmitJoin, Service, Throttle};
 
-/// No message between members is larger: 2 MiB of entries and one more, which may be as large as a
-/// command, or a chunk of 4 MiB.
+/// The maximum size of a message between members. It fits 2 MiB of entries plus one command of the
+/// maximum size, or a 4 MiB chunk.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 96 * 1024 * 1024;
 
-/// Names this member to the one that a message is for.
-pub(crate) fn header(from: &Identity, to: MemberId) -> Header {
+/// Builds the header that identifies this member to the recipient.
+pub(crate) fn header(from: &MemberIdentity, to: MemberId) -> Header {
     Header {
         cluster_id: from.cluster_id(),
         from: from.member_id(),

@@ -1,4 +1,4 @@
-//! Answers the other members.
+//! Handles requests from other members.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -23,7 +23,7 @@ use crate::convert::{
     vote_to_proto,
 };
 use crate::early_election::Contact;
-use crate::identity::Identity;
+use crate::identity::MemberIdentity;
 use crate::rollback::Rollback;
 use crate::snapshot::{Generation, SnapshotStore};
 use crate::state::snapshot_meta;
@@ -42,7 +42,7 @@ pub(crate) trait AdmitJoin: Send + Sync + 'static {
 /// The member-to-member service.
 pub(crate) struct Service {
     pub(crate) raft: Raft,
-    pub(crate) identity: Arc<Identity>,
+    pub(crate) identity: Arc<MemberIdentity>,
     /// Emptied at shutdown, so that the database can be closed while connections are still open.
     pub(crate) snapshots: Arc<Mutex<Option<Arc<SnapshotStore>>>>,
     pub(crate) formation: Arc<dyn AdmitJoin>,
@@ -100,7 +100,7 @@ impl Service {
         if header.to != me {
             self.warn_wrong_member(header, me);
             return Err(Status::failed_precondition(format!(
-                "this is member {me}, not {}: the address book is wrong",
+                "this is member {me}, not {}: the sender has a wrong address",
                 header.to
             )));
         }
@@ -112,8 +112,7 @@ impl Service {
                     from = header.from,
                     theirs = header.cluster_id,
                     mine,
-                    "a member of another cluster speaks to this one and is refused; check its \
-                     quorum and its data directory"
+                    "rejected a member of another cluster; check its --quorum and data directory"
                 );
             }
             return Err(Status::permission_denied(format!(
@@ -137,7 +136,7 @@ impl Service {
         Ok(())
     }
 
-    /// After a recovery without a quorum, what is left of the old one must not take part.
+    /// After a recovery without a quorum, members of the old epoch must not participate.
     fn check_epoch(&self, header: &pb::Header) -> Result<(), Status> {
         let (mine, theirs) = (self.identity.epoch(), header.epoch);
         if mine == 0 || theirs == 0 || mine == theirs {
@@ -148,13 +147,13 @@ impl Service {
                 from = header.from,
                 theirs,
                 mine,
-                "a member of another epoch of this cluster speaks to this one and is refused: the \
-                 cluster was recovered without the one of the lower epoch, which has to be stopped"
+                "rejected a member from another epoch; the cluster was recovered without the \
+                 member in the lower epoch, which must be stopped"
             );
         }
         Err(Status::permission_denied(format!(
-            "this member is of epoch {mine}, not {theirs}: the cluster was recovered without the \
-             member of the lower epoch"
+            "this member is in epoch {mine}, not {theirs}: the cluster was recovered without \
+             the member in the lower epoch"
         )))
     }
 
@@ -164,7 +163,8 @@ impl Service {
                 from = header.from,
                 expected = header.to,
                 me,
-                "a member takes this one for another; check the addresses in its quorum"
+                "received a message for another member; check the addresses in the sender's \
+                 --quorum"
             );
         }
     }
@@ -236,7 +236,7 @@ fn append_response(
 
 /// Decodes the messages of a stream. The first one that is lost or unknown ends the stream, and the
 /// leader opens another one.
-fn understood(
+fn decode_stream(
     first: pb::AppendRequest,
     rest: Streaming<pb::AppendRequest>,
     contact: Arc<Contact>,
@@ -250,7 +250,7 @@ fn understood(
                 catch_up.note_committed(committed.index, Instant::now());
             }
             append_request(message).map_err(|error| {
-                tracing::error!(%error, "entries from the leader are not understood and refused");
+                tracing::error!(%error, "rejected entries from the leader that cannot be decoded");
             })
         }
         Err(status) => {
@@ -280,9 +280,9 @@ impl pb::raft_server::Raft for Service {
             let departures = &self.contact.departures;
             departures.arrived(leader_id.term, leader_id.voted_for);
         }
-        let responses = self
-            .raft
-            .stream_append(understood(first, messages, self.contact.clone()));
+        let responses =
+            self.raft
+                .stream_append(decode_stream(first, messages, self.contact.clone()));
         Ok(Response::new(responses.map(append_response).boxed()))
     }
 
@@ -385,7 +385,7 @@ impl pb::raft_server::Raft for Service {
         self.check(Some(request.get_ref()))?;
         let mut stopping = self.stopping.clone();
         let gone = async move {
-            // Fails when the member was dropped, which is the same.
+            // This fails if the member was dropped, which also means that it has stopped.
             let _ended = stopping.wait_for(|stopping| *stopping).await;
             Ok(pb::Gone {})
         };

@@ -25,13 +25,13 @@ pub(super) async fn send_snapshot(
         member = start.header.as_ref().map(|header| header.to),
         chunks = snapshot.meta().chunk_count,
         bytes = snapshot.meta().byte_count,
-        "a member lags behind the log, it is sent a snapshot"
+        "sending a snapshot to a member that is too far behind"
     );
     client.install_snapshot(requests(start, snapshot)).await
 }
 
-/// The start, then messages of chunks, each read from disk when the one before was taken. If a
-/// chunk cannot be read the stream ends early, and the receiver refuses what is incomplete.
+/// Yields the start message, then the chunks, each read from disk on demand. If a chunk cannot be
+/// read, the stream ends early and the receiver rejects the incomplete snapshot.
 fn requests(
     start: pb::SnapshotStart,
     snapshot: Arc<Generation>,
@@ -57,7 +57,7 @@ fn requests(
                     ))
                 }
                 Err(error) => {
-                    tracing::error!(%error, "a snapshot cannot be read; check the disk");
+                    tracing::error!(%error, "cannot read the snapshot; check the disk");
                     None
                 }
             }
@@ -88,7 +88,7 @@ pub(super) fn start_of(request: pb::SnapshotRequest) -> Result<pb::SnapshotStart
     }
 }
 
-/// Writes what arrives as a new generation, beside the current one.
+/// Writes the received chunks as a new generation, next to the current one.
 pub(super) async fn receive_snapshot(
     mut requests: Streaming<pb::SnapshotRequest>,
     meta: pb::SnapshotMeta,
@@ -97,9 +97,7 @@ pub(super) async fn receive_snapshot(
     let mut writer = snapshots.begin();
     while let Some(request) = requests.message().await? {
         let Some(Part::Chunks(chunks)) = request.part else {
-            return Err(Status::invalid_argument(
-                "chunks of a snapshot are expected",
-            ));
+            return Err(Status::invalid_argument("expected snapshot chunks"));
         };
         let written = blocking(move || {
             for chunk in &chunks.chunks {

@@ -14,17 +14,17 @@ use crate::snapshot::SnapshotStore;
 use crate::types::{ClusterState, Vote};
 use crate::{LogIndex, MemberId};
 
-/// Added to the term, so that it is higher than any that a lost member can have seen.
+/// Added to the term, so that it exceeds any term that a lost member may have seen.
 const TERM_GAP: u64 = 1_000;
-/// Added to the index at least. Agents identify launches by their log index: entries that only lost
-/// members had must not share an index with new ones.
+/// The minimum added to the index. Agents identify launches by log index, so entries that only lost
+/// members had must not share an index with new entries.
 const INDEX_GAP: u64 = 1_000_000_000;
 
-/// The new content of a directory, beside the state.
+/// The new contents of a directory, apart from the state.
 pub(super) struct Content {
     pub identity: pb::StoreIdentity,
     pub cluster: ClusterState,
-    /// All of them have a vote.
+    /// The members, all of which are voters.
     pub members: BTreeMap<MemberId, String>,
     pub last: pb::LogId,
 }

@@ -2,8 +2,8 @@
 //! cluster of one from it when the quorum is lost, `restore` makes a new directory from a snapshot
 //! file.
 //!
-//! The last two write one snapshot and an empty log, with the same cluster id, a new epoch, and the
-//! members that the operator names.
+//! The last two write one snapshot and an empty log, with the same cluster ID, a new epoch, and the
+//! members that the operator specifies.
 
 mod install;
 mod recover;
@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 use crate::OpenError;
 use crate::db::Db;
-use crate::identity::Identity;
+use crate::identity::MemberIdentity;
 use crate::log::LogStore;
 use crate::snapshot::SnapshotStore;
 
@@ -34,7 +34,7 @@ pub fn next_epoch(previous: u64, now_s: u64) -> u64 {
 struct Disk {
     /// Opened even if it is damaged: there may be no better copy left.
     db: Arc<Db>,
-    identity: Identity,
+    identity: MemberIdentity,
     log: LogStore,
     snapshots: SnapshotStore,
 }
@@ -47,9 +47,9 @@ impl Disk {
         }
         let db = Arc::new(Db::open_with_damage(data_dir)?.0);
         let unusable = |reason| unusable(data_dir, reason);
-        let identity = Identity::of_any_member(db.clone())?;
+        let identity = MemberIdentity::of_any_member(db.clone())?;
         if identity.cluster_id().is_empty() {
-            let reason = "its member never took part in a cluster".to_owned();
+            let reason = "its member never joined a cluster".to_owned();
             return Err(unusable(reason));
         }
         let log = LogStore::open(db.clone(), None).map_err(unusable)?;

@@ -1,4 +1,4 @@
-//! Makes a cluster of one from the data directory of a member when the quorum is lost.
+//! Turns a member's data directory into a single-member cluster after quorum loss.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -23,12 +23,12 @@ pub struct Recovered {
     pub kept: PathBuf,
 }
 
-/// Makes the member of this directory the only one of its cluster, in the epoch that is given,
-/// with everything that is in its log.
+/// Makes this directory's member the only member of its cluster, in the given epoch, and keeps
+/// every entry in its log.
 ///
 /// # Errors
-/// As [`super::survey`]; or the epoch is not higher than the one before; or the log cannot be
-/// applied. Then the directory is as it was.
+/// Fails like [`super::survey`], if the epoch does not increase, or if the log cannot be
+/// applied. The directory is then unchanged.
 pub fn recover<S: StateMachine>(
     data_dir: &Path,
     epoch: u64,
@@ -40,7 +40,7 @@ pub fn recover<S: StateMachine>(
 /// Applies snapshot and log of a stopped member to the machine and writes nothing.
 ///
 /// # Errors
-/// As [`recover`].
+/// Fails like [`recover`].
 pub fn recover_dry<S: StateMachine>(data_dir: &Path, machine: S) -> Result<Survey, OpenError> {
     let disk = Disk::open(data_dir)?;
     let replayed = disk.replay(&mut Erased(machine));
@@ -58,7 +58,7 @@ fn recover_erased(
     let me = survey.member_id;
     let address = survey.members.iter().find(|(id, ..)| *id == me);
     let Some((_, address, _)) = address.cloned() else {
-        let reason = format!("member {me} is not among the members that its log names");
+        let reason = format!("member {me} is not in the membership recorded in its log");
         return Err(unusable(data_dir, reason));
     };
     if epoch <= survey.epoch {

@@ -25,7 +25,7 @@ impl Disk {
             let id = entry.log_id();
             anyhow::ensure!(
                 id.index() == next,
-                "entry {next} of the log is missing, {} follows",
+                "the log has a gap: expected entry {next}, found {}",
                 id.index()
             );
             next += 1;

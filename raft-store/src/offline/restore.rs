@@ -1,4 +1,4 @@
-//! Makes the data directory of a new cluster from a snapshot file.
+//! Creates the data directory of a new cluster from a snapshot file.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -15,7 +15,7 @@ use crate::snapshot::SnapshotStore;
 use crate::state::cluster_of;
 use crate::{LogIndex, MemberId, OpenError};
 
-/// The member and the directory to make.
+/// The member and the directory to create.
 #[derive(Clone, Debug)]
 pub struct RestoreTarget {
     /// A directory that is empty or does not exist.
@@ -33,7 +33,7 @@ pub struct RestoreTarget {
 /// index of the snapshot; the log continues after it.
 ///
 /// # Errors
-/// The directory is not empty or cannot be written, or the target contradicts itself.
+/// Fails if the directory is not empty or not writable, or if the target is inconsistent.
 pub fn restore(file: &SnapshotFile, target: &RestoreTarget) -> Result<LogIndex, OpenError> {
     let dir = &target.data_dir;
     let options = crate::Options {

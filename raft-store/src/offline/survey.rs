@@ -27,11 +27,11 @@ pub struct Survey {
     pub epoch: u64,
     /// The newest term it knows.
     pub term: u64,
-    /// It led that term: then it has everything that was acknowledged up to its stop, unless
-    /// others elected a newer leader since.
+    /// Whether it was the leader in that term. If so, it has every entry acknowledged before it
+    /// stopped, unless the others elected a newer leader since.
     pub led: bool,
-    /// What is missing of a damaged log. Acknowledged entries may be among it, even if this member
-    /// led.
+    /// Describes what a damaged log is missing. This may include acknowledged entries, even if this
+    /// member was the leader.
     pub damage: Option<String>,
     /// The last entry that its snapshot contains.
     pub snapshot_index: LogIndex,
@@ -39,7 +39,7 @@ pub struct Survey {
     pub committed_index: LogIndex,
     /// The end of its log: the term and index of the last entry.
     pub last: (u64, LogIndex),
-    /// The newest members in its log: id, address, whether it has a vote.
+    /// The latest membership in its log, as ID, address and whether each is a voter.
     pub members: Vec<(MemberId, String, bool)>,
     /// The entries after the committed one, in order.
     pub tail: Vec<TailEntry>,
@@ -59,7 +59,8 @@ pub struct TailEntry {
 /// Describes the directory of a stopped member, and does not change its content.
 ///
 /// # Errors
-/// The directory is in use, or is not one of a member of a cluster, or cannot be read.
+/// Fails if the directory is in use, does not belong to a cluster member, or cannot be
+/// read.
 pub fn survey(data_dir: &Path) -> Result<Survey, OpenError> {
     Disk::open(data_dir)?.survey(data_dir)
 }

@@ -15,7 +15,7 @@ use crate::db::{Db, SM};
 pub(crate) struct Generation {
     pub(super) db: Arc<Db>,
     pub(super) meta: pb::SnapshotMeta,
-    /// It is the current snapshot.
+    /// Whether this is the current snapshot.
     pub(super) current: AtomicBool,
 }
 
@@ -54,7 +54,7 @@ impl Generation {
             let is_last = index + 1 == self.meta.chunk_count;
             anyhow::ensure!(
                 !is_last || digest.value() == self.meta.digest,
-                "the chunks of the snapshot are not those that were written: check the disk"
+                "the snapshot's checksum does not match; check the disk"
             );
             Ok(chunk)
         })
@@ -78,7 +78,7 @@ impl Drop for Generation {
             tracing::warn!(
                 generation,
                 %error,
-                "an old snapshot could not be deleted; the next start deletes it"
+                "cannot delete an old snapshot; it will be deleted at the next start"
             );
         }
     }

@@ -26,8 +26,8 @@ impl SnapshotStore {
                     .map_err(|error| format!("the snapshot's record cannot be read: {error}"))?;
                 if meta.format > FORMAT {
                     return Err(format!(
-                        "the snapshot has format {}, this version knows formats up to {FORMAT}; \
-                         start the newer version again",
+                        "the snapshot has format {}, but this version supports formats up to \
+                         {FORMAT}; run the newer version again",
                         meta.format
                     ));
                 }
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn the_current_snapshot_survives_and_the_rest_does_not() {
+    fn only_the_current_snapshot_survives_a_restart() {
         let dir = tempfile::tempdir().unwrap();
         let db = Arc::new(Db::open(dir.path()).unwrap().0);
         let store = SnapshotStore::open(db.clone()).unwrap();
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn an_incomplete_arrival_is_refused() {
+    fn incomplete_received_snapshot_is_rejected() {
         let dir = tempfile::tempdir().unwrap();
         let store = SnapshotStore::open(Arc::new(Db::open(dir.path()).unwrap().0)).unwrap();
         let sent = write(&store, 9, &["one", "two"]);

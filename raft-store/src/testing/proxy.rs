@@ -1,4 +1,4 @@
-//! What lies between the members: a proxy before each, which loses what a test wants lost.
+//! A proxy in front of each member, which drops the traffic that a test selects.
 
 use std::sync::{Arc, Mutex};
 
@@ -9,14 +9,14 @@ use tokio::sync::watch;
 
 use crate::MemberId;
 
-/// What gets through to a member, and back.
+/// The traffic that the proxy drops.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Fault {
     #[default]
     None,
     /// Nothing gets through.
     Cut,
-    /// Of what this member of the cluster asks, nothing is answered.
+    /// Responses to this member's requests are dropped.
     Unanswered { from: MemberId, cluster_id: String },
 }
 
@@ -67,7 +67,7 @@ async fn connection(client: TcpStream, member: String, fault: watch::Receiver<Fa
     }
 }
 
-/// The beginning of what a client sends names it.
+/// The first bytes that a client sends identify it.
 const KEPT_BYTES: usize = 64 * 1024;
 
 async fn ask(
@@ -107,7 +107,7 @@ async fn answer(
                 sender(&asked.lock().unwrap(), cluster_id).is_some_and(|sender| sender != *from)
             }
         };
-        // A client that has not named itself yet may do so while it waits.
+        // A client that has not identified itself yet may do so while it waits.
         loop {
             let passed = passes(&fault.borrow_and_update());
             if passed {
@@ -124,8 +124,8 @@ async fn answer(
     }
 }
 
-/// The member whose messages these bytes are: behind the cluster's id, in the header of a
-/// message, comes the field `from` (number 2, a varint).
+/// Returns the member that sent these bytes. In a message header, the cluster ID is followed by the
+/// field `from` (number 2, a varint).
 fn sender(asked: &[u8], cluster_id: &str) -> Option<MemberId> {
     let id = cluster_id.as_bytes();
     let after = asked.windows(id.len()).position(|window| window == id)? + id.len();

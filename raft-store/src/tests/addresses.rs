@@ -1,4 +1,4 @@
-//! A member is its id and its disk: it may come back at another address.
+//! A member is identified by its ID and disk, so it may return at another address.
 
 use std::collections::BTreeMap;
 
@@ -20,9 +20,9 @@ async fn log_has(cluster: &Cluster, addresses: &BTreeMap<MemberId, String>) {
     }
 }
 
-/// The new address of one is the old address of another.
+/// One member's new address is another member's old address.
 #[tokio::test(flavor = "multi_thread")]
-async fn members_that_all_have_moved_find_each_other_through_the_quorum_flag() {
+async fn members_that_all_moved_find_each_other_through_the_quorum_flag() {
     let mut cluster = Cluster::started(3, |_| ()).await;
     cluster.propose("a").await;
     cluster.all_have(&["a".to_owned()]).await;
@@ -53,7 +53,7 @@ async fn members_that_all_have_moved_find_each_other_through_the_quorum_flag() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_has_moved_tells_the_others() {
+async fn moved_member_announces_its_new_address() {
     let mut cluster = Cluster::started(3, |_| ()).await;
     cluster.propose("a").await;
     cluster.all_have(&["a".to_owned()]).await;
@@ -67,7 +67,7 @@ async fn a_member_that_has_moved_tells_the_others() {
     let now = cluster.addresses.clone();
     log_has(&cluster, &now).await;
 
-    // The others are started again with what they were told at first: the log knows better.
+    // The others restart with their original options, and must prefer the address in the log.
     cluster.stop_all().await;
     for id in 1..=3 {
         let members = match id == moved {
@@ -87,7 +87,7 @@ async fn a_member_that_has_moved_tells_the_others() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_of_one_moves() {
+async fn single_member_cluster_can_change_its_address() {
     let mut cluster = Cluster::started(1, |_| ()).await;
     cluster.propose("a").await;
     cluster.stop(1).await;

@@ -48,7 +48,7 @@ async fn a_dead_leader_is_replaced_and_nothing_is_lost() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_dead_process_is_replaced_when_its_lease_is_over() {
+async fn dead_leader_is_replaced_as_soon_as_its_lease_expires() {
     // By timeouts alone it would take the lease and another 3 s at least.
     let slow = |options: &mut Options| options.election_timeout_ms = (3_000, 3_100);
     let mut cluster = Cluster::started(3, slow).await;
@@ -65,7 +65,7 @@ async fn a_dead_process_is_replaced_when_its_lease_is_over() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn repeated_crashes_lose_nothing_and_let_nobody_diverge() {
+async fn repeated_crashes_cause_no_loss_or_divergence() {
     let small = |options: &mut Options| {
         options.snapshot_every_entries = 30;
         options.keep_entries_after_snapshot = 3;
@@ -91,7 +91,7 @@ async fn repeated_crashes_lose_nothing_and_let_nobody_diverge() {
         cluster.start(victim).await;
     }
     cluster.propose("end").await;
-    // A proposal whose outcome was unknown was made again: some lines may be there twice.
+    // A proposal with an unknown outcome was retried, so some lines may be duplicated.
     let lines = cluster.all_end_with("end").await;
     let mut rest = lines.iter();
     let lost: Vec<_> = acknowledged
@@ -103,7 +103,7 @@ async fn repeated_crashes_lose_nothing_and_let_nobody_diverge() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_follower_names_the_leader() {
+async fn follower_reports_the_leader() {
     let mut cluster = Cluster::started(3, steady).await;
     cluster.propose("a").await;
     let leader = cluster.leader().await;
@@ -184,7 +184,7 @@ async fn a_member_that_lags_behind_the_log_gets_a_snapshot() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn leadership_is_handed_over_on_request() {
+async fn leadership_is_transferred_on_request() {
     let mut cluster = Cluster::started(3, steady).await;
     cluster.propose("a").await;
     let old = cluster.leader().await;
@@ -227,10 +227,10 @@ async fn leadership_is_handed_over_on_request() {
     cluster.stop_all().await;
 }
 
-/// Found by measurement: a follower had just started, and the next leader had no quorum until the
-/// leases from before that were over.
+/// Regression test: a follower had just started, so the next leader had no quorum until the earlier
+/// leases expired.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_that_stops_leaves_a_quorum_behind() {
+async fn stopping_leader_waits_until_the_others_have_a_quorum() {
     let lease = Duration::from_millis(2_500);
     let patient = |options: &mut Options| options.election_timeout_ms = (1_500, 2_500);
     let mut cluster = Cluster::started(3, patient).await;
@@ -283,8 +283,8 @@ async fn a_leader_without_followers_loses_its_lease() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_command_as_large_as_a_request_costs_no_leadership() {
-    // A busy machine takes longer than the usual lease for so much.
+async fn command_of_the_maximum_size_causes_no_election() {
+    // On a busy machine, this much data takes longer than the usual lease.
     let slow = |options: &mut Options| {
         steady(options);
         options.propose_timeout_ms = 30_000;
@@ -303,7 +303,7 @@ async fn a_command_as_large_as_a_request_costs_no_leadership() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_that_has_only_its_votes_yet_can_hand_over() {
+async fn newly_elected_leader_can_transfer_leadership() {
     let mut cluster = Cluster::started(3, steady).await;
     let old = cluster.leader().await;
     cluster.stop(old).await;
@@ -318,16 +318,16 @@ async fn a_leader_that_has_only_its_votes_yet_can_hand_over() {
     cluster.stop_all().await;
 }
 
-/// Found by review: who had asked for it went away, and the member trusted its lease never again.
+/// Regression test: the caller abandoned a transfer, and the member never trusted its lease again.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_leads_again_after_a_transfer_that_nobody_waited_for() {
+async fn member_can_lead_again_after_an_abandoned_transfer() {
     let mut cluster = Cluster::started(3, |_| ()).await;
     let first = cluster.leader().await;
     let store = cluster.members[&first].store.clone();
     let asked = Box::pin(store.transfer_leadership(None)).now_or_never();
     assert!(asked.is_none(), "it takes longer than a moment");
     cluster.propose("a").await;
-    // On a busy machine a third may win instead.
+    // On a busy machine, a third member may win instead.
     let led_again = tokio::time::timeout(DEADLINE, async {
         loop {
             let now = cluster.leader().await;
@@ -342,10 +342,10 @@ async fn a_member_leads_again_after_a_transfer_that_nobody_waited_for() {
     cluster.stop_all().await;
 }
 
-/// Found by simulation: two members crashed, were back within 40 ms, and elected another leader
-/// beside one that still answered reads.
+/// Regression test: two members crashed, restarted within 40 ms, and elected a new leader while the
+/// old one still served reads.
 #[tokio::test(flavor = "multi_thread")]
-async fn members_that_start_again_elect_nobody_while_a_leader_may_hold_its_lease() {
+async fn restarted_members_hold_no_election_while_a_lease_may_be_valid() {
     let mut cluster =
         Cluster::started(3, |options| options.election_timeout_ms = (500, 1_500)).await;
     cluster.propose("a").await;
@@ -403,10 +403,10 @@ async fn a_member_is_added_promoted_and_removed() {
     cluster.stop_all().await;
 }
 
-/// Found by simulation: a member that was not formed yet answered that a member to be removed is
-/// none, which the operator took as done.
+/// Regression test: a member that had not joined yet reported that the member to remove did not
+/// exist, which the operator took as success.
 #[tokio::test(flavor = "multi_thread")]
-async fn members_are_changed_by_the_leader_only() {
+async fn only_the_leader_changes_the_membership() {
     let mut cluster = Cluster::started(3, steady).await;
     cluster.propose("a").await;
     cluster.all_have(&["a".to_owned()]).await;
@@ -445,10 +445,10 @@ async fn members_are_changed_by_the_leader_only() {
     cluster.stop_all().await;
 }
 
-/// Found from outside: a vote for a member that had never answered left the cluster without
-/// a quorum, and the member could not be taken in without one.
+/// Regression test: promoting a member that had never responded left the cluster without the quorum
+/// that it needed to admit that member.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_never_answered_gets_no_vote() {
+async fn member_that_never_responded_is_not_promoted() {
     let mut cluster = Cluster::started(1, steady).await;
     cluster.propose("a").await;
     let leader = cluster.members[&1].store.clone();

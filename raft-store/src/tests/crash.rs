@@ -1,5 +1,5 @@
-//! SIGKILL while proposals run: what was acknowledged is there afterwards. The process that is
-//! killed is this test binary, told by a variable to propose instead of to test.
+//! Checks that acknowledged proposals survive SIGKILL. The killed process is this test binary,
+//! which an environment variable switches to proposing.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Command, Stdio};
@@ -12,7 +12,7 @@ const DIR: &str = "CAPROCK_TEST_CRASH_DIR";
 const ADDRESS: &str = "CAPROCK_TEST_CRASH_ADDRESS";
 const ACKNOWLEDGED: &str = "acknowledged ";
 
-/// Not a test of its own: the child's part, which never ends.
+/// This is not a test, but the child process's endless loop.
 #[tokio::test(flavor = "multi_thread")]
 async fn child_proposes_until_it_is_killed() {
     let Ok(dir) = std::env::var(DIR) else { return };
@@ -57,7 +57,7 @@ async fn nothing_acknowledged_is_lost_when_the_process_is_killed() {
         let mut seen = 0;
         for line in output.lines() {
             let line = line.unwrap();
-            // The test harness may print its own text in front of the first.
+            // The test harness may print its own text before the first line.
             if let Some((_, command)) = line.split_once(ACKNOWLEDGED) {
                 acknowledged.push(command.to_owned());
                 seen += 1;

@@ -1,5 +1,5 @@
-//! A disk that has lost or changed something: either everything that was acknowledged is there, or
-//! the member is refused, and told how it is replaced.
+//! After data loss or corruption, a member either has everything that it acknowledged, or refuses
+//! to start and explains how to replace it.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use crate::testing::{Lines, Member, free_address, options, single};
 use crate::types::{Entry, Vote};
 use crate::{OpenError, Options, damage, offline, simulation};
 
-/// Runs what opens many directories. On a simulated thread no space is set aside for each of them.
+/// Runs a test that opens many directories on a simulated thread, which skips preallocation.
 fn opening_many(test: impl FnOnce() + Send + 'static) {
     let thread = std::thread::spawn(|| {
         simulation::enter(1);
@@ -22,7 +22,7 @@ fn opening_many(test: impl FnOnce() + Send + 'static) {
     thread.join().unwrap();
 }
 
-/// Where a directory is opened again and again: in memory, if the system has a place for that.
+/// Returns a directory for repeated opening, in memory if the system supports that.
 fn place() -> tempfile::TempDir {
     let memory = Path::new("/dev/shm");
     if memory.is_dir() {
@@ -32,7 +32,7 @@ fn place() -> tempfile::TempDir {
     }
 }
 
-/// What a member must not forget.
+/// The state that a member must not lose.
 #[derive(Debug, PartialEq)]
 struct Memory {
     vote: Option<Vote>,
@@ -40,7 +40,7 @@ struct Memory {
     chunks: Vec<Bytes>,
 }
 
-/// The memory of the member of this directory, or why it has none.
+/// Reads the durable state from a data directory, or returns the error from opening it.
 fn remember(data_dir: &Path) -> Result<Memory, String> {
     let db = Arc::new(Db::open(data_dir).map_err(|error| error.to_string())?.0);
     let log = LogStore::open(db.clone(), None)?;
@@ -56,7 +56,7 @@ fn remember(data_dir: &Path) -> Result<Memory, String> {
     })
 }
 
-/// The files of a database, which can be written down again with one of them changed.
+/// The files of a database, which can be written out again with changes.
 struct Files(Vec<(String, Vec<u8>)>);
 
 impl Files {
@@ -66,7 +66,7 @@ impl Files {
         for entry in entries {
             let path = entry.unwrap().path();
             let name = path.file_name().unwrap().to_str().unwrap().to_owned();
-            // For people, and for the process that has the database open.
+            // The info log and the lock file hold no data.
             if !name.starts_with("LOG") && name != "LOCK" {
                 files.push((name, std::fs::read(path).unwrap()));
             }
@@ -85,7 +85,7 @@ impl Files {
         &logs.max().unwrap().0
     }
 
-    /// Writes them into a new directory; none for a file: it is missing.
+    /// Writes the files into a new directory. A change of `None` omits the file.
     fn write(&self, place: &Path, changes: &[(&str, Option<&[u8]>)]) -> PathBuf {
         let data_dir = place.join("member");
         if data_dir.exists() {
@@ -110,7 +110,7 @@ async fn propose(member: &Member, lines: std::ops::Range<u32>) {
     }
 }
 
-/// A member that was killed, with something in every kind of file.
+/// Creates a killed member with data in every type of file.
 async fn killed(place: &Path) -> Options {
     let options = options(1, &free_address().await, &place.join("original"));
     let member = single(options.clone()).await;
@@ -120,7 +120,7 @@ async fn killed(place: &Path) -> Options {
         .wait("a snapshot", |status| status.snapshot_index.0 > 0)
         .await;
     member.stop().await;
-    // Opening the log writes it anew, into sorted files.
+    // Reopening the log rewrites it into sorted files.
     let member = single(options.clone()).await;
     propose(&member, 3..5).await;
     member.stop().await;
@@ -132,7 +132,7 @@ fn refuses_with_a_cure(error: &str) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_damage_makes_a_member_forget() {
+async fn damage_never_causes_silent_data_loss() {
     let place = place();
     let files = Files::read(&killed(place.path()).await.data_dir);
     opening_many(move || {
@@ -150,7 +150,8 @@ async fn no_damage_makes_a_member_forget() {
             }
         };
         for (name, bytes) in &files.0 {
-            // Every place of the log itself. The others have checksums over larger parts.
+            // Damage every offset of the write-ahead log. Other files have checksums over larger
+            // blocks.
             let is_log = name.ends_with(".log");
             let step = if is_log { 1 } else { 1 + bytes.len() / 40 };
             for at in (0..bytes.len()).step_by(step) {
@@ -172,7 +173,7 @@ async fn no_damage_makes_a_member_forget() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_power_cut_is_no_damage() {
+async fn power_failure_is_not_reported_as_damage() {
     let place = place();
     let options = options(1, &free_address().await, &place.path().join("original"));
     let member = single(options.clone()).await;
@@ -186,10 +187,10 @@ async fn a_power_cut_is_no_damage() {
         let log = before.newest_log();
         let (synced, bytes) = (before.get(log).len(), after.get(log));
         assert!(bytes.len() > synced);
-        // The number beside the database is what it was, or torn, or not there.
+        // The `SYNCED` file may be stale, torn or missing.
         let number = before.get(damage::FILE);
         let numbers = [Some(number), Some(&number[..9]), Some(&[0; 40]), None];
-        // What was written last is there in part, in any part.
+        // Any part of the last write may be on disk.
         for end in synced..=bytes.len() {
             let mut hole = bytes.to_vec();
             hole[synced..end].fill(0);
@@ -207,7 +208,7 @@ async fn a_power_cut_is_no_damage() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_member_takes_no_part_until_somebody_goes_on_with_what_is_left() {
+async fn damaged_member_refuses_to_start_until_it_is_recovered() {
     let place = place();
     let options = killed(place.path()).await;
     let log = {
@@ -219,7 +220,7 @@ async fn a_damaged_member_takes_no_part_until_somebody_goes_on_with_what_is_left
         (path_in(&options.data_dir).join(name), bytes)
     };
     std::fs::write(&log.0, &log.1).unwrap();
-    // Not the second time either, when the damaged file is gone.
+    // The second start must fail too, although the damaged file is gone.
     for _ in 0..2 {
         let Err(error) = Member::start(options.clone()).await else {
             panic!("it takes part");
@@ -244,7 +245,7 @@ async fn a_damaged_member_takes_no_part_until_somebody_goes_on_with_what_is_left
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_directory_of_an_older_version_opens_and_is_protected_from_then_on() {
+async fn directory_from_an_older_version_opens_and_gains_damage_detection() {
     let place = place();
     let options = killed(place.path()).await;
     let file = path_in(&options.data_dir).join(damage::FILE);

@@ -1,4 +1,4 @@
-//! How clusters form, and who is refused.
+//! Tests how clusters form, and which members are rejected.
 
 use crate::testing::{Cluster, DEADLINE, Member, has_stopped, refusal};
 use crate::types::Command;
@@ -24,10 +24,10 @@ async fn two_of_three_form_a_cluster_and_the_late_one_joins() {
     }
 }
 
-/// Found by review: a leader that binds a member to its disk may die before it can say so. The
-/// member waited for a leader to take it in, and no leader could be elected without its vote.
+/// Regression test: a leader that binds a member to its disk may die before it responds. The member
+/// waited for a leader to admit it, but no leader could be elected without its vote.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_that_is_bound_needs_no_leader_to_take_part() {
+async fn bound_member_joins_without_a_leader() {
     let mut cluster = Cluster::new(3).await;
     cluster.start(3).await;
     let disk_id = cluster.members[&3].store.node().identity.disk_id();
@@ -42,7 +42,7 @@ async fn a_member_that_is_bound_needs_no_leader_to_take_part() {
         loop {
             let leader = cluster.leader().await;
             let node = cluster.members[&leader].store.node();
-            // It may lead no more, or doubt it, by now.
+            // It may have lost its leadership or its lease by now.
             if Box::pin(node.write(None, bound.clone())).await.is_ok() {
                 return leader;
             }
@@ -59,7 +59,7 @@ async fn a_member_that_is_bound_needs_no_leader_to_take_part() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_wiped_member_is_refused_and_harms_nobody() {
+async fn wiped_member_is_rejected_without_affecting_the_cluster() {
     let mut cluster = Cluster::started(3, |_| ()).await;
     cluster.propose("a").await;
     cluster.all_have(&["a".to_owned()]).await;
@@ -70,7 +70,7 @@ async fn a_wiped_member_is_refused_and_harms_nobody() {
         .copied()
         .find(|id| *id != leader)
         .unwrap();
-    // Bound, that is.
+    // Knowing the cluster ID implies that the member is bound.
     let id_known = |status: &crate::Status| !status.cluster_id.is_empty();
     cluster.members[&victim].wait("the id", id_known).await;
     wait_until_bound(&cluster, victim).await;
@@ -81,7 +81,7 @@ async fn a_wiped_member_is_refused_and_harms_nobody() {
     cluster.propose("b").await;
     cluster.stop_all().await;
 
-    // Nobody is there who could warn: it waits, and is refused when the others are back.
+    // No peer is running that could reject it, so it waits and is rejected when they return.
     let wiped = Member::start(cluster.options(victim)).await.unwrap();
     let others: Vec<u64> = (1..=3).filter(|id| *id != victim).collect();
     cluster.start(others[0]).await;

@@ -1,13 +1,13 @@
-//! A member whose disk is full steps back, and returns when there is room.
+//! A member with a full disk suspends itself, and resumes when space is freed.
 
 use bytes::Bytes;
 use caprock_local_cluster::SmallDisk;
 
 use crate::testing::{Cluster, DEADLINE, Member, free_address, has_stopped, options, single};
-use crate::{OpenError, wait_for_room};
+use crate::{OpenError, wait_for_free_space};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_whose_disk_is_full_hands_over_and_returns_when_there_is_room() {
+async fn leader_with_a_full_disk_steps_down_and_resumes_when_space_is_freed() {
     let disk = SmallDisk::new(96).unwrap();
     let mut cluster = Cluster::new(3).await;
     let dir = tempfile::tempdir_in(disk.path()).unwrap();
@@ -18,7 +18,7 @@ async fn a_leader_whose_disk_is_full_hands_over_and_returns_when_there_is_room()
     cluster.propose("a").await;
     while cluster.leader().await != 1 {
         let leader = cluster.leader().await;
-        // Refused while member 1 is not there yet.
+        // The transfer is rejected until member 1 is ready.
         let transfer = cluster.members[&leader].store.transfer_leadership(Some(1));
         drop(transfer.await);
     }
@@ -30,7 +30,7 @@ async fn a_leader_whose_disk_is_full_hands_over_and_returns_when_there_is_room()
     cluster.stop(1).await;
     cluster.propose("b").await;
 
-    // Also with the room that it had set aside.
+    // Also fill the space that the member had preallocated.
     disk.fill().unwrap();
     let refused = Member::start(cluster.options(1)).await.err();
     assert!(
@@ -38,7 +38,7 @@ async fn a_leader_whose_disk_is_full_hands_over_and_returns_when_there_is_room()
         "{refused:?}"
     );
     disk.make_room().unwrap();
-    let room = wait_for_room(cluster.dirs[&1].path());
+    let room = wait_for_free_space(cluster.dirs[&1].path());
     tokio::time::timeout(DEADLINE, room).await.unwrap();
     cluster.start(1).await;
     cluster.propose("c").await;
@@ -47,13 +47,13 @@ async fn a_leader_whose_disk_is_full_hands_over_and_returns_when_there_is_room()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_log_that_cannot_be_written_for_lack_of_room_is_whole_afterwards() {
+async fn log_is_intact_after_a_write_fails_on_a_full_disk() {
     let disk = SmallDisk::new(96).unwrap();
     let options = options(1, &free_address().await, disk.path());
     let member = single(options.clone()).await;
     member.store.propose("a".into()).await.unwrap();
     disk.fill().unwrap();
-    // Soon more than was set aside for the log.
+    // These commands soon exceed the space preallocated for the log.
     let large = Bytes::from(vec![b'x'; 10 << 20]);
     let mut accepted = 1;
     while member.store.propose(large.clone()).await.is_ok() {

@@ -1,4 +1,4 @@
-//! A change of voters takes two entries; what if its leader stops between them?
+//! Tests a leader that stops between the two entries of a change of voters.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use crate::testing::{Cluster, Lines, free_address, steady};
 use crate::types::{Membership, Payload};
 use crate::{MemberId, Status, Store};
 
-/// A cluster of so many voters, and one more member that has the log and no vote.
+/// Starts a cluster with this many voters and one caught-up learner.
 async fn with_learner(voters: u64) -> (Cluster, MemberId) {
     let mut cluster = Cluster::started(voters, steady).await;
     let learner = voters + 1;
@@ -23,7 +23,7 @@ async fn with_learner(voters: u64) -> (Cluster, MemberId) {
     (cluster, learner)
 }
 
-/// Commits the first entry of a change that makes everybody a voter, and not the second.
+/// Commits only the first entry of a change that promotes every member.
 async fn begin_to_promote_all(store: &Store<Lines>) {
     let node = store.node();
     let membership = node.metrics().membership_config.membership().clone();
@@ -48,11 +48,11 @@ async fn all_finish(cluster: &Cluster, voters: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_next_leader_finishes_a_change_whose_leader_died_half_way() {
+async fn next_leader_finishes_an_interrupted_membership_change() {
     let (mut cluster, learner) = with_learner(3).await;
     let leader = cluster.leader().await;
     let store = cluster.members[&leader].store.clone();
-    // The leader itself is kept from finishing it.
+    // Prevent the leader itself from finishing the change.
     let turn = store.node().changing_members.lock().await;
     begin_to_promote_all(&store).await;
     let changing = |status: &Status| {
@@ -75,9 +75,10 @@ async fn the_next_leader_finishes_a_change_whose_leader_died_half_way() {
     cluster.stop_all().await;
 }
 
-/// Two voters become three. Left joint, the cluster would need both of the old ones for ever.
+/// Two voters become three. In the joint configuration, the cluster would always need both old
+/// voters.
 #[tokio::test(flavor = "multi_thread")]
-async fn after_an_interrupted_change_the_cluster_survives_another_death() {
+async fn cluster_survives_another_failure_after_an_interrupted_change() {
     let (mut cluster, _) = with_learner(2).await;
     let leader = cluster.leader().await;
     let store = cluster.members[&leader].store.clone();
@@ -95,9 +96,9 @@ async fn after_an_interrupted_change_the_cluster_survives_another_death() {
     cluster.stop_all().await;
 }
 
-/// As when the time of the caller is over.
+/// This happens when the caller times out.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_finishes_a_change_that_nobody_waits_for() {
+async fn leader_finishes_an_abandoned_membership_change() {
     let (mut cluster, _) = with_learner(1).await;
     begin_to_promote_all(&cluster.members[&1].store).await;
     all_finish(&cluster, 2).await;

@@ -1,4 +1,4 @@
-//! Who leads, as it is published to the application.
+//! Tests the leadership that is published to the application.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ async fn wait(store: &Store<Lines>, wanted: impl Fn(&Leadership) -> bool) -> Lea
     let waited = tokio::time::timeout(DEADLINE, leadership.wait_for(|now| wanted(now))).await;
     match waited {
         Ok(now) => now.unwrap().clone(),
-        Err(_) => panic!("not in time; {:?}", store.status()),
+        Err(_) => panic!("timed out; {:?}", store.status()),
     }
 }
 
@@ -52,7 +52,7 @@ async fn a_leader_is_published_when_the_application_serves() {
     wait(&store, |now| now.own().is_none()).await;
     let (second, later) = serve(&cluster).await;
     assert!(second != first && later > term);
-    // Nothing follows the end, not even the leader that this member still hears.
+    // Nothing is published after `Stopped`, even though this member still receives heartbeats.
     store.resign();
     let followed = &cluster.members[&second].store;
     followed.propose("a".into()).await.unwrap();
@@ -61,7 +61,7 @@ async fn a_leader_is_published_when_the_application_serves() {
     cluster.stop_all().await;
 }
 
-/// The leader lives on here and renews its lease, so nothing else could bring an election about.
+/// The leader stays alive and renews its lease, so only the resignation can cause an election.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_resignation_ends_the_lease_of_its_own_term_only() {
     let mut cluster = Cluster::started(3, steady).await;
@@ -69,7 +69,7 @@ async fn a_resignation_ends_the_lease_of_its_own_term_only() {
     let store = cluster.members[&first].store.clone();
     let resignation = store.resignation().unwrap();
     let elected = async {
-        // A heartbeat that comes in between calls the election off.
+        // A heartbeat that arrives in between cancels the election.
         while store.status().term == term {
             resignation.deliver(None, None).await;
             let mut status = store.watch();

@@ -1,5 +1,5 @@
-//! What lies between three members loses messages: who hears nothing disturbs nobody, and a
-//! leader whom nobody answers gives way.
+//! Tests message loss between three members. An isolated member must not disrupt the cluster, and a
+//! leader that gets no responses must step down.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -28,8 +28,8 @@ async fn behind_proxies(change: fn(&mut Options)) -> (Cluster, BTreeMap<MemberId
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_back_from_a_partition_disturbs_nobody() {
-    // A busy machine may hold up the leader for two seconds: that must cost it nothing here.
+async fn member_returning_from_a_partition_causes_no_election() {
+    // A busy machine may stall the leader for two seconds, which must not cause an election here.
     let patient = |options: &mut Options| options.election_timeout_ms = (1_500, 2_500);
     let (mut cluster, proxies) = behind_proxies(patient).await;
     let mut expected = vec!["before".to_owned()];
@@ -39,7 +39,7 @@ async fn a_member_back_from_a_partition_disturbs_nobody() {
     let term = cluster.members[&leader].store.status().term;
     let away = leader % 3 + 1;
 
-    // It can ask for votes, but hears neither the leader nor the answers' requests.
+    // It can request votes, but receives no requests from the other members.
     proxies[&away].set(Fault::Cut);
     let begun = Instant::now();
     while begun.elapsed() < AWAY {
@@ -64,25 +64,26 @@ async fn a_member_back_from_a_partition_disturbs_nobody() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_whom_nobody_answers_falls_silent_and_gives_way() {
+async fn leader_without_responses_pauses_heartbeats_and_is_replaced() {
     deaf_leader(false).await;
 }
 
-/// What is proposed to it is sent again and again, which must not keep the others from electing.
+/// The leader keeps resending its entries, which must not prevent the others from holding an
+/// election.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_whom_nobody_answers_gives_way_with_entries_under_way() {
+async fn leader_without_responses_is_replaced_despite_entries_in_flight() {
     deaf_leader(true).await;
 }
 
 async fn deaf_leader(with_entries: bool) {
-    // So that a busy machine is not taken for a dead leader.
+    // Long timeouts keep a busy machine from looking like a dead leader.
     let patient = |options: &mut Options| options.election_timeout_ms = (500, 1_000);
     let (mut cluster, proxies) = behind_proxies(patient).await;
     cluster.propose("before").await;
     let old = cluster.leader().await;
     let term = cluster.members[&old].store.status().term;
     let cluster_id = cluster.members[&old].store.cluster_id().unwrap();
-    // Its heartbeats arrive; the followers would follow it for ever.
+    // Its heartbeats still arrive, so the followers would follow it forever.
     for (id, proxy) in &proxies {
         if *id != old {
             let cluster_id = cluster_id.clone();
@@ -95,7 +96,7 @@ async fn deaf_leader(with_entries: bool) {
     if with_entries {
         let command = bytes::Bytes::from_static(b"in doubt");
         let store = &cluster.members[&old].store;
-        // Its outcome stays open: it is only to be under way.
+        // The outcome does not matter; the proposal only has to be in flight.
         let moment = Duration::from_millis(500);
         let proposed = tokio::time::timeout(moment, store.propose(command)).await;
         assert!(!matches!(proposed, Ok(Ok(_))), "nobody has acknowledged it");

@@ -1,5 +1,5 @@
-//! Without a quorum: what one member has is gone on with, and what is left of the others is
-//! refused. And a new cluster from a snapshot file.
+//! Tests recovery from one survivor, rejection of the old members, and restoring a new cluster from
+//! a snapshot file.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -30,7 +30,7 @@ async fn stopped(lines: &[&str]) -> Cluster {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_survivor_goes_on_and_the_old_members_are_refused() {
+async fn one_survivor_recovers_and_the_old_members_are_rejected() {
     let mut cluster = stopped(&["a", "b"]).await;
     let found = offline::survey(cluster.dirs[&2].path()).unwrap();
     assert_eq!((found.member_id, found.epoch), (2, 1));
@@ -41,7 +41,7 @@ async fn one_survivor_goes_on_and_the_old_members_are_refused() {
     let recovered = recover(cluster.dirs[&2].path());
     assert_eq!(recovered.member_id, 2);
     assert!(recovered.kept.join("CURRENT").is_file());
-    // With the command line that it always had.
+    // It restarts with its original command line.
     cluster.start(2).await;
     assert_eq!(cluster.leader().await, 2);
     cluster.propose("c").await;
@@ -67,7 +67,7 @@ async fn one_survivor_goes_on_and_the_old_members_are_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_recovered_cluster_takes_in_new_members_and_no_old_id() {
+async fn recovered_cluster_accepts_new_members_but_no_old_id() {
     let mut cluster = stopped(&["a"]).await;
     recover(cluster.dirs[&1].path());
     cluster.start(1).await;
@@ -78,7 +78,7 @@ async fn a_recovered_cluster_takes_in_new_members_and_no_old_id() {
         .await
         .unwrap_err();
     assert!(
-        reused.to_string().contains("the next that is free is 4"),
+        reused.to_string().contains("the next free id is 4"),
         "{reused}"
     );
 
@@ -104,9 +104,9 @@ async fn a_recovered_cluster_takes_in_new_members_and_no_old_id() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_left_of_the_old_quorum_stops_when_it_hears_of_the_new_epoch() {
+async fn old_quorum_stops_when_it_learns_of_the_new_epoch() {
     let mut cluster = stopped(&["a"]).await;
-    // They are a majority, and lead on: they were only cut off.
+    // They were only partitioned, so they still form a majority and elect a leader.
     cluster.start(2).await;
     cluster.start(3).await;
     cluster.propose("b").await;
@@ -127,7 +127,7 @@ async fn what_is_left_of_the_old_quorum_stops_when_it_hears_of_the_new_epoch() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_end_of_the_log_is_kept_and_shown() {
+async fn uncommitted_log_tail_is_reported_and_kept() {
     let mut cluster = stopped(&["a"]).await;
     cluster.start(1).await;
     cluster.start(2).await;
@@ -202,7 +202,7 @@ async fn a_snapshot_file_becomes_a_new_cluster() {
     let status = cluster.members[&leader].store.status();
     assert_eq!((status.cluster_id, status.epoch), (cluster_id, EPOCH));
     assert!(status.term > old.term && status.applied_index > old.applied_index);
-    // Bound to their disks, so that they can come back.
+    // They are bound to their disks, so they can restart.
     cluster.stop_all().await;
     for id in 1..=3 {
         cluster.start(id).await;
@@ -222,21 +222,21 @@ async fn changes_that_would_lose_the_quorum_are_refused() {
     cluster.stop(dead).await;
     let store = cluster.members[&leader].store.clone();
     let error = store.remove(alive, false).await.unwrap_err();
-    assert!(error.to_string().contains("no majority"), "{error}");
+    assert!(error.to_string().contains("lose its quorum"), "{error}");
     assert!(error.to_string().contains("--force"), "{error}");
     let remove = async |store: &Store<Lines>| store.remove(dead, false).await;
     cluster.change_members(remove).await;
     let removed = refusal(&cluster.options(dead)).await;
     assert!(matches!(removed, OpenError::Removed { .. }), "{removed}");
-    // Two are left, and both answer: one of them can go.
+    // Two members remain and both respond, so one can be removed.
     store.remove(alive, false).await.unwrap();
     let told = cluster.members[&alive]
         .wait("its end", |s| s.failure.is_some())
         .await;
     assert!(told.failure.unwrap().contains("was removed"));
     let error = store.remove(leader, true).await.unwrap_err();
-    assert!(error.to_string().contains("the only member"), "{error}");
-    // Never bound to a disk, and yet it is never used again.
+    assert!(error.to_string().contains("the only voter"), "{error}");
+    // This ID was never bound to a disk, but it still cannot be reused.
     store.add_learner(9, free_address().await).await.unwrap();
     store.remove(9, false).await.unwrap();
     let error = store
@@ -253,7 +253,7 @@ async fn changes_that_would_lose_the_quorum_are_refused() {
 }
 
 #[test]
-fn other_directories_are_refused() {
+fn offline_tools_reject_unsuitable_directories() {
     let dir = tempfile::tempdir().unwrap();
     let error = offline::survey(&dir.path().join("nothing")).unwrap_err();
     assert!(matches!(error, OpenError::NoStore { .. }), "{error}");
@@ -261,8 +261,8 @@ fn other_directories_are_refused() {
 }
 
 #[test]
-fn a_later_recovery_has_a_higher_epoch_and_higher_places() {
+fn later_recovery_has_a_higher_epoch_and_index() {
     assert_eq!(offline::next_epoch(1, 1_700_000_000), 1_700_000_000);
-    // A clock that goes wrong does not lower it.
+    // A wrong clock does not lower the epoch.
     assert_eq!(offline::next_epoch(1_700_000_000, 5), 1_700_000_001);
 }

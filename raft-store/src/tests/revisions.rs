@@ -1,4 +1,4 @@
-//! Members of different versions: each knows what all of them understand.
+//! Members of different versions agree on their common log revision.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ async fn start(cluster: &mut Cluster, id: MemberId, revision: u32) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_understands_what_its_oldest_member_does() {
+async fn common_revision_is_that_of_the_oldest_member() {
     let mut cluster = Cluster::new(3).await;
     for (id, revision) in [(1, 2), (2, 0), (3, 2)] {
         start(&mut cluster, id, revision).await;
@@ -34,7 +34,7 @@ async fn a_cluster_understands_what_its_oldest_member_does() {
     cluster.propose("a").await;
     all_agree_on(&cluster, 0).await;
 
-    // Upgraded, and then back to a version between.
+    // The member is upgraded, then downgraded to an intermediate version.
     for revision in [2, 1] {
         cluster.stop(2).await;
         start(&mut cluster, 2, revision).await;

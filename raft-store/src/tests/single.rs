@@ -13,7 +13,7 @@ async fn setup() -> (tempfile::TempDir, Options) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_was_acknowledged_survives_a_restart() {
+async fn acknowledged_commands_survive_a_restart() {
     let (_dir, options) = setup().await;
     let member = single(options.clone()).await;
     let first = member
@@ -52,8 +52,8 @@ async fn snapshot_and_log_together_restore_the_state() {
     let member = single(options.clone()).await;
     let mut expected = Vec::new();
     let mut status = member.store.status();
-    // Snapshots are written beside the work, on a busy machine any number of entries later: until
-    // there were some, and the log has entries that the last one has not.
+    // Snapshots are written in the background and may lag on a busy machine. Continue until some
+    // were written and the log has entries after the last one.
     while status.snapshot_index.0 < 190 || status.snapshot_index == status.last_log_index {
         assert!(expected.len() < 10_000, "hardly a snapshot: {status:?}");
         let line = format!("line {}", expected.len());
@@ -68,7 +68,7 @@ async fn snapshot_and_log_together_restore_the_state() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_command_that_cannot_be_applied_stops_the_member_for_good() {
+async fn command_that_cannot_be_applied_stops_the_member_permanently() {
     let (_dir, options) = setup().await;
     let member = single(options.clone()).await;
     member
@@ -92,7 +92,8 @@ async fn a_command_that_cannot_be_applied_stops_the_member_for_good() {
     assert_eq!(error, ProposeError::Stopped);
     member.stop().await;
 
-    // Not skipped at the next start either, at the latest when it leads.
+    // The command is not skipped after a restart either. The member fails at the latest when it
+    // becomes the leader.
     match crate::testing::Member::start(options).await {
         Err(error) => assert!(error.to_string().contains("poison"), "{error}"),
         Ok(member) => {
@@ -123,7 +124,7 @@ async fn proposals_are_bounded_in_size_and_number() {
     );
     let mut first = Box::pin(member.store.propose(Bytes::from_static(b"a")));
     {
-        // Nothing is applied meanwhile, so that the first is still under way.
+        // Block applying, so that the first proposal stays in flight.
         let _held = member.lines.lock().unwrap();
         assert!(first.as_mut().now_or_never().is_none());
         let second = member.store.propose(Bytes::from_static(b"b"));
@@ -184,7 +185,7 @@ async fn the_directory_of_another_member_or_process_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_shut_down_store_says_so() {
+async fn store_reports_stopped_after_shutdown() {
     let (_dir, options) = setup().await;
     let member = single(options).await;
     let handle = member.store.clone();
@@ -206,7 +207,7 @@ async fn a_shut_down_store_says_so() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn many_proposals_at_once_are_all_applied_in_log_order() {
+async fn concurrent_proposals_are_applied_in_log_order() {
     let (_dir, options) = setup().await;
     let member = single(options).await;
     let proposals = (0..500).map(|number| {

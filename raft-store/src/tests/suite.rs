@@ -1,4 +1,4 @@
-//! The engine's own test suite for storage.
+//! Runs openraft's storage test suite.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use openraft::testing::log::{StoreBuilder, Suite};
 use tempfile::TempDir;
 
 use crate::db::Db;
-use crate::identity::Identity;
+use crate::identity::MemberIdentity;
 use crate::log::LogStore;
 use crate::machine::Erased;
 use crate::snapshot::SnapshotStore;
@@ -22,7 +22,7 @@ impl StoreBuilder<TypeConfig, LogStore, StateStore, TempDir> for Builder {
     ) -> Result<(TempDir, LogStore, StateStore), openraft::StorageError<TypeConfig>> {
         let dir = tempfile::tempdir().unwrap();
         let db = Arc::new(Db::open(dir.path()).unwrap().0);
-        let identity = Arc::new(Identity::open(db.clone(), 1).unwrap());
+        let identity = Arc::new(MemberIdentity::open(db.clone(), 1).unwrap());
         let log = LogStore::open(db.clone(), None).unwrap();
         let snapshots = Arc::new(SnapshotStore::open(db).unwrap());
         let machine = Box::new(Erased(Lines::default()));
@@ -31,6 +31,6 @@ impl StoreBuilder<TypeConfig, LogStore, StateStore, TempDir> for Builder {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_storage_suite_of_the_engine_passes() {
+async fn openraft_storage_suite_passes() {
     Suite::test_all(Builder).await.unwrap();
 }

@@ -39,7 +39,7 @@ public class EveryExecutor implements Executor {
   }
   @Override public void killTask(ExecutorDriver driver, TaskID task) {
     update(driver, task, TaskState.TASK_KILLED);
-    // Not before the agent has the update.
+    // Stop only after the agent has the update.
     driver.stop();
   }
   @Override public void reregistered(ExecutorDriver driver, SlaveInfo agent) { }

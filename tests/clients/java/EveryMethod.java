@@ -85,7 +85,7 @@ public class EveryMethod implements Scheduler {
     talkToExecutor(driver);
 
     driver.suppressOffers();
-    // What was refused for an hour comes back.
+    // Resources that were declined for an hour are offered again.
     for (Offer open; (open = offers.poll()) != null; ) driver.declineOffer(open.getId(), LONG);
     driver.reviveOffers();
     next(offers, "an offer after revive");
@@ -152,7 +152,7 @@ public class EveryMethod implements Scheduler {
     check(next(lost.events, "an error").contains("is not a list of masters"), "the reason");
     check(driver.join() == DRIVER_ABORTED, "join after an error");
 
-    // Java's collector does this when it likes.
+    // Java's garbage collector may call this at any time.
     var finalize = MesosSchedulerDriver.class.getDeclaredMethod("finalize");
     finalize.setAccessible(true);
     finalize.invoke(driver);

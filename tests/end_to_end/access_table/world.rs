@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use caprock_identity::Folder;
+use caprock_identity::CertificateDir;
 use caprock_tests::cluster::{free_ports, test_dir};
 use caprock_tests::process::binary;
 use caprock_tests::wait::PATIENCE;
@@ -110,7 +110,7 @@ async fn join_flags(cluster: &Cluster, security: Security, role: &str) -> Result
 }
 
 async fn material(cluster: &Cluster, directory: &str) -> Material {
-    let folder = Folder::new(cluster.dir.path().join(directory));
+    let folder = CertificateDir::new(cluster.dir.path().join(directory));
     let own = eventually(directory, async || folder.load()?.context("no certificate"));
     own.await.material()
 }

@@ -1,5 +1,5 @@
-//! A custom executor: its tasks run until the agent says SHUTDOWN. One named `starting` does not
-//! get beyond that.
+//! A custom executor whose tasks run until the agent sends SHUTDOWN. A task named `starting` stays
+//! in that state.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ pub async fn run() -> Result<()> {
     let executor = Executor::from_environment();
     let executor = executor.map_err(|(name, error)| anyhow!("{name}: {error}"))?;
     loop {
-        // Without an agent for a while: it has been killed.
+        // The agent has been killed, so retry only for a while.
         if let Ok(mut stream) = executor.subscribe(Vec::new(), Vec::new()).await {
             while let Ok(Some(event)) = stream.next().await {
                 match event.r#type() {

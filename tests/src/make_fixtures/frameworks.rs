@@ -28,9 +28,9 @@ const FAILOVER_S: f64 = 3e9;
 
 /// The frameworks that are left.
 pub struct Frameworks {
-    /// Is connected when the masters die.
+    /// The framework that is connected when the masters die.
     present: Framework,
-    /// Has files which tasks wait for.
+    /// The directory with the files that tasks wait for.
     gates: PathBuf,
 }
 
@@ -113,7 +113,7 @@ impl Frameworks {
             ..CommandInfo::default()
         };
         let mut resources = command_task("", "", &offer).resources;
-        // Mesos' default executor cannot do without.
+        // Mesos' default executor requires memory.
         let mem = resources.last().cloned().unwrap_or_default();
         let name = "disk".to_owned();
         resources.push(Resource { name, ..mem });
@@ -179,13 +179,13 @@ impl Frameworks {
         framework.wait_for("with-volume", state).await.map(drop)
     }
 
-    /// Waits for what becomes of the tasks on agents that go.
+    /// Waits for the final states of the tasks on agents that leave.
     pub async fn see_agents_go(&mut self) -> Result<()> {
         for (task, state) in [
             ("lost", TaskState::TaskUnreachable),
             ("draining", TaskState::TaskKilling),
         ] {
-            // It may have been said while there was no leader to be connected to.
+            // The update may have been sent while there was no leader.
             while self.present.reconcile(task).await?.state() != state {
                 tokio::time::sleep(std::time::Duration::from_millis(100)).await;
             }
@@ -193,7 +193,7 @@ impl Frameworks {
         Ok(())
     }
 
-    /// What only the log has, and no snapshot.
+    /// Makes changes that are only in the log, and in no snapshot.
     pub async fn go_on(&mut self, cluster: &Cluster) -> Result<()> {
         std::fs::write(self.gates.join("away"), "")?;
         has_state(cluster, "away-ends", TaskState::TaskFinished).await;
@@ -205,7 +205,7 @@ impl Frameworks {
             .map(drop)
     }
 
-    /// All die, and one task ends after them.
+    /// Kills all processes, and then lets one task exit.
     pub async fn end(&mut self, cluster: &mut Cluster) -> Result<()> {
         let silent = offer_on(&mut self.present, "silent").await?;
         cluster.agents[super::place_of("silent")].signal(Signal::STOP);
@@ -244,7 +244,7 @@ async fn subscribe(cluster: &Cluster, name: &str) -> Result<Framework> {
     Framework::subscribe_as(cluster.target(), info).await
 }
 
-/// A framework that has come and gone.
+/// Registers a framework and tears it down.
 async fn run_and_tear_down(cluster: &Cluster) -> Result<()> {
     let mut framework = subscribe(cluster, "completed").await?;
     launch_on(&mut framework, WORKER, &[("completed", "exit 0")]).await?;
@@ -258,7 +258,7 @@ async fn run_and_tear_down(cluster: &Cluster) -> Result<()> {
     framework.call(&teardown).await
 }
 
-/// As frameworks were long ago; its agent is lost while it is away.
+/// Runs a legacy framework without capabilities, whose agent is lost while it is disconnected.
 async fn leave_without_capabilities(cluster: &Cluster) -> Result<()> {
     let info = FrameworkInfo {
         roles: Vec::new(),
@@ -274,7 +274,7 @@ async fn leave_without_capabilities(cluster: &Cluster) -> Result<()> {
 async fn offer_on(framework: &mut Framework, agent: &str) -> Result<Offer> {
     let is_there = |offer: &Offer| {
         let mut names = offer.attributes.iter().filter_map(|one| one.text.as_ref());
-        // What an ended task gives back is offered by itself, and too little for most.
+        // A finished task's resources come in a separate offer, which is too small for most tasks.
         names.any(|text| text.value == agent) && scalar(&offer.resources, "cpus") > 1.0
     };
     loop {

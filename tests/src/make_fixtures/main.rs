@@ -1,5 +1,5 @@
-//! Makes the fixtures of a release: brings a cluster of its program (`CAPROCK`) into as many states
-//! as there are, kills everything, and keeps what is on the disks. See `caprock_tests::fixtures`.
+//! Creates the fixtures of a release: drives a cluster of its binary (`CAPROCK`) into as many
+//! states as possible, kills everything, and saves the disks. See `caprock_tests::fixtures`.
 //!
 //! ```text
 //!   caprock-make-fixtures FOLDER      called by script/make-fixtures
@@ -61,7 +61,7 @@ async fn make(folder: &Path) -> Result<()> {
         cluster.start_agent_at(port, &[&format!("--attributes=name:{name}")])?;
     }
     let made = Box::pin(drive(&mut cluster, folder)).await;
-    // Killed agents are started again, so that they end their tasks with the cluster.
+    // Restart the killed agents, so that they kill their tasks when the cluster stops.
     for agent in &mut cluster.agents {
         agent.kill();
         agent.start_again()?;
@@ -164,7 +164,7 @@ async fn tell(operator: &Operator, kind: &str, field: &str, value: Value) -> Res
     answer.with_context(|| kind.to_owned()).map(drop)
 }
 
-/// Some terms, and entries of several leaders.
+/// Produces several terms, with entries from different leaders.
 async fn change_leader(cluster: &mut Cluster) -> Result<()> {
     let old = cluster.kill_leader().await;
     cluster.leader().await;
@@ -207,7 +207,7 @@ async fn agent_id(operator: &Operator, name: &str) -> Result<Value> {
     Ok(json!({"value": id.value}))
 }
 
-/// Each member writes one into its log; that of the leader is kept as a file, too.
+/// Makes each member take a snapshot, and saves the leader's as a file too.
 fn take_snapshots(cluster: &Cluster, file: &Path) -> Result<Value> {
     let save = |file: &Path, more: &[&str]| -> Result<()> {
         let mut program = std::process::Command::new(binary());
@@ -231,7 +231,7 @@ fn take_snapshots(cluster: &Cluster, file: &Path) -> Result<Value> {
     fixtures::read_snapshot(file)
 }
 
-/// Waits until a container of the worker has ended, as the files of its launcher say.
+/// Waits until the launcher's files show that a container of the worker has exited.
 async fn ends_are_recorded(work_dir: &Path, count: usize) {
     eventually("the exit status of a container", async || {
         let found = count_of(work_dir, "status").map_err(|error| error.to_string())?;
@@ -242,7 +242,7 @@ async fn ends_are_recorded(work_dir: &Path, count: usize) {
     .await;
 }
 
-/// How many files of this name there are.
+/// Counts the files with this name.
 fn count_of(dir: &Path, name: &str) -> std::io::Result<usize> {
     let mut count = 0;
     for entry in std::fs::read_dir(dir)? {

@@ -1,16 +1,16 @@
-//! `caprock dev --tls`: what an operator does for a cluster that speaks only TLS, done here.
+//! `caprock dev --tls`: automates the operator's steps for a cluster that requires TLS.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use caprock_identity::{Folder, Masters, NewCluster, Own};
+use caprock_identity::{CertificateDir, LocalCertificate, Masters, NewCluster};
 use caprock_proto::caprock::identity::CreateTokenRequest;
 use caprock_proto::caprock::registry::IdentityRole;
 use caprock_tls::{Mode, Tls};
 
 use crate::operator;
 
-/// Files with tokens, in the directory of the cluster.
+/// The names of the token files in the cluster's directory.
 pub const MASTERS: &str = "new-cluster.token";
 pub const AGENTS: &str = "agents.token";
 
@@ -28,20 +28,20 @@ pub fn flags(dir: &Path, token: &str) -> [String; 2] {
 }
 
 /// Where the first master keeps its certificate.
-pub fn of_master(dir: &Path) -> Folder {
+pub fn of_master(dir: &Path) -> CertificateDir {
     caprock_master::pki::folder_in(&dir.join("master-1"))
 }
 
-/// Makes the token that the masters form the cluster with, unless there is one.
+/// Creates the new-cluster token, unless it already exists.
 pub fn form(dir: &Path) -> anyhow::Result<()> {
     if of_master(dir).load()?.is_none() {
         let token = NewCluster::new(LIFETIME)?.token();
-        Folder::new(dir.to_owned()).store_token(MASTERS, &token)?;
+        CertificateDir::new(dir.to_owned()).store_token(MASTERS, &token)?;
     }
     Ok(())
 }
 
-/// Waits for the certificates of the masters, and makes a token for the agents.
+/// Waits for the masters' certificates, and creates a token for the agents.
 pub async fn prepare(dir: &Path, masters: &[String], agents: usize) -> anyhow::Result<()> {
     let started = Instant::now();
     loop {
@@ -61,8 +61,8 @@ async fn make_token(
     dir: &Path,
     masters: &[String],
     agents: usize,
-    own: &Own,
-) -> anyhow::Result<Own> {
+    own: &LocalCertificate,
+) -> anyhow::Result<LocalCertificate> {
     let tls = Tls::new(Mode::Require)?;
     tls.replace(own.material())?;
     let masters = Masters {
@@ -79,6 +79,6 @@ async fn make_token(
         client.create_token(request).await
     });
     let token = answer.await?.token;
-    Folder::new(dir.to_owned()).store_token(AGENTS, &token)?;
+    CertificateDir::new(dir.to_owned()).store_token(AGENTS, &token)?;
     Ok(own.clone())
 }

@@ -1,4 +1,4 @@
-//! The scheduler behind `caprock run`: takes offers, launches, follows the instances.
+//! The scheduler behind `caprock run`: it accepts offers, launches the instances and tracks them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,12 +21,12 @@ use crate::cli::RunFlags;
 use crate::output::first_paragraph;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
-/// How often the output of an instance is looked at while it runs.
+/// The interval at which a running instance's output is polled.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// A framework whose tool was killed is cleaned up after this time, in seconds.
+/// The time after which the framework is removed if this command is killed, in seconds.
 const FAILOVER_TIMEOUT_SECONDS: f64 = 60.0;
 
-/// How it ended.
+/// The overall result of the run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
     Finished,
@@ -92,7 +92,7 @@ impl Framework {
         })
     }
 
-    /// Runs until every instance has ended; survives any change of leader.
+    /// Runs until every instance is terminal, across any leader changes.
     pub async fn run(&mut self) -> anyhow::Result<Verdict> {
         let mut failing_since = None;
         while !self.all_ended() {
@@ -122,7 +122,7 @@ impl Framework {
         })
     }
 
-    /// Tears the framework down, which ends what still runs.
+    /// Tears the framework down, which kills the remaining instances.
     pub async fn end(&mut self) {
         self.progress.finish();
         if self.scheduler.framework_id().is_none() {
@@ -130,7 +130,7 @@ impl Framework {
         }
         if let Err(error) = self.tear_down().await {
             eprintln!(
-                "caprock: the framework could not be torn down and ends by itself in \
+                "caprock: cannot tear down the framework; it will be removed in \
                  {FAILOVER_TIMEOUT_SECONDS} s: {error}"
             );
         }
@@ -175,8 +175,8 @@ impl Framework {
         Ok(())
     }
 
-    /// Prints what a single instance writes while it runs. The output of several comes when their
-    /// states change: to ask thousands of agents all the time would hold up the events.
+    /// Streams the output of a single instance. With several instances, output is printed only on
+    /// state changes, because polling thousands of agents would delay the events.
     async fn follow_output(&mut self) {
         let running = self
             .instances
@@ -200,7 +200,8 @@ impl Framework {
                 Some(update) => self.update(update.status).await,
                 None => Ok(()),
             },
-            // A new leader says nothing of a task that it does not know until all agents are back.
+            // A new leader does not report unknown tasks until all agents have reregistered, so ask
+            // again.
             event::Type::Heartbeat => self.reconcile(|state| state.is_none()).await,
             event::Type::Error => Err(ClientError::Status {
                 address: self.flags.target.masters.first().to_owned(),
@@ -223,7 +224,7 @@ impl Framework {
             .await
     }
 
-    /// Asks for the states of launched instances of which this much is known.
+    /// Reconciles the launched instances whose state matches the filter.
     async fn reconcile(
         &self,
         concerns: impl Fn(Option<TaskState>) -> bool,
@@ -272,7 +273,7 @@ impl Framework {
         Ok(())
     }
 
-    /// As many waiting instances as fit into the offer.
+    /// Returns the waiting instances that fit into the offer.
     fn place(&self, offer: &Offer) -> Vec<TaskInfo> {
         let Ok(mut free) = Resources::from_protos(&offer.resources) else {
             return Vec::new();
@@ -314,7 +315,7 @@ impl Framework {
                 refuse_seconds: Some(1.0),
             }),
         };
-        // Noted before the call: if its answer is lost, reconciliation tells the truth.
+        // Record this before the call, so that reconciliation can resolve a lost response.
         for id in &ids {
             if let Some(instance) = self.instances.get_mut(id) {
                 instance.agent = Some(agent.clone());
@@ -359,7 +360,7 @@ impl Framework {
         }
         instance.state = Some(state);
         self.progress.set(&id, state);
-        // What is in error was never started, and has no sandbox.
+        // A task in TASK_ERROR was never started, and has no sandbox.
         if !self.flags.quiet && state != TaskState::TaskError {
             self.show_output(&id, is_terminal(state)).await;
         }
@@ -387,7 +388,7 @@ impl Framework {
             let written = self.progress.suspend(|| piece.write());
             if let Err(error) = written {
                 self.output_lost = true;
-                let text = format!("the output of {id} cannot be written: {error}");
+                let text = format!("cannot write the output of {id}: {error}");
                 self.progress.say(&text);
             }
         };
@@ -410,7 +411,7 @@ impl Framework {
     }
 }
 
-/// Why an instance has not finished, in one line.
+/// Describes in one line why an instance did not finish successfully.
 fn reason_of(status: &TaskStatus) -> String {
     let state = status.state().as_str_name();
     match (first_paragraph(status.message()), status.reason) {
@@ -465,7 +466,7 @@ fn command(flags: &RunFlags) -> CommandInfo {
     }
 }
 
-/// Takes the demand out of what is free, whatever reservations it is covered by.
+/// Subtracts the demand from the free resources, whatever their reservations.
 fn take(free: &mut Resources, demand: &Resources) -> Option<Vec<Resource>> {
     let mut taken = Resources::default();
     for wanted in demand.to_protos() {

@@ -26,7 +26,7 @@ pub struct Output {
     tails: [Tail; 2],
 }
 
-/// Something to write to one of this process' own streams.
+/// Data to write to this process's stdout or stderr.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Piece {
     to_stderr: bool,
@@ -50,10 +50,10 @@ impl Output {
         }
     }
 
-    /// The next of what was written since the last call; none if there is nothing new.
+    /// Reads the next piece of new output, or `None` if there is none.
     ///
     /// # Errors
-    /// The agent does not answer, or the sandbox is gone.
+    /// Fails if the agent does not respond or the sandbox is gone.
     pub async fn read_next(&mut self) -> Result<Option<Piece>, ClientError> {
         for tail in &mut self.tails {
             let chunk = self.agent.read(&tail.path, tail.offset).await?;
@@ -84,7 +84,7 @@ impl Output {
         crate::output::visible(&text).into_owned()
     }
 
-    /// What is left when the instance has ended: lines without an end.
+    /// Returns the unterminated last lines, once the instance has exited.
     pub fn rest(&mut self) -> Vec<Piece> {
         let Some(prefix) = &self.prefix else {
             return Vec::new();
@@ -132,7 +132,7 @@ impl Piece {
     /// Writes it to the stream of this process that it belongs to.
     ///
     /// # Errors
-    /// It cannot be written. A closed pipe is the reader's choice and no error.
+    /// Fails if the stream cannot be written. A closed pipe is not an error.
     pub fn write(&self) -> io::Result<()> {
         let written = if self.to_stderr {
             io::stderr().write_all(&self.data)

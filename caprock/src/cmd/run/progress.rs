@@ -1,5 +1,5 @@
-//! How far the instances are, on stderr, so that stdout holds only the command's output: a bar on a
-//! terminal, a few plain lines elsewhere.
+//! Reports the progress of the instances: a bar on a terminal, and plain lines elsewhere. It uses
+//! stderr, so that stdout holds only the command's output.
 
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -11,7 +11,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 
 use crate::output::visible;
 
-/// What all instances have reached.
+/// The stage that all instances have reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Stage {
     Waiting,
@@ -23,7 +23,7 @@ enum Stage {
 #[derive(Debug)]
 pub struct Progress {
     bar: ProgressBar,
-    /// Stages are told in lines: nobody sees the bar.
+    /// Whether stages are printed as lines, because the bar is not visible.
     in_lines: bool,
     stage: Stage,
     instances: usize,
@@ -31,7 +31,7 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// For so many instances; a quiet one tells nothing but what [`Self::say`] is given.
+    /// Creates the display for this many instances. In quiet mode, only [`Self::say`] prints.
     pub fn new(instances: u32, quiet: bool) -> Self {
         let bar = if quiet {
             ProgressBar::hidden()
@@ -55,7 +55,7 @@ impl Progress {
 
     /// A line that is always written, above the bar if there is one.
     pub fn say(&self, line: &str) {
-        // Whoever has closed stderr does not want to know.
+        // If stderr is closed, drop the line.
         let _ = self.suspend(|| writeln!(io::stderr(), "{}", visible(line)));
     }
 
@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stage_is_reached_when_the_last_instance_is_there() {
+    fn stage_is_reached_when_the_last_instance_reaches_it() {
         let mut progress = Progress::new(2, true);
         let stages = [
             ("a", TaskState::TaskRunning, Stage::Waiting),

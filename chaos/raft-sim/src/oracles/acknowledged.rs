@@ -1,5 +1,5 @@
-//! No acknowledged write is lost: it is where its client was told, with that outcome, and the
-//! registry that everybody has at the end remembers it.
+//! No acknowledged write is lost: it has the index and outcome that its client received, and the
+//! final registry contains it.
 
 use std::collections::BTreeMap;
 

@@ -4,7 +4,7 @@ use crate::event::{Event, What};
 use crate::oracles::Oracle;
 use crate::oracles::history::History;
 
-/// A digest reads the whole registry: it is compared at every so many indices.
+/// The interval between digest comparisons, in entries. A digest reads the whole registry.
 const DIGEST_EVERY: u64 = 16;
 
 pub(super) struct Agreement;

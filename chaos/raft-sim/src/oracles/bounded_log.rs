@@ -1,11 +1,11 @@
-//! The log on disk does not grow for ever: snapshots let it be purged.
+//! The log on disk is bounded, because snapshots let it be purged.
 
 use crate::event::Event;
 use crate::oracles::history::History;
 use crate::oracles::{End, Oracle};
 use crate::plan::Plan;
 
-/// For entries that were logged while a snapshot was written.
+/// An allowance for entries that are logged while a snapshot is written.
 const SLACK: u64 = 100;
 
 pub(super) struct BoundedLog {

@@ -8,7 +8,7 @@ use crate::oracles::history::History;
 
 #[derive(Default)]
 pub(super) struct ExactlyOnce {
-    /// Where each key took effect.
+    /// The index at which each key took effect.
     effects: BTreeMap<String, u64>,
 }
 

@@ -1,8 +1,8 @@
-//! Operations are linearizable: they take effect in the order of the log, and one that began
-//! after another had ended takes effect after it. A read sees the registry of its place.
+//! Operations are linearizable: they take effect in log order, and one that starts after another
+//! has finished takes effect after it. A read sees the registry at its index.
 //!
-//! The place of each operation in the log is a witness of the order, so that checking it is
-//! enough; nothing has to be searched.
+//! The log index of each operation is a witness of the order, so it is enough to check it; no
+//! search is needed.
 
 use std::collections::BTreeMap;
 
@@ -13,9 +13,9 @@ use crate::oracles::history::History;
 
 #[derive(Default)]
 pub(super) struct Linearizable {
-    /// When operations that have not ended began, and what they read.
+    /// The start time of each unfinished operation, and the role that it reads.
     open: BTreeMap<String, (u64, Option<String>)>,
-    /// Per moment, the furthest place of an operation that had ended by then.
+    /// For each time, the highest index of an operation that had finished by then.
     ended: BTreeMap<u64, u64>,
 }
 
@@ -32,7 +32,7 @@ impl Oracle for Linearizable {
             }
             What::Answered { key, answer } => {
                 let begun = self.open.remove(key);
-                let (begun_ms, role) = begun.ok_or("an answer without a question")?;
+                let (begun_ms, role) = begun.ok_or("a response without a request")?;
                 self.check(key, begun_ms, answer, event.at_ms)?;
                 if let (Answer::Read { applied, weight }, Some(role)) = (answer, role) {
                     let registry = history.registry(*applied);
@@ -58,7 +58,7 @@ impl Linearizable {
         answer: &Answer,
         now_ms: u64,
     ) -> Result<(), String> {
-        // Of the same millisecond, it is not known which came first.
+        // The order within one millisecond is unknown.
         let before = self.ended.range(..begun_ms).next_back();
         let before = before.map_or(0, |(_, place)| *place);
         let (place, in_order) = match answer {
@@ -70,7 +70,8 @@ impl Linearizable {
         };
         if !in_order {
             return Err(format!(
-                "{key} has its place at {place}, but one at {before} had ended before it began"
+                "{key} took effect at {place}, but an operation at {before} finished before it \
+                 started"
             ));
         }
         let furthest = self.ended.values().next_back().copied().unwrap_or(0);

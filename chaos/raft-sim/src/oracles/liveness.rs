@@ -1,4 +1,5 @@
-//! After the faults, everything comes to rest: one leader, and every member has everything.
+//! After the faults stop, the cluster converges: there is one leader, and every member is caught
+//! up.
 
 use std::collections::BTreeMap;
 
@@ -33,11 +34,11 @@ impl Oracle for Liveness {
 }
 
 impl Liveness {
-    pub(super) fn unrest(&self, up: &[MemberId], history: &History) -> Option<String> {
+    pub(super) fn why_not_idle(&self, up: &[MemberId], history: &History) -> Option<String> {
         let mut leaders = self.views.iter();
         let leader = leaders.find(|(id, view)| up.contains(id) && view.ready);
         let Some((leader, leads)) = leader else {
-            return Some(format!("nobody leads: {}", self.describe()));
+            return Some(format!("there is no leader: {}", self.describe()));
         };
         for (id, _) in &leads.members {
             if !up.contains(id) {

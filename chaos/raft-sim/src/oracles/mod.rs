@@ -1,8 +1,9 @@
-//! The oracles, one file for each promise. They see every event in order, and the end.
+//! The oracles, one file per property. They see every event in order, and the final state.
 
 mod acknowledged;
 mod agreement;
 mod bounded_log;
+mod contiguous_log;
 mod exactly_once;
 mod history;
 mod linearizable;
@@ -10,9 +11,8 @@ mod liveness;
 mod monotone;
 mod one_leader;
 mod replaced;
-mod self_made;
 mod sound;
-mod whole_log;
+mod unexpected_stop;
 
 use std::collections::BTreeMap;
 
@@ -22,28 +22,28 @@ use crate::event::Event;
 use crate::plan::Plan;
 use history::History;
 
-/// What is left when everything is at rest.
+/// The final state, once the cluster is idle.
 #[derive(Clone, Debug)]
 pub struct End {
-    /// How many entries each member that runs has on disk.
+    /// The number of log entries on the disk of each running member.
     pub log_entries: BTreeMap<MemberId, u64>,
 }
 
-/// Watches over one promise.
+/// Checks one property.
 trait Oracle {
-    /// Names the promise.
+    /// Returns the property's name.
     fn name(&self) -> &'static str;
 
-    /// Something happened.
+    /// Checks an event.
     fn observe(&mut self, event: &Event, history: &History) -> Result<(), String>;
 
-    /// Everything is at rest.
+    /// Checks the final state.
     fn finish(&mut self, _end: &End, _history: &History) -> Result<(), String> {
         Ok(())
     }
 }
 
-/// All of them.
+/// The set of all oracles.
 pub struct Oracles {
     history: History,
     leaders: one_leader::OneLeader,
@@ -58,7 +58,7 @@ impl std::fmt::Debug for Oracles {
 }
 
 impl Oracles {
-    /// For a run of this plan.
+    /// Creates the oracles for a run of this plan.
     pub fn new(plan: &Plan) -> Self {
         Self {
             history: History::default(),
@@ -70,9 +70,9 @@ impl Oracles {
                 Box::new(exactly_once::ExactlyOnce::default()),
                 Box::new(acknowledged::Acknowledged::default()),
                 Box::new(linearizable::Linearizable::default()),
-                Box::new(self_made::SelfMade::default()),
+                Box::new(unexpected_stop::NoUnexpectedStop::default()),
                 Box::new(sound::Sound),
-                Box::new(whole_log::WholeLog),
+                Box::new(contiguous_log::ContiguousLog),
                 Box::new(replaced::Replaced::default()),
                 Box::new(bounded_log::BoundedLog::new(plan)),
             ],
@@ -85,7 +85,7 @@ impl Oracles {
         (special.into_iter().chain(others), &self.history)
     }
 
-    /// Something happened; an error names the promise that was broken.
+    /// Checks an event. An error names the violated property.
     pub fn observe(&mut self, event: &Event) -> Result<(), String> {
         self.history.note(event);
         let (oracles, history) = self.all();
@@ -97,17 +97,19 @@ impl Oracles {
         Ok(())
     }
 
-    /// Who says at this moment that it may answer as the leader.
+    /// Checks the members that currently claim the leader's lease.
     pub fn leases(&self, holders: &[MemberId]) -> Result<(), String> {
         if holders.len() > 1 {
-            return Err(format!("one lease: {holders:?} all may answer as leader"));
+            return Err(format!(
+                "one lease: {holders:?} all hold the leader's lease"
+            ));
         }
         Ok(())
     }
 
-    /// Why things are not at rest, if they are not.
-    pub fn unrest(&self, up: &[MemberId]) -> Option<String> {
-        self.liveness.unrest(up, &self.history)
+    /// Returns why the cluster is not idle yet, if it is not.
+    pub fn why_not_idle(&self, up: &[MemberId]) -> Option<String> {
+        self.liveness.why_not_idle(up, &self.history)
     }
 
     /// How many terms had a leader.
@@ -115,7 +117,7 @@ impl Oracles {
         self.leaders.terms()
     }
 
-    /// Everything is at rest.
+    /// Checks the final state.
     pub fn finish(&mut self, end: &End) -> Result<(), String> {
         let (oracles, history) = self.all();
         for oracle in oracles {

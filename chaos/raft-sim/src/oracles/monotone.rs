@@ -1,4 +1,4 @@
-//! A member's term never goes back, and its registry misses no command.
+//! A member's term never decreases, and its registry skips no command.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use crate::oracles::history::History;
 
 #[derive(Default)]
 pub(super) struct Monotone {
-    /// What each member had before the event.
+    /// Each member's position before the event.
     positions: BTreeMap<MemberId, u64>,
     views: BTreeMap<MemberId, (u64, View)>,
     last_term: (u64, u64),

@@ -1,5 +1,5 @@
-//! A member that lost its disk takes part no more: it has forgotten whom it gave its vote and what
-//! it acknowledged. It has to be replaced by one with a new id.
+//! A member that lost its disk no longer participates, because it has forgotten its vote and its
+//! acknowledgements. It must be replaced by a member with a new ID.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use crate::oracles::history::History;
 
 #[derive(Default)]
 pub(super) struct Replaced {
-    /// They lost their disks; true once the process with the old disk has ended.
+    /// The members that lost their disks, and whether the process with the old disk has exited.
     wiped: BTreeSet<(MemberId, bool)>,
 }
 

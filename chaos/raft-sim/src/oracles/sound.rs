@@ -4,7 +4,7 @@ use crate::event::{Event, What};
 use crate::oracles::history::History;
 use crate::oracles::{End, Oracle};
 
-/// The check reads the whole registry: it is made at every so many indices.
+/// The interval between checks, in entries. A check reads the whole registry.
 const CHECK_EVERY: u64 = 64;
 
 pub(super) struct Sound;

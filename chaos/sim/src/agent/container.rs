@@ -1,5 +1,5 @@
-//! Containers: processes that start some time after they were asked for, run for a while, and
-//! end by themselves or at a signal.
+//! Simulated containers: processes that start after a delay, run for a while, and exit by
+//! themselves or on a signal.
 
 use caprock_agent_core::{Input, LaunchSpec, Signal};
 use caprock_model::ContainerId;
@@ -25,7 +25,7 @@ pub struct Container {
 pub enum State {
     Starting,
     Running,
-    /// With this raw wait status.
+    /// It has exited with this raw wait status.
     Ended(i32),
     Unknown,
 }
@@ -42,7 +42,7 @@ impl Container {
 }
 
 impl World {
-    /// A process is started, from this moment on whatever happens to the agent.
+    /// Starts a process, which from now on runs regardless of what happens to the agent.
     pub fn launch_container(&mut self, agent: usize, spec: &LaunchSpec) {
         if !self.quiet && self.rngs.agents.chance(2) {
             let input = Input::ContainerFailed {
@@ -117,7 +117,7 @@ impl World {
         }
     }
 
-    /// The process is gone, now.
+    /// Makes the process exit now.
     pub fn end_container(&mut self, agent: usize, id: &ContainerId, status: i32) {
         let Some(container) = self.agents[agent].containers.get_mut(id) else {
             return;
@@ -129,7 +129,7 @@ impl World {
         if let Some(task) = container.task.clone().filter(|_| status == 0) {
             self.oracles.jobs.note_success(&task);
         }
-        self.note(|| format!("agent {agent}: container {id} ends with {status}"));
+        self.note(|| format!("agent {agent}: container {id} exits with {status}"));
         let input = Input::ContainerExited {
             container: id.clone(),
             wait_status: Some(status),
@@ -138,7 +138,7 @@ impl World {
         self.tell_of_container(agent, input);
     }
 
-    /// The agent's process is told, if it lives long enough.
+    /// Notifies the agent's process, if it is still alive by then.
     fn tell_of_container(&mut self, agent: usize, input: Input) {
         if !self.agents[agent].process.alive {
             return;
@@ -158,7 +158,7 @@ impl World {
         }
         let (delay, status) = match signal {
             Signal::Kill => (self.rngs.agents.between(0, 10), 9),
-            // Some do not listen.
+            // Some processes ignore SIGTERM.
             Signal::Terminate if self.rngs.agents.chance(15) => return,
             Signal::Terminate => (self.rngs.agents.between(0, 50), 15),
         };
@@ -170,7 +170,7 @@ impl World {
             Some(State::Starting | State::Running) => {
                 self.change_container(agent, id, delay, Change::Ends(status));
             }
-            // Its end was told, or will be.
+            // Its exit has been or will be reported.
             Some(_) => {}
             None => {
                 let input = Input::ContainerExited {

@@ -15,12 +15,12 @@ pub struct Disk {
     records: BTreeMap<Bytes, Bytes>,
     /// Batches that are written and not synced yet.
     tail: Vec<u8>,
-    /// How long a sync takes at most, in milliseconds.
+    /// The maximum duration of a sync, in milliseconds.
     pub slow_ms: i64,
     pub full: bool,
 }
 
-/// What a start finds.
+/// The records that an agent finds at startup.
 pub type Records = Vec<(Bytes, Bytes)>;
 
 impl Disk {
@@ -49,8 +49,7 @@ impl Disk {
         self.take(&tail);
     }
 
-    /// The machine or the process goes down: of what is not synced, some bytes made it, and
-    /// the last of them may be garbage.
+    /// Simulates a crash: only a prefix of the unsynced bytes survives, and its end may be garbage.
     pub fn crash(&mut self, rng: &mut Rng) {
         let mut tail = std::mem::take(&mut self.tail);
         if !tail.is_empty() {
@@ -64,7 +63,7 @@ impl Disk {
         self.take(&tail);
     }
 
-    /// Reads whole batches up to the first that is not.
+    /// Reads complete batches up to the first incomplete one.
     fn take(&mut self, mut bytes: &[u8]) {
         while let Some((header, rest)) = bytes.split_at_checked(12) {
             let length = u32::from_be_bytes(header[..4].try_into().unwrap_or_default());
@@ -94,13 +93,13 @@ impl Disk {
         }
     }
 
-    /// A bit of a synced record turns over, where no checksum notices. Returns its key.
+    /// Flips a bit of a synced record so that no checksum detects it, and returns the record's key.
     pub fn damage(&mut self, rng: &mut Rng) -> Option<Key> {
         let at = rng.index(self.records.len());
         let (key, value) = self.records.iter_mut().nth(at)?;
         let mut bytes = value.to_vec();
         bytes.truncate(rng.index(bytes.len()));
-        // A tag that no field has, with the length of a body that is not there.
+        // Append an unknown tag with the length of a body that is missing.
         bytes.extend_from_slice(&[0x0a, 0x7f]);
         *value = bytes.into();
         Key::decode(key)
@@ -151,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_synced_survives_and_what_was_not_is_there_whole_or_not_at_all() {
+    fn synced_batches_survive_and_unsynced_ones_are_atomic() {
         let mut seen = std::collections::BTreeSet::new();
         for seed in 0..200 {
             let mut rng = Rng::new(seed, 0);

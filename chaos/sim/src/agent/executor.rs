@@ -1,5 +1,5 @@
-//! Custom executors, simple ones: they run what they are given for a while, tell every state
-//! until it is acknowledged, and subscribe again when their agent comes back.
+//! Simple custom executors. They run their tasks for a while, resend every update until it is
+//! acknowledged, and resubscribe when their agent restarts.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +20,7 @@ pub struct Executor {
     id: ExecutorId,
     checkpoint: bool,
     connection: Option<u64>,
-    /// It has asked to subscribe, and told so many of its updates with that.
+    /// Set while a SUBSCRIBE is in flight, to the number of updates that it carried.
     subscribing: Option<usize>,
     tasks: BTreeMap<String, Running>,
     /// Tasks and updates that the agent may not know, oldest first.
@@ -28,7 +28,7 @@ pub struct Executor {
     shutting_down: bool,
 }
 
-/// A task in its hands.
+/// A task that the executor is running.
 #[derive(Debug)]
 struct Running {
     info: TaskInfo,
@@ -94,7 +94,7 @@ impl World {
         container.executor.as_mut().filter(|_| alive)
     }
 
-    /// It does what is due and looks again later.
+    /// Performs the executor's due actions, and schedules its next step.
     pub fn executor_acts(&mut self, agent: usize, id: &ContainerId) {
         let now = self.now;
         let quiet = self.quiet;
@@ -218,7 +218,7 @@ impl World {
             Reply::Stream(connection) => {
                 let told = executor.subscribing.take().unwrap_or_default();
                 executor.connection = Some(connection.0);
-                // What has happened since it asked goes after it.
+                // Send the updates that were created since the SUBSCRIBE.
                 let since = executor.unacknowledged.iter().skip(told);
                 let since: Vec<TaskStatus> = since.cloned().collect();
                 self.agents[agent]
@@ -231,12 +231,12 @@ impl World {
             }
             Reply::Accepted => {}
             Reply::Unavailable(_) => executor.subscribing = None,
-            // The agent does not know it: there is nobody to work for.
+            // The agent does not know this executor, so it exits.
             Reply::BadRequest(_) | Reply::Forbidden(_) => executor.shutting_down = true,
         }
     }
 
-    /// An event of the agent, or the end of the stream, is on its way to the executor.
+    /// Sends an agent's event, or the end of the stream, to the executor.
     pub fn tell_executor(&mut self, agent: usize, connection: u64, event: Option<executor::Event>) {
         let Some(container) = self.agents[agent].connections.get(&connection).cloned() else {
             return;
@@ -328,7 +328,7 @@ impl World {
         self.observe_task_start(agent, &framework, &task);
     }
 
-    /// The agent's process is gone: who cannot be recovered ends.
+    /// Handles the exit of the agent's process. Executors that cannot be recovered exit.
     pub fn executors_lose_agent(&mut self, agent: usize) {
         let mut doomed = Vec::new();
         for (id, container) in &mut self.agents[agent].containers {

@@ -3,7 +3,7 @@
 pub mod container;
 pub mod disk;
 pub mod executor;
-mod life;
+mod lifecycle;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,7 +35,7 @@ pub struct AgentHost {
     /// The id under which it was admitted, as its disk has it.
     pub id: String,
     pub certificate: Option<Certificate>,
-    /// Open connections by member, and back.
+    /// The open connections, by member.
     pub links: BTreeMap<usize, PipeId>,
     timers: BTreeMap<TimerKey, Millis>,
     by_time: BTreeSet<(Millis, TimerKey)>,
@@ -43,15 +43,15 @@ pub struct AgentHost {
     /// Executors' streams.
     pub connections: BTreeMap<u64, ContainerId>,
     pub requests: BTreeMap<u64, ContainerId>,
-    /// What is done as soon as the disk has what was written.
+    /// The effects that wait for the checkpoint to be synced.
     pending: Effects,
-    /// How often in a row it could not start.
+    /// The number of consecutive failed starts.
     pub failed_starts: u32,
     /// The machine was booted since the process ran last.
     pub rebooted: bool,
-    /// When the last news of a container arrives: they keep their order.
+    /// The arrival time of the last container event, which keeps these events in order.
     pub told_at: i64,
-    /// When something happened to it last that its leader may have noticed.
+    /// The time of the last disturbance that its leader may have noticed.
     pub disturbed_at: i64,
 }
 
@@ -186,7 +186,7 @@ impl World {
         let pending = std::mem::take(&mut host.pending);
         self.observe_synced(agent);
         self.carry_out_of_agent(agent, pending);
-        self.go_on(Node::Agent(agent));
+        self.resume_process(Node::Agent(agent));
     }
 
     fn carry_out_of_agent(&mut self, agent: usize, effects: Effects) {
@@ -259,7 +259,7 @@ impl World {
         }
         let process = &self.agents[agent].process;
         if process.is_held() {
-            // The rest is for when it goes on.
+            // The remaining inputs wait until the process resumes.
             let (node, life) = (Node::Agent(agent), process.life);
             let backlog = &mut self.agents[agent].process.backlog;
             backlog.push_back(Event::Wake { node, life });
@@ -268,7 +268,7 @@ impl World {
         }
     }
 
-    /// The shell's connection to one member, tried again and again.
+    /// Connects to one member with retries, as the real shell does.
     pub fn dial(&mut self, agent: usize, life: u32, member: usize) {
         let host = &self.agents[agent];
         if !host.process.lives(life) {

@@ -10,7 +10,7 @@ use clap::Args;
     allow(dead_code, reason = "the build says that it has no faults")
 )]
 pub struct Mutants {
-    /// How many seeds a fault may survive
+    /// Maximum number of seeds to try per fault
     #[arg(long, default_value_t = 500)]
     seeds: u64,
 }

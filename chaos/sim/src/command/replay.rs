@@ -8,26 +8,26 @@ use clap::Args;
 
 #[derive(Debug, Args)]
 pub struct Replay {
-    /// The seed
+    /// Seed to replay
     #[arg(long)]
     seed: u64,
-    /// Print everything that happens
+    /// Print the full trace
     #[arg(long)]
     trace: bool,
-    /// Print in the end how the members' registries differ
+    /// Print the differences between the members' registries at the end
     #[arg(long)]
     diff: bool,
     #[command(flatten)]
     cut: CutArgs,
 }
 
-/// What to leave of the seed's plan; without these, everything.
+/// The parts of the seed's plan to keep. By default, all are kept.
 #[derive(Debug, Args)]
 struct CutArgs {
     /// Numbers of the faults to keep, as 1,4,7, or none
     #[arg(long, value_name = "NUMBERS")]
     faults: Option<String>,
-    /// Numbers of the operators' deeds to keep, or none
+    /// Numbers of the operator actions to keep, or none
     #[arg(long, value_name = "NUMBERS")]
     operations: Option<String>,
     /// Numbers of the job requests to keep, or none
@@ -36,10 +36,10 @@ struct CutArgs {
     /// Numbers of the frameworks to keep, or none
     #[arg(long, value_name = "NUMBERS")]
     frameworks: Option<String>,
-    /// How many agents to keep
+    /// Number of agents to keep
     #[arg(long)]
     agents: Option<usize>,
-    /// How long things go wrong, in milliseconds of simulated time
+    /// Duration of the fault phase, in milliseconds of simulated time
     #[arg(long, value_name = "MS")]
     trouble: Option<i64>,
 }
@@ -82,12 +82,12 @@ pub fn replay(args: &Replay) -> anyhow::Result<ExitCode> {
     }
     Ok(match result {
         Ok(stats) => {
-            println!("every promise was kept: {stats:?}");
+            println!("no property was violated: {stats:?}");
             ExitCode::SUCCESS
         }
         Err(violation) => {
             println!(
-                "the promise '{}' is broken at {} ms: {}",
+                "property '{}' is violated at {} ms: {}",
                 violation.property, violation.at, violation.text
             );
             ExitCode::FAILURE

@@ -13,27 +13,27 @@ use clap::Args;
 
 #[derive(Debug, Args)]
 pub struct Run {
-    /// How many seeds to run
+    /// Number of seeds to run
     #[arg(long, default_value_t = 1000)]
     seeds: u64,
-    /// The first seed
+    /// First seed
     #[arg(long, default_value_t = 0)]
     from: u64,
-    /// Threads; as many as there are processors if not given
+    /// Number of threads; by default one per CPU
     #[arg(long)]
     jobs: Option<usize>,
-    /// Run as many seeds as go into so many minutes, instead of --seeds
+    /// Run for this many minutes instead of a fixed number of seeds
     #[arg(long)]
     minutes: Option<f64>,
-    /// Write each failure into a file of this folder
+    /// Directory in which to write a file for each failure
     #[arg(long, value_name = "DIR")]
     failures: Option<PathBuf>,
-    /// End with the first failure
+    /// Stop at the first failure
     #[arg(long)]
     fail_fast: bool,
 }
 
-/// How often progress is told.
+/// The interval between progress reports.
 const PROGRESS: Duration = Duration::from_secs(10);
 /// How much of a failure's text is printed.
 const SHOWN: usize = 600;
@@ -42,7 +42,7 @@ pub fn run(args: &Run) -> anyhow::Result<ExitCode> {
     let processors = || std::thread::available_parallelism().map_or(1, |count| count.get());
     if let Some(folder) = &args.failures {
         std::fs::create_dir_all(folder)
-            .with_context(|| format!("cannot make {}", folder.display()))?;
+            .with_context(|| format!("cannot create {}", folder.display()))?;
     }
     let started = Instant::now();
     let limit = args
@@ -94,7 +94,7 @@ pub fn run(args: &Run) -> anyhow::Result<ExitCode> {
 fn tell(seed: u64, violation: &Violation) {
     let text: String = violation.text.chars().take(SHOWN).collect();
     let (property, at) = (violation.property, violation.at);
-    println!("seed {seed} breaks '{property}' at {at} ms: {text}");
+    println!("seed {seed} violates '{property}' at {at} ms: {text}");
     println!("  again:   {}", replay_command(seed, &Cut::default()));
     println!("  smaller: caprock-sim shrink --seed {seed}");
 }

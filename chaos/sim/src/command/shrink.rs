@@ -8,17 +8,17 @@ use clap::Args;
 
 #[derive(Debug, Args)]
 pub struct Shrink {
-    /// The seed that fails
+    /// Failing seed
     #[arg(long)]
     seed: u64,
-    /// How many worlds to run at most
+    /// Maximum number of runs
     #[arg(long, default_value_t = 500)]
     runs: usize,
 }
 
 pub fn shrink(args: &Shrink) -> anyhow::Result<ExitCode> {
     let Some(small) = caprock_sim::shrink::shrink(args.seed, args.runs) else {
-        println!("seed {} keeps every promise", args.seed);
+        println!("seed {} violates no property", args.seed);
         return Ok(ExitCode::SUCCESS);
     };
     let case = Case::of(args.seed).cut(&small.cut);
@@ -26,7 +26,7 @@ pub fn shrink(args: &Shrink) -> anyhow::Result<ExitCode> {
     println!("{case:#?}");
     let violation = small.violation;
     println!(
-        "the promise '{}' is broken at {} ms: {}",
+        "property '{}' is violated at {} ms: {}",
         violation.property, violation.at, violation.text
     );
     println!("{}", replay_command(args.seed, &small.cut));

@@ -1,10 +1,10 @@
-//! What schedulers do of their own accord.
+//! The actions that schedulers initiate.
 
 use caprock_leader::Caller;
 use caprock_proto::mesos::v1::scheduler::{self, call};
 use caprock_proto::mesos::v1::{AgentId, ExecutorId, FrameworkId, OfferId, TaskId};
 
-use super::temper::Deed;
+use super::profile::Action;
 use crate::event::{Event, What};
 use crate::network::End;
 use crate::node::Node;
@@ -41,7 +41,7 @@ impl World {
         self.after(delay, Event::SchedulerActs { framework, life });
     }
 
-    /// The member that a scheduler takes for the leader.
+    /// Returns the member that a scheduler believes to be the leader.
     fn guess_leader(&mut self) -> usize {
         let wrong = !self.quiet && self.rngs.frameworks.chance(5);
         match self.quorum.leader {
@@ -124,7 +124,7 @@ impl World {
 
     fn do_something(&mut self, number: usize) {
         let rng = &mut self.rngs.frameworks;
-        let Some(deed) = self.frameworks[number].temper.choose(rng) else {
+        let Some(action) = self.frameworks[number].profile.choose(rng) else {
             return;
         };
         let known = self.frameworks[number].tasks.len();
@@ -135,31 +135,31 @@ impl World {
         };
         let empty = scheduler::Call::default;
         let is_transparent = self.frameworks[number].transparent.is_some();
-        match deed {
-            Deed::ReconcileAll | Deed::ReconcileOne if is_transparent => {}
+        match action {
+            Action::ReconcileAll | Action::ReconcileOne if is_transparent => {}
             // A gateway resubscribes only after it has lost its stream.
-            Deed::FailOver if is_transparent => self.hang_up(number),
-            Deed::UseOffers => self.use_offers(number),
-            Deed::Decline => self.decline(number),
-            Deed::Hoard => {}
-            Deed::Suppress => self.scheduler_calls(number, call::Type::Suppress, empty()),
-            Deed::Revive => self.scheduler_calls(number, call::Type::Revive, empty()),
-            Deed::Kill => self.kill(number, task_id),
-            Deed::ReconcileAll => self.reconcile(number, Vec::new()),
-            Deed::ReconcileOne => self.reconcile(number, vec![task_id]),
-            Deed::Update => self.update_framework(number),
-            Deed::Teardown => self.scheduler_calls(number, call::Type::Teardown, empty()),
-            Deed::HangUp => self.hang_up(number),
-            Deed::FailOver if self.frameworks[number].id.is_some() => self.subscribe(number),
-            Deed::FailOver => {}
-            Deed::StayAway => {
+            Action::FailOver if is_transparent => self.hang_up(number),
+            Action::UseOffers => self.use_offers(number),
+            Action::Decline => self.decline(number),
+            Action::Hoard => {}
+            Action::Suppress => self.scheduler_calls(number, call::Type::Suppress, empty()),
+            Action::Revive => self.scheduler_calls(number, call::Type::Revive, empty()),
+            Action::Kill => self.kill(number, task_id),
+            Action::ReconcileAll => self.reconcile(number, Vec::new()),
+            Action::ReconcileOne => self.reconcile(number, vec![task_id]),
+            Action::Update => self.update_framework(number),
+            Action::Teardown => self.scheduler_calls(number, call::Type::Teardown, empty()),
+            Action::HangUp => self.hang_up(number),
+            Action::FailOver if self.frameworks[number].id.is_some() => self.subscribe(number),
+            Action::FailOver => {}
+            Action::StayAway => {
                 let tick = self.case.pace.tick();
                 let away = self.rngs.frameworks.between(tick, tick * 60);
                 self.frameworks[number].away_until = self.now + away;
                 self.hang_up(number);
             }
-            Deed::Misbehave => self.misbehave(number),
-            Deed::ShutExecutorDown => self.shut_executor_down(number, &task_id.value),
+            Action::Misbehave => self.misbehave(number),
+            Action::ShutExecutorDown => self.shut_executor_down(number, &task_id.value),
         }
     }
 
@@ -234,8 +234,7 @@ impl World {
         self.scheduler_calls(number, call::Type::Reconcile, call);
     }
 
-    /// Calls that nobody should make: offers that are not there, ids of others, and what was
-    /// said before.
+    /// Makes invalid calls: unknown offers, other frameworks' IDs, and duplicates.
     fn misbehave(&mut self, number: usize) {
         let value = "no-such-offer".to_owned();
         match self.rngs.frameworks.below(5) {
@@ -257,7 +256,7 @@ impl World {
         }
     }
 
-    /// Says again what it acknowledged last.
+    /// Repeats its last acknowledgement.
     fn acknowledge_again(&mut self, number: usize) {
         let Some(acknowledge) = self.frameworks[number].last_acknowledged.clone() else {
             return;
@@ -269,7 +268,7 @@ impl World {
         self.scheduler_calls(number, call::Type::Acknowledge, call);
     }
 
-    /// Takes an offer that was made to another.
+    /// Accepts an offer that was made to another framework.
     fn steal(&mut self, number: usize) {
         let other = self.rngs.frameworks.index(self.frameworks.len());
         let Some((id, offer)) = self.frameworks[other].offers.first_key_value() else {
@@ -282,7 +281,7 @@ impl World {
         }
     }
 
-    /// In the quiet: no new tasks, and an answer about every old one.
+    /// After the faults stop, launches no new tasks and reconciles all existing ones.
     fn wind_up(&mut self, number: usize) {
         if self.frameworks[number].offers.len() > 3 {
             self.decline(number);
@@ -309,7 +308,7 @@ impl World {
         }
     }
 
-    /// The scheduler's process dies; what it has written down stays.
+    /// Crashes the scheduler's process. Its persisted state survives.
     pub fn crash_framework(&mut self, number: usize, back: i64) {
         self.note(|| format!("framework {number} crashes"));
         let node = Node::Scheduler(number);

@@ -1,9 +1,9 @@
-//! Schedulers: each with a temper that says how it treats its offers and its tasks, and what
-//! it remembers of them over its own crashes.
+//! Simulated schedulers. Each has a profile that determines how it treats offers and tasks, and
+//! state that survives its crashes.
 
 mod act;
-mod hear;
-mod temper;
+mod events;
+mod profile;
 mod transparent;
 mod work;
 
@@ -14,18 +14,18 @@ use caprock_proto::mesos::v1::{FrameworkInfo, Offer, framework_info};
 use crate::node::{Clock, Process};
 use crate::pace::Pace;
 use crate::rng::Rng;
-pub use temper::Temper;
+pub use profile::Profile;
 use transparent::Transparent;
 
 /// A task as its scheduler knows it.
 #[derive(Debug)]
 pub struct Known {
     pub agent: String,
-    /// It has ended, or is lost, as far as its scheduler was told.
+    /// Whether the scheduler was told that it is terminal or lost.
     pub over: bool,
     /// The ACCEPT was answered with success.
     pub accepted: bool,
-    /// Its launch was rejected or lost, as an update of the master said.
+    /// Whether the master reported its launch as rejected or lost.
     pub rejected: bool,
 }
 
@@ -33,7 +33,7 @@ pub struct Known {
 #[derive(Debug)]
 pub struct Framework {
     pub process: Process,
-    pub temper: Temper,
+    pub profile: Profile,
     /// Set if a component hides reconnects from it.
     pub transparent: Option<Transparent>,
     pub info: FrameworkInfo,
@@ -41,18 +41,18 @@ pub struct Framework {
     /// Ids that it had before it was removed.
     pub former: Vec<String>,
     pub stream: Option<u64>,
-    /// The stream that the leader has opened last, until it begins to end.
+    /// The stream that the leader opened last, until it starts to close.
     pub opened: Option<u64>,
-    /// When that was.
+    /// The time at which the framework disconnected.
     pub left_at: i64,
     pub subscribing: Option<u64>,
-    /// Stays away until then.
+    /// The time until which it stays disconnected.
     pub away_until: i64,
     pub offers: BTreeMap<String, Offer>,
     pub tasks: BTreeMap<String, Known>,
     pub next_task: u64,
     pub generations: u32,
-    /// Acknowledgements that it has sent, to send some of them again.
+    /// The last acknowledgement that it sent, so that it can send a duplicate.
     pub last_acknowledged: Option<caprock_proto::mesos::v1::scheduler::call::Acknowledge>,
 }
 
@@ -92,8 +92,8 @@ impl Framework {
         };
         Self {
             process: Process::running(Clock::default()),
-            temper: Temper::draw(rng),
-            // Not drawn, so that the other choices of a seed stay the same.
+            profile: Profile::draw(rng),
+            // This is not random, so that the seed's other choices stay the same.
             transparent: number.is_multiple_of(2).then(Transparent::default),
             info,
             id: None,
@@ -111,8 +111,8 @@ impl Framework {
         }
     }
 
-    /// The framework was removed: it begins anew under another id.
-    pub fn begin_anew(&mut self) {
+    /// Starts again under a new ID after the framework was removed.
+    pub fn restart_with_new_id(&mut self) {
         self.former.extend(self.id.take());
         self.offers.clear();
         self.tasks.clear();

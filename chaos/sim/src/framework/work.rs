@@ -1,4 +1,4 @@
-//! What schedulers do with offers: decline them, or launch tasks and groups of all kinds.
+//! How schedulers use offers: they decline them, or launch tasks and groups of all types.
 
 use caprock_model::Resources;
 use caprock_proto::mesos::v1::offer::{Operation, operation};
@@ -91,7 +91,7 @@ impl World {
         }
     }
 
-    /// Reserves some of an offer for its role, or gives a reservation back.
+    /// Reserves part of an offer for its role, or releases a reservation.
     fn reserve(&mut self, number: usize, offer: &Offer) -> Operation {
         let next = self.frameworks[number].next_task;
         self.frameworks[number].next_task += 1;

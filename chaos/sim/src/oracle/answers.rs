@@ -1,4 +1,4 @@
-//! Promise: each call is answered once.
+//! Property: each call is answered once.
 
 use std::collections::BTreeSet;
 

@@ -1,5 +1,5 @@
-//! Promise: an agent that works gets a new certificate before the old one ends, and one that is
-//! gone has none that anybody accepts.
+//! Property: a working agent gets a new certificate before the old one expires, and an agent that
+//! is gone has no valid certificate.
 
 use std::sync::Arc;
 
@@ -50,7 +50,7 @@ impl World {
         }
     }
 
-    /// In the end every agent has one.
+    /// Checks that every agent has a certificate at the end.
     pub fn judge_certificates(&mut self, leader: usize) {
         for agent in 0..self.agents.len() {
             if let Err(text) = self.check_certificate(agent, leader) {

@@ -1,4 +1,4 @@
-//! Promise: a framework that stays away past its deadline is removed, and no other is.
+//! Property: a framework is removed if and only if it stays disconnected past its deadline.
 
 use caprock_model::DurationMs;
 use caprock_proto::caprock::registry::RemoveFramework;
@@ -8,19 +8,19 @@ use crate::network::End;
 use crate::node::Node;
 use crate::world::World;
 
-/// Timers and messages may take so long.
+/// The allowance for timer and message delays.
 const SLACK_MS: i64 = 100;
 
 impl World {
-    /// A framework is away from now on, whatever its stream brings until it ends.
+    /// Records that a framework is disconnected from now on, whatever its stream still delivers.
     fn note_left(&mut self, number: usize) {
         let framework = &mut self.frameworks[number];
         framework.left_at = self.now;
         framework.opened = None;
     }
 
-    /// The streams of a leader that is none any more are over, even if neither end knows it:
-    /// the next leader counts from its election.
+    /// The streams of a deposed leader count as closed even if neither end knows it, because the
+    /// next leader measures from its election.
     pub fn note_leader_lost(&mut self, member: usize) {
         for number in 0..self.frameworks.len() {
             let opened = self.frameworks[number].opened;
@@ -30,7 +30,7 @@ impl World {
         }
     }
 
-    /// The log has a removal.
+    /// Checks a removal in the log.
     pub fn judge_removal(&mut self, removal: &RemoveFramework) {
         if removal.expired_deadline_ms.is_none() {
             return;
@@ -50,7 +50,7 @@ impl World {
         }
     }
 
-    /// In the end, nobody is kept who stays away.
+    /// Checks that no framework past its deadline remains at the end.
     pub fn judge_deadlines(&mut self, leader: usize) {
         let state = &self.members[leader];
         let clock = &state.process.clock;
@@ -59,8 +59,8 @@ impl World {
         let due = |framework: &caprock_registry::Framework| {
             let timeout = DurationMs::from_seconds_f64(framework.info.failover_timeout());
             let timeout = timeout.unwrap_or_default().0.max(grace);
-            // Who was away before the election has the whole time from there. Other deadlines
-            // before that one are a former leader's, and times on its clock.
+            // A framework that disconnected before the election gets its full timeout from the
+            // election. Earlier deadlines belong to a previous leader and its clock.
             let deadline = clock.when(framework.deadline?);
             let earliest = elected_at + timeout;
             let is_own = (earliest..=self.now + timeout).contains(&deadline);
@@ -80,7 +80,8 @@ impl World {
         }
     }
 
-    /// A leader answers SUBSCRIBE: the log has it that the framework is there.
+    /// Records a leader's response to SUBSCRIBE, which means that the framework is connected in the
+    /// log.
     pub fn note_opened(&mut self, member: usize, pipe: u64) {
         let known = self.network.pipes.get(&pipe);
         if let Some(Node::Scheduler(number)) = known.map(|pipe| pipe.node(End::Client))
@@ -90,8 +91,8 @@ impl World {
         }
     }
 
-    /// A pipe begins to end. Only the stream that was opened last counts: whoever tries to come
-    /// back and does not get so far has not come back.
+    /// Records that a pipe starts to close. Only the most recently opened stream counts, because an
+    /// unfinished attempt to resubscribe is not a reconnection.
     pub fn note_pipe_ends(&mut self, client: Node, pipe: u64) {
         if let Node::Scheduler(number) = client
             && self.frameworks[number].opened == Some(pipe)

@@ -1,5 +1,5 @@
-//! Promise: members that have applied as much hold the same registry, and it is sound, whether
-//! they came to it by the log or by a snapshot.
+//! Property: members at the same applied index hold the same valid registry, whether they got it
+//! from the log or from a snapshot.
 
 use std::collections::BTreeMap;
 
@@ -8,12 +8,12 @@ use caprock_registry::{Digest, LogIndex, Registry};
 use super::property::{DIGESTS, SOUND};
 use crate::world::World;
 
-/// Every so many entries the states are compared.
+/// The interval between state comparisons, in entries.
 const EVERY: LogIndex = 32;
 
 #[derive(Debug, Default)]
 pub struct Digests {
-    /// The first state at each place, and whose it was.
+    /// The first state seen at each index, and its member.
     first: BTreeMap<LogIndex, (Digest, Registry)>,
 }
 
@@ -28,7 +28,7 @@ impl World {
         self.judge_state(member);
     }
 
-    /// Compares a member's state with the first that was seen at its place.
+    /// Compares a member's state with the first one seen at its index.
     pub fn judge_state(&mut self, member: usize) {
         let registry = &self.members[member].registry;
         let (index, digest) = (registry.applied(), registry.digest());

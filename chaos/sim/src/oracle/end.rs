@@ -1,4 +1,4 @@
-//! The final judgement: after the faults have stopped, everything has come to an end.
+//! The final checks: after the faults have stopped, all work has finished.
 
 use std::collections::BTreeSet;
 
@@ -40,7 +40,8 @@ impl World {
             let text = format!("unanswered: {open:#?}");
             return self.fail(LIVENESS, text);
         }
-        // The reports of what is still open say less than these.
+        // These checks come first, because their reports are more specific than those of unfinished
+        // work.
         self.judge_launches();
         self.judge_heard();
         self.judge_views(leader);

@@ -1,4 +1,4 @@
-//! Who has been harmed: agents that were disturbed may lose what they run, or seem to.
+//! Tracks disturbed agents, which may lose their tasks or appear to.
 
 use std::collections::BTreeSet;
 
@@ -16,14 +16,14 @@ pub struct Harm {
 }
 
 impl Harm {
-    /// Whether tasks of a framework may be lost there in good order.
+    /// Whether a framework's tasks may legitimately be lost on this agent.
     pub fn may_lose(&self, agent: &str, checkpoint: bool) -> bool {
         self.ruined.contains(agent) || !checkpoint && self.shaken.contains(agent)
     }
 }
 
 impl World {
-    /// Something has happened to this agent that its leader may notice.
+    /// Records a disturbance of this agent that its leader may notice.
     pub fn disturb(&mut self, agent: usize) {
         self.agents[agent].disturbed_at = self.now;
     }
@@ -51,7 +51,7 @@ impl World {
         self.oracles.harm.ruined.insert(agent.clone());
     }
 
-    /// Agents that cannot reach every member are disturbed, now and when they can again.
+    /// Marks agents that cannot reach every member as disturbed, both now and when they reconnect.
     pub fn disturb_cut_off(&mut self) {
         for agent in 0..self.agents.len() {
             if self.is_cut_off(agent) {

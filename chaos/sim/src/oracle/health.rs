@@ -1,13 +1,13 @@
-//! Promise: no healthy agent is marked unreachable.
+//! Property: no healthy agent is marked unreachable.
 
 use super::property::HEALTH;
 use crate::world::World;
 
 impl World {
-    /// The log has it that an agent is unreachable.
+    /// Checks an entry that marks an agent unreachable.
     pub fn judge_mark(&mut self, id: &str) {
         let agent = self.agents.iter().position(|host| host.id == id);
-        // The machine goes under another name by now, or never heard its own.
+        // The machine has another ID by now, or never learned this one.
         let Some(agent) = agent else { return };
         let host = &self.agents[agent];
         if !host.process.is_up() || self.is_cut_off(agent) {

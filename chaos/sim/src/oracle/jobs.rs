@@ -18,7 +18,7 @@ use crate::world::World;
 /// One task of an array or one instance of a service: the job and the index.
 type Slot = (JobId, u32);
 
-/// What the user was told, and what really ran.
+/// The responses that the user received, and what actually ran.
 #[derive(Debug, Default)]
 pub struct JobHistory {
     /// The last accepted definition of each job.

@@ -1,5 +1,5 @@
-//! Promise: a launch that was accepted is not lost. Its tasks are in the log when the answer is
-//! given, or their scheduler is told; and in the end each has been started.
+//! Property: an accepted launch is not lost. Its tasks are in the log when the response is sent, or
+//! their scheduler is notified, and each is eventually started.
 
 use caprock_leader::{Effect, Reply, RequestId};
 use caprock_model::{FrameworkId, TaskId};
@@ -17,7 +17,7 @@ fn has(framework: &Framework, task: &str) -> bool {
 }
 
 impl World {
-    /// Notes of which tasks a step tells.
+    /// Records the tasks for which a step sends updates.
     pub fn note_told(&mut self, effects: &[Effect]) {
         self.told.clear();
         for effect in effects {
@@ -48,7 +48,7 @@ impl World {
             .iter()
             .find(|(task, _)| !has(found, task) && !told(task));
         if let Some((task, _)) = lost {
-            let text = format!("{task} of {framework} was accepted and is nowhere");
+            let text = format!("{task} of {framework} was accepted but is not in the log");
             self.fail(LAUNCHES, text);
         }
     }
@@ -64,7 +64,7 @@ impl World {
                 let checkpoint = framework.info.checkpoint();
                 let harmed = self.oracles.harm.may_lose(&state.agent, checkpoint);
                 let excused = !state.accepted || state.rejected || harmed;
-                // Its agent may have said that it could not be, or that it was killed before.
+                // Its agent may have reported that it could not start, or was killed first.
                 let answered = || self.oracles.updates.has_heard(&id, task);
                 !excused && !self.was_started(&id, task) && !answered()
             });

@@ -1,5 +1,5 @@
-//! The judges: one file for each promise. They see what members, agents and schedulers do, and
-//! say what contradicts the promise. Here is who is shown what.
+//! The oracles, one file per property. They observe members, agents and schedulers, and report
+//! violations. This module routes events to them.
 
 mod answers;
 mod certificates;
@@ -30,7 +30,7 @@ use caprock_registry::{LogIndex, Outcome};
 
 use crate::world::World;
 
-/// The promises, by the names under which they are reported.
+/// The names under which properties are reported.
 pub mod property {
     pub const ANSWERS: &str = "answers";
     pub const APPLIES: &str = "applies";
@@ -53,7 +53,7 @@ pub mod property {
     pub const VIEWS: &str = "views";
 }
 
-/// A promise that was broken.
+/// A violation of a property.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Violation {
     /// One of [`property`].
@@ -63,7 +63,7 @@ pub struct Violation {
     pub text: String,
 }
 
-/// What the judges remember.
+/// The state of all oracles.
 #[derive(Debug, Default)]
 pub struct Oracles {
     answers: answers::Answers,
@@ -87,7 +87,7 @@ fn offers_in(effect: &Effect) -> &[Offer] {
     }
 }
 
-/// Most steps of hours in which nothing happens do no more than this.
+/// Whether the effect is routine, as in most steps of idle hours.
 fn is_routine(effect: &Effect) -> bool {
     match effect {
         Effect::Wake { .. } | Effect::Log { .. } => true,
@@ -117,7 +117,7 @@ impl World {
         self.judge_digest(member, index);
     }
 
-    /// What an entry did that nobody had applied before.
+    /// Checks the effect of an entry that is applied for the first time.
     fn judge_command(&mut self, command: &Option<Command>) {
         match command {
             Some(Command::RemoveFramework(removal)) => self.judge_removal(removal),
@@ -126,17 +126,17 @@ impl World {
         }
     }
 
-    /// A member got its state from another.
+    /// Observes a member that has installed a snapshot.
     pub fn observe_installed(&mut self, member: usize) {
         self.judge_state(member);
     }
 
-    /// A leader has begun.
+    /// Observes the start of a leadership.
     pub fn observe_office(&mut self, _member: usize) {
         self.stats.elections += 1;
     }
 
-    /// A leader has taken a step; nothing of it is carried out yet.
+    /// Observes a leader's step before its effects are executed.
     pub fn observe_step(&mut self, member: usize, effects: &[Effect]) {
         self.note_told(effects);
         if !self.is_in_office(member) {
@@ -147,15 +147,16 @@ impl World {
             self.judge_offers(member, &fresh);
         }
         if effects.iter().all(is_routine) {
-            // What such a step breaks stays broken until the next that is none.
+            // Any violation from a routine step persists until the next non-routine step, which
+            // checks it.
             return;
         }
         self.judge_reconciliation(member, effects);
-        // Last: the promises of the others are more telling.
+        // Check this last, because the other oracles give more specific reports.
         self.judge_soundness(member);
     }
 
-    /// The leader's memory contradicts neither itself nor the registry.
+    /// Checks that the leader's state is consistent with itself and with the registry.
     fn judge_soundness(&mut self, member: usize) {
         let state = &self.members[member];
         if let Err(found) = state.leader.check_invariants(&state.registry) {
@@ -172,7 +173,7 @@ impl World {
         self.judge_accept(member, request, reply);
     }
 
-    /// An agent has taken a step; nothing of it is carried out yet.
+    /// Observes an agent's step before its effects are executed.
     pub fn observe_agent(&mut self, agent: usize, effects: &[AgentEffect]) {
         self.judge_terms(agent, effects);
         self.judge_updates(agent, effects);
@@ -184,7 +185,7 @@ impl World {
         self.updates_synced(agent);
     }
 
-    /// An agent's process is gone, and what it wrote last may be.
+    /// Observes the exit of an agent's process, which may lose its last writes.
     pub fn observe_lost(&mut self, agent: usize) {
         self.oracles.terms.forget_unsynced(agent);
         self.oracles.updates.forget_unsynced(agent);

@@ -1,4 +1,4 @@
-//! Promise: nothing is in two offers at once.
+//! Property: no resource is in two offers at once.
 
 use super::property::OFFERS;
 use super::resources::Offered;
@@ -26,7 +26,7 @@ impl World {
             }
         }
         if let Some(text) = found {
-            // The sum of all offers is more than there is as well.
+            // The sum of all offers also exceeds the total, but this report is more specific.
             self.violation = None;
             self.fail(OFFERS, text);
         }

@@ -1,4 +1,4 @@
-//! Promise: no task is started twice, whatever is lost, repeated or restarted.
+//! Property: no task is started twice, despite losses, retries and restarts.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Promise: no offer takes a role beyond the limits of its quota.
+//! Property: no offer takes a role beyond the limits of its quota.
 
 use caprock_model::role::is_strict_subrole;
 use caprock_model::{Quantities, Resource, Resources, Role, Scalar};
@@ -15,7 +15,7 @@ fn charges(resources: &Resources) -> Quantities {
     counts.filter_map(amount).collect()
 }
 
-/// What the offers for a role, or for one below it, hold that is not reserved.
+/// Returns the unreserved resources in the offers to a role and its subroles.
 fn offered_to(role: &Role, offers: &[&Offer]) -> Quantities {
     let mut sum = Quantities::new();
     for offer in offers {
@@ -33,8 +33,8 @@ fn offered_to(role: &Role, offers: &[&Offer]) -> Quantities {
 }
 
 impl World {
-    /// Some of the offers that are out were made in this step. A limit may be set below what
-    /// is in use or offered already, and that is not taken back; but nothing is added to it.
+    /// Checks the offers that were made in this step. A limit may be set below what is already used
+    /// or offered, which is not revoked, but nothing may be added.
     pub fn judge_quota(&mut self, member: usize, offers: &[&Offer], fresh: &[&Offer]) {
         let registry = &self.members[member].registry;
         let mut found = None;

@@ -1,5 +1,5 @@
-//! Promise: reconciliation tells the truth: what the log has of a task, and that a task is gone
-//! only if it is.
+//! Property: reconciliation reports a task's state in the log, and reports a task as gone only if
+//! it is.
 
 use caprock_leader::Effect;
 use caprock_model::{FrameworkId, TaskId};
@@ -65,7 +65,7 @@ impl World {
         self.check_absence(id, told)
     }
 
-    /// A task of which it is said that it is not there does not run where it was launched.
+    /// Checks that a task reported as absent is not running where it was launched.
     fn check_absence(&self, framework: &str, told: &TaskStatus) -> Result<(), String> {
         let agent = told.agent_id.as_ref().map(|id| id.value.as_str());
         let host = self.agents.iter().find(|host| Some(&*host.id) == agent);

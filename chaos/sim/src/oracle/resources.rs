@@ -1,5 +1,5 @@
-//! Promise: resources are conserved. On each agent, what tasks and executors use, what is
-//! offered and what is free make up the total; what is used is counted here anew.
+//! Property: resources are conserved. On each agent, the used, offered and free resources add up to
+//! the total. This oracle recomputes usage independently.
 
 use std::collections::BTreeMap;
 
@@ -10,10 +10,10 @@ use caprock_registry::{Agent, Registry};
 use super::property::RESOURCES;
 use crate::world::World;
 
-/// Outstanding offers by agent, without the role that they are for.
+/// Outstanding offers by agent, without their allocation role.
 pub type Offered = BTreeMap<AgentId, Vec<(String, Resources)>>;
 
-/// What the offers hold.
+/// Sums the resources in the offers.
 pub fn offered(offers: &[&Offer]) -> Result<Offered, String> {
     let mut by_agent = Offered::new();
     for offer in offers {
@@ -26,7 +26,7 @@ pub fn offered(offers: &[&Offer]) -> Result<Offered, String> {
     Ok(by_agent)
 }
 
-/// What runs on an agent, added up task by task.
+/// Sums the resources in use on an agent, task by task.
 fn used(registry: &Registry, agent: &Agent) -> Resources {
     let mut used = Resources::default();
     for (framework, task) in &agent.tasks {
@@ -43,7 +43,7 @@ fn used(registry: &Registry, agent: &Agent) -> Resources {
 }
 
 impl World {
-    /// Offers were made: nothing of them is in use, or in another offer.
+    /// Checks that new offers contain nothing that is in use or in another offer.
     pub fn judge_offers(&mut self, member: usize, fresh: &[&Offer]) {
         let view = self.members[member].leader.view();
         let offers: Vec<&Offer> = view.offers.values().map(AsRef::as_ref).collect();
@@ -55,7 +55,7 @@ impl World {
         let mut found = None;
         for (id, offers) in &by_agent {
             let Some(agent) = registry.agent(id) else {
-                // What was offered before is taken back when the leader hears of its own entry.
+                // Earlier offers are rescinded only when the leader sees its own entry applied.
                 if fresh
                     .iter()
                     .any(|offer| offer.agent_id.value == id.as_str())

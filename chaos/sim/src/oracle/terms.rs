@@ -1,5 +1,5 @@
-//! Promise: terms are monotone on each agent. What it has stored of them never goes back while
-//! it has its disk, and an order of a leader of a lower one is fenced off.
+//! Property: terms are monotonic on each agent. Its stored term never decreases while it has its
+//! disk, and it rejects orders from a lower term.
 
 use std::collections::BTreeMap;
 
@@ -13,10 +13,10 @@ use crate::world::World;
 
 #[derive(Debug, Default)]
 pub struct Terms {
-    /// By agent: what is on its disk, and what it has written and not synced.
+    /// By agent, the term on its disk, and the term that is written but not synced.
     stored: BTreeMap<usize, u64>,
     unsynced: BTreeMap<usize, u64>,
-    /// The term of the order that an agent is taking in.
+    /// The term of the order that an agent is handling.
     order: Option<u64>,
 }
 
@@ -25,13 +25,13 @@ impl Terms {
         self.unsynced.remove(&agent);
     }
 
-    /// Its disk is empty, or the record of its term is destroyed.
+    /// Forgets an agent whose disk is empty or whose term record is destroyed.
     pub fn forget(&mut self, agent: usize) {
         self.stored.remove(&agent);
         self.unsynced.remove(&agent);
     }
 
-    /// The next step of an agent is because of an order of this term, or of something else.
+    /// Records the term of the order that causes the agent's next step, if an order does.
     pub fn expect(&mut self, order: Option<u64>) {
         self.order = order;
     }
@@ -76,7 +76,7 @@ impl World {
                         fence.highest_term
                     ));
                 }
-                // It gives up everything that it knows.
+                // The agent discards all its state.
                 _ => terms.forget(agent),
             }
         }

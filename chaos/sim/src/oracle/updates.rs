@@ -1,5 +1,6 @@
-//! Promise: the end of a task is told until it is acknowledged, and not after: an agent sends
-//! no update whose acknowledgement it has stored, and its scheduler hears of every end.
+//! Property: a terminal update is resent until it is acknowledged, and not afterwards. An agent
+//! sends no update whose acknowledgement it has stored, and its scheduler receives every terminal
+//! state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,14 +15,14 @@ use crate::world::World;
 
 #[derive(Debug, Default)]
 pub struct Updates {
-    /// Acknowledged as far as the agent's disk knows.
+    /// The acknowledgements on each agent's disk.
     stored: BTreeSet<(usize, Bytes)>,
     unsynced: BTreeMap<usize, Vec<Bytes>>,
-    /// The acknowledgement that an agent is taking in.
+    /// The acknowledgement that an agent is handling.
     taking: Option<Bytes>,
-    /// Updates that are out, by agent.
+    /// The updates in flight, by agent.
     sent: BTreeSet<(usize, Bytes)>,
-    /// Framework and task whose end the scheduler has heard of from its agent.
+    /// The framework and task of each terminal state that a scheduler has received from an agent.
     heard: BTreeSet<(String, String)>,
 }
 
@@ -30,7 +31,7 @@ impl Updates {
         self.unsynced.remove(&agent);
     }
 
-    /// Whether the scheduler has heard from the agent how the task ended.
+    /// Whether the scheduler has received the task's terminal state from the agent.
     pub fn has_heard(&self, framework: &str, task: &str) -> bool {
         let key = (framework.to_owned(), task.to_owned());
         self.heard.contains(&key)
@@ -90,7 +91,7 @@ impl World {
         }
     }
 
-    /// A scheduler hears of a task.
+    /// Observes an update that a scheduler receives.
     pub fn observe_heard(&mut self, number: usize, status: &TaskStatus) {
         let framework = self.frameworks[number].id.clone().unwrap_or_default();
         if status.uuid.is_some() && is_terminal(status.state()) {
@@ -99,7 +100,7 @@ impl World {
         }
     }
 
-    /// Every end was heard of.
+    /// Checks that every terminal state was received.
     pub fn judge_heard(&mut self) {
         for number in self.case.frameworks.clone() {
             let framework = &self.frameworks[number];
@@ -113,7 +114,7 @@ impl World {
                 ran && !harmed && !self.oracles.updates.has_heard(&id, task)
             });
             if let Some((task, state)) = silent {
-                let text = format!("{id} has not heard how {task} ended: {state:?}");
+                let text = format!("{id} did not receive the terminal state of {task}: {state:?}");
                 return self.fail(UPDATES, text);
             }
         }

@@ -1,4 +1,4 @@
-//! Promise: a scheduler that never reconciles on an unbroken stream ends up with the same view as
+//! Property: a scheduler that never reconciles on an unbroken stream ends up with the same view as
 //! the registry.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,4 @@
-//! Files as people have them, in `tests/files`.
+//! Tests with files in common formats, from `tests/files`.
 
 use std::fs;
 
@@ -20,7 +20,7 @@ fn read(certificate: &str, key: Option<&str>) -> Result<Material, String> {
 }
 
 #[test]
-fn keys_and_certificates_of_every_kind() {
+fn all_supported_key_and_certificate_formats_load() {
     for (certificate, key) in [
         ("rsa.pem", "rsa.key"),
         ("ec.pem", "ec.key"),
@@ -34,7 +34,7 @@ fn keys_and_certificates_of_every_kind() {
 }
 
 #[test]
-fn a_mistake_names_the_file_and_the_cure() {
+fn error_names_the_file_and_the_fix() {
     for (certificate, key, named, cure) in [
         ("ec.pem", Some("rsa.key"), "ec.pem", "belongs to the key in"),
         ("ec.pem", None, "ec.pem", "only certificates"),
@@ -56,9 +56,10 @@ fn a_mistake_names_the_file_and_the_cure() {
     }
 }
 
-/// One file with a key and a chain in whatever order, as editors and chats change it.
+/// The file holds a key and a chain in any order, with the changes that editors and chat tools
+/// make.
 #[test]
-fn one_file_as_people_save_it() {
+fn combined_file_loads_after_reformatting_by_editors() {
     let part = |name: &str| fs::read_to_string(sample(name)).unwrap();
     let text = [
         part("ca.pem"),

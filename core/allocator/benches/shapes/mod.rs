@@ -18,7 +18,7 @@ pub const AGENT: &str = "cpus:24;mem:4096;disk:4096;ports:[31000-32000]";
 /// The default number of roles that the frameworks are spread over.
 pub const ROLES: usize = 20;
 
-/// What makes a cluster harder than the plain one.
+/// A variation that makes allocation harder than in the plain cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Shape {
     Flat,
@@ -189,8 +189,8 @@ pub fn nested(count: usize) -> Vec<Role> {
     (0..count).map(path).collect()
 }
 
-/// The quota of a role of Mesos' `LargeAndSmallQuota`: 2,500 have a small one, and 500 one that
-/// is larger than an agent. There are as many agents as roles.
+/// Returns a role's quota in Mesos' `LargeAndSmallQuota`: 2,500 roles have a small one, and 500
+/// have one larger than an agent. There are as many agents as roles.
 pub fn large_or_small(role: usize) -> Quantities {
     let units = if role < 2_500 { 1 } else { 4 };
     quantities(&format!("cpus:{units};mem:{0};disk:{0}", 1024 * units))

@@ -39,7 +39,7 @@ fn declined_agent_goes_to_the_next_framework() {
 }
 
 #[test]
-fn a_weight_of_two_gets_twice_as_much() {
+fn double_weight_gets_twice_the_resources() {
     let mut world = World::new(3, AGENT, &[("a", "f1"), ("b", "f2")]);
     world.weight("a", 2.0);
     assert_eq!(world.agents_by_role(), counts([("a", 2), ("b", 1)]));
@@ -271,7 +271,7 @@ fn a_framework_sets_its_own_minimum() {
 }
 
 #[test]
-fn later_frameworks_are_told_that_nothing_is_left() {
+fn later_frameworks_are_reported_as_exhausted() {
     let world = World::new(3, AGENT, &[("a", "f1"), ("b", "f2")]);
     let allocation = world.run();
     assert_eq!(allocation.agents, 3);
@@ -284,7 +284,7 @@ fn later_frameworks_are_told_that_nothing_is_left() {
 }
 
 #[test]
-fn without_demand_or_supply_nothing_happens() {
+fn no_demand_or_no_supply_gives_no_grants() {
     assert_eq!(World::new(3, AGENT, &[]).run().grants, []);
     assert_eq!(World::new(0, AGENT, &[("a", "f")]).run().grants, []);
     let deep = "x/".repeat(20_000) + "x";

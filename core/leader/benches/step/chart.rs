@@ -32,7 +32,7 @@ struct Panel<'a> {
 struct Frame {
     left: f64,
     bottom: f64,
-    /// Decades of the size and of microseconds.
+    /// The ranges of the size and time axes, in powers of ten.
     from: (f64, f64),
     decades: (f64, f64),
 }
@@ -111,7 +111,7 @@ fn document(body: &str, height: f64) -> String {
     out + body + "</svg>\n"
 }
 
-/// The decades that values lie in.
+/// Returns the powers of ten that bracket the values.
 fn range(values: impl Iterator<Item = f64>) -> (f64, f64) {
     let (low, high) = values.fold((f64::MAX, 1.0_f64), |(low, high), value| {
         (low.min(value), high.max(value))

@@ -20,7 +20,7 @@ pub struct Report {
     pub comparisons: Vec<Comparison>,
     pub points: Vec<Point>,
     begun: Instant,
-    /// How busy the machine was with other things.
+    /// Returns the machine's load from other processes.
     load: String,
 }
 

@@ -1,5 +1,5 @@
-//! A leader with a registry that applies its proposals at once, and the schedulers that answer
-//! it. Only the time that the leader itself takes is counted.
+//! A leader whose proposals are applied immediately, and its schedulers. Only the leader's own time
+//! is measured.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -30,9 +30,9 @@ pub struct Rig {
 }
 
 impl Rig {
-    /// A leader of an empty cluster.
+    /// Creates the leader of an empty cluster.
     pub fn new() -> Self {
-        // Whole cycles, as Mesos' benchmarks have them.
+        // Use unsliced cycles, as Mesos' benchmarks do.
         let mut cluster = LeaderRig::with(Config {
             agents_per_run: usize::MAX,
             ..Config::default()
@@ -88,7 +88,7 @@ impl Rig {
         }
     }
 
-    /// The allocator runs on what has changed.
+    /// Runs the allocator on the changes.
     pub fn run(&mut self) {
         self.cluster.now += NEXT_RUN;
         self.step(Input::Timer(TimerKey::Allocate));

@@ -66,7 +66,7 @@ pub(crate) struct Peer {
     pub deferred: Option<(AgentSessionId, Box<Attach>)>,
     /// The agent's operations at the time its removal was proposed.
     pub leaving_operations: Map<OperationUuid, Arc<Operation>>,
-    /// What frameworks must learn when it has attached.
+    /// The changes to report to frameworks once the agent has attached.
     pub news: news::News,
 }
 

@@ -13,7 +13,7 @@ use crate::context::StepContext;
 use crate::state::LeaderState;
 use crate::tasks::executors::UNKNOWN_STATUS;
 
-/// What the proposed attachments of one agent change.
+/// The changes made by one agent's proposed attachments.
 #[derive(Debug, Default)]
 pub(crate) struct News {
     returning_tasks: BTreeSet<(FrameworkId, TaskId)>,

@@ -368,7 +368,8 @@ impl<'a> Comparison<'a> {
         true
     }
 
-    /// The state of a task that the registry does not have; none while its agent may report it.
+    /// Returns the state of a task that is not in the registry, or `None` while its agent may still
+    /// report it.
     fn fate_of_task(
         &self,
         id: &AgentId,

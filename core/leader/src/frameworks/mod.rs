@@ -1,4 +1,4 @@
-//! Frameworks: their event streams, their subscriptions, and how they end.
+//! Frameworks: their event streams, subscriptions and removal.
 
 pub(crate) mod catch_up;
 pub(crate) mod removal;

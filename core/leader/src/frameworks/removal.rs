@@ -1,5 +1,5 @@
-//! Frameworks that go: disconnected for a while, or removed for good (Mesos:
-//! Master::disconnect, failoverFramework and removeFramework).
+//! Framework disconnection and permanent removal (Mesos: Master::disconnect, failoverFramework and
+//! removeFramework).
 
 use std::collections::BTreeSet;
 
@@ -18,21 +18,21 @@ use crate::orders;
 use crate::proposals::{Pending, Verdict};
 use crate::state::LeaderState;
 
-/// A removal on its way through the log.
+/// A removal that is waiting to be committed.
 #[derive(Debug)]
 pub(crate) struct PendingFrameworkRemoval {
     pub framework: FrameworkId,
-    /// The call that asked for it; none when its time was up.
+    /// The call that requested the removal, or `None` if the failover timeout expired.
     pub request: Option<RequestId>,
 }
 
-/// How long a framework may stay away.
+/// Returns how long a framework may stay disconnected.
 pub(crate) fn failover_timeout(framework: &Framework) -> DurationMs {
     let timeout = DurationMs::from_seconds_f64(framework.info.failover_timeout());
     timeout.unwrap_or_default().max(DurationMs::ZERO)
 }
 
-/// The least time that a framework has to come back after this stream has ended.
+/// Returns the minimum time that a framework has to resubscribe after this stream has closed.
 pub(crate) fn grace_of(config: &Config, session: &Session) -> DurationMs {
     match session.through_gateway {
         true => config.gateway_grace,
@@ -41,7 +41,8 @@ pub(crate) fn grace_of(config: &Config, session: &Session) -> DurationMs {
 }
 
 impl LeaderState {
-    /// The framework's stream has ended: its offers are void, and its failover timeout begins.
+    /// Handles a closed stream: the framework's offers become invalid, and its failover timeout
+    /// starts.
     pub(crate) fn framework_away(
         &mut self,
         cx: &mut StepContext<'_>,
@@ -50,7 +51,7 @@ impl LeaderState {
     ) {
         self.offer_handler().discard_of_framework(cx, id);
         self.filters.forget_framework(id);
-        // A subscription that is in the log already replaces the one that ended.
+        // A subscription that is already in the log replaces the closed one.
         if self.sessions.is_opening(id) {
             return;
         }
@@ -102,18 +103,21 @@ impl LeaderState {
             }
             Verdict::Rejected(_) => {}
             Verdict::NotCommitted | Verdict::Unknown => {
-                // Without a deadline in the log it would stay for ever: the timer tries again.
+                // Without a deadline in the log the framework would never be removed, so the timer
+                // retries.
                 let at = cx.now + cx.config.retry_delay;
                 cx.wake(at, TimerKey::FrameworkDeadline(id.to_string()));
             }
         }
     }
 
-    /// The time of a disconnected framework is up, or its disconnection is not logged yet.
+    /// Handles a disconnected framework's timer: its timeout has expired, or its disconnection is
+    /// not logged yet.
     pub(crate) fn framework_deadline(&mut self, cx: &mut StepContext<'_>, id: &FrameworkId) {
         let doubtful = self.doubtful_removals.remove(id);
         let Some(framework) = cx.registry.framework(id) else {
-            // A removal was applied although its answer was lost: the agents do not know.
+            // The removal was applied but its result was lost, so the agents have not been
+            // notified.
             if doubtful {
                 self.framework_removed(cx, id, &Outcome::Applied);
             }
@@ -139,9 +143,9 @@ impl LeaderState {
         self.propose_expiry(cx, id, deadline);
     }
 
-    /// When a disconnected framework is removed. The log has the deadline by the clock of whoever
-    /// led then, which may be hours away: after an election the framework has all of its time
-    /// again, as in Mesos.
+    /// Returns when a disconnected framework is removed. The deadline in the log uses the clock of
+    /// the leader that wrote it, which may be off by hours. After an election the framework
+    /// therefore gets its full timeout again, as in Mesos.
     pub(crate) fn removal_due(
         &self,
         cx: &StepContext<'_>,
@@ -176,7 +180,7 @@ impl LeaderState {
         );
     }
 
-    /// TEARDOWN of the scheduler.
+    /// Handles a scheduler's TEARDOWN.
     pub(crate) fn propose_teardown(
         &mut self,
         cx: &mut StepContext<'_>,
@@ -224,7 +228,7 @@ impl LeaderState {
                 }
                 self.framework_removed(cx, &pending.framework, outcome);
             }
-            // It came back in time, or another removal was faster.
+            // The framework resubscribed in time, or another removal came first.
             Verdict::Rejected(_) => {
                 if let Some(request) = pending.request {
                     cx.accepted(request);
@@ -241,7 +245,7 @@ impl LeaderState {
         }
     }
 
-    /// The framework is removed from the log. Its scheduler sees the end of the stream.
+    /// Handles a committed removal, and closes the scheduler's stream.
     pub(crate) fn framework_removed(
         &mut self,
         cx: &mut StepContext<'_>,
@@ -265,7 +269,7 @@ impl LeaderState {
         }
     }
 
-    /// Where the removed framework may still have something running.
+    /// Returns the agents on which the removed framework may still have tasks or executors.
     fn agents_of(
         &self,
         cx: &StepContext<'_>,

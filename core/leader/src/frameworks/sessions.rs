@@ -18,17 +18,17 @@ use crate::state::LeaderState;
 #[derive(Debug, Clone)]
 pub(crate) struct Session {
     pub id: SessionId,
-    /// What its calls have to carry as `Mesos-Stream-Id`.
+    /// The `Mesos-Stream-Id` that its calls must carry.
     pub stream_id: String,
     /// The key of its SUBSCRIBE call.
     pub key: Option<String>,
-    /// A gateway has the stream, not the scheduler itself.
+    /// Whether the stream belongs to a gateway instead of the scheduler itself.
     pub through_gateway: bool,
-    /// A gateway continues the stream that a former SUBSCRIBE with this key has opened.
+    /// Whether a gateway is resuming the stream that an earlier SUBSCRIBE with this key opened.
     pub resumes: bool,
 }
 
-/// Begins the keys of subscriptions that [`driver_key`] makes.
+/// The prefix of the subscription keys that [`driver_key`] creates.
 const DRIVER: &str = "driver-";
 
 /// The key for a subscription of a libmesos driver. A driver leaves a member without notice, and
@@ -60,10 +60,10 @@ impl Session {
 pub(crate) struct Sessions {
     current: BTreeMap<FrameworkId, Session>,
     framework_of: BTreeMap<SessionId, FrameworkId>,
-    /// Subscriptions on their way through the log.
+    /// Subscriptions that are waiting to be committed.
     opening: BTreeMap<SessionId, FrameworkId>,
     connected: RedBlackTreeMapSync<FrameworkId, ()>,
-    /// Those whose streams came or went since the allocator looked last.
+    /// The frameworks whose streams opened or closed since the last allocation run.
     touched: BTreeSet<FrameworkId>,
 }
 
@@ -93,12 +93,13 @@ impl Sessions {
         self.opening.insert(session, framework);
     }
 
-    /// Ends the wait of an opening session: false if the scheduler hung up meanwhile.
+    /// Completes an opening session. Returns false if the scheduler has disconnected in the
+    /// meantime.
     pub fn finish(&mut self, session: SessionId) -> bool {
         self.opening.remove(&session).is_some()
     }
 
-    /// Makes a stream the current one of its framework and returns the former.
+    /// Makes a stream its framework's current one, and returns the previous stream.
     pub fn open(&mut self, framework: FrameworkId, session: Session) -> Option<Session> {
         self.framework_of.insert(session.id, framework.clone());
         self.connected.insert_mut(framework.clone(), ());
@@ -110,7 +111,7 @@ impl Sessions {
         former
     }
 
-    /// Forgets a stream that ended; it and the framework whose current stream it was.
+    /// Removes a closed stream. Returns it, with the framework whose current stream it was.
     pub fn remove(&mut self, session: SessionId) -> Option<(FrameworkId, Session)> {
         self.opening.remove(&session);
         let framework = self.framework_of.remove(&session)?;
@@ -148,7 +149,7 @@ impl Sessions {
         }
     }
 
-    /// Contradictions between the maps, for tests.
+    /// Lists inconsistencies between the maps, for tests.
     pub fn contradictions(&self) -> Vec<String> {
         let mut found = Vec::new();
         for (framework, session) in &self.current {
@@ -181,7 +182,7 @@ impl LeaderState {
         cx.wake(at, TimerKey::Heartbeat(session));
     }
 
-    /// The scheduler hung up, or was cut off.
+    /// Handles a stream that the scheduler closed or that was dropped.
     pub(crate) fn session_closed(&mut self, cx: &mut StepContext<'_>, session: SessionId) {
         let Some((framework, session)) = self.sessions.remove(session) else {
             return;

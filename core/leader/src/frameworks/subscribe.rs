@@ -1,4 +1,4 @@
-//! SUBSCRIBE: a framework's stream begins (Mesos: Master::subscribe and _subscribe).
+//! The SUBSCRIBE call, which opens a framework's stream (Mesos: Master::subscribe and _subscribe).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,13 +26,13 @@ use crate::state::LeaderState;
 /// Mesos' text for a scheduler whose framework has subscribed elsewhere.
 const FAILED_OVER: &str = "Framework failed over";
 
-/// A subscription on its way through the log.
+/// A subscription that is waiting to be committed.
 #[derive(Debug)]
 pub(crate) struct PendingSubscription {
     pub request: RequestId,
     session: Session,
     framework: FrameworkId,
-    /// What the framework was before, to see which roles and filters end.
+    /// The framework's previous state, used to find the roles and filters that are dropped.
     before: Option<Before>,
     view: Option<Arc<SchedulerView>>,
 }
@@ -135,7 +135,7 @@ impl LeaderState {
                 self.abandoned(cx, &framework, &session);
             }
             Verdict::Applied(..) => {
-                // Removed again by an entry behind this one, which is applied already.
+                // A later entry, which is already applied, may have removed the framework again.
                 let Some(known) = cx.registry.framework(&framework) else {
                     let text = Rejection::FrameworkRemoved(framework).to_string();
                     return refuse(
@@ -220,8 +220,8 @@ impl LeaderState {
         self.allocation.request_allocation(cx);
     }
 
-    /// Ends the stream of the framework's former scheduler, and with it its offers. Only offers of
-    /// roles that the framework has no more are rescinded.
+    /// Closes the stream of the framework's previous scheduler, and drops its offers. Only offers
+    /// for roles that the framework no longer has are rescinded.
     fn end_former_stream(
         &mut self,
         cx: &mut StepContext<'_>,
@@ -260,16 +260,16 @@ fn is_first(subscribe: &Subscribe) -> bool {
     id.is_none_or(|id| id.value.is_empty())
 }
 
-/// The framework that a first subscription with this key has created already: a call that
-/// had to be sent again makes no second one.
+/// Returns the framework that a first subscription with this key has already created, so that a
+/// retry does not create a second one.
 fn created_by(registry: &Registry, key: &str) -> Option<v1::FrameworkId> {
     let mut frameworks = registry.frameworks();
     let created = frameworks.find(|framework| *framework.first_key == *key)?;
     Some(created.id.to_proto())
 }
 
-/// Problems with the content of a subscription are no HTTP errors: the stream begins and
-/// ends with an ERROR event (Mesos: refuseSubscription in src/master/master.cpp).
+/// Rejects an invalid subscription with a stream that holds one ERROR event, not with an HTTP error
+/// (Mesos: refuseSubscription in src/master/master.cpp).
 fn refuse(
     cx: &mut StepContext<'_>,
     request: RequestId,
@@ -282,8 +282,8 @@ fn refuse(
     cx.close(session.id);
 }
 
-/// Whether the call is one, and comes from whom it says. Otherwise it is no SUBSCRIBE, and is
-/// answered 400.
+/// Checks that the call is a valid SUBSCRIBE from the principal that it names. Otherwise the
+/// response is 400.
 fn check_call(
     caller: &Caller,
     framework_id: Option<String>,
@@ -333,7 +333,7 @@ fn check_content(
     }
 }
 
-/// Whether this master takes a framework with this info.
+/// Checks that this master accepts a framework with this info.
 pub(crate) fn check_info(config: &Config, info: &FrameworkInfo) -> Result<(), String> {
     validate::framework(info)?;
     let roles = caprock_model::roles_of(info);

@@ -1,4 +1,4 @@
-//! SUPPRESS and REVIVE: no offers for some roles, and offers again.
+//! The SUPPRESS and REVIVE calls, which stop and resume offers for some roles.
 
 use std::sync::Arc;
 
@@ -35,7 +35,7 @@ impl LeaderState {
             .propose_for(cx, principal, Command::SuppressRoles(command), pending);
     }
 
-    /// The filters of the roles end at once; what is suppressed is in the log.
+    /// Clears the roles' filters immediately. Suppression is changed through the log.
     pub(crate) fn revive(
         &mut self,
         cx: &mut StepContext<'_>,

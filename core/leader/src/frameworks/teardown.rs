@@ -1,4 +1,4 @@
-//! TEARDOWN: the framework ends, with everything that it runs.
+//! The TEARDOWN call, which removes a framework and kills its tasks.
 
 use crate::call::Admitted;
 use crate::context::StepContext;

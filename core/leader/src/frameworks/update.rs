@@ -1,4 +1,4 @@
-//! UPDATE_FRAMEWORK: new info, suppressed roles and constraints at once, with a verdict
+//! The UPDATE_FRAMEWORK call, which changes the info, suppressed roles and constraints atomically
 //! (Mesos: Master::updateFramework).
 
 use std::sync::Arc;
@@ -35,8 +35,8 @@ impl LeaderState {
         if let Err(text) = check(cx.config, known, &update) {
             return cx.reply(admitted.request, Reply::BadRequest(text));
         }
-        // Offers that the change makes wrong end now, filters of roles that are no longer
-        // suppressed as well; a failed proposal costs no more than an extra offer.
+        // Drop the offers that the change invalidates, and the filters of roles that are no longer
+        // suppressed. If the proposal fails, this costs only an extra offer.
         for role in &known.suppressed {
             if !update
                 .suppressed_roles

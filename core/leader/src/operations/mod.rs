@@ -1,4 +1,4 @@
-//! Reservations and volumes between the log, the agents and the frameworks.
+//! Coordinates reservations and volumes between the log, the agents and the frameworks.
 
 mod reconcile;
 pub(crate) mod status;
@@ -9,7 +9,7 @@ use crate::frameworks::sessions::Sessions;
 use crate::proposals::Proposals;
 use crate::state::LeaderState;
 
-/// What becomes of operations that are in the log, with the parts of the state that it concerns.
+/// Handles the operations in the log, borrowing only the state that it needs.
 pub(crate) struct OperationHandler<'a> {
     proposals: &'a mut Proposals,
     allocation: &'a mut Allocation,

@@ -58,7 +58,7 @@ impl OperationHandler<'_> {
         }
     }
 
-    /// What is said of an operation that is not in the log, by what became of its agent.
+    /// Returns the status of an operation that is not in the log, based on the state of its agent.
     fn judge_operation(
         &self,
         cx: &StepContext<'_>,
@@ -93,7 +93,7 @@ impl OperationHandler<'_> {
         )
     }
 
-    /// The framework knows how its operation ended. What does not fit is dropped.
+    /// Handles a framework's acknowledgement of an operation's status. Invalid ones are dropped.
     pub(crate) fn acknowledge_operation(
         &mut self,
         cx: &mut StepContext<'_>,
@@ -143,7 +143,7 @@ fn find<'a>(
         .max_by_key(|operation| operation.uuid)
 }
 
-/// What the log knows, not to be acknowledged.
+/// Returns the operation's status from the log, in a form that needs no acknowledgement.
 fn latest_status(registry: &Registry, operation: &Operation) -> OperationStatus {
     let mut latest = OperationStatus {
         uuid: None,

@@ -1,4 +1,5 @@
-//! ACKNOWLEDGE: the scheduler has dealt with a status update (Mesos: Master::acknowledge).
+//! The ACKNOWLEDGE call, with which a scheduler confirms a status update (Mesos:
+//! Master::acknowledge).
 
 use caprock_model::task::is_terminal;
 use caprock_model::{AgentId, FrameworkId, TaskId};
@@ -17,9 +18,9 @@ use crate::proposals::{Pending, Verdict};
 use crate::tasks::TaskHandler;
 
 impl TaskHandler<'_> {
-    /// The agent forgets an update once it is acknowledged, so the end of a task goes to
-    /// the log first: the other way round a failover could leave a task that has ended
-    /// everywhere but in the log.
+    /// An agent forgets an update once it is acknowledged, so a terminal update's acknowledgement
+    /// is committed first. Otherwise a failover could leave a task that is finished everywhere
+    /// except in the log.
     pub(crate) fn acknowledge(
         &mut self,
         cx: &mut StepContext<'_>,
@@ -73,9 +74,10 @@ impl TaskHandler<'_> {
     ) {
         let (agent, framework, task) = whose;
         match verdict {
-            // The log keeps the task, so the agent has to keep its end.
+            // The log keeps the task, so the agent must keep its terminal update.
             Verdict::Rejected(Rejection::AgentUnreachable(_)) => cx.accepted(request),
-            // Rejected: acknowledged before, or ended in another way; the agent may forget it.
+            // A rejection means that it was already acknowledged or completed, so the agent may
+            // forget it.
             Verdict::Applied(..) | Verdict::Rejected(_) => {
                 cx.accepted(request);
                 orders::acknowledge(cx, self.agents, agent, framework, task, uuid);

@@ -1,4 +1,4 @@
-//! Executors that end (Mesos: Master::exitedExecutor).
+//! Handles executor exits (Mesos: Master::exitedExecutor).
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -17,21 +17,21 @@ pub(crate) const UNKNOWN_STATUS: i32 = -1;
 /// Number of exit statuses that are kept for schedulers that are reconnecting.
 const RECENT_MAX: usize = 4_096;
 
-/// Whose executor, where.
+/// Identifies an executor by its agent, framework and ID.
 pub(crate) type Key = (AgentId, FrameworkId, ExecutorId);
 
-/// Executors that have ended, until the log has forgotten them.
+/// Executors that have exited but are still in the log.
 #[derive(Debug, Default)]
 pub(crate) struct Exits {
     ended: BTreeSet<Key>,
-    /// The log did not take these; they are tried again.
+    /// Exits that could not be committed, and will be retried.
     unfinished: Vec<PendingExit>,
     /// Wait statuses that were reported, oldest first.
     recent: VecDeque<(Key, i32)>,
 }
 
 impl Exits {
-    /// Whether the executor has ended although the log still has it.
+    /// Whether the executor has exited although it is still in the log.
     pub fn has_ended(&self, key: &Key) -> bool {
         self.ended.contains(key)
     }
@@ -43,11 +43,11 @@ impl Exits {
     }
 }
 
-/// An exit on its way through the log.
+/// An exit that is waiting to be committed.
 #[derive(Debug)]
 pub(crate) struct PendingExit {
     key: Key,
-    /// Raw wait(2) status for the FAILURE event; none if there is to be no event.
+    /// The raw wait(2) status for the FAILURE event, or `None` if no event is sent.
     wait_status: Option<i32>,
     /// An earlier attempt may have been applied.
     in_doubt: bool,
@@ -66,7 +66,7 @@ impl TaskHandler<'_> {
         let framework = FrameworkId::from(exited.framework_id.as_str());
         let executor = ExecutorId::from(exited.executor_id.as_str());
         let known = cx.registry.agent(agent);
-        // The executors of command tasks are not known here, and nobody is told.
+        // The executors of command tasks are not tracked, and their exits are not reported.
         if known.is_some_and(|known| known.executor(&framework, &executor).is_some()) {
             let wait_status = Some(exited.wait_status);
             self.forget_executor(cx, &framework, agent, &executor, wait_status);
@@ -113,7 +113,7 @@ impl TaskHandler<'_> {
         verdict: &Verdict,
     ) {
         match verdict {
-            // Forgotten already, with its framework or agent.
+            // It was already removed, together with its framework or agent.
             Verdict::Rejected(_) if !exit.in_doubt => {
                 self.exits.ended.remove(&exit.key);
             }
@@ -124,7 +124,7 @@ impl TaskHandler<'_> {
                     self.report_exit(cx, exit.key, wait_status);
                 }
             }
-            // Its resources would stay in use: it has to be forgotten.
+            // Retry, or its resources would stay in use.
             Verdict::NotCommitted | Verdict::Unknown => {
                 exit.in_doubt |= matches!(verdict, Verdict::Unknown);
                 self.exits.unfinished.push(exit);
@@ -143,7 +143,7 @@ impl TaskHandler<'_> {
         self.exits.recent.push_back((key, wait_status));
     }
 
-    /// Exits that the log has not taken yet.
+    /// Retries the exits that are not committed yet.
     pub(crate) fn sweep_exits(&mut self, cx: &mut StepContext<'_>) {
         for exit in std::mem::take(&mut self.exits.unfinished) {
             self.propose_exit(cx, exit);

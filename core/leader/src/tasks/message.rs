@@ -1,4 +1,4 @@
-//! MESSAGE: best effort, from a scheduler to one of its executors.
+//! The MESSAGE call: best-effort delivery from a scheduler to one of its executors.
 
 use caprock_proto::mesos::v1::scheduler::call::Message;
 

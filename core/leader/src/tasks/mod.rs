@@ -1,4 +1,4 @@
-//! Tasks and their executors, from the entry in the log to the acknowledged end.
+//! Tasks and their executors, from the committed launch to the acknowledged terminal state.
 
 pub(crate) mod acknowledge;
 pub(crate) mod executors;
@@ -20,7 +20,7 @@ use crate::state::LeaderState;
 use executors::Exits;
 use updates::Updates;
 
-/// What becomes of tasks that were launched, with the parts of the state that it concerns.
+/// Handles launched tasks, borrowing only the state that it needs.
 pub(crate) struct TaskHandler<'a> {
     updates: &'a mut Updates,
     exits: &'a mut Exits,

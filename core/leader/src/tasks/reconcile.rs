@@ -1,4 +1,4 @@
-//! RECONCILE: what the master knows of tasks, at once (Mesos: Master::reconcile).
+//! The RECONCILE call, which is answered immediately from the registry (Mesos: Master::reconcile).
 
 use std::sync::Arc;
 
@@ -53,7 +53,7 @@ impl TaskHandler<'_> {
             let status = latest_status(cx, task);
             return self.sessions.send(cx, &framework.id, event::update(status));
         }
-        // A launch that is on its way through the log: nothing is lost, so nothing is said.
+        // The launch is waiting to be committed. The task is not lost, so send nothing.
         if self.launching.agent_of(&framework.id, &task_id).is_some() {
             return;
         }
@@ -77,8 +77,8 @@ impl TaskHandler<'_> {
         self.sessions.send(cx, &framework.id, event::update(status));
     }
 
-    /// What is said of a task that is not in the list, by what became of its agent; nothing
-    /// while the agent has not said in this leadership what it runs.
+    /// Returns the status of an unknown task based on the state of its agent, or `None` until the
+    /// agent has reported its tasks to this leader.
     fn judge_unknown(
         &self,
         cx: &StepContext<'_>,

@@ -1,4 +1,4 @@
-//! SHUTDOWN: an executor is asked to end, with its tasks.
+//! The SHUTDOWN call, which stops an executor and its tasks.
 
 use caprock_model::{AgentId, ExecutorId};
 use caprock_proto::mesos::v1::scheduler::call::Shutdown;

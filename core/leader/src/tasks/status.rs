@@ -1,10 +1,10 @@
-//! Task statuses that the master makes itself: no uuid, never acknowledged.
+//! Task statuses that the master generates itself. They have no UUID and are never acknowledged.
 
 use caprock_model::{AgentId, ExecutorId, Millis, TaskId};
 use caprock_proto::mesos::v1::task_status::{Reason, Source};
 use caprock_proto::mesos::v1::{TaskState, TaskStatus};
 
-/// What distinguishes one master-made status from another.
+/// The variable fields of a status that the master generates.
 pub(crate) struct MasterStatus<'a> {
     pub task: &'a TaskId,
     /// Absent only in answers about a task that was named without its agent.

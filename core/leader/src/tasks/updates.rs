@@ -1,8 +1,8 @@
-//! Status updates on their way from agents to schedulers and into the log.
+//! Commits status updates from agents, and forwards them to schedulers.
 //!
-//! Every update is logged before it is forwarded: what a framework has been told, the next
-//! leader knows before any agent has spoken. One batch is in the log at a time; what comes
-//! meanwhile waits for the next, so that a busy leader writes few entries.
+//! Every update is committed before it is forwarded, so the next leader knows everything that a
+//! framework was told before any agent reports. One batch is in flight at a time, and later updates
+//! wait for the next, so that a busy leader writes few entries.
 
 use std::collections::VecDeque;
 
@@ -23,19 +23,19 @@ use crate::orders;
 use crate::proposals::{Pending, Verdict};
 use crate::tasks::TaskHandler;
 
-/// No batch grows beyond this, but for a single update that is larger: the log refuses entries that
-/// are too large, and one that takes long holds up all others.
+/// The maximum size of a batch, unless a single update is larger. The log rejects oversized
+/// entries, and a slow one delays all others.
 const BATCH_BYTES: usize = 1 << 20;
 
-/// Updates on their way through the log.
+/// Updates that are waiting to be committed.
 pub(crate) type Batch = Vec<RecordedUpdate>;
 
-/// What is to be logged.
+/// The updates that are waiting to be logged.
 #[derive(Debug, Default)]
 pub(crate) struct Updates {
     waiting: VecDeque<RecordedUpdate>,
     in_flight: bool,
-    /// The log refused the last batch: it is tried again at a timer.
+    /// Whether the log rejected the last batch, which a timer will retry.
     backing_off: bool,
 }
 
@@ -52,7 +52,7 @@ impl Updates {
         self.waiting.drain(..count).collect()
     }
 
-    /// A batch that is not in the log goes before what came later.
+    /// Requeues a batch that was not committed, ahead of later updates.
     fn put_back(&mut self, batch: Batch) {
         for update in batch.into_iter().rev() {
             self.waiting.push_front(update);
@@ -60,8 +60,8 @@ impl Updates {
     }
 }
 
-/// What the log keeps of an update: not its data, which may be large, and which the agent sends
-/// again if the scheduler has not got it (Mesos: Master::updateTask).
+/// Returns an update as it is logged, without its data. The data may be large, and the agent
+/// resends it if the scheduler has not received it (Mesos: Master::updateTask).
 fn logged(update: &RecordedUpdate) -> RecordedUpdate {
     let mut logged = update.clone();
     if let Some(status) = &mut logged.status {
@@ -81,7 +81,7 @@ fn ends(record: &RecordedUpdate) -> bool {
 }
 
 impl TaskHandler<'_> {
-    /// An update of an attached agent. It waits for `flush_updates`, as others may be behind it.
+    /// Queues an attached agent's update until `flush_updates`, because more may follow.
     pub(crate) fn status_update(
         &mut self,
         cx: &mut StepContext<'_>,
@@ -95,8 +95,8 @@ impl TaskHandler<'_> {
             ..
         } = update;
         let framework_id = FrameworkId::from(framework_id);
-        // Removed frameworks get no updates, and an unknown one would have been reported when
-        // the agent attached: the order to end it was lost.
+        // Removed frameworks get no updates. An unknown one would have been reported when the agent
+        // attached, so the order to shut it down was lost.
         let Some(framework) = cx.registry.framework(&framework_id) else {
             cx.metrics.count(metrics::INVALID_UPDATES);
             return orders::shut_down_framework(cx, self.agents, agent, &framework_id);
@@ -107,7 +107,7 @@ impl TaskHandler<'_> {
         cx.metrics.count(metrics::VALID_UPDATES);
         status.agent_id.get_or_insert_with(|| agent.to_proto());
         let task = framework.task(&TaskId::from(&status.task_id));
-        // A task that the log does not have (any more) is the scheduler's to acknowledge.
+        // The scheduler must acknowledge updates for tasks that are not in the log.
         let Some(task) = task.filter(|task| task.agent_id == *agent) else {
             return self.sessions.send(cx, &framework_id, event::update(status));
         };
@@ -129,7 +129,7 @@ impl TaskHandler<'_> {
         self.flush_updates(cx);
     }
 
-    /// Logs what waits, unless the batch before is still on its way.
+    /// Proposes the queued updates, unless the previous batch is still in flight.
     pub(crate) fn flush_updates(&mut self, cx: &mut StepContext<'_>) {
         let updates = &mut *self.updates;
         if updates.in_flight || updates.backing_off || updates.waiting.is_empty() {
@@ -202,7 +202,8 @@ impl TaskHandler<'_> {
         }
     }
 
-    /// What an executor tells its scheduler; lost if that is not connected.
+    /// Forwards an executor's message to its scheduler, or drops it if the scheduler is
+    /// disconnected.
     pub(crate) fn executor_message(
         &mut self,
         cx: &mut StepContext<'_>,
@@ -216,7 +217,7 @@ impl TaskHandler<'_> {
     }
 }
 
-/// Counts the end of a task.
+/// Counts a task's terminal state.
 pub(crate) fn count_end(cx: &mut StepContext<'_>, framework: &FrameworkId, status: &TaskStatus) {
     cx.metrics.count(match status.state() {
         TaskState::TaskFinished => metrics::TASKS_FINISHED,
@@ -238,7 +239,7 @@ pub(crate) fn count_end(cx: &mut StepContext<'_>, framework: &FrameworkId, statu
     cx.metrics.count_end_of(framework, status.state());
 }
 
-/// Whether the log has this update already: then it is a repetition.
+/// Whether the update is a duplicate of one in the log.
 fn is_recorded(task: &Task, status: &TaskStatus, latest_state: TaskState) -> bool {
     let uuid = status.uuid.as_deref().unwrap_or_default();
     let freed = is_terminal(task.latest_state) || !is_terminal(latest_state);

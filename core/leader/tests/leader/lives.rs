@@ -373,7 +373,7 @@ fn deposed_leader_rejects_calls_and_closes_its_streams() {
 }
 
 #[test]
-fn an_agent_learns_who_leads_and_that_it_is_attached() {
+fn agent_is_told_about_the_leader_and_its_attachment() {
     let mut harness = Harness::new();
     let agent = harness.agent_as("a", "", AGENT);
     let messages = harness.messages(agent);

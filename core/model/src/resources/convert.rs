@@ -36,8 +36,8 @@ impl Resources {
         }
     }
 
-    /// The messages in the new format: `reservations[]`, and neither `role` nor
-    /// `reservation`. A shared resource comes once per copy.
+    /// Returns the messages in the new format, with `reservations[]` and without `role` or
+    /// `reservation`. A shared resource appears once per copy.
     pub fn to_protos(&self) -> Vec<v1::Resource> {
         self.to_protos_for(true, true)
     }

@@ -112,7 +112,7 @@ pub fn ranges(ranges: &value::Ranges) -> Validity {
     ensure(apart, "Invalid ranges resource: overlapping ranges")
 }
 
-/// Whether no item comes twice.
+/// Checks that a set has no duplicate items.
 pub fn set(set: &value::Set) -> Validity {
     let distinct: BTreeSet<_> = set.item.iter().collect();
     ensure(

@@ -1,4 +1,4 @@
-//! Authorities, join tokens and certificates.
+//! Applies commands for CAs, join tokens and certificates.
 
 use std::sync::Arc;
 
@@ -13,10 +13,10 @@ use crate::Registry;
 use crate::identities::role_name;
 use crate::outcome::{Outcome, Rejection};
 
-/// What has ended is remembered a little longer, as clocks differ.
+/// How long expired records are kept, to allow for clock skew.
 const REMEMBERED: DurationMs = DurationMs::from_secs(24 * 60 * 60);
 
-/// Replaces the authorities as a whole.
+/// Replaces the whole list of CAs.
 pub(super) fn replace(
     registry: &mut Registry,
     replace: &ReplaceAuthorities,
@@ -36,7 +36,7 @@ pub(super) fn replace(
     Ok(Outcome::Applied)
 }
 
-/// Notes a new join token.
+/// Records a new join token.
 pub(super) fn create_token(
     registry: &mut Registry,
     now: Millis,
@@ -53,7 +53,7 @@ pub(super) fn create_token(
     Ok(Outcome::Applied)
 }
 
-/// Forgets a join token, so that nobody can join with it.
+/// Deletes a join token, so that it can no longer be used.
 pub(super) fn revoke_token(
     registry: &mut Registry,
     revoke: &RevokeJoinToken,
@@ -65,7 +65,7 @@ pub(super) fn revoke_token(
     }
 }
 
-/// Notes a certificate, and counts the use of the token that it was asked for with.
+/// Records a certificate, and counts a use of the token with which it was requested.
 pub(super) fn issue(
     registry: &mut Registry,
     now: Millis,
@@ -92,7 +92,8 @@ pub(super) fn issue(
     Ok(Outcome::Applied)
 }
 
-/// Whoever renews has shown a certificate. It may have been revoked while this was on its way.
+/// Checks that the certificate presented for a renewal was not revoked while the command was in
+/// flight.
 fn check_not_revoked(registry: &Registry, record: &CertificateRecord) -> Result<(), Rejection> {
     let identities = registry.identities();
     let mut own = identities
@@ -108,8 +109,8 @@ fn check_not_revoked(registry: &Registry, record: &CertificateRecord) -> Result<
     }
 }
 
-/// The token with one use less; none if this process has joined with it before and did not hear of
-/// it.
+/// Returns the token with one use fewer, or `None` if this process already joined with it and lost
+/// the response.
 fn use_token(
     registry: &Registry,
     now: Millis,
@@ -131,7 +132,7 @@ fn use_token(
     let other = |it: &Arc<CertificateRecord>| {
         it.revoked_ms.is_none() && it.ends_ms > now.0 && it.key_hash != record.key_hash
     };
-    // People have several machines, and each has a key of its own.
+    // Operators may have several machines, each with its own key.
     if record.role() != IdentityRole::Operator && before().any(other) {
         let role = role_name(record.role());
         return Err(Rejection::IdentityTaken(role, record.id.clone()));

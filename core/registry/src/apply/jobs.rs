@@ -1,11 +1,11 @@
-//! Records of jobs: written all at once.
+//! Applies atomic writes of job records.
 
 use caprock_proto::caprock::registry::WriteJobs;
 
 use crate::Registry;
 use crate::outcome::{Outcome, Rejection};
 
-/// Writes records, all or none.
+/// Writes records atomically.
 pub(super) fn write(registry: &mut Registry, write: &WriteJobs) -> Result<Outcome, Rejection> {
     if write.records.iter().any(|record| record.key.is_empty()) {
         let text = "record of a job without a key".to_owned();
@@ -41,7 +41,7 @@ mod tests {
     }
 
     #[test]
-    fn records_are_written_replaced_and_removed_all_or_none() {
+    fn job_records_are_written_replaced_and_removed_atomically() {
         let mut cluster = Cluster::new();
         let empty = cluster.registry.digest();
         cluster.done(write(&[("job/2", "b"), ("job/1", "a")]));
@@ -52,7 +52,7 @@ mod tests {
         let restored = Registry::restore(cluster.registry.chunks()).unwrap();
         assert_eq!(records(&restored), records(&cluster.registry));
         assert_eq!(restored.diff(&cluster.registry), [""; 0]);
-        // Without records a snapshot is what it was before there were any.
+        // Without job records, a snapshot is identical to one from before they existed.
         cluster.done(write(&[("job/1", "")]));
         assert_eq!(cluster.registry.digest(), empty);
     }

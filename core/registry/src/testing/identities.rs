@@ -1,4 +1,4 @@
-//! Short ways to write commands about authorities, join tokens and certificates.
+//! Builders for commands about CAs, join tokens and certificates.
 
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::{
@@ -6,7 +6,7 @@ use caprock_proto::caprock::registry::{
     ReplaceAuthorities, RevokeCertificates,
 };
 
-/// An old authority, and a new one that signs or not.
+/// Builds a list with an old CA and a new one, which may be the signer.
 pub(crate) fn replace_authorities(generation: u64, signs: bool) -> ReplaceAuthorities {
     let authority = |name: &'static [u8], until| AuthorityRecord {
         certificate: name.into(),
@@ -20,7 +20,7 @@ pub(crate) fn replace_authorities(generation: u64, signs: bool) -> ReplaceAuthor
     }
 }
 
-/// A token that ends after an hour.
+/// Builds a token that expires after an hour.
 pub(crate) fn create_token(id: &str, role: IdentityRole, uses: u32) -> Command {
     let token = JoinTokenRecord {
         id: id.to_owned(),

@@ -1,4 +1,4 @@
-//! What leaves when, on a clock that stands still while anything can go on.
+//! Tests when messages are sent, on a clock that advances only when all tasks are idle.
 
 use futures::channel::mpsc;
 use openraft::EntryPayload;
@@ -10,17 +10,17 @@ use crate::types::{Command, Entry, Vote};
 
 #[derive(Clone, Copy)]
 enum Event {
-    /// The engine has one more entry, of this size.
+    /// openraft has one more entry of this size.
     Entry(usize),
-    /// It has committed up to this one.
+    /// The leader has committed up to this index.
     Commit(u64),
-    /// The follower has the log up to this one.
+    /// The follower has the log up to this index.
     Answer(u64),
 }
 use Event::{Answer, Commit};
 const ENTRY: Event = Event::Entry(1);
 
-/// Of events at their times in ms, the messages: when, the entries, and the commit index.
+/// Plays events at their times in ms, and returns each message's time, entries and commit index.
 async fn sent(is_spare: bool, events: &[(u64, Event)]) -> Vec<(u128, Vec<u64>, Option<u64>)> {
     let begun = Instant::now();
     let (engine, requests) = mpsc::unbounded();
@@ -62,20 +62,20 @@ async fn sent(is_spare: bool, events: &[(u64, Event)]) -> Vec<(u128, Vec<u64>, O
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_entry_alone_goes_at_once_and_those_behind_it_go_with_its_answer() {
+async fn first_entry_is_sent_immediately_and_later_ones_wait_for_its_response() {
     let events = [(0, ENTRY), (1, ENTRY), (2, ENTRY), (3, Answer(1))];
     let expected = [(0, vec![1], Some(0)), (3, vec![2, 3], None)];
     assert_eq!(sent(false, &events).await, expected);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_far_follower_gets_more_before_it_has_answered() {
+async fn distant_follower_receives_more_entries_before_it_responds() {
     let expected = [(0, vec![1], Some(0)), (6, vec![2], None)];
     assert_eq!(sent(false, &[(0, ENTRY), (1, ENTRY)]).await, expected);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_commit_index_goes_with_entries_or_else_alone() {
+async fn commit_index_is_sent_with_entries_or_alone_after_a_delay() {
     let events = [
         (0, ENTRY),
         (9, Answer(1)),
@@ -93,13 +93,13 @@ async fn a_commit_index_goes_with_entries_or_else_alone() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_spare_follower_gets_together_what_the_others_commit() {
+async fn spare_follower_receives_entries_in_batches() {
     let events = [(0, ENTRY), (2, Commit(1)), (12, ENTRY), (14, Commit(2))];
     assert_eq!(sent(true, &events).await, [(20, vec![1, 2], Some(2))]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_spare_follower_stands_in_until_the_others_are_ahead_again() {
+async fn spare_follower_is_used_until_the_others_catch_up() {
     let events = [
         (0, ENTRY),
         (6, Answer(1)),
@@ -125,7 +125,7 @@ async fn a_full_message_does_not_wait() {
 }
 
 #[test]
-fn those_are_spare_whom_the_smallest_majority_does_not_need() {
+fn followers_outside_the_smallest_majority_are_spare() {
     let spare = |leader, size: u64| {
         let members: Vec<MemberId> = (1..=size).collect();
         let spare = (1..=size + 1).filter(|id| is_spare(*id, leader, members.iter()));

@@ -42,7 +42,7 @@ impl CallKey {
     }
 }
 
-/// The operations of an ACCEPT that are still to be carried out.
+/// The operations of an ACCEPT that have not been executed yet.
 #[derive(Debug, Default)]
 pub(super) struct Todo {
     pub operations: Vec<Operation>,

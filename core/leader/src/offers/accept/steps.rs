@@ -58,7 +58,7 @@ pub(super) struct Steps {
 }
 
 impl OfferHandler<'_> {
-    /// How many parts of the call [`Self::propose_steps`] makes of these steps.
+    /// Returns the number of parts into which [`Self::propose_steps`] splits these steps.
     pub(super) fn count_steps(steps: &Steps) -> usize {
         steps.parts.len() + 1
     }

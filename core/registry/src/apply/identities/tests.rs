@@ -1,4 +1,4 @@
-//! Joining, renewing and being refused.
+//! Tests for joining, renewal and rejection.
 
 use caprock_proto::caprock::registry::IssueCertificate;
 use caprock_proto::caprock::registry::entry::Command;
@@ -24,11 +24,11 @@ fn revoked(cluster: &Cluster) -> Vec<Vec<u8>> {
 }
 
 #[test]
-fn a_token_admits_as_many_processes_of_its_role_as_it_says() {
+fn token_admits_only_its_role_and_its_number_of_uses() {
     let mut cluster = Cluster::new();
     cluster.done(create_token("t", AGENT, 2));
     cluster.done(join(AGENT, "a1", b"1", "t"));
-    // Its answer was lost: it asks again, with the same key.
+    // The response was lost, so the process retries with the same key.
     cluster.done(join(AGENT, "a1", b"1", "t"));
     let other = cluster.rejected(join(IdentityRole::Master, "1", b"m", "t"));
     assert_eq!(other, Rejection::TokenOfOtherRole("agent"));
@@ -49,12 +49,12 @@ fn a_live_identity_cannot_be_taken_with_a_token() {
     cluster.done(join(AGENT, "a1", b"1", "t"));
     let taken = cluster.rejected(join(AGENT, "a1", b"2", "t"));
     assert_eq!(taken, Rejection::IdentityTaken("agent", "a1".to_owned()));
-    // Who renews has shown the old certificate.
+    // A renewal is authenticated by the old certificate.
     cluster.done(join(AGENT, "a1", b"3", ""));
     cluster.done(revoke_certificates(AGENT, "a1", b""));
     assert_eq!(revoked(&cluster), [b"1", b"3"]);
     cluster.done(join(AGENT, "a1", b"2", "t"));
-    // Its certificate ends, and it joins again with the token of another day.
+    // Its certificate expires, and it joins again with a new token.
     cluster.index += 3_600;
     let ended = cluster.rejected(join(AGENT, "a1", b"4", "t"));
     assert_eq!(ended, Rejection::TokenEnded);
@@ -67,7 +67,7 @@ fn a_live_identity_cannot_be_taken_with_a_token() {
 }
 
 #[test]
-fn an_agent_that_is_gone_loses_its_certificates_and_others_keep_theirs() {
+fn marking_an_agent_gone_revokes_only_its_certificates() {
     let mut cluster = Cluster::new();
     for id in ["a1", "a2"] {
         cluster.done(admit(id));
@@ -93,7 +93,7 @@ fn an_agent_that_is_gone_loses_its_certificates_and_others_keep_theirs() {
 }
 
 #[test]
-fn two_changes_of_the_authorities_at_once_do_not_undo_each_other() {
+fn concurrent_ca_changes_do_not_overwrite_each_other() {
     let mut cluster = Cluster::new();
     let replace =
         |generation, signs| Command::ReplaceAuthorities(replace_authorities(generation, signs));
@@ -115,7 +115,7 @@ fn two_changes_of_the_authorities_at_once_do_not_undo_each_other() {
 }
 
 #[test]
-fn a_snapshot_keeps_identities_and_is_as_before_without_them() {
+fn snapshot_keeps_identities_and_is_unchanged_without_them() {
     let mut cluster = Cluster::new();
     let chunks = |cluster: &Cluster| cluster.registry.chunks().count();
     let empty = chunks(&cluster);

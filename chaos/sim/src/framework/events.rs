@@ -1,4 +1,4 @@
-//! What schedulers make of events and answers.
+//! How schedulers handle events and responses.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::world::World;
 impl World {
     pub fn scheduler_hears(&mut self, number: usize, stream: u64, event: &Arc<scheduler::Event>) {
         let framework = &mut self.frameworks[number];
-        // What an old stream still brings is of no interest.
+        // Ignore events from an old stream.
         if framework.stream != Some(stream) {
             return;
         }
@@ -55,7 +55,7 @@ impl World {
             event::Type::Error => {
                 let text = event.error.as_ref().map_or("", |error| &error.message);
                 if text == "Framework has been removed" {
-                    framework.begin_anew();
+                    framework.restart_with_new_id();
                 }
             }
             _ => {}
@@ -71,7 +71,7 @@ impl World {
             task.rejected |= status.uuid.is_none() && task.over;
         }
         self.observe_heard(number, status);
-        let willing = self.frameworks[number].temper.acknowledges;
+        let willing = self.frameworks[number].profile.acknowledges;
         let (Some(uuid), Some(agent_id)) = (&status.uuid, &status.agent_id) else {
             return;
         };
@@ -111,7 +111,7 @@ impl World {
         self.scheduler_calls(number, call::Type::AcknowledgeOperationStatus, call);
     }
 
-    /// A call was answered, or given up.
+    /// Handles a call that was answered or timed out.
     pub fn scheduler_answered(&mut self, number: usize, asked: Asked, reply: Option<Reply>) {
         let framework = &mut self.frameworks[number];
         match (asked, reply) {
@@ -135,7 +135,7 @@ impl World {
             (Asked::Teardown { framework: id }, Some(Reply::Accepted))
                 if framework.id.as_ref() == Some(&id) =>
             {
-                framework.begin_anew();
+                framework.restart_with_new_id();
             }
             (Asked::Accept { tasks, .. }, Some(Reply::Accepted)) => {
                 for (task, _) in tasks {
@@ -148,7 +148,7 @@ impl World {
         }
     }
 
-    /// The stream that it waited for has begun.
+    /// Handles the start of the stream that the scheduler was waiting for.
     fn subscribed(&mut self, number: usize, pipe: u64) {
         let framework = &mut self.frameworks[number];
         if framework.subscribing != Some(pipe) {

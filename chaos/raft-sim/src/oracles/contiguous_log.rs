@@ -1,13 +1,13 @@
-//! The log that a member finds on its disk is one: no entry is missing, and terms never go down.
-//! Else entries that a leader had replaced would come back.
+//! The log that a member finds on its disk is contiguous, and its terms never decrease. Otherwise
+//! entries that a leader had overwritten would reappear.
 
 use crate::event::{Event, What};
 use crate::oracles::Oracle;
 use crate::oracles::history::History;
 
-pub(super) struct WholeLog;
+pub(super) struct ContiguousLog;
 
-impl Oracle for WholeLog {
+impl Oracle for ContiguousLog {
     fn name(&self) -> &'static str {
         "whole log"
     }

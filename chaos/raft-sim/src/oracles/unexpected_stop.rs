@@ -1,4 +1,4 @@
-//! No member stops by itself, unless it lost its disk or is being removed: then it has to.
+//! A member stops by itself only if it lost its disk or is being removed, and then it must.
 
 use std::collections::BTreeSet;
 
@@ -9,11 +9,11 @@ use crate::oracles::Oracle;
 use crate::oracles::history::History;
 
 #[derive(Default)]
-pub(super) struct SelfMade {
+pub(super) struct NoUnexpectedStop {
     excused: BTreeSet<MemberId>,
 }
 
-impl Oracle for SelfMade {
+impl Oracle for NoUnexpectedStop {
     fn name(&self) -> &'static str {
         "nobody stops by itself"
     }

@@ -1,4 +1,4 @@
-//! Starts and ends of an agent's process, and what each leaves behind.
+//! Starts and exits of an agent's process, and the state that each leaves behind.
 
 use caprock_agent_core::{Agent, ContainerProbe, Input, Recovered, containers_in};
 use caprock_model::ContainerId;
@@ -10,14 +10,14 @@ use crate::node::Node;
 use crate::world::World;
 
 impl World {
-    /// The process is started with what is on its disk.
+    /// Starts the agent's process from the state on its disk.
     pub fn start_agent(&mut self, agent: usize) {
         if self.agents[agent].process.alive {
             return;
         }
         self.note(|| format!("agent {agent} starts"));
         let records = self.agents[agent].disk.records();
-        // A crash may have torn the write that gave the id up.
+        // A crash may have torn the write that discarded the ID.
         if let Some(id) = records.iter().find_map(|(_, value)| super::id_in(value)) {
             self.agents[agent].id = id;
         }
@@ -72,12 +72,12 @@ impl World {
         }
     }
 
-    /// The process ends by itself and is started again by whoever looks after it.
+    /// The process exits by itself, and its supervisor restarts it.
     pub fn end_agent(&mut self, agent: usize, why: &str) {
-        self.note(|| format!("agent {agent} ends: {why}"));
+        self.note(|| format!("agent {agent} exits: {why}"));
         self.agents[agent].failed_starts += 1;
         if self.agents[agent].failed_starts > 3 && !self.agents[agent].disk.full {
-            // Somebody reads the error and clears the work folder.
+            // An operator reads the error and clears the work directory.
             self.wipe_agent(agent);
         }
         self.kill_agent(agent);
@@ -85,7 +85,7 @@ impl World {
         self.restart_later(Node::Agent(agent), again);
     }
 
-    /// The process is gone; containers go on.
+    /// Kills the agent's process. Its containers keep running.
     pub fn kill_agent(&mut self, agent: usize) {
         if !self.agents[agent].process.alive {
             return;
@@ -113,7 +113,7 @@ impl World {
         self.restart_later(Node::Agent(agent), back);
     }
 
-    /// The machine goes down with everything on it. Nobody says goodbye.
+    /// Reboots the machine, which kills everything on it without closing connections.
     pub fn reboot_agent(&mut self, agent: usize, back: i64) {
         self.note(|| format!("agent {agent}'s machine goes down"));
         self.ruin(agent);
@@ -130,7 +130,7 @@ impl World {
         self.restart_later(Node::Agent(agent), back);
     }
 
-    /// Everything on the agent's disk is gone.
+    /// Erases the agent's disk.
     pub fn wipe_agent(&mut self, agent: usize) {
         self.note(|| format!("agent {agent} has lost its disk"));
         self.ruin(agent);

@@ -14,9 +14,9 @@ use crate::{IdentityError, file};
 const CERTIFICATE: &str = "CERTIFICATE";
 const PRIVATE_KEY: &str = "PRIVATE KEY";
 
-/// The certificate of this process, and whom it trusts.
+/// The certificate of this process, and the CAs that it trusts.
 #[derive(Debug, Clone)]
-pub struct Own {
+pub struct LocalCertificate {
     pub identity: Identity,
     pub certificate: OwnCertificate,
     pub authorities: Vec<CertificateDer<'static>>,
@@ -27,9 +27,9 @@ pub struct Own {
     pub ends: SystemTime,
 }
 
-impl Own {
+impl LocalCertificate {
     /// # Errors
-    /// The certificate names nobody.
+    /// Fails if the certificate has no Caprock identity.
     pub fn new(
         certificate: OwnCertificate,
         authorities: Vec<CertificateDer<'static>>,
@@ -71,7 +71,7 @@ impl Own {
         own.is_some_and(|own| names_issuer(own, authority))
     }
 
-    /// What TLS needs of it.
+    /// Returns it as TLS material.
     pub fn material(&self) -> Material {
         Material {
             own: Some(self.certificate.clone()),
@@ -81,41 +81,41 @@ impl Own {
     }
 }
 
-/// The folder.
+/// The directory that holds a process's certificate, key and trusted CAs.
 #[derive(Debug, Clone)]
-pub struct Folder(PathBuf);
+pub struct CertificateDir(PathBuf);
 
-impl Folder {
-    /// It need not be there yet.
+impl CertificateDir {
+    /// The directory does not have to exist yet.
     pub fn new(path: PathBuf) -> Self {
         Self(path)
     }
 
-    /// Where it is.
+    /// Returns the directory's path.
     pub fn path(&self) -> &Path {
         &self.0
     }
 
-    /// The private key, the certificate, and what leads to an older authority.
+    /// The file with the private key and the certificate chain.
     pub fn identity(&self) -> PathBuf {
         self.0.join("identity.pem")
     }
 
-    /// Whom to trust: also for curl and for schedulers.
+    /// The file with the trusted CAs, which curl and schedulers can also use.
     pub fn authorities(&self) -> PathBuf {
         self.0.join("authorities.pem")
     }
 
-    /// Key that opens the authorities' keys; only masters have it.
+    /// The file with the key that decrypts the CAs' private keys. Only masters have it.
     pub fn unlock_key(&self) -> PathBuf {
         self.0.join("unlock.key")
     }
 
-    /// What was stored, if anything.
+    /// Loads the stored certificate, if there is one.
     ///
     /// # Errors
-    /// The files cannot be read.
-    pub fn load(&self) -> Result<Option<Own>, IdentityError> {
+    /// Fails if the files cannot be read.
+    pub fn load(&self) -> Result<Option<LocalCertificate>, IdentityError> {
         let path = self.identity();
         let Some(text) = file::read(&path)? else {
             return Ok(None);
@@ -129,16 +129,16 @@ impl Folder {
         let authorities = file::read(&self.authorities())?.unwrap_or_default();
         let authorities =
             pem::parse_many(authorities).map_err(|_| IdentityError::Damaged(self.authorities()))?;
-        let own = Own::new(OwnCertificate { chain, key }, certificates(authorities));
+        let own = LocalCertificate::new(OwnCertificate { chain, key }, certificates(authorities));
         own.map(Some).map_err(|_| damaged())
     }
 
-    /// Stores a certificate with its key, and whom to trust.
+    /// Stores a certificate with its key and the trusted CAs.
     ///
     /// # Errors
-    /// The files cannot be written.
-    pub fn store(&self, own: &Own) -> Result<(), IdentityError> {
-        // First those that the certificate leads to.
+    /// Fails if the files cannot be written.
+    pub fn store(&self, own: &LocalCertificate) -> Result<(), IdentityError> {
+        // Store the CAs first, so that a stored certificate always has its CA.
         self.store_authorities(&own.authorities)?;
         let key = Pem::new(PRIVATE_KEY, own.certificate.key.secret_der());
         let chain = own.certificate.chain.iter();
@@ -147,16 +147,16 @@ impl Folder {
         file::write(&self.identity(), text(&blocks).as_bytes())
     }
 
-    /// Id of the token that the process has joined with.
+    /// Returns the ID of the token that the process joined with.
     pub fn joined_with(&self) -> Option<String> {
         let noted = file::read(&self.0.join("joined-with")).ok()??;
         String::from_utf8(noted).ok()
     }
 
-    /// Notes the id of the token that the process has joined with.
+    /// Records the ID of the token that the process joined with.
     ///
     /// # Errors
-    /// The file cannot be written.
+    /// Fails if the file cannot be written.
     pub fn note_token(&self, id: &str) -> Result<(), IdentityError> {
         file::write(&self.0.join("joined-with"), id.as_bytes())
     }
@@ -164,15 +164,15 @@ impl Folder {
     /// Stores a join token for others in a file of this name.
     ///
     /// # Errors
-    /// The file cannot be written.
+    /// Fails if the file cannot be written.
     pub fn store_token(&self, name: &str, token: &str) -> Result<(), IdentityError> {
         file::write(&self.0.join(name), token.as_bytes())
     }
 
-    /// Stores whom to trust.
+    /// Stores the trusted CAs.
     ///
     /// # Errors
-    /// The file cannot be written.
+    /// Fails if the file cannot be written.
     pub fn store_authorities(
         &self,
         authorities: &[CertificateDer<'_>],
@@ -200,8 +200,8 @@ fn certificates(blocks: Vec<Pem>) -> Vec<CertificateDer<'static>> {
 }
 
 /// Where a process with this data directory stores its certificate.
-pub fn folder_in(data_dir: &Path) -> Folder {
-    Folder::new(data_dir.join("tls"))
+pub fn folder_in(data_dir: &Path) -> CertificateDir {
+    CertificateDir::new(data_dir.join("tls"))
 }
 
 #[cfg(test)]
@@ -215,9 +215,9 @@ mod tests {
     const HOUR: Duration = Duration::from_secs(3_600);
 
     #[test]
-    fn what_is_stored_is_read_again_and_nobody_else_can() {
+    fn stored_certificate_round_trips_and_is_private() {
         let place = tempfile::tempdir().unwrap();
-        let folder = Folder::new(place.path().join("a/tls"));
+        let folder = CertificateDir::new(place.path().join("a/tls"));
         assert!(folder.load().unwrap().is_none());
         let cluster = NewCluster::new(HOUR).unwrap();
         let own = cluster.certificate(3).unwrap();
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_is_renewed_at_half_its_time_and_for_another_authority() {
+    fn certificate_is_renewed_at_half_its_lifetime_or_for_a_new_ca() {
         let cluster = NewCluster::new(HOUR).unwrap();
         let own = cluster.certificate(3).unwrap();
         let now = SystemTime::now();

@@ -1,0 +1,114 @@
+//! A scheduler's profile: how often it takes each action.
+
+use crate::rng::Rng;
+
+/// An action of a scheduler.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Action {
+    UseOffers,
+    Decline,
+    Hoard,
+    Suppress,
+    Revive,
+    Kill,
+    ReconcileAll,
+    ReconcileOne,
+    Update,
+    Teardown,
+    HangUp,
+    /// A second subscription while the stream is still open.
+    FailOver,
+    StayAway,
+    Misbehave,
+    ShutExecutorDown,
+}
+
+/// The weight of each action.
+#[derive(Debug, Clone)]
+pub struct Profile {
+    weights: Vec<(Action, u64)>,
+    total: u64,
+    /// The percentage of updates that are acknowledged immediately. The rest are acknowledged when
+    /// resent.
+    pub acknowledges: u64,
+}
+
+impl Profile {
+    pub fn draw(rng: &mut Rng) -> Self {
+        let kinds: [&[(Action, u64)]; 5] = [
+            // A mix of all actions.
+            &[
+                (Action::UseOffers, 200),
+                (Action::Decline, 30),
+                (Action::Hoard, 20),
+                (Action::Suppress, 10),
+                (Action::Revive, 30),
+                (Action::Kill, 40),
+                (Action::ReconcileAll, 10),
+                (Action::ReconcileOne, 10),
+                (Action::Update, 10),
+                (Action::Teardown, 2),
+                (Action::HangUp, 3),
+                (Action::FailOver, 3),
+                (Action::StayAway, 2),
+                (Action::Misbehave, 8),
+                (Action::ShutExecutorDown, 4),
+            ],
+            // Launches whatever fits, and kills.
+            &[
+                (Action::UseOffers, 300),
+                (Action::Kill, 60),
+                (Action::Revive, 20),
+            ],
+            // Hoards its offers.
+            &[
+                (Action::Hoard, 300),
+                (Action::UseOffers, 20),
+                (Action::HangUp, 4),
+            ],
+            // Changes its mind often.
+            &[
+                (Action::Decline, 200),
+                (Action::Revive, 40),
+                (Action::Suppress, 40),
+                (Action::UseOffers, 60),
+                (Action::ReconcileAll, 20),
+            ],
+            // Disconnects often, and makes invalid calls.
+            &[
+                (Action::UseOffers, 150),
+                (Action::Misbehave, 60),
+                (Action::HangUp, 20),
+                (Action::FailOver, 20),
+                (Action::StayAway, 15),
+                (Action::Teardown, 8),
+                (Action::Kill, 30),
+                (Action::Revive, 20),
+            ],
+        ];
+        let at = if rng.chance(50) {
+            0
+        } else {
+            rng.index(kinds.len())
+        };
+        let weights = kinds[at].to_vec();
+        let total = weights.iter().map(|(_, weight)| weight).sum();
+        Self {
+            weights,
+            total,
+            acknowledges: *rng.pick(&[100, 95, 70]).unwrap_or(&95),
+        }
+    }
+
+    /// Picks the next action, or none in a third of the cases.
+    pub fn choose(&self, rng: &mut Rng) -> Option<Action> {
+        let mut at = rng.below(self.total + self.total / 2);
+        for (action, weight) in &self.weights {
+            if at < *weight {
+                return Some(*action);
+            }
+            at -= weight;
+        }
+        None
+    }
+}
