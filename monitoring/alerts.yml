@@ -14,10 +14,10 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: No member of the masters' quorum leads
+          summary: The cluster has no leader
           description: >-
-            Running tasks go on, but nothing new starts. `caprock quorum status` shows which members
-            do not answer: start them again with the same command line, until a majority is up.
+            Running tasks continue, but nothing new starts. `caprock quorum status` shows which
+            members are down: restart them with the same command line, until a majority is up.
           runbook: docs/operating/troubleshooting.md#:~:text=no%20member%20leads
 
       - alert: CaprockMasterDown
@@ -27,10 +27,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: Master {{ $labels.instance }} does not answer
+          summary: Master {{ $labels.instance }} is not responding
           description: >-
-            Read the last lines of its log. If its disk is full, make room: it takes part again by
-            itself. Otherwise start it again with the same command line.
+            Read the last lines of its log. If its disk is full, free some space and it resumes by
+            itself. Otherwise restart it with the same command line.
           runbook: docs/operating/troubleshooting.md#:~:text=the%20disk%20of%20...%20is%20full
 
       - alert: CaprockNoFailureTolerance
@@ -71,8 +71,8 @@ groups:
         annotations:
           summary: Master {{ $labels.instance }} has missed a scheduled snapshot
           description: >-
-            Search its log for "scheduled snapshot failed", and check the permissions and free
-            space of --snapshot-dir. A master that is not ready writes no snapshots.
+            Search its log for "scheduled snapshot failed", and check the permissions and free space
+            of --snapshot-dir. A master that is not ready writes no snapshots.
           runbook: docs/operating/backup.md#scheduled-snapshots
 
       - alert: CaprockElectionsInARow
@@ -81,10 +81,10 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: 'Elections of masters in 15 minutes: {{ $value }}'
+          summary: 'Leader elections in the last 15 minutes: {{ $value }}'
           description: >-
-            Leaders do not last. Look in the logs of the masters for why each of them stepped down:
-            a slow disk, a machine that stalls, or a network that loses messages between them.
+            The leader changes often. Check the masters' logs for why each leader stepped down: a
+            slow disk, a machine that stalls, or a network that loses messages between them.
           runbook: docs/operating/troubleshooting.md#:~:text=this%20leader's%20disk%20is%20slow
 
       - alert: CaprockLeaderDiskSlow
@@ -98,7 +98,7 @@ groups:
           summary: An fsync takes {{ $value | humanize }} ms on master {{ $labels.instance }}
           description: >-
             Every launch waits for it. Look for what else writes to that disk, and compare
-            caprock_hygiene_fsync_p99_ms of all masters: if all are slow, they share the trouble.
+            caprock_hygiene_fsync_p99_ms of all masters: if all are slow, they have a common cause.
           runbook: docs/operating/troubleshooting.md#:~:text=this%20leader's%20disk%20is%20slow
 
       - alert: CaprockManyAgentsMissing
@@ -106,10 +106,11 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: 'Agents that are missing at once: {{ $value }}'
+          summary: 'Agents that went missing at the same time: {{ $value }}'
           description: >-
-            Probably the network between masters and agents: none is marked unreachable meanwhile,
-            and no task is reported as lost. Repair it; mark agents that are gone for good as gone.
+            The network between masters and agents has probably failed. Until it is repaired, no
+            agent is marked unreachable and no task is reported as lost. Mark agents that will not
+            return as gone.
           runbook: docs/operating/troubleshooting.md#:~:text=ALARM%3A%2012%20of%2040%20agents%20are%20missing
 
       - alert: CaprockAgentMissing
@@ -120,10 +121,10 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: 'Agents that are away: {{ $value }}'
+          summary: 'Disconnected or unreachable agents: {{ $value }}'
           description: >-
-            `caprock agents` shows which. Start them again with the same command line: their tasks
-            come back with them. Mark agents that are gone for good as gone.
+            `caprock agents` lists them. Restart them with the same command line to recover their
+            tasks. Mark agents that will not return as gone.
           runbook: docs/operating/troubleshooting.md#:~:text=An%20agent%20is%20away
 
       - alert: CaprockFrameworkWithoutOffers
@@ -139,8 +140,8 @@ groups:
         annotations:
           summary: Framework {{ $labels.framework }} gets no offers
           description: >-
-            `caprock explain framework {{ $labels.framework_id }}` tells why, and what helps: a
-            quota, a full cluster, offers that it holds, or its own refusals.
+            `caprock explain framework {{ $labels.framework_id }}` shows the cause and the fix: a
+            quota, a full cluster, offers that it holds, or its own filters.
           runbook: docs/operating/troubleshooting.md#:~:text=Who%20gets%20what%2C%20and%20why.
 
       - alert: CaprockJobRunnerDown
@@ -152,8 +153,8 @@ groups:
         annotations:
           summary: The job runner of {{ $labels.instance }} has crashed or is disabled
           description: >-
-            Running tasks continue, but while the runner is down no job starts and no failed
-            service instance is replaced. The leader's log has the error.
+            Running tasks continue, but while the runner is down no job starts and no failed service
+            instance is replaced. The leader's log has the error.
           runbook: docs/guides/jobs.md#if-the-job-runner-crashes
 
       - alert: CaprockSandboxDiskFull
@@ -166,8 +167,8 @@ groups:
         annotations:
           summary: The disk with the sandboxes of agent {{ $labels.instance }} is nearly full
           description: >-
-            Sandboxes of ended tasks are already removed at once, so running tasks or something else
-            fill it. Find out what, below the agent's --work-dir first, and make room.
+            Sandboxes of finished tasks are already removed immediately, so running tasks or other
+            data fill the disk. Check the agent's --work-dir first, and free some space.
           runbook: docs/operating/troubleshooting.md#:~:text=Tasks%20have%20filled%20the%20disk%20of%20an%20agent.
 
       - alert: CaprockOpenFilesNearLimit
@@ -189,8 +190,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: The certificate of {{ $labels.instance }} ends in {{ $value | humanizeDuration }}
+          summary: The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}
           description: >-
-            Its log says why it is not renewed. One of your own PKI has to be replaced in the files
-            of --tls-cert and --tls-key.
+            Its log shows why renewal fails. A certificate from your own PKI must be replaced in the
+            --tls-cert and --tls-key files.
           runbook: docs/operating/security.md#expired-lost-and-stolen-certificates

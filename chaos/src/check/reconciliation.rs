@@ -38,7 +38,7 @@ pub fn check(records: &[Record]) -> Finding {
             match told.get(task) {
                 Some(&"TASK_RUNNING") => {}
                 Some(state) => {
-                    violations.push(format!("{task} is running, but was reported as {state}"))
+                    violations.push(format!("{task} is running, but was reported as {state}"));
                 }
                 None => violations.push(format!("{task} is running, but was not reported")),
             }

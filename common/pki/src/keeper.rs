@@ -118,7 +118,7 @@ impl Start {
         if let Some(used) = token {
             match self.join(used, stored.as_ref()).await {
                 Err(IdentityError::Refused(reason)) => {
-                    tracing::debug!(reason, "the join token is no longer valid")
+                    tracing::debug!(reason, "the join token is no longer valid");
                 }
                 joined => return joined,
             }
