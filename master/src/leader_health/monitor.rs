@@ -53,7 +53,8 @@ pub async fn monitor(master: Arc<Master>, limits: Limits) {
             target_member = target,
             "this leader's {problem}; transferring leadership"
         );
-        events::announce_transfer(&master, &format!("its {wrong} ms")).await;
+        let reason = format!("its {problem}: {p99_ms} ms, over the limit of {limit_ms} ms");
+        events::announce_transfer(&master, &reason).await;
         if let Err(error) = master.store.transfer_leadership(Some(target)).await {
             tracing::warn!(%error, "leadership transfer failed");
         }
