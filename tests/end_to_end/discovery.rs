@@ -11,8 +11,9 @@ use crate::jobs::job;
 const DNS_HOST: &str = "127.0.0.2";
 const CREDENTIALS: &str = r#"--credentials={"credentials":[{"principal":"bob","secret":"b"}]}"#;
 const BOB: (&str, &str) = ("Authorization", "Basic Ym9iOmI=");
-const ACLS: &str = r#"--acls={"view_tasks":[{"principals":{"values":["bob"]},"users":{"type":"NONE"}},
-                             {"principals":{"type":"ANY"},"users":{"type":"ANY"}}]}"#;
+const ACLS: &str = r#"--acls={"view_tasks":[
+    {"principals":{"values":["bob"]},"users":{"type":"NONE"}},
+    {"principals":{"type":"ANY"},"users":{"type":"ANY"}}]}"#;
 
 /// Waits until the output of `dig` for this query contains `expected`.
 async fn dig(port: u16, query: &str, expected: &str) {

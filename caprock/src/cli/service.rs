@@ -19,7 +19,7 @@ TASK.FRAMEWORK, such as search.marathon.
   caprock service show web
   curl \"http://$(caprock service resolve web --port http | head -n 1)/\"
 
-Any master answers, also while there is no leader. To deploy or change a service, use `caprock job`.";
+Any master answers, also while there is no leader. To change a service, use `caprock job`.";
 
 #[derive(Debug, Subcommand)]
 pub enum ServiceCommand {

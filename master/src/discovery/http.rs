@@ -116,7 +116,8 @@ impl Request {
         let with_port = port.map(|port| format!(" with a port named '{port}'"));
         let with_port = with_port.unwrap_or_default();
         not_found(format!(
-            "Service '{name}' has no healthy instance{with_port}: see 'caprock service show {name}'\n"
+            "Service '{name}' has no healthy instance{with_port}: \
+             see 'caprock service show {name}'\n"
         ))
     }
 

@@ -88,7 +88,8 @@ fn names_resolve_as_in_mesos_dns() {
     world.update(("m", "2"), &status);
     world.subscribe("x", "spark.eu", Some("gone.example"));
     world.subscribe("y", "loop", Some("loop.mesos"));
-    let web = "0 1 80 10-0-0-1.addr.caprock., 0 1 80 fd000000000000000000000000000003.addr.caprock., \
+    let web = "0 1 80 10-0-0-1.addr.caprock., \
+               0 1 80 fd000000000000000000000000000003.addr.caprock., \
                0 1 81 10-0-0-1.addr.caprock.";
     for (name, kind, expected) in [
         ("web.jobs.caprock.", A, "10.0.0.1"),
