@@ -4,6 +4,7 @@
 mod agent;
 mod bench;
 mod context;
+mod convert;
 pub mod diagnose;
 mod explain;
 mod gateway;
@@ -28,6 +29,7 @@ use clap_complete::Shell;
 pub use agent::AgentFlags;
 pub use bench::{BenchCommand, BenchFlags, FailoverFlags, ScaleFlags};
 pub use context::{ContextCommand, ContextFlags, SetContextFlags};
+pub use convert::{ConvertFlags, ConvertFormat};
 pub use explain::{ExplainFlags, Kind, QuotaCommand, QuotaFlags, SimulateFlags};
 pub use gateway::GatewayFlags;
 pub use identity::{

@@ -32,6 +32,8 @@ replicated and survives the failure of a master.";
 pub enum JobCommand {
     /// Submit jobs from files, or one with flags
     Submit(Box<SubmitFlags>),
+    /// Convert Marathon app definitions to a job file
+    Convert(super::ConvertFlags),
     /// List unfinished jobs
     List {
         /// Include finished jobs

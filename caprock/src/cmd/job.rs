@@ -1,6 +1,7 @@
 //! `caprock job`: the client of the job runner in the leading master.
 
 mod action;
+mod convert;
 mod file;
 mod history;
 mod list;
@@ -42,6 +43,7 @@ pub fn run(flags: &JobFlags) -> anyhow::Result<ExitCode> {
     };
     match &flags.command {
         JobCommand::Submit(flags) => submit::run(flags),
+        JobCommand::Convert(flags) => convert::run(flags),
         JobCommand::List { all, query } => list::run(*all, query),
         JobCommand::Status { job, query } => status::run(job, query),
         JobCommand::Logs(flags) => logs::run(flags),

@@ -1,0 +1,79 @@
+//! The image, Docker parameters and volumes of an app.
+
+use serde_json::{Value, json};
+
+use crate::Job;
+use crate::app::{Secrets, secret, set, set_in};
+use crate::source::Source;
+
+pub(crate) fn convert(
+    mut container: Source<'_>,
+    mut docker: Source<'_>,
+    secrets: &Secrets,
+    job: &mut Job,
+) {
+    // Agents run images in the same way for both types.
+    container.ignore_default("type", &[json!("DOCKER"), json!("MESOS")]);
+    set(job, "image", docker.text("image"));
+    let login = secret(&mut docker.object("pullConfig"), secrets);
+    set(job, "image_secret", login);
+    docker.unsupported("credential", "store a Docker config.json as 'image_secret'");
+    docker.unsupported("forcePullImage", "give each version its own tag or digest");
+    docker.unsupported("privileged", "jobs cannot be privileged");
+    for mut parameter in docker.objects("parameters") {
+        let key = parameter.text("key").unwrap_or_default();
+        let value = parameter.text("value").unwrap_or_default();
+        match (key.as_str(), value.split_once('=')) {
+            ("env" | "e", Some((name, value))) => set_in(job, "env", name, value),
+            ("label", Some((name, value))) => set_in(job, "labels", name, value),
+            ("stop-signal", _) => set(job, "stop_signal", value),
+            ("user", _) if !value.contains(':') => set(job, "user", value),
+            _ => parameter.reject(&format!("jobs have no Docker parameter '{key}'")),
+        }
+    }
+    volumes(&mut container, secrets, job);
+}
+
+fn volumes(container: &mut Source<'_>, secrets: &Secrets, job: &mut Job) {
+    let mut all = container.objects("volumes");
+    // Other entries refer to the persistent ones.
+    all.sort_by_key(|volume| !volume.has("persistent"));
+    let mut volumes: Vec<Value> = Vec::new();
+    for mut volume in all {
+        let Some(path) = volume.text("containerPath") else {
+            volume.reject("it has no 'containerPath'");
+            continue;
+        };
+        let is_read_only = volume.text("mode").is_some_and(|mode| mode == "RO");
+        if volume.has("persistent") {
+            let mut persistent = volume.object("persistent");
+            persistent.ignore_default("type", &[json!("root")]);
+            let size = persistent.number("size");
+            persistent.note("", "the new volume is empty: copy the data from Marathon's");
+            let name = path.replace(|c: char| !c.is_ascii_alphanumeric(), "-");
+            let name = name.trim_matches('-');
+            volumes.push(json!({"name": name, "path": path, "size": size}));
+        } else if volume.has("secret") {
+            if let Some(secret) = secret(&mut volume, secrets) {
+                set_in(job, "files", &path, json!({ "secret": secret }));
+            }
+        } else if let Some(host_path) = volume.text("hostPath") {
+            // A relative host path mounts a persistent volume at an absolute path in the image.
+            let is_target = |other: &&mut Value| other["path"] == host_path.as_str();
+            if host_path.starts_with('/') {
+                let mut mount = json!({"host_path": host_path, "path": path});
+                if is_read_only {
+                    mount["read_only"] = true.into();
+                }
+                volumes.push(mount);
+            } else if let Some(persistent) = volumes.iter_mut().find(is_target) {
+                persistent["path"] = path.into();
+            } else {
+                volume.reject("a host path must be absolute; for a fetched file, use 'files'");
+            }
+        } else {
+            volume.reject("jobs have only host volumes and persistent volumes");
+        }
+    }
+    set(job, "volumes", volumes);
+}

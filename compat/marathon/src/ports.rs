@@ -1,0 +1,196 @@
+//! Networks and ports, in the syntax of Marathon 1.5 (`networks`, `container.portMappings`) and in
+//! the older one (`docker.network`, `docker.portMappings`, `ports`, `ipAddress`).
+
+use serde_json::{Value, json};
+
+use crate::Job;
+use crate::app::{set, set_in};
+use crate::source::{Source, integer_of};
+
+const SERVICE_PORT: &str = "jobs have no service ports; clients find the port through discovery";
+
+/// One port of an app.
+#[derive(Debug, Default)]
+pub(crate) struct Port {
+    /// Its own name, or `port` and its index.
+    pub name: String,
+    pub is_named: bool,
+    /// The port on the agent, if it is fixed.
+    pub host: Option<u16>,
+    /// The port in the container, if it differs from the one on the agent.
+    pub container: Option<u16>,
+    /// The number in Marathon's variable `PORT_NUMBER`.
+    pub requested: Option<u16>,
+}
+
+/// The ports of an app, in Marathon's order.
+#[derive(Debug)]
+pub(crate) struct Ports {
+    pub all: Vec<Port>,
+    /// The app declares none, so it has Marathon's default port.
+    pub is_default: bool,
+}
+
+/// Sets the job's network, and returns its ports.
+pub(crate) fn read(
+    app: &mut Source<'_>,
+    container: &mut Source<'_>,
+    docker: &mut Source<'_>,
+    job: &mut Job,
+) -> Ports {
+    let has_address = app.has("ipAddress");
+    let mut address = app.object("ipAddress");
+    let network = network(app, docker, has_address.then_some(&mut address));
+    let is_required = app.flag("requirePorts") == Some(true);
+    let is_declared = app.has("portDefinitions") || app.has("ports");
+    let mut mappings = container.objects("portMappings");
+    mappings.extend(docker.objects("portMappings"));
+    let mut all = Vec::new();
+    if network.is_some() {
+        // Marathon derives these from the mappings.
+        app.take("portDefinitions");
+        app.take("ports");
+        all.extend(mappings.iter_mut().map(mapped));
+        for mut port in address.object("discovery").objects("ports") {
+            let number = port.integer("number");
+            all.push(Port {
+                container: number,
+                requested: number,
+                ..common(&mut port)
+            });
+        }
+    } else {
+        for mapping in mappings {
+            mapping.reject("the host network has no port mappings");
+        }
+        let mut definitions = app.objects("portDefinitions");
+        all.extend(definitions.iter_mut().map(|it| defined(it, is_required)));
+        let numbers = app.list("ports");
+        for number in numbers.iter().filter(|_| definitions.is_empty()) {
+            let requested = integer_of(number).filter(|number| *number != 0);
+            if integer_of::<u16>(number) != Some(0) && !(is_required && requested.is_some()) {
+                app.note(
+                    "ports",
+                    format!("{number} is not translated: {SERVICE_PORT}"),
+                );
+            }
+            all.push(Port {
+                host: requested.filter(|_| is_required),
+                requested,
+                ..Port::default()
+            });
+        }
+    }
+    let is_default = network.is_none() && !is_declared;
+    all.extend(is_default.then(Port::default));
+    for (index, port) in all.iter_mut().enumerate().filter(|(_, it)| !it.is_named) {
+        port.name = format!("port{index}");
+    }
+    set(job, "network", network);
+    Ports { all, is_default }
+}
+
+/// The name of the network; none for the host's.
+fn network(
+    app: &mut Source<'_>,
+    docker: &mut Source<'_>,
+    address: Option<&mut Source<'_>>,
+) -> Option<String> {
+    let mut mode = docker.text("network").map(|it| it.to_ascii_uppercase());
+    let mut name = None;
+    if let Some(address) = address {
+        name = address.text("networkName");
+        mode.get_or_insert_with(|| "USER".to_owned());
+    }
+    let mut networks = app.objects("networks").into_iter();
+    if let Some(mut first) = networks.next() {
+        mode = Some(first.text("mode").unwrap_or_else(|| "container".to_owned()));
+        name = first.text("name");
+    }
+    networks.for_each(|other| other.reject("a job joins one network"));
+    match (mode?.as_str(), name) {
+        ("HOST" | "host", _) => None,
+        ("BRIDGE" | "container/bridge", _) => Some("bridge".to_owned()),
+        ("USER" | "container", Some(name)) => Some(name),
+        ("USER" | "container", None) => {
+            app.note(
+                "networks",
+                "the network has no name, so the job uses the bridge",
+            );
+            Some("bridge".to_owned())
+        }
+        (other, _) => {
+            app.note(
+                "networks",
+                format!("mode '{other}' is replaced by the bridge"),
+            );
+            Some("bridge".to_owned())
+        }
+    }
+}
+
+fn common(port: &mut Source<'_>) -> Port {
+    port.ignore_default("protocol", &[json!("tcp")]);
+    port.unsupported("protocol", "ports are mapped and published as TCP");
+    port.unsupported(
+        "labels",
+        "ports have no labels or virtual IPs; use discovery",
+    );
+    let name = port.text("name");
+    Port {
+        is_named: name.is_some(),
+        name: name.unwrap_or_default().replace('.', "-"),
+        ..Port::default()
+    }
+}
+
+fn nonzero(port: &mut Source<'_>, field: &str) -> Option<u16> {
+    port.integer(field).filter(|number| *number != 0)
+}
+
+fn defined(definition: &mut Source<'_>, is_required: bool) -> Port {
+    let requested = nonzero(definition, "port");
+    if requested.is_some() && !is_required {
+        definition.note("port", format!("not translated: {SERVICE_PORT}"));
+    }
+    Port {
+        host: requested.filter(|_| is_required),
+        requested,
+        ..common(definition)
+    }
+}
+
+fn mapped(mapping: &mut Source<'_>) -> Port {
+    mapping.ignore_default("servicePort", &[json!(0)]);
+    mapping.unsupported("servicePort", SERVICE_PORT);
+    let container = nonzero(mapping, "containerPort");
+    Port {
+        host: nonzero(mapping, "hostPort"),
+        container,
+        requested: container,
+        ..common(mapping)
+    }
+}
+
+impl Ports {
+    /// Sets the job's ports, and returns whether they have names there.
+    pub fn write(&self, needs_names: bool, job: &mut Job) -> bool {
+        let is_plain = |port: &Port| !port.is_named && port.host.or(port.container).is_none();
+        if !needs_names && self.all.iter().all(is_plain) {
+            set(
+                job,
+                "ports",
+                Some(self.all.len()).filter(|count| *count > 0),
+            );
+            return false;
+        }
+        for port in &self.all {
+            let number = port.host.map_or_else(|| "auto".into(), Value::from);
+            set_in(job, "named_ports", &port.name, number);
+            if let Some(number) = port.container {
+                set_in(job, "container_ports", &port.name, number);
+            }
+        }
+        true
+    }
+}

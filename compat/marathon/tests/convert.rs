@@ -1,0 +1,184 @@
+//! Marathon definitions, and the jobs and notes that they become.
+
+#![allow(clippy::unwrap_used, reason = "a failure is a failed test")]
+
+use caprock_marathon::{Converted, convert, job_file};
+use serde_json::{Value, json};
+
+/// Converts a definition, and checks that its job file is valid and holds the same jobs.
+fn all(definition: &Value) -> Vec<Converted> {
+    let results = convert(&definition.to_string()).unwrap();
+    let text = job_file(&results);
+    let read: Vec<Value> = serde_saphyr::from_multiple(&text).unwrap();
+    let spec = |job: Value| caprock_jobs::read(job).unwrap();
+    let jobs = results.iter().filter_map(|it| it.job.clone());
+    assert!(
+        jobs.map(Value::from)
+            .map(spec)
+            .eq(read.into_iter().map(spec)),
+        "{text}"
+    );
+    assert!(results.iter().all(|it| it.problem.is_none()), "{text}");
+    results
+}
+
+/// The job of one app, and the fields that have notes.
+fn one(definition: &Value) -> (Value, Vec<String>) {
+    let result = all(definition).remove(0);
+    let mut fields: Vec<String> = result.notes.into_iter().map(|it| it.field).collect();
+    fields.sort();
+    (result.job.unwrap().into(), fields)
+}
+
+#[test]
+fn minimal_app_gets_marathons_defaults_and_status_fields_are_ignored() {
+    let app = json!({"id": "/a/b.c", "cmd": "sleep 9", "args": null, "version": "2016",
+        "tasks": [{}],
+        "backoffFactor": 1.15, "storeUrls": [], "executor": "", "killSelection": "YOUNGEST_FIRST",
+        "unreachableStrategy": {"inactiveAfterSeconds": 0, "expungeAfterSeconds": 0}});
+    let expected = json!({"name": "a-b-c", "command": "sleep 9", "cpus": 1.0, "mem": 128.0,
+        "count": 1, "ports": 1, "service": {}});
+    assert_eq!(one(&json!({ "app": app })), (expected, Vec::new()));
+}
+
+#[test]
+fn old_and_new_network_syntax_give_the_same_job() {
+    let mappings = json!([{"containerPort": 80, "hostPort": 0, "name": "http", "protocol": "tcp"},
+        {"containerPort": 443, "hostPort": 31443}]);
+    let check = json!([{"protocol": "MESOS_HTTP", "path": "up", "portIndex": 1}]);
+    let old = json!({"id": "web", "user": "root", "healthChecks": check, "ports": [10001, 10002],
+        "container": {"docker": {"image": "nginx", "network": "BRIDGE",
+            "portMappings": mappings}}});
+    let new = json!({"id": "web", "user": "root", "healthChecks": check,
+        "networks": [{"mode": "container/bridge"}],
+        "container": {"type": "MESOS", "docker": {"image": "nginx"}, "portMappings": mappings}});
+    let (job, notes) = one(&old);
+    assert_eq!(one(&new), (job.clone(), notes.clone()));
+    assert_eq!(notes, [""; 0]);
+    assert_eq!(job["network"], "bridge");
+    assert_eq!(job["named_ports"], json!({"http": "auto", "port1": 31443}));
+    assert_eq!(job["container_ports"], json!({"http": 80, "port1": 443}));
+    let health = json!({"http": "/up", "port": "port1", "grace": "300s", "interval": "60s",
+        "timeout": "20s", "failures": 3});
+    assert_eq!(job["service"]["health"], health);
+
+    let old = json!({"id": "a", "cmd": "x", "ipAddress": {"networkName": "overlay"}});
+    let new = json!({"id": "a", "cmd": "x", "networks": [{"name": "overlay"}]});
+    assert_eq!(one(&old), one(&new));
+    assert_eq!(one(&old).0["network"], "overlay");
+}
+
+#[test]
+fn commands_see_marathons_variables() {
+    let command = |fields: Value| {
+        let mut app = json!({"id": "/a", "cmd": "run"});
+        app.as_object_mut()
+            .unwrap()
+            .extend(fields.as_object().unwrap().clone());
+        one(&app).0["command"].as_str().unwrap().to_owned()
+    };
+    assert_eq!(command(json!({"ports": [0, 0]})), "export PORT=$PORT0; run");
+    assert_eq!(command(json!({"ports": [0], "env": {"PORT": 1}})), "run");
+    assert_eq!(
+        command(json!({"healthChecks": [{}]})),
+        "export PORT=$PORT0; run"
+    );
+    assert_eq!(
+        command(json!({"portDefinitions": [{"name": "web"}, {"name": "admin"}]})),
+        "export PORT=$PORT_WEB PORT0=$PORT_WEB PORT1=$PORT_ADMIN; run"
+    );
+    assert_eq!(
+        command(json!({"cmd": "x ${PORT_80} $MARATHON_APP_ID $HOSTNAME",
+            "networks": [{"mode": "container/bridge"}],
+            "container": {"portMappings": [{"containerPort": 80, "name": "web"}]}})),
+        "export MARATHON_APP_ID='/a' PORT_80=$HOST_PORT_WEB; \
+         x ${PORT_80} $MARATHON_APP_ID $HOSTNAME"
+    );
+}
+
+#[test]
+fn volumes_secrets_constraints_and_update_settings_are_translated() {
+    let (job, notes) = one(
+        &json!({"id": "db", "user": "root", "instances": 4, "ports": [5432],
+        "requirePorts": true, "args": ["-c", "a b"], "taskKillGracePeriodSeconds": 30,
+        "env": {"PASSWORD": {"secret": "s"}, "no": "no", "PORT": "1e3", "TEXT": "a\n\u{85}: #"},
+        "secrets": {"s": {"source": "/db/password"}},
+        "container": {"docker": {"image": "postgres:17"}, "volumes": [
+            {"containerPath": "/var/lib/pg", "hostPath": "data", "mode": "RW"},
+            {"containerPath": "data", "persistent": {"size": 100}, "mode": "RW"},
+            {"containerPath": "/etc/ssl", "hostPath": "/etc/ssl", "mode": "RO"},
+            {"containerPath": "key", "secret": "s"}]},
+        "constraints": [["hostname", "UNIQUE"], ["rack", "GROUP_BY"], ["zone", "UNLIKE", "a|b"]],
+        "upgradeStrategy": {"minimumHealthCapacity": 0.5, "maximumOverCapacity": 0}}),
+    );
+    assert_eq!(notes, ["container.volumes[1].persistent", "secrets.s"]);
+    let volumes = json!([{"name": "data", "path": "/var/lib/pg", "size": 100.0},
+        {"host_path": "/etc/ssl", "path": "/etc/ssl", "read_only": true}]);
+    for (field, expected) in [
+        ("volumes", volumes),
+        ("args", json!(["-c", "a b"])),
+        ("secrets", json!({"PASSWORD": "db/password"})),
+        ("files", json!({"key": {"secret": "db/password"}})),
+        ("named_ports", json!({"port0": 5432})),
+        ("constraints", json!(["zone != a, b"])),
+        ("spread", json!("rack")),
+        ("one_per_agent", json!(true)),
+        ("stop_grace", json!("30s")),
+        ("service", json!({"stop_first": true, "parallel": 2})),
+    ] {
+        assert_eq!(job[field], expected, "{field}");
+    }
+}
+
+#[test]
+fn everything_that_is_not_translated_is_named_without_its_value() {
+    let app = json!({"id": "a", "cmd": "x", "user": "root", "mem": "lots", "colour": "blue",
+        "dependencies": ["/db"], "constraints": [["a", "LIKE", "\\d+"], ["a", "CLUSTER"]],
+        "portDefinitions": [{"port": 10000, "protocol": "udp", "labels": {"VIP_0": "/a:1"}}],
+        "healthChecks": [{"port": 9}, {"protocol": "HTTPS"}, {"protocol": "TCP"}],
+        "container": {"volumes": [{"containerPath": "/d", "external": {"name": "e"}}],
+            "docker": {"image": "i", "privileged": true, "credential": {"secret": "hunter2"},
+                "parameters": [{"key": "log-opt", "value": "token=hunter2"}]}}});
+    let expected = "colour constraints[0] constraints[1] container.docker.credential \
+        container.docker.parameters[0] container.docker.privileged container.volumes[0] \
+        dependencies healthChecks[0] healthChecks[1].protocol healthChecks[2] mem \
+        portDefinitions[0].labels portDefinitions[0].port portDefinitions[0].protocol";
+    assert_eq!(one(&app).1.join(" "), expected);
+    assert!(!job_file(&all(&app)).contains("hunter2"));
+}
+
+#[test]
+fn groups_and_lists_give_jobs_with_unique_names() {
+    let app = |id: &str| json!({"id": id, "cmd": "x"});
+    let inner = json!({"id": "api", "dependencies": ["../db"], "apps": [app("v1"), app("../x")],
+        "pods": [{"id": "pod", "containers": [{}]}]});
+    let group = json!({"id": "/prod", "apps": [app("/prod/api-v1")], "groups": [inner]});
+    let results = all(&json!([group, {"apps": [app("42"), app(&"long/".repeat(30))]}]));
+    let name = |it: &Converted| Some(it.job.as_ref()?["name"].as_str()?.to_owned());
+    let names: Vec<String> = results.iter().filter_map(name).collect();
+    assert_eq!(
+        names[..4],
+        ["prod-api-v1", "prod-api-v1-2", "prod-x", "app42"]
+    );
+    let others = results.iter().filter(|it| it.job.is_none());
+    assert!(
+        others
+            .map(|it| it.id.as_str())
+            .eq(["/prod/api", "/prod/api/pod"])
+    );
+}
+
+#[test]
+fn other_input_is_rejected_or_marked_invalid() {
+    for (text, expected) in [
+        ("{\n\"id\": {{ id }}}", "line 2"),
+        ("{\"name\": \"web\"}", "with an \"id\""),
+        ("[1]", "with an \"id\""),
+        ("{\"apps\": []}", "no app"),
+    ] {
+        let error = convert(text).unwrap_err().to_string();
+        assert!(error.contains(expected), "{error}");
+    }
+    let problem = convert(r#"{"id": "a"}"#).unwrap().remove(0).problem;
+    assert!(problem.unwrap().contains("command"));
+}
