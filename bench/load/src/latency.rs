@@ -1,8 +1,8 @@
 //! Latency of one task at a time.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use caprock_proto::mesos::v1::scheduler::event;
 use caprock_proto::mesos::v1::{Offer, TaskState};
 
@@ -10,7 +10,7 @@ use crate::bench::{Bench, Kind};
 use crate::figures::{Figures, Times};
 
 /// The first tasks start the executor.
-const WARM_UP_TASKS: usize = 20;
+pub const WARM_UP_TASKS: usize = 20;
 
 /// ACCEPT to RUNNING with an executor that runs already.
 pub async fn custom(masters: usize, agents: usize, tasks: usize) -> Result<Figures> {
@@ -49,36 +49,44 @@ async fn run(masters: usize, agents: usize, tasks: usize, kind: Kind) -> Result<
         if number == WARM_UP_TASKS {
             started = Instant::now();
         }
-        while offers.is_empty() {
-            offers = bench.offers().await?;
-        }
-        let offer = offers.remove(0);
-        let infos = bench.tasks(&offer, 1);
-        let sent = Instant::now();
-        bench.launch_soon(&offer, infos);
-        let counts = number >= WARM_UP_TASKS;
-        loop {
-            let event = bench.next().await?;
-            if event.r#type() == event::Type::Offers {
-                offers.extend(event.offers.unwrap_or_default().offers);
-                continue;
-            }
-            let Some(update) = event.update else { continue };
-            let state = update.status.state();
-            bench.acknowledge(update.status);
-            match state {
-                TaskState::TaskRunning if counts => run.running.record(sent.elapsed()),
-                TaskState::TaskStarting | TaskState::TaskRunning => {}
-                TaskState::TaskFinished => {
-                    if counts {
-                        run.finished.record(sent.elapsed());
-                    }
-                    break;
-                }
-                other => anyhow::bail!("a task ended as {other:?}"),
-            }
+        let (running, finished) = one_task(&mut bench, &mut offers).await?;
+        if number >= WARM_UP_TASKS {
+            run.running.record(running);
+            run.finished.record(finished);
         }
     }
     run.per_second = tasks as f64 / started.elapsed().as_secs_f64();
     Ok(run)
+}
+
+/// Runs one task, and returns the times from ACCEPT to RUNNING and to FINISHED. `offers` holds the
+/// offers that have not been used yet.
+pub async fn one_task(bench: &mut Bench, offers: &mut Vec<Offer>) -> Result<(Duration, Duration)> {
+    while offers.is_empty() {
+        *offers = bench.offers().await?;
+    }
+    let offer = offers.remove(0);
+    let infos = bench.tasks(&offer, 1);
+    let sent = Instant::now();
+    bench.launch_soon(&offer, infos);
+    let mut running = None;
+    loop {
+        let event = bench.next().await?;
+        if event.r#type() == event::Type::Offers {
+            offers.extend(event.offers.unwrap_or_default().offers);
+            continue;
+        }
+        let Some(update) = event.update else { continue };
+        let state = update.status.state();
+        bench.acknowledge(update.status);
+        match state {
+            TaskState::TaskStarting => {}
+            TaskState::TaskRunning => running = Some(sent.elapsed()),
+            TaskState::TaskFinished => {
+                let running = running.context("a task finished without TASK_RUNNING")?;
+                return Ok((running, sent.elapsed()));
+            }
+            other => anyhow::bail!("a task ended as {other:?}"),
+        }
+    }
 }

@@ -7,7 +7,7 @@
 //!
 //! Every measurement starts its own cluster, with fsync on. Reading order: [`bench`],
 //! [`throughput`], [`latency`], [`reoffer`], [`failover`], [`transfer`],
-//! [`memory`], [`observers`], [`containers`], [`figures`].
+//! [`memory`], [`observers`], [`queue`], [`containers`], [`figures`].
 
 mod bench;
 mod containers;
@@ -17,6 +17,7 @@ mod figures;
 mod latency;
 mod memory;
 mod observers;
+mod queue;
 mod reoffer;
 mod throughput;
 mod transfer;
@@ -117,6 +118,14 @@ enum Command {
         #[arg(long, default_value_t = 5000)]
         tasks: usize,
     },
+    /// CPU time of the job runner with a long queue, and its effect on another framework
+    Queue {
+        #[arg(long, default_value_t = 10_000)]
+        #[arg(value_parser = clap::value_parser!(u16).range(8..=10_000))]
+        jobs: u16,
+        #[arg(long, default_value_t = 300)]
+        tasks: usize,
+    },
     /// Containers of a warm image beside `crun run` and `podman run`; needs root, and the packages
     /// crun, podman, runc, skopeo, umoci and busybox-static
     Containers {
@@ -176,6 +185,7 @@ async fn measure(command: Command) -> Result<Figures> {
             behind,
         } => transfer::measure(masters, transfers, behind).await,
         Command::Memory { size, tasks } => memory::measure(size.masters, size.agents, tasks).await,
+        Command::Queue { jobs, tasks } => queue::measure(jobs.into(), tasks).await,
         Command::Containers { rounds } => containers::measure(rounds).await,
         Command::All => all().await,
         Command::Executor => {
@@ -195,6 +205,7 @@ async fn all() -> Result<Figures> {
     figures.append(latency::command(3, 1, 200).await?);
     figures.append(reoffer::measure(3, 1, 200).await?);
     figures.append(memory::measure(3, 1, 5000).await?);
+    figures.append(queue::measure(10_000, 300).await?);
     figures.append(failover::measure(3, 20).await?);
     figures.append(transfer::measure(3, 20, transfer::Behind::Gateway).await?);
     Ok(figures)

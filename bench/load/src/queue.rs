@@ -1,0 +1,144 @@
+//! What a long job queue costs: the job runner's CPU time by queue length, and the launch latency
+//! of another framework. Both measurements alternate between their cases, so that other load on
+//! the machine affects all cases alike.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use caprock_jobs::{Jobs, Spec, Submission};
+use caprock_model::{Millis, Resources};
+use caprock_proto::mesos::v1::Offer;
+use rustix::time::{ClockId, clock_gettime};
+
+use crate::bench::{Bench, Kind};
+use crate::figures::{Figures, Times};
+use crate::latency;
+
+const NOW: Millis = Millis(1_000_000);
+/// Each measurement is repeated so often, and the shortest time counts.
+const ROUNDS: usize = 3;
+const AGENTS: usize = 100;
+const OPERATIONS: [&str; 6] = [
+    "submit all in one request",
+    "submit all one by one",
+    "status of one job",
+    "list all jobs",
+    "offer that fits one job",
+    "offer that fits no job",
+];
+
+/// Measures queues of `jobs` and of a quarter as many. Linear cost has a ratio of 4.
+pub async fn measure(jobs: usize, tasks: usize) -> Result<Figures> {
+    let mut figures = Figures::default();
+    let sizes = [jobs / 4, jobs];
+    let mut shortest = [[Duration::MAX; OPERATIONS.len()]; 2];
+    for _ in 0..ROUNDS {
+        for (size, shortest) in sizes.into_iter().zip(&mut shortest) {
+            for (time, shortest) in runner_times(size)?.into_iter().zip(shortest) {
+                *shortest = time.min(*shortest);
+            }
+        }
+    }
+    for (at, operation) in OPERATIONS.into_iter().enumerate() {
+        let [small, large] = shortest.map(|times| times[at].as_secs_f64() * 1000.0);
+        figures.push(format!("{operation}, {jobs} jobs, CPU"), large, "ms");
+        figures.push(format!("  against {} jobs", sizes[0]), large / small, "x");
+    }
+    figures.append(other_framework(jobs, tasks).await?);
+    Ok(figures)
+}
+
+fn specs(count: usize, cpus: f64) -> Vec<Spec> {
+    let spec = |number| Spec {
+        user: "nobody".to_owned(),
+        cpus,
+        ..Spec::new(&format!("job-{number}"), "true")
+    };
+    (0..count).map(spec).collect()
+}
+
+fn cpu_time<T>(work: impl FnOnce() -> T) -> (Duration, T) {
+    let now = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
+    let started = now();
+    let result = work();
+    (now().saturating_sub(started), result)
+}
+
+/// The CPU time of each of the [`OPERATIONS`].
+fn runner_times(size: usize) -> Result<[Duration; OPERATIONS.len()]> {
+    let submit = |jobs: &mut Jobs, specs, key| {
+        let submission = Submission {
+            specs,
+            principal: None,
+            key,
+        };
+        jobs.submit(NOW, submission).map(|_| jobs.take_effects())
+    };
+    let (mut jobs, all) = (Jobs::default(), specs(size, 1.0));
+    let (together, result) = cpu_time(|| submit(&mut Jobs::default(), all.clone(), "key".into()));
+    result?;
+    let (separately, result) = cpu_time(|| {
+        let mut all = all.into_iter();
+        all.try_for_each(|spec| submit(&mut jobs, vec![spec.clone()], spec.name).map(drop))
+    });
+    result?;
+    let total = Resources::parse("cpus:16;mem:65536", "*")?.counts();
+    jobs.set_agents(
+        (0..AGENTS)
+            .map(|n| (format!("a{n}"), total.clone()))
+            .collect(),
+    );
+    let (status, result) = cpu_time(|| jobs.detail("job-1"));
+    result?;
+    let (list, _) = cpu_time(|| jobs.list(false));
+    let mut offer = |cpus: f64| {
+        let resources = Resources::parse(&format!("cpus:{cpus};mem:1024"), "*")?;
+        let offer = Offer {
+            agent_id: "a1".into(),
+            resources: resources.allocated_to("jobs").to_protos(),
+            ..Offer::default()
+        };
+        let (time, _) = cpu_time(|| (jobs.offers(NOW, vec![offer]), jobs.take_effects()));
+        anyhow::Ok(time)
+    };
+    let (fitting, small) = (offer(1.0)?, offer(0.5)?);
+    ensure!(jobs.load() == (size - 1, 1), "exactly one job must start");
+    Ok([together, separately, status, list, fitting, small])
+}
+
+/// Launches tasks on two clusters in turn, one of which has jobs that are too large to start. That
+/// is the worst case: the runner has no share, so it is offered all free resources first.
+async fn other_framework(jobs: usize, tasks: usize) -> Result<Figures> {
+    let mut benches = Vec::new();
+    for count in [0, jobs] {
+        let bench = Bench::start(1, 1, Kind::Custom).await?;
+        if count > 0 {
+            let body = serde_json::to_string(&specs(count, 1000.0))?;
+            bench.cluster.operator().post_path("/jobs", body).await?;
+        }
+        benches.push((bench, Vec::new(), [Times::default(), Times::default()]));
+    }
+    for number in 0..tasks + latency::WARM_UP_TASKS {
+        for (bench, offers, [running, cycle]) in &mut benches {
+            let started = Instant::now();
+            let (until_running, _) = latency::one_task(bench, offers).await?;
+            while offers.is_empty() {
+                *offers = bench.offers().await?;
+            }
+            if number >= latency::WARM_UP_TASKS {
+                running.record(until_running);
+                cycle.record(started.elapsed());
+            }
+        }
+    }
+    let mut figures = Figures::default();
+    for (at, what) in ["ACCEPT to RUNNING", "ACCEPT to the next offer"]
+        .into_iter()
+        .enumerate()
+    {
+        let [empty, full] = [0, 1].map(|bench| benches[bench].2[at].at(0.5));
+        figures.push(format!("{what}, {jobs} jobs queued, p50"), full, "ms");
+        figures.push("  against an empty queue", full / empty, "x");
+    }
+    Ok(figures)
+}
