@@ -57,6 +57,8 @@ const CASES: &[Case] = &[
     Until("caprock service list", "1/1"),
     Prints("caprock service show web $ANN", "healthy"),
     Prints("caprock service resolve web", ""),
+    Prints(r#"echo '{"id": "/a/b", "cmd": "true"}' | caprock job convert --strict - > app.yaml \
+              && caprock job submit --dry-run app.yaml"#, "a-b"),
     Prints("caprock job policy", "backfill"),
     Until("caprock task logs web --stderr", "oops"),
     Prints("caprock task status web", "node-"),
