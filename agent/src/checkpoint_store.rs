@@ -72,7 +72,7 @@ impl CheckpointStore {
 
     fn open_once(work_dir: &Path) -> Result<Self, StoreError> {
         let path = work_dir.join("meta");
-        refuse_foreign_folder(&path)?;
+        refuse_foreign_dir(&path)?;
         let store = Self {
             work_dir: work_dir.to_path_buf(),
             db: Some(open_database(work_dir, &path)?),
@@ -206,7 +206,7 @@ fn failure(work_dir: &Path, error: rocksdb::Error) -> StoreError {
 }
 
 /// Rejects a directory that belongs to another program, such as Mesos, which uses the same name.
-fn refuse_foreign_folder(path: &Path) -> Result<(), StoreError> {
+fn refuse_foreign_dir(path: &Path) -> Result<(), StoreError> {
     let failed = |error| StoreError::Io {
         path: path.to_path_buf(),
         error,

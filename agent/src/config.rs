@@ -1,7 +1,9 @@
 //! Agent configuration, with the flag names and defaults of Mesos (Mesos: src/slave/flags.cpp).
 
 mod containers;
+mod error;
 mod image_gc;
+pub mod isolation;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -17,6 +19,7 @@ use caprock_proto::mesos::v1::DomainInfo;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{ArgAction, Args, FromArgMatches};
 pub use containers::{Containers, Launcher};
+pub use error::ConfigError;
 pub use image_gc::ImageGc;
 
 /// The settings of an agent. The doc comment of each flag is its help text.
@@ -181,21 +184,22 @@ impl Default for AgentConfig {
 
 impl AgentConfig {
     /// Rejects the values that Mesos rejects, with a one-line message for the operator.
-    pub fn validate(&self) -> Result<(), String> {
+    pub fn validate(&self) -> Result<(), ConfigError> {
         if self.masters.is_empty() {
-            return Err("--masters must name at least one master".into());
+            return Err(ConfigError::NoMasters);
         }
         if self.executor_reregistration_timeout > DurationMs::from_secs(15) {
             let given = format_duration(self.executor_reregistration_timeout);
-            return Err(format!(
-                "--executor-reregistration-timeout must not be more than 15secs, but is {given}"
-            ));
+            return Err(ConfigError::ReregistrationTimeout(given));
         }
         if self.fetcher_stall_timeout <= DurationMs::ZERO {
-            return Err("--fetcher-stall-timeout must be greater than 0".into());
+            return Err(ConfigError::ZeroStallTimeout);
         }
         if !(0.0..=1.0).contains(&self.gc_disk_headroom) {
-            return Err("--gc-disk-headroom must be between 0 and 1".into());
+            return Err(ConfigError::NotAFraction {
+                name: "--gc-disk-headroom",
+                value: self.gc_disk_headroom,
+            });
         }
         Ok(())
     }
@@ -311,13 +315,13 @@ impl AgentConfig {
     }
 }
 
-fn domain(json: &str) -> Result<DomainInfo, String> {
-    DomainInfo::from_json(json.as_bytes()).map_err(|error| error.to_string())
+fn domain(json: &str) -> Result<DomainInfo, ConfigError> {
+    Ok(DomainInfo::from_json(json.as_bytes())?)
 }
 
-fn variables(json: &str) -> Result<Variables, String> {
-    let variables: BTreeMap<String, String> = serde_json::from_str(json)
-        .map_err(|error| format!("expected a JSON object with string values: {error}"))?;
+fn variables(json: &str) -> Result<Variables, ConfigError> {
+    let variables: BTreeMap<String, String> =
+        serde_json::from_str(json).map_err(ConfigError::Variables)?;
     Ok(variables.into_iter().collect())
 }
 
@@ -356,7 +360,13 @@ mod tests {
             executor_reregistration_timeout: DurationMs::from_secs(20),
             ..AgentConfig::default()
         };
-        assert!(config.validate().unwrap_err().contains("15secs"));
+        assert!(
+            config
+                .validate()
+                .unwrap_err()
+                .to_string()
+                .contains("15secs")
+        );
         let config = AgentConfig {
             masters: vec![],
             ..AgentConfig::default()

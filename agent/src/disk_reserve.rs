@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::FallocateFlags;
 
-use crate::containerizer::collector;
+use crate::container::removal;
 
 /// Enough space for checkpoints until tasks terminate and their sandboxes are removed.
 const BYTES: u64 = 16 << 20;
@@ -55,7 +55,7 @@ pub fn make_room(work_dir: &Path) {
     if let Err(error) = File::create(path_of(work_dir)) {
         tracing::warn!(%error, "cannot release the disk space reserved for checkpoints");
     }
-    let removed = collector::remove_all(work_dir);
+    let removed = removal::remove_all(work_dir);
     let work_dir = work_dir.display();
     tracing::warn!(%work_dir, removed, "disk is full; removed completed sandboxes");
 }

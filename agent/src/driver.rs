@@ -226,12 +226,12 @@ impl Loop {
                 // A volume that could not be created must not be reported as created.
                 Effect::MakeVolumes(volumes) => {
                     if let Err(error) = self.containerizer.make_volumes(&volumes) {
-                        return Some(Ended::Exit(Some(error)));
+                        return Some(Ended::Exit(Some(error.to_string())));
                     }
                 }
                 Effect::DeleteVolumes(volumes) => {
                     if let Err(error) = self.containerizer.delete_volumes(&volumes) {
-                        return Some(Ended::Exit(Some(error)));
+                        return Some(Ended::Exit(Some(error.to_string())));
                     }
                 }
                 effect => self.carry_out(effect),

@@ -1,6 +1,6 @@
-//! Brings the URIs of a command into its sandbox. It runs as a process of its own, as the
-//! task's user, so that nobody fetches with the rights of root, and so that a fetch that
-//! hangs can be killed (Mesos: src/launcher/fetcher.cpp is a program for the same reasons).
+//! Fetches a command's URIs into its sandbox. The fetcher is a separate process that runs as the
+//! task's user, so that it has no root privileges and can be killed if it hangs (Mesos:
+//! src/launcher/fetcher.cpp).
 //!
 //! Reading order: `source`, `download` with `http` and `ftp`, `archive` with `sparse` and
 //! `merge`.
@@ -8,14 +8,15 @@
 mod archive;
 pub mod cache;
 mod download;
+mod error;
 mod ftp;
 mod http;
 mod merge;
+mod saving;
 mod source;
 mod sparse;
 mod tls;
 
-use std::error::Error;
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Component, Path, PathBuf};
@@ -24,7 +25,9 @@ use caprock_model::DurationMs;
 use caprock_proto::mesos::v1::command_info::Uri;
 use serde::{Deserialize, Serialize};
 
-use crate::containerizer::account::Account;
+use crate::container::account::Account;
+use error::Error;
+pub use error::FetchError;
 use source::Source;
 
 /// The work of one fetcher process.
@@ -33,11 +36,11 @@ pub struct FetchSpec {
     /// The sandbox.
     pub directory: PathBuf,
     pub items: Vec<Item>,
-    /// `--frameworks_home`: where relative paths start.
+    /// `--frameworks-home`, the base of relative paths.
     pub frameworks_home: Option<PathBuf>,
-    /// None: as the agent's own user.
+    /// `None` means the agent's user.
     pub account: Option<Account>,
-    /// `--fetcher_stall_timeout`: a download that brings nothing for so long has failed.
+    /// `--fetcher-stall-timeout`: a download fails after this long without data.
     pub stall_timeout: DurationMs,
     /// The cache directory of the user; none if the cache is disabled or not needed.
     #[serde(default)]
@@ -67,22 +70,22 @@ impl From<&Uri> for Item {
     }
 }
 
-/// Fetches all items in order; stops at the first that fails and says why.
-pub fn fetch(spec: &FetchSpec) -> Result<(), String> {
+/// Fetches all items in order, and stops at the first failure.
+pub fn fetch(spec: &FetchSpec) -> Result<(), FetchError> {
     for item in &spec.items {
-        fetch_item(spec, item).map_err(|cause| {
-            let uri = source::without_password(&item.uri);
-            format!("Failed to fetch '{uri}': {cause}")
+        fetch_item(spec, item).map_err(|source| FetchError {
+            uri: source::without_password(&item.uri),
+            source,
         })?;
     }
     Ok(())
 }
 
-fn fetch_item(spec: &FetchSpec, item: &Item) -> Result<(), String> {
+fn fetch_item(spec: &FetchSpec, item: &Item) -> Result<(), Error> {
     let source = Source::parse(&item.uri, spec.frameworks_home.as_deref())?;
     let target = spec.directory.join(output_name(item)?);
-    if let Some(folder) = target.parent() {
-        fs::create_dir_all(folder).map_err(|error| cannot("create", folder, &error))?;
+    if let Some(dir) = target.parent() {
+        fs::create_dir_all(dir).map_err(|error| Error::file("create", dir, error))?;
     }
     match source {
         Source::Local(path) => copy(&path, &target)?,
@@ -96,15 +99,15 @@ fn fetch_item(spec: &FetchSpec, item: &Item) -> Result<(), String> {
     }
     if item.executable {
         fs::set_permissions(&target, Permissions::from_mode(0o755))
-            .map_err(|error| cannot("chmod", &target, &error))?;
+            .map_err(|error| Error::file("chmod", &target, error))?;
     } else if item.extract {
         archive::extract(&target, &spec.directory)?;
     }
     Ok(())
 }
 
-/// Where the item goes, relative to the sandbox and never out of it.
-fn output_name(item: &Item) -> Result<PathBuf, String> {
+/// The item's path relative to the sandbox, which it must not leave.
+fn output_name(item: &Item) -> Result<PathBuf, Error> {
     let name = match &item.output_file {
         Some(name) => name,
         None => source::base_name(&item.uri)?,
@@ -114,45 +117,26 @@ fn output_name(item: &Item) -> Result<PathBuf, String> {
         .components()
         .all(|part| matches!(part, Component::Normal(_)));
     if name.is_empty() || !inside {
-        return Err(format!(
-            "the output file '{name}' is not inside the sandbox"
-        ));
+        return Err(Error::OutsideSandbox(name.into()));
     }
     Ok(path)
 }
 
-fn copy(from: &Path, to: &Path) -> Result<(), String> {
-    let Ok(metadata) = from.metadata() else {
-        return Err(format!("Local URI '{}' does not exist", from.display()));
-    };
+fn copy(from: &Path, to: &Path) -> Result<(), Error> {
+    let metadata = from.metadata().map_err(|error| match error.kind() {
+        std::io::ErrorKind::NotFound => Error::Missing(from.into()),
+        _ => Error::file("read", from, error),
+    })?;
     if metadata.is_dir() {
-        return Err(format!("'{}' is a directory", from.display()));
+        return Err(Error::Directory(from.into()));
     }
-    // A pipe may never end.
+    // Reading a pipe may never end.
     if !metadata.is_file() {
-        return Err(format!("'{}' is not a regular file", from.display()));
+        return Err(Error::NotRegular(from.into()));
     }
     fs::copy(from, to)
         .map(|_| ())
-        .map_err(|error| cannot("copy", from, &error))
-}
-
-/// The texts of all causes: the first one often says only at which stage it happened.
-fn explain(error: &dyn Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(cause) = source {
-        let more = cause.to_string();
-        if !text.ends_with(&more) {
-            text = format!("{text}: {more}");
-        }
-        source = cause.source();
-    }
-    text
-}
-
-fn cannot(what: &str, path: &Path, error: &std::io::Error) -> String {
-    format!("cannot {what} {}: {error}", path.display())
+        .map_err(|error| Error::file("copy", from, error))
 }
 
 #[cfg(test)]

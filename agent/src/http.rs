@@ -1,5 +1,4 @@
-//! The agent's one port: the executor API, the operator API, and the endpoints that tools
-//! written for Mesos read.
+//! The agent's HTTP server: the executor API, the operator API, and Mesos' legacy endpoints.
 //!
 //! Reading order: `table`, `route`, `executor`, `operator`, then the `legacy` readers.
 
@@ -36,23 +35,23 @@ use crate::config::AgentConfig;
 use crate::containerizer::Containerizer;
 use crate::inbox::Inbox;
 
-/// An answer that ends the handling of a request early.
+/// A response that ends the handling of a request early.
 type Refusal = Box<Reply>;
 
-/// What the handler of a request needs; cheap to clone.
+/// The cheaply cloneable context of a request handler.
 #[derive(Debug, Clone)]
 pub struct Context {
     pub inbox: Inbox,
     pub containerizer: Containerizer,
-    /// The containers of an earlier life have been found; executors may come.
+    /// Whether recovery has finished, so that executors can subscribe.
     pub recovered: Arc<AtomicBool>,
     pub config: Arc<AgentConfig>,
-    /// host:port that others know.
+    /// The advertised host and port.
     pub address: String,
     pub authenticator: Arc<Authenticator>,
     pub acls: Arc<Acls>,
     pub tls: caprock_tls::Tls,
-    /// Who asks; none where authentication is off, and for executors.
+    /// The caller's principal; `None` for executors and without authentication.
     pub principal: Option<String>,
     pub logging_level: Arc<LoggingLevel>,
 }
@@ -70,7 +69,7 @@ impl Context {
         self.recovered.load(Ordering::Acquire)
     }
 
-    /// The agent's state, or the answer that there is none to see.
+    /// The agent's state, or an error response during recovery.
     async fn view(&self) -> Result<Arc<AgentView>, Refusal> {
         if !self.is_recovered() {
             return Err(recovering().into());

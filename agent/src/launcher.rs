@@ -1,13 +1,15 @@
-//! The small process between the agent and a container's command. It outlives the agent, so
-//! that the exit status is on disk even if nobody was there to wait for it, and it adopts
-//! every process that the command leaves behind, so that none survives the container. When the
-//! command has ended, the others are killed, unless the agent has begun a grace period.
+//! The launcher: a small process between the agent and a container's command. It outlives the
+//! agent, so the exit status is always recorded. It also adopts the command's orphans, and kills
+//! them when the command exits, unless the agent has started a grace period.
 //!
-//! `caprock launch SPEC` is synchronous. It has one thread until the command runs, because what
-//! makes a container works on threads; then others copy output and watch for OOM kills.
+//! `caprock launch SPEC` is synchronous. It has one thread until the command runs, because
+//! namespaces and credentials are per thread. Later threads copy output and watch for OOM kills.
 
 mod bundle;
+mod children;
 mod command;
+mod error;
+mod fetch;
 mod group;
 mod inside;
 mod output;
@@ -22,38 +24,33 @@ use std::process::{ExitCode, Stdio};
 
 use caprock_process::open_files;
 use caprock_runtime::Bundle;
-use rustix::process::{Pid, Signal, WaitOptions};
+use rustix::process::Signal;
 
-use crate::containerizer::run_dir::{Grace, LaunchInfo, RunDir};
-use crate::fetcher::{self, FetchSpec};
+use crate::container::run_dir::{LaunchInfo, RunDir};
 use crate::logs::Rotation;
 use crate::mounts;
-use crate::procfs;
+use children::{end_descendants, end_leftovers, signal_descendants, wait_for};
+use command::BECOME;
+use error::Error;
 use group::Group;
 use output::Output;
+use pod_init::POD_INIT;
 
-/// First word of the hidden second stage that becomes the task's user.
-const BECOME: &str = "--become";
-
-/// The only word of a process that fetches URIs: its work comes on standard input, and the
-/// cause of a failure goes to standard output.
+/// The argument of a fetcher process. It reads its work from stdin, and prints an error to stdout.
 pub(crate) const FETCH: &str = "--fetch";
 
-/// First word of a process that becomes a command beside a container, in a session of its
-/// own and with its standard input as terminal, if that is one.
+/// The first argument of a process that runs a session's command, with stdin as its controlling
+/// terminal if that is a terminal.
 pub(crate) const SESSION: &str = "--session";
 
-/// First word of a process that makes a network namespace and binds it to a file.
+/// The first argument of a process that creates a network namespace and mounts it on a file.
 pub(crate) const NETWORK_NAMESPACE: &str = "--network-namespace";
 
 /// First argument of a process that creates the PID and IPC namespaces of a pod.
 pub(crate) const POD_NAMESPACES: &str = "--pod-namespaces";
 
-/// First argument of PID 1 in those namespaces.
-const POD_INIT: &str = "--pod-init";
-
-/// Before all others: the soft limit of open files that the agent has found, and has raised for
-/// itself. Containers get what they would have without an agent between.
+/// Precedes all other arguments with the agent's original soft limit of open files. The agent
+/// raises its own limit, but containers get the original one.
 pub(crate) const OPEN_FILES: &str = "--open-files";
 
 /// Runs the launcher with the arguments that follow `launch`.
@@ -64,44 +61,43 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     {
         let soft = soft.to_str().and_then(|soft| soft.parse().ok());
         if let Some(Err(error)) = soft.map(open_files::restore) {
-            eprintln!("caprock launch: the limit of open files stays raised: {error}");
+            eprintln!("caprock launch: cannot restore the limit of open files: {error}");
         }
         arguments.drain(..2);
     }
     let outcome = match arguments.as_slice() {
-        [word] if word == FETCH => fetch(),
+        [word] if word == FETCH => fetch::run(),
         [spec] => supervise(Path::new(spec)),
         [word, file] if word == NETWORK_NAMESPACE => {
-            caprock_networks::namespace::make(Path::new(file))
+            caprock_networks::namespace::make(Path::new(file)).map_err(Error::from)
         }
         [word, spec] if word == POD_NAMESPACES => pod_init::start(Path::new(spec)),
         [word, _] if word == POD_INIT => pod_init::run(),
         [word, spec] if word == BECOME => Err(command::become_command(Path::new(spec))),
         [word, spec] if word == SESSION => Err(command::begin_session(Path::new(spec))),
-        _ => Err("usage: caprock launch SPEC".to_string()),
+        _ => Err(Error::Usage),
     };
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
-        Err(message) => {
-            eprintln!("caprock launch: {message}");
+        Err(error) => {
+            eprintln!("caprock launch: {error}");
             ExitCode::FAILURE
         }
     }
 }
 
-fn supervise(spec_path: &Path) -> Result<(), String> {
+fn supervise(spec_path: &Path) -> Result<(), Error> {
     let agent = rustix::process::getppid();
     let run = RunDir::of_spec(spec_path);
-    // The lock says "the launcher lives": it goes with the process, whatever ends it.
-    let (info, _lock) = run.open_locked().map_err(|error| {
-        let message = format!("cannot read {}: {error}", spec_path.display());
-        tell_agent(&format!("error {message}\n"));
-        message
-    })?;
-    // Fails only for the leader of a process group, which then has a session already.
+    // The lock shows that the launcher is running. The kernel releases it on any exit.
+    let opened = run
+        .open_locked()
+        .map_err(|error| Error::spec(spec_path, error));
+    let (info, _lock) = opened.inspect_err(|error| notify_agent(&format!("error {error}\n")))?;
+    // This fails only for a process group leader, which needs no new session.
     let _ = rustix::process::setsid();
     rustix::process::set_child_subreaper(Some(rustix::process::getpid()))
-        .map_err(|error| format!("cannot become a subreaper: {error}"))?;
+        .map_err(|error| Error::io("become a subreaper", error))?;
     // Dropped before the lock, so that the logs are complete when the launcher is seen to exit.
     let mut output = None;
     let started = prepare(&run, &info).and_then(|bundle| {
@@ -115,19 +111,19 @@ fn supervise(spec_path: &Path) -> Result<(), String> {
             None => (start(&info, spec_path, group.as_ref())?, None),
         };
         let copying = output.as_mut().map_or(Ok(()), Output::start);
-        copying.map_err(|error| format!("Failed to start copying the output: {error}"))?;
+        copying.map_err(|error| Error::io("start copying the output", error))?;
         Ok((group, child, running))
     });
     let (group, child, running) = match started {
         Ok(started) => started,
-        Err(message) => {
+        Err(error) => {
             end_descendants();
-            tell_agent(&format!("error {message}\n"));
-            return Err(message);
+            notify_agent(&format!("error {error}\n"));
+            return Err(error);
         }
     };
     let recorded = run.record_processes(std::process::id(), child);
-    tell_agent(&match &recorded {
+    notify_agent(&match &recorded {
         Ok(()) => format!("started {child}\n"),
         Err(error) => format!("error cannot record the process: {error}\n"),
     });
@@ -137,15 +133,15 @@ fn supervise(spec_path: &Path) -> Result<(), String> {
     if let Some(group) = &group
         && let Err(error) = group.end_when_out_of_memory()
     {
-        eprintln!("caprock launch: a lack of memory is noticed at the end only: {error}");
+        eprintln!("caprock launch: cannot watch for OOM kills: {error}");
     }
-    let status = wait_for(child).map_err(|error| format!("cannot wait: {error}"))?;
+    let status = wait_for(child).map_err(|error| Error::io("wait for the command", error))?;
     if let Some(group) = &group
         && let Err(error) = record_limitation(&run, group)
     {
-        eprintln!("caprock launch: cannot tell whether memory was short: {error}");
+        eprintln!("caprock launch: cannot check for OOM kills: {error}");
     }
-    // An agent that lives writes it down with the status of the task.
+    // A running agent checkpoints the exit with the task's status, so no sync is needed.
     let recorded = run.record_status(status, rustix::process::getppid() != agent);
     end_leftovers(&run);
     if let Some(running) = running {
@@ -154,17 +150,17 @@ fn supervise(spec_path: &Path) -> Result<(), String> {
     let forgotten = run.forget_processes();
     recorded
         .and(forgotten)
-        .map_err(|error| format!("cannot record the end: {error}"))
+        .map_err(|error| Error::io("record the exit", error))
 }
 
-/// What has to be done before there is a command, so that its failure can be told. Returns what a
-/// runtime is to run.
-fn prepare(run: &RunDir, info: &LaunchInfo) -> Result<Option<Bundle>, String> {
+/// Does the setup that must precede the command, so that its failure is reported. Returns the
+/// bundle of an OCI container.
+fn prepare(run: &RunDir, info: &LaunchInfo) -> Result<Option<Bundle>, Error> {
     run.reserve_status()
-        .map_err(|error| format!("Failed to reserve space for the exit status: {error}"))?;
+        .map_err(|error| Error::io("reserve space for the exit status", error))?;
     let record = run
         .bundle()
-        .map_err(|error| format!("cannot read the bundle: {error}"))?;
+        .map_err(|error| Error::io("read the bundle", error))?;
     if let Some(record) = record {
         return Ok(Some(record.bundle));
     }
@@ -174,7 +170,7 @@ fn prepare(run: &RunDir, info: &LaunchInfo) -> Result<Option<Bundle>, String> {
 }
 
 /// A plain command whose logs are not rotated writes directly to the files.
-fn redirect_output(info: &LaunchInfo, bundle: Option<&Bundle>) -> Result<Option<Output>, String> {
+fn redirect_output(info: &LaunchInfo, bundle: Option<&Bundle>) -> Result<Option<Output>, Error> {
     let options = bundle.map(|bundle| bundle.container.log);
     let rotation = Rotation::with_options(info.log_rotation, options.unwrap_or_default());
     if rotation.is_none() && bundle.is_none() && info.inside.is_none() {
@@ -182,13 +178,13 @@ fn redirect_output(info: &LaunchInfo, bundle: Option<&Bundle>) -> Result<Option<
     }
     Output::redirect(&info.directory, rotation)
         .map(Some)
-        .map_err(|error| format!("Failed to create pipes for the output: {error}"))
+        .map_err(|error| Error::io("create pipes for the output", error))
 }
 
-/// Returns the process of the command.
-fn start(info: &LaunchInfo, spec_path: &Path, group: Option<&Group>) -> Result<u32, String> {
+/// Starts a plain command, and returns its PID.
+fn start(info: &LaunchInfo, spec_path: &Path, group: Option<&Group>) -> Result<u32, Error> {
     if let Some(inside) = &info.inside {
-        // Its group is that of the container.
+        // The command joins the cgroup of its container.
         group.map_or(Ok(()), Group::leave_agent)?;
         return inside::start(inside, info.group.as_ref(), spec_path, Stdio::null());
     }
@@ -199,7 +195,7 @@ fn start(info: &LaunchInfo, spec_path: &Path, group: Option<&Group>) -> Result<u
     }
 }
 
-/// Before the status: who reads that finds this, too.
+/// This precedes the exit status, so that a reader of the status finds it too.
 fn record_limitation(run: &RunDir, group: &Group) -> io::Result<()> {
     match group.exceeded()? {
         Some(exceeded) => run.record_limitation(&exceeded),
@@ -208,95 +204,7 @@ fn record_limitation(run: &RunDir, group: &Group) -> io::Result<()> {
 }
 
 /// The agent listens on the other end of standard input.
-fn tell_agent(line: &str) {
-    // The agent may be gone; the files tell the next one.
+fn notify_agent(line: &str) {
+    // The agent may be gone, in which case the next one reads the files.
     let _ = rustix::io::write(io::stdin().as_fd(), line.as_bytes());
-}
-
-/// Gives up root if there is another account to use, then fetches.
-fn fetch() -> Result<(), String> {
-    let outcome = io::read_to_string(io::stdin())
-        .map_err(|error| error.to_string())
-        .and_then(|text| {
-            serde_json::from_str::<FetchSpec>(&text).map_err(|error| error.to_string())
-        })
-        .and_then(|spec| {
-            if let Some(account) = &spec.account {
-                account
-                    .take_on()
-                    .map_err(|error| format!("cannot become user: {error}"))?;
-            }
-            fetcher::fetch(&spec)
-        });
-    if let Err(message) = &outcome {
-        println!("{message}");
-    }
-    outcome
-}
-
-/// Waits for the command, and for whatever was left to this process meanwhile.
-fn wait_for(child: u32) -> io::Result<i32> {
-    loop {
-        let ended = match rustix::process::wait(WaitOptions::empty()) {
-            Err(rustix::io::Errno::INTR) => continue,
-            other => other?,
-        };
-        if let Some((pid, status)) = ended
-            && u32::try_from(pid.as_raw_pid()) == Ok(child)
-        {
-            return Ok(status.as_raw());
-        }
-    }
-}
-
-/// Returns when nothing is left of the container. Whoever has no time to clean up is killed.
-fn end_leftovers(run: &RunDir) {
-    // Most commands leave nothing, and a look through all processes takes its time.
-    if !has_children() {
-        return;
-    }
-    if run.grace() == Some(Grace::WhenCommandEnds) {
-        signal_descendants(Signal::TERM);
-    }
-    loop {
-        // Looked up each time: the agent ends the grace period before it kills.
-        if run.grace().is_none() {
-            signal_descendants(Signal::KILL);
-        }
-        match rustix::process::wait(WaitOptions::empty()) {
-            Ok(_) | Err(rustix::io::Errno::INTR) => {}
-            Err(_) => return,
-        }
-    }
-}
-
-/// Whether there are any that still run; takes note of those that have ended.
-fn has_children() -> bool {
-    loop {
-        match rustix::process::wait(WaitOptions::NOHANG) {
-            Ok(Some(_)) | Err(rustix::io::Errno::INTR) => {}
-            Ok(None) => return true,
-            Err(_) => return false,
-        }
-    }
-}
-
-/// Nothing is left of what has not started. A container cannot end while one of its processes is
-/// not waited for.
-fn end_descendants() {
-    signal_descendants(Signal::KILL);
-    while !matches!(
-        rustix::process::wait(WaitOptions::empty()),
-        Err(rustix::io::Errno::CHILD)
-    ) {}
-}
-
-fn signal_descendants(signal: Signal) {
-    for process in procfs::descendants(&procfs::processes(), std::process::id()) {
-        let pid = i32::try_from(process.pid).ok().and_then(Pid::from_raw);
-        if let Some(pid) = pid {
-            // It may have ended by itself.
-            let _ = rustix::process::kill_process(pid, signal);
-        }
-    }
 }

@@ -11,8 +11,8 @@
 //!
 //! Reading order: [`node`] puts it together; `driver`, `inbox`, `timers`, `links` and `connections`
 //! are the loop; `checkpoint_store` is what survives, with `disk_reserve`; `master_link` and `http`
-//! (with `auth` and `acl`) are the network interfaces; `containerizer` with [`launcher`], `fetcher`
-//! and `checks` runs the tasks.
+//! (with `auth` and `acl`) are the network interfaces; `containerizer` with [`launcher`],
+//! `container`, `fetcher` and `checks` runs the tasks.
 //!
 //! [`master_link`], [`inbox`], [`links`] and [`timers`] are also used by the simulated agents of
 //! `caprock-bench`, which are another shell around the same state machine.
@@ -24,6 +24,7 @@ mod checkpoint_store;
 mod checks;
 pub mod config;
 mod connections;
+mod container;
 mod containerizer;
 mod disk_reserve;
 mod driver;
@@ -38,7 +39,7 @@ mod machine;
 pub mod master_link;
 mod mounts;
 pub mod node;
-mod procfs;
+mod processes;
 pub mod signals;
 pub mod timers;
 mod volumes;

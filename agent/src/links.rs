@@ -1,4 +1,4 @@
-//! The masters that can be reached now.
+//! The masters that are currently connected.
 
 use std::collections::BTreeMap;
 
@@ -9,25 +9,25 @@ use tokio::sync::mpsc::error::TrySendError;
 
 use crate::master_link::Outbox;
 
-/// The way to each master whose link is up.
+/// The outbox of each connected master.
 #[derive(Debug, Default)]
 pub struct Links {
     outboxes: BTreeMap<LinkId, (Outbox, Backlog)>,
 }
 
 impl Links {
-    /// A session begins.
+    /// Records the start of a session.
     pub fn up(&mut self, link: LinkId, outbox: Outbox) {
         self.outboxes.insert(link, (outbox, Backlog::default()));
     }
 
-    /// It is over.
+    /// Records the end of a session.
     pub fn down(&mut self, link: LinkId) {
         self.outboxes.remove(&link);
     }
 
-    /// Queues a message. What is sent while a link is down is lost: the agent attaches anew
-    /// when it is up again, and tells then what counts.
+    /// Queues a message. Messages are dropped while a link is down, because the agent reports its
+    /// state again when it reattaches.
     pub fn send(&mut self, link: LinkId, message: Box<from_agent::Message>) {
         let Some((outbox, backlog)) = self.outboxes.get(&link) else {
             return;
@@ -36,14 +36,17 @@ impl Links {
             Ok(()) => {}
             Err(TrySendError::Closed(_)) => {}
             Err(TrySendError::Full(_)) => {
-                tracing::warn!("master {} does not take its messages: reconnecting", link.0);
+                tracing::warn!(
+                    master = link.0,
+                    "master is not reading messages; reconnecting"
+                );
                 // Ends the session; the link reports that itself.
                 self.outboxes.remove(&link);
             }
         }
     }
 
-    /// Ends all sessions after what was sent; says how many there are.
+    /// Closes all sessions after their queued messages, and returns their number.
     pub fn close_all(&mut self) -> usize {
         let open = self.outboxes.len();
         self.outboxes.clear();

@@ -1,9 +1,9 @@
-//! What the machine is: its resources where the operator did not say, and its name.
+//! Detects the host's resources and name.
 
-use std::fs;
 use std::path::Path;
 
 use caprock_model::{ResourceError, Resources};
+use procfs::{Current, Meminfo};
 
 const GIB: u64 = 1 << 30;
 
@@ -42,12 +42,7 @@ fn cpus() -> usize {
 
 /// Returns the memory minus the host's share: 1 GiB, or half on a small machine.
 fn mem_mib() -> u64 {
-    let text = fs::read_to_string("/proc/meminfo").unwrap_or_default();
-    let total = text.lines().find_map(|line| {
-        let value = line.strip_prefix("MemTotal:")?.trim().strip_suffix("kB")?;
-        value.trim().parse::<u64>().ok()
-    });
-    total.map_or(1024, |kib| left_for_tasks(kib * 1024, GIB) >> 20)
+    Meminfo::current().map_or(1024, |memory| left_for_tasks(memory.mem_total, GIB) >> 20)
 }
 
 /// Returns the disk space minus the host's share: 5 GiB, or half on a small disk.
@@ -68,8 +63,8 @@ fn left_for_tasks(total: u64, for_host: u64) -> u64 {
 
 /// The name of this machine.
 pub fn hostname() -> String {
-    let name = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-    match name.trim() {
+    let system = rustix::system::uname();
+    match system.nodename().to_string_lossy().trim() {
         "" => "localhost".to_string(),
         name => name.to_string(),
     }
@@ -77,7 +72,7 @@ pub fn hostname() -> String {
 
 /// Identifies the boot of the machine.
 pub fn boot_id() -> String {
-    fs::read_to_string("/proc/sys/kernel/random/boot_id")
+    procfs::sys::kernel::random::boot_id()
         .unwrap_or_default()
         .trim()
         .to_string()

@@ -1,5 +1,5 @@
-//! The session with one master: connects, keeps connected, passes messages both ways. Every
-//! master has a link, not only the leader, so that a new leader can speak up at once.
+//! The session with one master, which reconnects as needed. The agent keeps one with every master,
+//! so that a new leader can reach it immediately.
 
 use std::error::Error;
 use std::io;
@@ -22,28 +22,27 @@ use tonic::transport::{self, Channel, Endpoint};
 
 use crate::inbox::Inbox;
 
-/// Messages that wait for a slow connection; when there are more it is given up.
+/// Maximum number of queued messages. A slower connection is closed.
 const QUEUE_CAPACITY: usize = backlog::capacity(8192);
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);
-/// From the last message handed to the connection until it is on the wire, on a busy machine. A
-/// master that reads it ends the session sooner.
+/// How long to wait for the last message to be sent. A master that reads it closes the session
+/// sooner.
 const FLUSH_TIME: Duration = Duration::from_secs(1);
 /// A re-attaching agent reports all of its tasks in one message.
 const MESSAGE_MAX_BYTES: usize = 256 * 1024 * 1024;
 
-/// Where messages for a master go while its link is up. Boxed, as a channel sets room aside.
+/// The outbox of a connected master. Messages are boxed, because a channel preallocates its slots.
 pub type Outbox = mpsc::Sender<Box<Message>>;
 
-/// Why a session did not begin, or broke. That is routine, and not worth the backtrace that
-/// `anyhow` may take.
+/// The error of a session. Such errors are routine, so they avoid the backtrace of `anyhow`.
 pub type SessionError = Box<dyn Error + Send + Sync>;
 
-/// Keeps a link to each of these masters, and to others that are named later. One that has left
-/// the quorum keeps its link until the agent starts again: it costs next to nothing.
+/// Keeps a link to each of these masters, and to those that are added later. The link to a removed
+/// master stays until the agent restarts, which costs almost nothing.
 pub async fn run_all(
     masters: Vec<String>,
     connector: Connector,
@@ -100,14 +99,14 @@ where
     }
 }
 
-/// Nobody listens: that process is gone. Thousands of agents that kept knocking at the door of a
-/// dead leader would take the time that the next one needs.
+/// The master is down. Back off, because reconnects from thousands of agents would slow down the
+/// next leader.
 fn is_refused(error: &(dyn Error + 'static)) -> bool {
     let mut causes = anyhow::Chain::new(error).filter_map(|e| e.downcast_ref::<io::Error>());
     causes.any(|error| error.kind() == io::ErrorKind::ConnectionRefused)
 }
 
-/// One session; says whether the master spoke in it.
+/// Runs one session, and returns whether the master sent anything.
 async fn session(
     link: LinkId,
     channel: impl Future<Output = Result<Channel, SessionError>>,
@@ -115,7 +114,7 @@ async fn session(
 ) -> Result<bool, SessionError> {
     let channel = channel.await?;
     let (outbox, messages) = mpsc::channel(QUEUE_CAPACITY);
-    // Up before the call: a master may answer the call only after it has heard Hello.
+    // Report the link first, because a master may respond only after it has received Hello.
     inbox.link_up(link, outbox).await;
     let outcome = Box::pin(converse(channel, messages, link, inbox)).await;
     inbox.link_down(link).await;
@@ -142,7 +141,7 @@ async fn converse(
         .max_encoding_message_size(MESSAGE_MAX_BYTES);
     let (outgoing, sent) = Outgoing::new(messages);
     let incoming = client.open(outgoing).await?.into_inner();
-    // Boxed at once: this future would set 7 kB aside for each place that holds a message.
+    // Box immediately, because this future would reserve 7 kB for each message that it holds.
     let mut incoming = incoming.map_ok(|message| Box::new(Input::Master { link, message }));
     let farewell = async {
         // Fails only if the stream was dropped unread: then the connection is dead anyway.
@@ -165,8 +164,8 @@ async fn converse(
     }
 }
 
-/// The messages for a master, and word of their end: a session that the agent ends is over
-/// when all is sent, whether the master ends its side or not.
+/// The outgoing stream, which signals its own end. A session that the agent closes ends when
+/// everything is sent, even if the master keeps its side open.
 struct Outgoing {
     messages: mpsc::Receiver<Box<Message>>,
     sent: Option<oneshot::Sender<()>>,
@@ -193,7 +192,7 @@ impl Stream for Outgoing {
         if next.is_none()
             && let Some(sent) = self.sent.take()
         {
-            // The session may be over already.
+            // The session may have ended already.
             let _ = sent.send(());
         }
         Poll::Ready(next.map(|message| FromAgent {

@@ -41,7 +41,7 @@ pub fn run(config: AgentConfig, signals: Signals) -> BoxFuture<'static, anyhow::
 }
 
 async fn serve(mut config: AgentConfig, mut signals: Signals) -> anyhow::Result<()> {
-    config.validate().map_err(|message| anyhow!(message))?;
+    config.validate()?;
     open_files::raise()?;
     // Inherited file descriptors, such as a caller's lock, must not leak to tasks, which may
     // outlive this process.
@@ -100,7 +100,7 @@ async fn serve(mut config: AgentConfig, mut signals: Signals) -> anyhow::Result<
     let never = std::future::pending();
     let serving = server::serve(listener, http.clone(), local, cors, never, Duration::ZERO);
     tasks.spawn(serving);
-    tracing::info!("listening on {} as {advertised}", config.listen);
+    tracing::info!(address = %config.listen, %advertised, "listening on the HTTP port");
 
     let (restored, survivors) = restore(&store, &containerizer).await?;
     let identity = own_identity(&config, &restored, &advertised)?;

@@ -1,6 +1,6 @@
-//! Persistent volumes as folders: `volumes/roles/<role>/<id>` below the work dir or below the
-//! root of a disk (Mesos: src/slave/paths.cpp). A volume outlives tasks and agents and goes
-//! only when it is destroyed; containers see it through a link in their sandbox.
+//! Persistent volumes: the directories `volumes/roles/<role>/<id>` in the work directory or on a
+//! disk (Mesos: src/slave/paths.cpp). A volume outlives tasks and agents until it is destroyed.
+//! Plain containers reach it through a link in their sandbox.
 
 pub mod described;
 pub mod host_paths;
@@ -14,16 +14,39 @@ use std::path::{Component, Path, PathBuf};
 
 use caprock_agent_core::{Volume, VolumeDisk, VolumeMount};
 
-use crate::containerizer::account::Account;
-use crate::containerizer::sandbox::{create_directories, own, unique_sibling};
+use crate::container::account::Account;
+use crate::container::sandbox::{create_directories, own, unique_sibling};
 
-/// Where volumes wait to be deleted, beside those that live.
-const DOOMED: &str = ".destroyed";
+/// A volume cannot be attached to a container.
+#[derive(Debug, thiserror::Error)]
+pub enum MountError {
+    #[error("Failed to mount persistent volume '{id}' at '{target}': {source}")]
+    Persistent {
+        id: String,
+        target: String,
+        source: io::Error,
+    },
+    #[error("Failed to mount a volume at '{target}': {source}")]
+    Volume { target: String, source: io::Error },
+}
 
-/// The folder of a volume.
+impl MountError {
+    fn persistent(mount: &VolumeMount, source: io::Error) -> Self {
+        Self::Persistent {
+            id: mount.volume.id.clone(),
+            target: mount.container_path.clone(),
+            source,
+        }
+    }
+}
+
+/// Holds destroyed volumes until their contents are deleted.
+const TRASH: &str = ".destroyed";
+
+/// The directory of a volume.
 pub fn path_of(work_dir: &Path, volume: &Volume) -> io::Result<PathBuf> {
     let below = |root: &Path| -> io::Result<PathBuf> {
-        // A role is a path, but not one of folders.
+        // A hierarchical role becomes a single path component.
         let role = volume.role.replace('/', " ");
         let roles = root.join("volumes").join("roles");
         Ok(roles.join(component(&role)?).join(component(&volume.id)?))
@@ -43,7 +66,7 @@ fn component(name: &str) -> io::Result<&str> {
     Ok(name)
 }
 
-/// Makes the folders that are missing; on disk when this returns.
+/// Creates the missing volume directories and syncs them.
 pub fn make(work_dir: &Path, volumes: &[Volume]) -> io::Result<()> {
     for volume in volumes {
         let path = path_of(work_dir, volume)?;
@@ -56,8 +79,8 @@ pub fn make(work_dir: &Path, volumes: &[Volume]) -> io::Result<()> {
     Ok(())
 }
 
-/// Takes the folders away. Their content goes later, as it may be large; what is on a disk
-/// of its own goes at once.
+/// Deletes volumes. Their contents may be large, so they are deleted in the background, except on a
+/// MOUNT disk.
 pub fn delete(work_dir: &Path, volumes: &[Volume]) -> io::Result<()> {
     for volume in volumes {
         let path = path_of(work_dir, volume)?;
@@ -68,7 +91,7 @@ pub fn delete(work_dir: &Path, volumes: &[Volume]) -> io::Result<()> {
         let Some(volumes_dir) = path.ancestors().nth(3) else {
             continue;
         };
-        let doomed = volumes_dir.join(DOOMED);
+        let doomed = volumes_dir.join(TRASH);
         fs::create_dir_all(&doomed)?;
         let aside = unique_sibling(&doomed.join(component(&volume.id)?));
         match fs::rename(&path, &aside) {
@@ -76,17 +99,17 @@ pub fn delete(work_dir: &Path, volumes: &[Volume]) -> io::Result<()> {
             other => other?,
         }
         sync_parent(&path)?;
-        clear_away(doomed);
+        delete_in_background(doomed);
     }
     Ok(())
 }
 
-/// Deletes what an agent that went down had no time for.
+/// Finishes the deletions that a restart interrupted.
 pub fn clear_leftovers(work_dir: &Path) {
-    clear_away(work_dir.join("volumes").join(DOOMED));
+    delete_in_background(work_dir.join("volumes").join(TRASH));
 }
 
-fn clear_away(doomed: PathBuf) {
+fn delete_in_background(doomed: PathBuf) {
     if !doomed.exists() {
         return;
     }
@@ -94,17 +117,17 @@ fn clear_away(doomed: PathBuf) {
         .name("volume-deleter".into())
         .spawn(move || {
             if let Err(error) = empty(&doomed) {
-                tracing::warn!("cannot delete all of {}: {error}", doomed.display());
+                tracing::warn!(path = %doomed.display(), %error, "cannot delete destroyed volumes");
             }
         });
     if let Err(error) = cleared {
-        tracing::warn!("destroyed volumes are not deleted yet: {error}");
+        tracing::warn!(%error, "cannot start deleting destroyed volumes");
     }
 }
 
-/// Deletes everything in a folder. Links are deleted, not followed.
-fn empty(folder: &Path) -> io::Result<()> {
-    let entries = match fs::read_dir(folder) {
+/// Deletes the contents of a directory, without following links.
+fn empty(dir: &Path) -> io::Result<()> {
+    let entries = match fs::read_dir(dir) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         other => other?,
     };
@@ -116,7 +139,7 @@ fn empty(folder: &Path) -> io::Result<()> {
             fs::remove_file(entry.path())
         };
         match removed {
-            // Another thread was faster.
+            // Another thread has deleted it.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             other => other?,
         }
@@ -131,44 +154,39 @@ fn sync_parent(path: &Path) -> io::Result<()> {
     }
 }
 
-/// The folders that a container may only read: those of its volumes, and those that the container
-/// that it is nested in may only read.
+/// The directories that are read-only for a container: its read-only volumes, and those of its
+/// parent.
 pub fn read_only<'m>(
     work_dir: &Path,
     mounts: impl Iterator<Item = &'m VolumeMount>,
     inherited: &[PathBuf],
 ) -> io::Result<Vec<PathBuf>> {
-    let mut folders: BTreeMap<PathBuf, bool> =
+    let mut dirs: BTreeMap<PathBuf, bool> =
         inherited.iter().cloned().map(|path| (path, true)).collect();
     for mount in mounts {
-        let is_read_only = folders
+        let is_read_only = dirs
             .entry(path_of(work_dir, &mount.volume)?)
             .or_insert(true);
-        // A container that may write to it in one place may do so in all.
+        // A volume that is writable under one path is writable under all.
         *is_read_only &= mount.read_only;
     }
-    folders.retain(|_, is_read_only| *is_read_only);
-    Ok(folders.into_keys().collect())
+    dirs.retain(|_, is_read_only| *is_read_only);
+    Ok(dirs.into_keys().collect())
 }
 
-/// Puts links to the volumes into a sandbox, and gives volumes of a single user to the
-/// account (Mesos: src/slave/containerizer/mesos/isolators/filesystem/posix.cpp).
+/// Links volumes into a sandbox, and changes the owner of unshared ones to the account (Mesos:
+/// src/slave/containerizer/mesos/isolators/filesystem/posix.cpp).
 pub fn link(
     work_dir: &Path,
     sandbox: &Path,
     mounts: &[VolumeMount],
     account: Option<&Account>,
-) -> Result<(), String> {
+) -> Result<(), MountError> {
     for mount in mounts {
-        let failed = |error: io::Error| {
-            format!(
-                "Failed to mount persistent volume '{}' at '{}': {error}",
-                mount.volume.id, mount.container_path
-            )
-        };
+        let failed = |error| MountError::persistent(mount, error);
         let target = path_of(work_dir, &mount.volume).map_err(failed)?;
         if !target.is_dir() {
-            return Err(failed(io::Error::other("it is not on this agent")));
+            return Err(failed(io::Error::other("it does not exist on this agent")));
         }
         if !mount.shared {
             own(&target, account).map_err(failed)?;
@@ -191,7 +209,7 @@ fn link_one(
             Component::Normal(name) => names.push(name),
             Component::CurDir => {}
             Component::RootDir | Component::Prefix(_) => {
-                return Err(invalid("absolute paths need a container of their own"));
+                return Err(invalid("an absolute path needs a container with an image"));
             }
             Component::ParentDir => return Err(invalid("the path leads out of the sandbox")),
         }
@@ -199,17 +217,17 @@ fn link_one(
     let Some(last) = names.pop() else {
         return Err(invalid("the path is empty"));
     };
-    let mut folder = sandbox.to_path_buf();
+    let mut dir = sandbox.to_path_buf();
     for name in names {
-        folder.push(name);
-        let known = fs::symlink_metadata(&folder);
+        dir.push(name);
+        let known = fs::symlink_metadata(&dir);
         if known.as_ref().is_ok_and(|known| known.is_dir()) {
             continue;
         }
-        fs::create_dir(&folder)?;
-        own(&folder, account)?;
+        fs::create_dir(&dir)?;
+        own(&dir, account)?;
     }
-    let link = folder.join(last);
+    let link = dir.join(last);
     if fs::read_link(&link).is_ok_and(|current| current == target) {
         return Ok(());
     }
@@ -262,16 +280,16 @@ mod tests {
     }
 
     #[test]
-    fn who_may_write_in_one_place_may_write_in_all() {
+    fn volume_is_read_only_only_if_all_its_mounts_are() {
         let only_read = |id| VolumeMount {
             read_only: true,
             ..mount(id, "in")
         };
         let mounts = [only_read("v1"), only_read("v2"), mount("v2", "out")];
         let inherited = ["/data".into(), "/w/volumes/roles/eng web/v2".into()];
-        let folders = read_only(Path::new("/w"), mounts.iter(), &inherited).unwrap();
+        let dirs = read_only(Path::new("/w"), mounts.iter(), &inherited).unwrap();
         assert_eq!(
-            folders,
+            dirs,
             ["/data", "/w/volumes/roles/eng web/v1"].map(PathBuf::from)
         );
     }
@@ -288,12 +306,14 @@ mod tests {
             assert!(link(work.path(), &sandbox, &mounts, None).is_err(), "{bad}");
         }
         let absent = [mount("v2", "data")];
-        let error = link(work.path(), &sandbox, &absent, None).unwrap_err();
-        assert!(error.contains("not on this agent"), "{error}");
+        let error = link(work.path(), &sandbox, &absent, None)
+            .unwrap_err()
+            .to_string();
+        assert!(error.contains("does not exist on this agent"), "{error}");
     }
 
     #[test]
-    fn a_disk_of_its_own_is_emptied() {
+    fn deleting_a_mount_disk_volume_empties_it() {
         let work = tempfile::tempdir().unwrap();
         let disk = work.path().join("disk");
         fs::create_dir_all(disk.join("some/folder")).unwrap();

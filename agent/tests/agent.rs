@@ -1,4 +1,4 @@
-//! A whole agent process between a master made for the test and real containers.
+//! Tests of a real agent process with real containers and a fake master.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
@@ -35,13 +35,13 @@ struct World {
 }
 
 impl Drop for World {
-    /// Ends what runs: containers survive their agent.
+    /// Kills all containers, because they survive their agent.
     fn drop(&mut self) {
         end_containers(self.work.path());
     }
 }
 
-/// The control groups of the containers in a work dir.
+/// The cgroups of the containers in a work dir.
 fn groups(work_dir: &Path) -> Vec<caprock_cgroups::Cgroup> {
     let records = fs::read_dir(work_dir.join("containers"))
         .into_iter()
@@ -56,8 +56,7 @@ fn groups(work_dir: &Path) -> Vec<caprock_cgroups::Cgroup> {
     records.filter_map(group).collect()
 }
 
-/// Kills everything that was launched in a work dir: its environment names that, or it is in a
-/// control group.
+/// Kills every process that was launched in a work directory, found by its environment or cgroup.
 fn end_containers(work_dir: &Path) {
     for group in groups(work_dir) {
         group.remove().unwrap();
@@ -84,7 +83,7 @@ async fn world() -> World {
     world_with(&[]).await
 }
 
-/// With flags of the agent.
+/// Starts an agent with additional flags.
 async fn world_with(flags: &[&str]) -> World {
     let mut master = FakeMaster::start().await;
     let work = tempfile::tempdir().unwrap();
@@ -99,7 +98,7 @@ async fn world_with(flags: &[&str]) -> World {
     }
 }
 
-/// Gone, or dead and waiting for a parent that is in no hurry.
+/// Whether the process is gone or a zombie.
 fn is_over(pid: &str) -> bool {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     let state = stat.rsplit(')').next().unwrap_or_default();
@@ -121,7 +120,7 @@ fn command(script: &str) -> CommandInfo {
     }
 }
 
-/// Waits for an answer in the middle of steps that wait for nothing else.
+/// Blocks on a future from synchronous code.
 fn wait_for<T>(answer: impl Future<Output = reqwest::Result<T>>) -> T {
     let answer = || tokio::runtime::Handle::current().block_on(answer);
     tokio::task::block_in_place(answer).unwrap()
@@ -133,7 +132,7 @@ fn send(
     headers: &[(&str, &str)],
     body: impl Into<reqwest::Body>,
 ) -> reqwest::Response {
-    // The client wants one, if only for http.
+    // The client needs a TLS configuration even for plain HTTP.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let client = reqwest::Client::builder().no_proxy().tls_certs_only([]);
     let request = client.build().unwrap();
@@ -144,7 +143,7 @@ fn send(
     wait_for(request.send())
 }
 
-/// Status, and body as text.
+/// Returns the status and the body.
 fn request(method: &str, url: &str, content_type: Option<&str>, body: &str) -> (u16, String) {
     let header = content_type.map(|kind| ("Content-Type", kind));
     let response = send(method, url.to_owned(), header.as_slice(), body.to_owned());
@@ -164,7 +163,7 @@ fn sandbox(work: &Path, executor: &str) -> std::path::PathBuf {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_command_task_runs_to_its_end() {
+async fn command_task_runs_to_completion() {
     let mut world = world().await;
     world
         .master
@@ -236,7 +235,7 @@ async fn tasks_survive_the_agent() {
     world.master.hear_state("t2", TaskState::TaskRunning).await;
     world.agent.signal(Signal::KILL);
     world.agent.child.wait().unwrap();
-    // One ends while there is no agent, the other under the next one.
+    // One task exits while no agent is running, and the other under the next agent.
     fs::write(sandbox(world.work.path(), "t1").join("go"), "").unwrap();
     let port = world.agent.port;
     world.agent = AgentProcess::start_on(world.master.address, world.work.path(), port);
@@ -254,10 +253,10 @@ async fn tasks_survive_the_agent() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_killed_launcher_leaves_is_killed() {
+async fn processes_of_a_killed_launcher_are_killed() {
     for agent_lives in [true, false] {
         let mut world = world().await;
-        // A server with a session of its own, as daemons have it.
+        // The server has its own session, like a daemon.
         let script = "setsid sh -c 'echo $$ > server; exec sleep 1000' & sleep 1000";
         world.master.launch(command_task("t1", script));
         world.master.hear_state("t1", TaskState::TaskRunning).await;
@@ -278,7 +277,7 @@ async fn what_a_killed_launcher_leaves_is_killed() {
             world.agent = AgentProcess::start_on(world.master.address, world.work.path(), port);
         }
         world.master.hear_state("t1", TaskState::TaskFailed).await;
-        // What they held is offered again from now on.
+        // Their resources are offered again from now on.
         assert!(is_over(command) && is_over(&server));
     }
 }
@@ -286,7 +285,7 @@ async fn what_a_killed_launcher_leaves_is_killed() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_grace_period_is_for_all_processes() {
     let mut world = world().await;
-    // The shell ends at once, the program below it cleans up.
+    // The shell exits immediately, and its child cleans up.
     let script = "sh -c 'trap \"echo $$ > told; while ! test -e go; do sleep 0.01; done; \
                   echo yes > cleaned; exit\" TERM; echo $$ > ready; \
                   while :; do sleep 0.01; done' & wait";
@@ -313,7 +312,7 @@ async fn the_grace_period_is_for_all_processes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_the_agent_does_not_have_is_refused() {
+async fn unsupported_container_settings_are_rejected() {
     let mut world = world().await;
     let mut task = command_task("t1", "true");
     task.container = Some(container(r#""network_infos":[{"name":"weave"}]"#));
@@ -328,7 +327,7 @@ async fn what_the_agent_does_not_have_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_mounted_read_only_cannot_be_written() {
+async fn read_only_volumes_cannot_be_written() {
     if !rustix::process::geteuid().is_root() {
         // Only root can mount.
         return;
@@ -354,7 +353,7 @@ fn container(fields: &str) -> ContainerInfo {
     ContainerInfo::from_json(json.as_bytes()).unwrap()
 }
 
-/// The line that a script writes to a file, once it is whole.
+/// Waits for a complete line in a file that a script writes.
 fn text_of(file: &Path) -> String {
     let read = || fs::read_to_string(file).unwrap_or_default();
     until("a script writes a line", || read().ends_with('\n'));
@@ -386,7 +385,7 @@ async fn sigterm_leaves_tasks_and_sigusr1_does_not() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_endpoints_of_tools() {
+async fn legacy_endpoints_report_tasks_and_files() {
     let mut world = world().await;
     world
         .master
@@ -456,13 +455,13 @@ async fn the_endpoints_of_tools() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_calls_of_operators() {
+async fn operator_api_reports_state_and_files() {
     let (world, _) = world_with_container().await;
     let url = |path: &str| world.agent.url(path);
     until("its memory is measured", || {
         let rows = get_json(&url("/monitor/statistics"));
         let used = rows[0]["statistics"]["mem_rss_bytes"].as_u64();
-        // Nothing is told of a task that has only just begun.
+        // A task that has just started has no statistics yet.
         used.is_some_and(|bytes| bytes > 0)
     });
     let json = Some("application/json");
@@ -608,14 +607,14 @@ async fn a_check_reports_its_results() {
     }
 }
 
-/// Headers of a call that is answered with a stream.
+/// The headers of a call with a streamed response.
 const FOR_RECORDS: [(&str, &str); 3] = [
     ("Content-Type", "application/json"),
     ("Accept", "application/recordio"),
     ("Message-Accept", "application/json"),
 ];
 
-/// Opens a session beside a task's container; its output is the body of the answer.
+/// Opens a session in a task's container. The response body is its output.
 fn open_session(agent: &AgentProcess, parent: &str, id: &str, rest: &str) -> reqwest::Response {
     let call = format!(
         r#"{{"type":"LAUNCH_NESTED_CONTAINER_SESSION","launch_nested_container_session":
@@ -631,7 +630,7 @@ fn open_session(agent: &AgentProcess, parent: &str, id: &str, rest: &str) -> req
     response
 }
 
-/// What a session has written, by stream.
+/// Collects a session's output by stream.
 fn output_of(session: reqwest::Response, kind: &str) -> String {
     use base64::Engine;
     let bytes = wait_for(session.bytes());
@@ -672,9 +671,9 @@ async fn a_session_runs_beside_a_task() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_session_ends_when_its_command_has() {
+async fn session_ends_when_its_command_exits() {
     let (world, container) = world_with_container().await;
-    // Long after the end of its output.
+    // The command exits long after it closes its output.
     let command = r#""command":{"value":"echo out; exec >&- 2>&-; sleep 0.3; exit 5"}"#;
     let session = open_session(&world.agent, &container, "s1", command);
     assert_eq!(output_of(session, "STDOUT"), "out\n");
@@ -727,7 +726,7 @@ async fn a_session_may_have_a_terminal() {
     let (world, container) = world_with_container().await;
     let rest = r#""command":{"value":"test -t 0 && stty size"},
         "container":{"type":"MESOS","tty_info":{"window_size":{"rows":33,"columns":101}}}"#;
-    // The size is told to a terminal that may be read already: ask until it is there.
+    // The command may read the size before it is set, so it polls.
     let mut attempts = 0;
     until("the terminal has its size", || {
         attempts += 1;

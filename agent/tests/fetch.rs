@@ -1,5 +1,5 @@
-//! The fetcher as the process that it is: proxies and certificates come from its environment, and
-//! its rights from the user that it becomes.
+//! Tests of the fetcher process, which takes proxies and certificates from its environment and runs
+//! as the task's user.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
@@ -16,7 +16,7 @@ use rustls::pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer};
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 use serde_json::{Value, json};
 
-/// Fetches one URI with these variables; the text is the cause of a failure.
+/// Fetches one URI with these variables, and returns the error message on failure.
 fn fetch(
     sandbox: &Path,
     uri: &str,
@@ -51,14 +51,14 @@ fn fetch(
     }
 }
 
-/// A port that nobody is to ask: it takes connections, and never answers.
+/// A port that must not be used: it accepts connections and never responds.
 fn silent() -> (TcpListener, String) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
     (listener, address)
 }
 
-/// Serves one client, and gives what it did.
+/// Serves one client, and returns the handler's result.
 fn serve<T: Send + 'static>(
     client: impl FnOnce(TcpStream) -> T + Send + 'static,
 ) -> (String, JoinHandle<T>) {
@@ -120,7 +120,7 @@ fn encrypted(config: &Arc<ServerConfig>, stream: TcpStream) -> Tls {
 }
 
 #[test]
-fn a_proxy_is_asked_with_get_for_http() {
+fn http_goes_through_the_proxy() {
     let sandbox = tempfile::tempdir().unwrap();
     let (proxy, served) = serve(|mut stream| {
         let head = read_head(&mut stream);
@@ -143,7 +143,7 @@ fn a_proxy_is_asked_with_get_for_http() {
 }
 
 #[test]
-fn a_proxy_connects_for_https() {
+fn https_is_tunnelled_through_the_proxy() {
     let sandbox = tempfile::tempdir().unwrap();
     let host = Host::new("127.0.0.1");
     let config = Arc::clone(&host.config);
@@ -189,7 +189,7 @@ fn no_proxy_is_honoured() {
 }
 
 #[test]
-fn a_certificate_that_nobody_vouches_for_is_refused() {
+fn untrusted_certificate_is_rejected() {
     let sandbox = tempfile::tempdir().unwrap();
     let (host, other) = (Host::new("127.0.0.1"), Host::new("127.0.0.1"));
     let config = Arc::clone(&host.config);
@@ -200,7 +200,7 @@ fn a_certificate_that_nobody_vouches_for_is_refused() {
 }
 
 #[test]
-fn ftps_is_encrypted_from_the_first_byte_on() {
+fn ftps_uses_implicit_tls() {
     let sandbox = tempfile::tempdir().unwrap();
     let host = Host::new("127.0.0.1");
     let config = Arc::clone(&host.config);
@@ -229,7 +229,7 @@ fn ftps_is_encrypted_from_the_first_byte_on() {
             };
             commands.push(line.trim_end().to_string());
             line.clear();
-            // The client may leave without a word.
+            // The client may disconnect without QUIT.
             let _ = control
                 .get_mut()
                 .write_all(format!("{answer}\r\n").as_bytes());
@@ -244,16 +244,20 @@ fn ftps_is_encrypted_from_the_first_byte_on() {
 }
 
 #[test]
-fn a_user_without_rights_unpacks_read_only_folders_again() {
+fn unprivileged_user_extracts_archives_below_a_private_directory() {
     if !rustix::process::geteuid().is_root() {
-        // Only root can become somebody else.
+        // Only root can switch users.
         return;
     }
     let nobody = 65_534;
-    let folder = tempfile::tempdir().unwrap();
-    fs::set_permissions(folder.path(), fs::Permissions::from_mode(0o755)).unwrap();
-    let sandbox = folder.path().join("sandbox");
-    fs::create_dir(&sandbox).unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o755)).unwrap();
+    // The user may not enter the directory above the sandbox.
+    let private = dir.path().join("private");
+    let sandbox = private.join("work/sandbox");
+    fs::create_dir_all(&sandbox).unwrap();
+    fs::set_permissions(&private, fs::Permissions::from_mode(0o700)).unwrap();
+    fs::write(private.join("other"), "").unwrap();
     std::os::unix::fs::chown(&sandbox, Some(nobody), Some(nobody)).unwrap();
     let mut builder = tar::Builder::new(Vec::new());
     for (name, kind, mode) in [
@@ -267,7 +271,7 @@ fn a_user_without_rights_unpacks_read_only_folders_again() {
         header.set_size(0);
         builder.append_data(&mut header, name, &b""[..]).unwrap();
     }
-    let archive = folder.path().join("a.tar");
+    let archive = dir.path().join("a.tar");
     fs::write(&archive, builder.into_inner().unwrap()).unwrap();
     let account = json!({"uid": nobody, "gid": nobody, "groups": [nobody]});
     for _ in 0..2 {
@@ -280,4 +284,6 @@ fn a_user_without_rights_unpacks_read_only_folders_again() {
         assert_eq!(of("a/b/file").uid(), nobody);
         assert_eq!(fs::read_dir(&sandbox).unwrap().count(), 2);
     }
+    let other = private.join("other");
+    assert!(fetch(&sandbox, other.to_str().unwrap(), &[], &account).is_err());
 }

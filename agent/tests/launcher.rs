@@ -16,9 +16,9 @@ use tempfile::TempDir;
 const DEADLINE: Duration = Duration::from_secs(20);
 
 struct Run {
-    folder: TempDir,
+    dir: TempDir,
     launcher: Child,
-    /// The answer to the agent.
+    /// The launcher's reply to the agent.
     answer: String,
 }
 
@@ -40,21 +40,21 @@ fn run_with(
     program: &str,
     change: impl FnOnce(&mut serde_json::Value),
 ) -> Run {
-    let folder = tempfile::tempdir().unwrap();
-    fs::set_permissions(folder.path(), fs::Permissions::from_mode(0o755)).unwrap();
-    let spec = folder.path().join("spec.json");
+    let dir = tempfile::tempdir().unwrap();
+    fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o755)).unwrap();
+    let spec = dir.path().join("spec.json");
     let mut text = json!({
         "program": program,
         "arguments": arguments,
         "environment": [["PATH", "/usr/bin:/bin"], ["GREETING", "hello"]],
-        "directory": folder.path(),
+        "directory": dir.path(),
         "account": null,
         "launcher_arguments": ["launch"],
     });
     change(&mut text);
     fs::write(&spec, text.to_string()).unwrap();
     let (reader, writer) = std::io::pipe().unwrap();
-    let output = fs::File::create(folder.path().join("stdout")).unwrap();
+    let output = fs::File::create(dir.path().join("stdout")).unwrap();
     let launcher = Command::new(env!("CARGO_BIN_EXE_agent-under-test"))
         .arg("launch")
         .arg(&spec)
@@ -66,7 +66,7 @@ fn run_with(
     let mut answer = String::new();
     BufReader::new(reader).read_line(&mut answer).unwrap();
     Run {
-        folder,
+        dir,
         launcher,
         answer: answer.trim().to_string(),
     }
@@ -74,7 +74,7 @@ fn run_with(
 
 impl Run {
     fn path(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.dir.path().join(name)
     }
 
     fn command_pid(&self) -> Pid {
@@ -130,7 +130,7 @@ fn pid_in(path: &Path) -> Pid {
     Pid::from_raw(pid.unwrap()).unwrap()
 }
 
-/// Gone, or dead and waiting for a parent that is not ours.
+/// Whether the process is gone or a zombie.
 fn is_over(pid: Pid) -> bool {
     let stat = fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_pid()));
     match stat {
@@ -143,7 +143,7 @@ fn is_over(pid: Pid) -> bool {
 }
 
 #[test]
-fn the_exit_code_is_on_disk() {
+fn exit_code_is_recorded() {
     assert_eq!(run("exit 0").status(), 0);
     assert_eq!(run("exit 7").status(), 7 << 8);
 }
@@ -155,16 +155,13 @@ fn the_command_gets_its_environment_and_directory_only() {
     let text = done.text("stdout");
     let lines: Vec<&str> = text.lines().collect();
     assert_eq!(lines[0], "hello");
-    assert_eq!(
-        Path::new(lines[1]),
-        done.folder.path().canonicalize().unwrap()
-    );
+    assert_eq!(Path::new(lines[1]), done.dir.path().canonicalize().unwrap());
     // PATH and GREETING; the shell adds PWD and may add OLDPWD, SHLVL, _.
     assert!(lines[2].trim().parse::<u32>().unwrap() <= 6, "{text}");
 }
 
 #[test]
-fn a_signal_is_on_disk() {
+fn terminating_signal_is_recorded() {
     let mut running = run("echo $$ > ready; sleep 1000 & wait");
     let command = pid_in(&running.path("ready"));
     assert_eq!(command, running.command_pid());
@@ -185,8 +182,8 @@ fn the_command_has_a_process_group_of_its_own() {
 }
 
 #[test]
-fn what_the_command_leaves_behind_is_killed() {
-    // In a session of its own and deaf to SIGTERM: only the adoption by the launcher finds it.
+fn leftover_processes_are_killed() {
+    // It has its own session and ignores SIGTERM, so only adoption by the launcher finds it.
     let script = "setsid sh -c 'trap \"\" TERM; echo $$ > stray; exec sleep 1000' & \
                   while ! test -s stray; do :; done; exit 3";
     let mut running = run(script);
@@ -196,7 +193,7 @@ fn what_the_command_leaves_behind_is_killed() {
 }
 
 #[test]
-fn in_a_grace_period_the_others_may_clean_up() {
+fn other_processes_may_clean_up_during_the_grace_period() {
     let script = "sh -c 'trap \"echo bye > bye; exit\" TERM; echo $$ > stray; \
                   while :; do sleep 0.01; done' & while ! test -e go; do :; done";
     let mut running = run(script);
@@ -210,7 +207,7 @@ fn in_a_grace_period_the_others_may_clean_up() {
 }
 
 #[test]
-fn limits_are_those_of_the_command() {
+fn rlimits_apply_to_the_command() {
     let limit = |soft| json!([{"name": "RLMT_NOFILE", "soft": soft, "hard": 99}]);
     let mut done = run_with(
         &json!(["sh", "-c", "ulimit -n; ulimit -Hn"]),
@@ -253,14 +250,14 @@ fn a_program_is_found_in_the_path_and_in_the_sandbox() {
 #[test]
 fn the_status_survives_the_death_of_the_agent() {
     // A shell stands for the agent: it starts the launcher in the background, then is killed.
-    let folder = tempfile::tempdir().unwrap();
-    let spec = folder.path().join("spec.json");
+    let dir = tempfile::tempdir().unwrap();
+    let spec = dir.path().join("spec.json");
     let script = "while ! test -e go; do :; done; exit 5";
     let text = json!({
         "program": "/bin/sh",
         "arguments": ["sh", "-c", script],
         "environment": [["PATH", "/usr/bin:/bin"]],
-        "directory": folder.path(),
+        "directory": dir.path(),
         "account": null,
         "launcher_arguments": [],
     });
@@ -273,7 +270,7 @@ fn the_status_survives_the_death_of_the_agent() {
         .stdin(Stdio::null())
         .spawn()
         .unwrap();
-    let processes = folder.path().join("processes");
+    let processes = dir.path().join("processes");
     until("the command runs", || processes.exists());
     let text = fs::read_to_string(&processes).unwrap();
     let launcher: i32 = text.split_whitespace().next().unwrap().parse().unwrap();
@@ -281,8 +278,8 @@ fn the_status_survives_the_death_of_the_agent() {
     kill_process(Pid::from_child(&agent), Signal::KILL).unwrap();
     agent.wait().unwrap();
     test_kill_process(launcher).expect("the launcher lives on");
-    fs::write(folder.path().join("go"), "").unwrap();
-    let status = folder.path().join("status");
+    fs::write(dir.path().join("go"), "").unwrap();
+    let status = dir.path().join("status");
     until("the status is written", || status.exists());
     assert_eq!(
         fs::read_to_string(status).unwrap().trim(),
@@ -292,9 +289,9 @@ fn the_status_survives_the_death_of_the_agent() {
 }
 
 #[test]
-fn another_user_is_taken_on_for_good() {
+fn switch_to_another_user_is_permanent() {
     if !rustix::process::geteuid().is_root() {
-        // Only root can become somebody else.
+        // Only root can switch users.
         return;
     }
     let script = "id -u; id -g; id -G; touch mine 2>/dev/null && echo wrote; \
@@ -327,7 +324,7 @@ fn another_user_starts_in_a_sandbox_below_a_private_directory() {
             spec["account"] = json!({"uid": 65534, "gid": 65534, "groups": groups});
         });
         run.launcher.wait().unwrap();
-        let output = fs::read_to_string(run.folder.path().join("stdout")).unwrap();
+        let output = fs::read_to_string(run.dir.path().join("stdout")).unwrap();
         assert_eq!(output, "65534\n", "{}", run.answer);
     }
 }

@@ -204,8 +204,8 @@ async fn unchanged_frameworks_run_docker_containers_through_a_follower() -> Resu
         Connection: close\\r\\n\\r\\n' \"$3\" | nc \"${scheduler%:*}\" \"${scheduler#*:}\"\n\
         exec sleep 1000\n";
     let files = Files::default()
-        .folder("usr", 0o755)
-        .folder("usr/bin", 0o755)
+        .dir("usr", 0o755)
+        .dir("usr/bin", 0o755)
         .program("usr/bin/python3", worker.as_bytes());
     let image = TestImage::busybox().layer(files, caprock_images::testing::Packing::Zstd);
     let tensorflow = registry.push("test/tensorflow:1", &image);

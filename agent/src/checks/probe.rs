@@ -16,8 +16,9 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 
+use crate::container::signal::kill_session;
+use crate::containerizer::Containerizer;
 use crate::containerizer::exec::CheckInside;
-use crate::containerizer::{Containerizer, kill_session};
 
 /// Runs a program with the soft limit of open files that tasks have; the agent's own is higher.
 const LIMITED: &str = r#"ulimit -S -n "$0"; exec "$@""#;

@@ -1,8 +1,8 @@
-//! What an operator can set about containers, with Mesos' names.
+//! The container flags, with the names that Mesos uses.
 
 use std::path::{Path, PathBuf};
 
-use caprock_images::Source;
+use caprock_images::{Source, SourceError};
 use caprock_model::{DurationMs, format_duration, parse_duration};
 use caprock_networks::{DefaultDns, Ipv4Net};
 use caprock_process::source;
@@ -11,16 +11,17 @@ use caprock_runtime::docker::bytes;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{ArgAction, Args};
 
+use super::error::ConfigError;
 use super::image_gc::ImageGc;
-use crate::containerizer::isolation::Isolation;
+use crate::config::isolation::Isolation;
 use crate::volumes::host_paths::HostPaths;
 
-/// How the processes of a container are kept together.
+/// How the processes of a container are tracked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Launcher {
-    /// In a control group.
+    /// By a cgroup.
     Linux,
-    /// By their parents only.
+    /// Only by their parent processes.
     Posix,
 }
 
@@ -126,6 +127,10 @@ pub struct Containers {
     #[arg(long, default_value = "2GB", value_name = "SIZE", value_parser = bytes)]
     #[arg(help_heading = "Containers")]
     pub fetcher_cache_size: u64,
+    /// Directory of the cache for URIs with `cache: true`. Default: fetcher-cache in the work
+    /// directory
+    #[arg(long, value_name = "DIR", help_heading = "Containers")]
+    pub fetcher_cache_dir: Option<PathBuf>,
 
     /// Image types to accept
     #[arg(
@@ -158,8 +163,8 @@ pub struct Containers {
         help_heading = "Images"
     )]
     pub registry_ca_files: Vec<PathBuf>,
-    /// Registries (HOST:PORT or CIDR) that may use plain HTTP or an untrusted certificate.
-    /// Registries on loopback always may
+    /// Registries (HOST:PORT or CIDR) whose certificate is not verified, and that may use plain
+    /// HTTP if HTTPS fails. Registries on loopback always may
     #[arg(
         long,
         value_name = "HOST:PORT,...",
@@ -207,8 +212,8 @@ impl Containers {
         self.containerizers.iter().any(|known| known == name)
     }
 
-    /// Name servers of networks whose plugins name none.
-    pub fn default_dns(&self) -> Result<DefaultDns, String> {
+    /// The default name servers of container networks.
+    pub fn default_dns(&self) -> Result<DefaultDns, ConfigError> {
         let value = self.default_container_dns.as_deref();
         value
             .map(name_servers)
@@ -252,6 +257,10 @@ impl Containers {
         let optional = [
             ("launcher", launcher),
             (
+                "fetcher_cache_dir",
+                self.fetcher_cache_dir.as_deref().map(shown),
+            ),
+            (
                 "seccomp_config_dir",
                 self.seccomp_config_dir.as_deref().map(shown),
             ),
@@ -285,14 +294,13 @@ fn joined(paths: &[PathBuf], separator: &str) -> Option<String> {
     (!paths.is_empty()).then(|| paths.join(separator))
 }
 
-/// Of networks, from a file or from the JSON itself.
-fn name_servers(value: &str) -> Result<DefaultDns, String> {
-    let text = source::read(value).map_err(|error| error.to_string())?;
-    text.parse()
+/// Parses `--default-container-dns` from a file or from inline JSON.
+fn name_servers(value: &str) -> Result<DefaultDns, ConfigError> {
+    Ok(source::read(value)?.parse()?)
 }
 
-/// Kept as it was given, for `/flags`.
-fn registry(text: &str) -> Result<String, String> {
+/// Validates `--docker-registry`, and keeps the text for `/flags`.
+fn registry(text: &str) -> Result<String, SourceError> {
     text.parse::<Source>().map(|_| text.to_string())
 }
 
@@ -303,11 +311,11 @@ fn launcher() -> impl TypedValueParser<Value = Launcher> {
     })
 }
 
-/// A path below the roots of the hierarchies, such as `caprock` or `machine/caprock`.
-fn group_name(text: &str) -> Result<PathBuf, String> {
+/// Parses a relative cgroup path, such as `caprock` or `machine/caprock`.
+fn group_name(text: &str) -> Result<PathBuf, ConfigError> {
     let names: Vec<&str> = text.split('/').filter(|name| !name.is_empty()).collect();
     if names.is_empty() || names.iter().any(|name| matches!(*name, "." | "..")) {
-        return Err("expected a name, such as 'caprock'".into());
+        return Err(ConfigError::CgroupName);
     }
     Ok(names.iter().collect())
 }
@@ -317,7 +325,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn groups_stay_below_the_root() {
+    fn cgroups_root_cannot_escape_the_hierarchy() {
         assert_eq!(group_name("/mesos"), Ok("mesos".into()));
         assert_eq!(
             group_name("machine//caprock/"),

@@ -1,9 +1,9 @@
-//! `--image_gc_config`: when to delete images for want of room, and which ones never (Mesos:
+//! `--image-gc-config`: when to delete images to free space, and which ones to keep (Mesos:
 //! `ImageGcConfig` in src/messages/flags.proto).
 
 use std::str::FromStr;
 
-use caprock_images::Name;
+use caprock_images::{Name, RequestError};
 use caprock_model::DurationMs;
 use caprock_process::source;
 use caprock_proto::MesosMessage;
@@ -11,25 +11,27 @@ use caprock_proto::mesos::v1::Image;
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::error::ConfigError;
+
 const NANOS_PER_MILLISECOND: i64 = 1_000_000;
 
-/// When images are deleted before their time.
+/// The policy for deleting images when disk space is low.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ImageGc {
-    /// As given, for `/flags`.
+    /// The flag's value, for `/flags`.
     pub text: String,
-    /// The part of their disk that is to stay free.
+    /// The fraction of the image disk to keep free.
     pub headroom: f64,
-    /// Between two looks at the disk.
+    /// The interval between checks of the disk.
     pub interval: DurationMs,
-    /// These stay, whatever happens.
+    /// Images that are never deleted.
     pub excluded: Vec<Name>,
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Written {
-    #[serde(default = "usual_headroom")]
+struct Flag {
+    #[serde(default = "default_headroom")]
     image_disk_headroom: f64,
     #[serde(default)]
     image_disk_watch_interval: Interval,
@@ -52,43 +54,50 @@ impl Default for Interval {
     }
 }
 
-fn usual_headroom() -> f64 {
+fn default_headroom() -> f64 {
     0.1
 }
 
 impl FromStr for ImageGc {
-    type Err = String;
+    type Err = ConfigError;
 
-    /// Of a file, or of the JSON itself.
-    fn from_str(value: &str) -> Result<Self, String> {
-        let text = source::read(value).map_err(|error| error.to_string())?;
-        let written: Written = serde_json::from_str(&text).map_err(|error| error.to_string())?;
-        let headroom = written.image_disk_headroom;
+    /// Parses a file or inline JSON.
+    fn from_str(value: &str) -> Result<Self, ConfigError> {
+        let text = source::read(value)?;
+        let flag: Flag = serde_json::from_str(&text)?;
+        let headroom = flag.image_disk_headroom;
         if !(0.0..=1.0).contains(&headroom) {
-            return Err(format!(
-                "'image_disk_headroom' must be between 0 and 1, but is {headroom}"
-            ));
+            return Err(ConfigError::NotAFraction {
+                name: "'image_disk_headroom'",
+                value: headroom,
+            });
         }
-        let interval = written.image_disk_watch_interval.nanoseconds / NANOS_PER_MILLISECOND;
+        let interval = flag.image_disk_watch_interval.nanoseconds / NANOS_PER_MILLISECOND;
         if interval <= 0 {
-            return Err("'image_disk_watch_interval' must be at least 1000000 nanoseconds".into());
+            return Err(ConfigError::ImageInterval);
         }
-        let excluded = written.excluded_images.iter().map(name_of);
+        let excluded = flag.excluded_images.iter().map(name_of);
         Ok(Self {
             text: value.to_owned(),
             headroom,
             interval: DurationMs(interval),
-            excluded: excluded.collect::<Result<_, String>>()?,
+            excluded: excluded.collect::<Result<_, ConfigError>>()?,
         })
     }
 }
 
-fn name_of(image: &Value) -> Result<Name, String> {
-    let failed = |why: &str| format!("'excluded_images' has {image}: {why}");
-    let image = Image::from_json(image.to_string().as_bytes());
-    let docker = image.map_err(|error| failed(&error.to_string()))?.docker;
-    let docker = docker.ok_or_else(|| failed("only images with 'docker' can be kept"))?;
-    docker.name.parse().map_err(|cause: String| failed(&cause))
+fn name_of(image: &Value) -> Result<Name, ConfigError> {
+    let failed = |source| ConfigError::ExcludedImage {
+        image: image.to_string(),
+        source,
+    };
+    let parsed = Image::from_json(image.to_string().as_bytes());
+    let docker = parsed.map_err(|error| failed(error.into()))?.docker;
+    let docker = docker.ok_or_else(|| failed(RequestError::MissingDocker.into()))?;
+    docker
+        .name
+        .parse::<Name>()
+        .map_err(|error| failed(error.into()))
 }
 
 #[cfg(test)]
@@ -96,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_mesos_documents_is_read() {
+    fn mesos_format_is_accepted() {
         let text = r#"{"image_disk_headroom": 0.2,
             "image_disk_watch_interval": {"nanoseconds": 60000000000},
             "excluded_images": [{"type": "DOCKER", "docker": {"name": "team/app:1"}}]}"#;
@@ -108,8 +117,8 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_named() {
-        let told = |text: &str| text.parse::<ImageGc>().unwrap_err();
+    fn invalid_fields_are_named_in_the_error() {
+        let told = |text: &str| text.parse::<ImageGc>().unwrap_err().to_string();
         assert!(told(r#"{"headroom": 0.2}"#).contains("`headroom`"));
         assert!(told(r#"{"image_disk_headroom": 20}"#).contains("between 0 and 1"));
         let appc = r#"{"excluded_images": [{"type": "APPC", "appc": {"name": "a"}}]}"#;

@@ -1,6 +1,6 @@
-//! The control groups of containers, `<root>/<container>` in each hierarchy. They are outside of
-//! the agent's own, as are those of the launchers, so that no container ends with the agent's
-//! service.
+//! The cgroups of containers, at `<root>/<container>` in each hierarchy. Like those of the
+//! launchers, they are outside the agent's cgroup, so that stopping the agent's service kills no
+//! container.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,43 +13,44 @@ use caprock_cgroups::{Cgroup, Hierarchies, LAUNCHERS, Limits};
 use caprock_model::ContainerId;
 
 use super::limits::{self, Policy};
-use super::run_dir::{GroupRecord, RunDir};
+use crate::container::run_dir::{GroupRecord, RunDir};
 
-/// No container takes so long from its group to its first process.
+/// An empty cgroup of this age cannot belong to a container that is still launching.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// The groups of this agent's containers.
+/// The cgroups of this agent's containers.
 #[derive(Debug)]
 pub struct Groups {
     hierarchies: Hierarchies,
     /// `--cgroups_root`
     root: PathBuf,
     policy: Policy,
-    /// What containers may use whose tasks have come or gone since their launch was ordered.
+    /// The resources of containers whose tasks have changed since their launch was ordered.
     updated: Mutex<BTreeMap<ContainerId, ContainerResources>>,
-    /// Held while a group is made or limited, so that the newest limits are the last ones.
+    /// Held while a cgroup is created or limited, so that the newest limits are applied last.
     changing: Mutex<()>,
 }
 
-/// A group that is to be made.
+/// A cgroup to create.
 #[derive(Debug, Clone)]
-pub struct Wanted {
+pub struct Request {
     pub container: ContainerId,
     pub record: GroupRecord,
-    /// None: what those above it may use.
+    /// If `None`, only the parent's limits apply.
     pub resources: Option<ContainerResources>,
 }
 
-/// Whether agents of this machine could hold containers to limits, if they ran as this process
-/// does.
+/// Whether an agent with this process's privileges could enforce limits on this host.
 pub fn can_limit_containers() -> bool {
-    let root = crate::AgentConfig::default().containers.cgroups_root;
+    let root = crate::config::AgentConfig::default()
+        .containers
+        .cgroups_root;
     let prepared = Hierarchies::detect().and_then(|hierarchies| hierarchies.prepare(root));
     prepared.is_ok()
 }
 
 impl Groups {
-    /// Fails where this process cannot make groups.
+    /// Fails if this process cannot create cgroups.
     pub fn open(root: PathBuf, policy: Policy) -> io::Result<Self> {
         let hierarchies = Hierarchies::detect()?;
         hierarchies.prepare(&root)?;
@@ -62,46 +63,46 @@ impl Groups {
         })
     }
 
-    /// Path of the launchers' group, below the root of each hierarchy.
+    /// The path of the launchers' cgroup, relative to the root of each hierarchy.
     pub fn launchers(&self) -> PathBuf {
         self.root.join(LAUNCHERS)
     }
 
-    /// Path of a container's group.
+    /// The path of a container's cgroup.
     pub fn path_of(&self, container: &ContainerId) -> PathBuf {
         self.root.join(container.as_str())
     }
 
-    /// The group at a path.
+    /// The cgroup at a path.
     pub fn group(&self, path: &Path) -> Cgroup {
         self.hierarchies.group(path)
     }
 
-    /// Whether a container can begin in its group, which is faster than to have a runtime move it
-    /// there. With a quota the runtime would be held to that, too.
+    /// Whether a container can start in its cgroup, which is faster than having the runtime move it
+    /// there. A CPU quota rules this out, because it would throttle the runtime too.
     pub fn can_begin_in_group(&self, resources: &ContainerResources) -> bool {
         let quota = self.policy.limits(resources, true).cpu_quota;
-        self.hierarchies.are_quick() && !quota.is_some_and(f64::is_finite)
+        self.hierarchies.allow_direct_entry() && !quota.is_some_and(f64::is_finite)
     }
 
-    /// Makes a group, and notes it where a later agent finds it.
-    pub fn create(&self, wanted: &Wanted, run: &RunDir) -> io::Result<()> {
+    /// Creates a cgroup, and records it so that a restarted agent can find it.
+    pub fn create(&self, request: &Request, run: &RunDir) -> io::Result<()> {
         let _alone = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
-        run.record_group(&wanted.record)?;
-        self.hierarchies.group(&wanted.record.path).create()?;
-        let newer = self.updated().get(&wanted.container).cloned();
-        match newer.as_ref().or(wanted.resources.as_ref()) {
-            Some(resources) => self.limit(&wanted.record, resources),
+        run.record_group(&request.record)?;
+        self.hierarchies.group(&request.record.path).create()?;
+        let newer = self.updated().get(&request.container).cloned();
+        match newer.as_ref().or(request.resources.as_ref()) {
+            Some(resources) => self.limit(&request.record, resources),
             None => Ok(()),
         }
     }
 
-    /// What a container may use from now on, as soon as [`Self::apply`] is called.
+    /// Stores a container's new resources for [`Self::apply`].
     pub fn note(&self, container: &ContainerId, resources: ContainerResources) {
         self.updated().insert(container.clone(), resources);
     }
 
-    /// Holds a container to what was noted last. Without a group it will be when that is made.
+    /// Applies the latest resources. If the cgroup does not exist yet, [`Self::create`] does it.
     pub fn apply(&self, container: &ContainerId, run: &RunDir) -> io::Result<()> {
         let _alone = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
         let resources = self.updated().get(container).cloned();
@@ -111,7 +112,7 @@ impl Groups {
         }
     }
 
-    /// Changes the hard limit of memory alone.
+    /// Changes only the hard memory limit.
     pub fn limit_memory(&self, record: &GroupRecord, megabytes: f64) -> io::Result<()> {
         let _alone = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
         let limit = Some(limits::bytes(megabytes));
@@ -122,15 +123,15 @@ impl Groups {
         })
     }
 
-    /// Removes groups that are left of work dirs that were deleted. Another agent of this machine
-    /// may have made one that has no process yet, so they have to be old.
+    /// Removes the cgroups of deleted work directories. Only old ones are removed, because another
+    /// agent on this host may have just created one.
     pub fn remove_forgotten(&self, containers_dir: &Path) -> io::Result<usize> {
         let is_known = |name: &str| containers_dir.join(name).exists();
         let all = self.hierarchies.group(&self.root);
         all.remove_forgotten(FORGOTTEN_AFTER, is_known)
     }
 
-    /// A container is over.
+    /// Drops the stored resources of a terminated container.
     pub fn forget(&self, container: &ContainerId) {
         self.updated().remove(container);
     }
@@ -141,7 +142,7 @@ impl Groups {
     }
 
     fn updated(&self) -> MutexGuard<'_, BTreeMap<ContainerId, ContainerResources>> {
-        // A panic elsewhere leaves the map whole: every change of it is one call.
+        // Poisoning is harmless, because each change to the map is a single call.
         self.updated.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

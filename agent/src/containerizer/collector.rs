@@ -1,53 +1,31 @@
-//! Removes sandboxes of finished containers, and control groups that nobody remembers. Sandboxes go
-//! after a delay that shrinks as the disk fills:
-//! `gc_delay * max(0, 1 - headroom - usage)` (Mesos: src/slave/gc.cpp, src/slave/slave.cpp
-//! `Slave::age`).
+//! Garbage-collects the sandboxes of terminated containers, and orphaned cgroups. The delay shrinks
+//! as the disk fills: `gc_delay * max(0, 1 - headroom - usage)` (Mesos: src/slave/gc.cpp,
+//! src/slave/slave.cpp `Slave::age`).
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use caprock_model::{ContainerId, DurationMs, Millis};
+use caprock_model::{ContainerId, Millis};
 use caprock_process::clock;
 use tokio::sync::mpsc;
 
-use super::Settings;
 use super::cgroups::Groups;
 use super::counts::Counts;
-use super::run_dir::RunDir;
+use super::settings::{CollectionPolicy, Settings};
+use crate::container::removal::remove;
+use crate::container::run_dir::RunDir;
 use crate::disk_reserve;
 
-/// When sandboxes go.
-#[derive(Debug, Clone, Copy)]
-pub struct Policy {
-    /// `--gc_delay`
-    pub delay: DurationMs,
-    /// `--disk_watch_interval`
-    pub disk_watch_interval: DurationMs,
-    /// `--gc_disk_headroom`
-    pub disk_headroom: f64,
-}
-
-impl Policy {
-    /// How long sandboxes are kept while the disk is as full as it is.
-    pub fn age_limit(&self, work_dir: &Path) -> DurationMs {
-        let usage = disk_usage(work_dir).unwrap_or(0.0);
-        let factor = (1.0 - self.disk_headroom - usage).max(0.0);
-        DurationMs((self.delay.0 as f64 * factor) as i64)
-    }
-}
-
-/// A handle on the task that removes.
+/// A handle to the garbage collection task.
 #[derive(Debug)]
 pub(super) struct Collector {
     sender: mpsc::UnboundedSender<(ContainerId, RunDir)>,
 }
 
 impl Collector {
-    /// Starts the task; it ends when the handle is dropped.
+    /// Starts the task, which ends when the handle is dropped.
     pub fn start(settings: &Settings, counts: Arc<Counts>) -> Self {
         let (sender, receiver) = mpsc::unbounded_channel();
         let queue = Queue {
@@ -62,9 +40,9 @@ impl Collector {
         Self { sender }
     }
 
-    /// The container is over; its sandbox is kept for the delay.
+    /// Schedules the sandbox of a terminated container for removal.
     pub fn collect(&self, container: ContainerId, run: RunDir) {
-        // The task ends only after this handle.
+        // The receiver outlives this handle.
         let _ = self.sender.send((container, run));
     }
 }
@@ -72,8 +50,8 @@ impl Collector {
 struct Queue {
     containers_dir: PathBuf,
     work_dir: PathBuf,
-    policy: Policy,
-    /// By the time they ended.
+    policy: CollectionPolicy,
+    /// Ordered by termination time.
     ended: BTreeMap<(Millis, ContainerId), ()>,
     groups: Option<Arc<Groups>>,
     counts: Arc<Counts>,
@@ -108,7 +86,7 @@ impl Queue {
         }
     }
 
-    /// Takes up what an earlier life of the agent had left to remove.
+    /// Loads the removals that were pending before the agent restarted.
     fn resume(&mut self) {
         for container in RunDir::list(&self.containers_dir).unwrap_or_default() {
             let run = RunDir::new(&self.containers_dir, &container);
@@ -121,10 +99,10 @@ impl Queue {
     fn add(&mut self, container: ContainerId, run: &RunDir) {
         let now = clock::now();
         match run.record_end(now) {
-            // No sandbox of its own: nothing to keep.
+            // The container has no sandbox of its own.
             Ok(false) => return,
             Ok(true) => {}
-            Err(error) => tracing::warn!(%container, "cannot mark a finished container: {error}"),
+            Err(error) => tracing::warn!(%container, %error, "cannot record a container's end"),
         }
         self.ended.insert((now, container), ());
     }
@@ -146,7 +124,7 @@ impl Queue {
                     Ok(()) => counts.removals_succeeded.add_one(),
                     Err(error) => {
                         counts.removals_failed.add_one();
-                        tracing::warn!(%container, "cannot collect a sandbox: {error}");
+                        tracing::warn!(%container, %error, "cannot remove a sandbox");
                     }
                 }
             }
@@ -154,87 +132,24 @@ impl Queue {
                 .as_ref()
                 .map(|groups| groups.remove_forgotten(&containers_dir))
             {
-                Some(Ok(1..)) => tracing::info!("removed control groups that nobody remembers"),
-                Some(Err(error)) => tracing::warn!("cannot remove old control groups: {error}"),
+                Some(Ok(count @ 1..)) => tracing::info!(count, "removed orphaned cgroups"),
+                Some(Err(error)) => tracing::warn!(%error, "cannot remove orphaned cgroups"),
                 _ => {}
             }
             if let Err(error) = disk_reserve::take(&work_dir) {
-                tracing::debug!("no space is kept for checkpoints: {error}");
+                tracing::debug!(%error, "cannot reserve disk space for checkpoints");
             }
         });
-        // Joining fails only if the runtime is going down.
+        // Joining fails only during shutdown.
         let _ = removed.await;
-    }
-}
-
-/// The used part of the file system that the path is on.
-pub(super) fn disk_usage(path: &Path) -> io::Result<f64> {
-    let stat = rustix::fs::statvfs(path)?;
-    if stat.f_blocks == 0 {
-        return Ok(0.0);
-    }
-    Ok(1.0 - stat.f_bavail as f64 / stat.f_blocks as f64)
-}
-
-/// Removes the sandboxes of all containers that are over, whatever their age, and tells how many.
-pub fn remove_all(work_dir: &Path) -> usize {
-    let containers_dir = work_dir.join("containers");
-    let all = RunDir::list(&containers_dir).unwrap_or_default();
-    let runs = all.iter().map(|one| RunDir::new(&containers_dir, one));
-    let removed = runs.filter(RunDir::is_over).filter(|run| {
-        let removed = remove_sandbox(run, work_dir);
-        if let Err(error) = &removed {
-            tracing::warn!("cannot remove a sandbox: {error}");
-        }
-        removed.is_ok()
-    });
-    removed.count()
-}
-
-fn remove(run: &RunDir, work_dir: &Path) -> io::Result<()> {
-    remove_sandbox(run, work_dir)?;
-    run.remove()
-}
-
-fn remove_sandbox(run: &RunDir, work_dir: &Path) -> io::Result<()> {
-    if let Some(sandbox) = run.sandbox()
-        && sandbox.starts_with(work_dir.join("slaves"))
-    {
-        remove_tree(&sandbox)?;
-        if let Some(runs) = sandbox.parent() {
-            remove_if_idle(runs);
-        }
-    }
-    Ok(())
-}
-
-fn remove_tree(path: &Path) -> io::Result<()> {
-    match fs::remove_dir_all(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        other => other,
-    }
-}
-
-/// Removes the folders of an executor and a framework that have no run left.
-fn remove_if_idle(runs: &Path) {
-    let latest = runs.join("latest");
-    if fs::symlink_metadata(&latest).is_ok() && !latest.exists() {
-        // A folder that is in use again by now fails to be removed below.
-        let _ = fs::remove_file(&latest);
-    }
-    // runs, executor, executors, framework: each goes only if it is empty.
-    for folder in runs.ancestors().take(4) {
-        if fs::remove_dir(folder).is_err() {
-            return;
-        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::containerizer::sandbox::Sandbox;
-    use crate::containerizer::test_support::launch_spec;
+    use crate::container::sandbox::Sandbox;
+    use crate::container::test_support::launch_spec;
 
     fn finished(work: &Path, container: &str) -> (RunDir, PathBuf) {
         let spec = launch_spec(container);
@@ -249,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_collected_sandbox_takes_its_empty_folders_along() {
+    fn removing_a_sandbox_removes_its_empty_parents() {
         let work = tempfile::tempdir().unwrap();
         let (first, first_sandbox) = finished(work.path(), "c1");
         let (second, second_sandbox) = finished(work.path(), "c2");
@@ -274,7 +189,7 @@ mod tests {
         fs::remove_dir_all(&stubborn).unwrap();
         fs::write(&stubborn, "no folder").unwrap();
         let counts = Arc::new(Counts::default());
-        let policy = Policy {
+        let policy = CollectionPolicy {
             delay: DurationMs(1_000),
             disk_watch_interval: DurationMs(1_000),
             disk_headroom: 1.0,
@@ -297,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn on_a_full_disk_all_that_is_over_goes_at_once() {
+    fn full_disk_removes_all_terminated_sandboxes() {
         let work = tempfile::tempdir().unwrap();
         let (_, ended) = finished(work.path(), "c1");
         let spec = launch_spec("c2");
@@ -308,10 +223,10 @@ mod tests {
         run.record_processes(1, 2).unwrap();
         assert_eq!(remove_all(work.path()), 1);
         assert!(!ended.exists() && runs.path.exists());
-        // Nobody has told the agent yet.
+        // The agent has not seen this exit yet.
         run.reserve_status().unwrap();
         run.record_status(0, false).unwrap();
-        assert!(!run.is_over(), "something of it still runs");
+        assert!(!run.has_terminated(), "something of it still runs");
         run.forget_processes().unwrap();
         assert_eq!(remove_all(work.path()), 2);
         assert!(!runs.path.exists());
@@ -333,7 +248,7 @@ mod tests {
     fn a_container_without_sandbox_leaves_nothing() {
         let work = tempfile::tempdir().unwrap();
         let run = RunDir::new(work.path(), &ContainerId::from("c1"));
-        run.record_processes(1, 2).unwrap_err();
+        run.record_processes(1, 2).unwrap_err().to_string();
         assert!(!run.record_end(Millis(5)).unwrap());
         assert_eq!(run.collect_after(), None);
     }

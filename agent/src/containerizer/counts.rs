@@ -1,9 +1,9 @@
-//! What the containerizer has done since the process started, under the names of Mesos'
-//! metrics (Mesos: src/slave/gc.cpp, src/slave/containerizer/).
+//! The containerizer's counters, under the names of Mesos' metrics (Mesos: src/slave/gc.cpp,
+//! src/slave/containerizer/).
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// One number that threads change and readers see.
+/// A counter or gauge that threads share.
 #[derive(Debug, Default)]
 pub(super) struct Count(AtomicU64);
 
@@ -25,9 +25,9 @@ impl Count {
 pub(super) struct Counts {
     /// Containers whose URIs were all fetched.
     pub fetches_succeeded: Count,
-    /// Those that were not, also because they were killed before.
+    /// Containers whose fetch failed or was aborted by a kill.
     pub fetches_failed: Count,
-    /// Containers that were to be killed, and the system did not let us.
+    /// Containers whose processes could not be killed.
     pub destroy_errors: Count,
     /// Sandboxes that wait for their removal.
     pub removals_pending: Count,
@@ -36,7 +36,7 @@ pub(super) struct Counts {
 }
 
 impl Counts {
-    /// Whether all URIs of a container are there.
+    /// Counts the outcome of fetching a container's URIs.
     pub fn fetched(&self, succeeded: bool) {
         match succeeded {
             true => self.fetches_succeeded.add_one(),
@@ -44,7 +44,7 @@ impl Counts {
         }
     }
 
-    /// All of them by name.
+    /// All values by metric name.
     pub fn values(&self) -> [(&'static str, f64); 6] {
         [
             (

@@ -6,7 +6,6 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{MutexGuard, PoisonError};
-use std::time::Duration;
 
 use caprock_agent_core::{ContainerResources, VolumeMount};
 use caprock_model::ContainerId;
@@ -14,18 +13,12 @@ use caprock_proto::mesos::v1::ResourceStatistics;
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 
-use super::run_dir::{DISK, LimitExceeded, RunDir};
-use super::{Containerizer, limits};
+use super::error::Error;
+use super::limits;
+use super::state::Containerizer;
+use super::state::DiskUsage;
+use crate::container::run_dir::{DISK, LimitExceeded, RunDir};
 use crate::volumes;
-
-/// The agent's flags.
-#[derive(Debug, Clone, Copy)]
-pub struct Policy {
-    /// `--isolation=disk/du`: measures all containers, and includes persistent volumes.
-    pub measures_all: bool,
-    pub enforces: bool,
-    pub interval: Duration,
-}
 
 #[derive(Debug, Serialize, Deserialize)]
 struct Record {
@@ -33,13 +26,6 @@ struct Record {
     limit_bytes: u64,
     /// Persistent volumes are part of the `disk` resource, so they count against it.
     volumes: Vec<PathBuf>,
-}
-
-/// The result of the last measurement.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Usage {
-    used_bytes: u64,
-    limit_bytes: u64,
 }
 
 fn limit_of(resources: &ContainerResources) -> u64 {
@@ -57,7 +43,7 @@ impl Containerizer {
         run: &RunDir,
         resources: &ContainerResources,
         mounts: &[VolumeMount],
-    ) -> Result<(), String> {
+    ) -> Result<(), Error> {
         let settings = self.settings();
         let limit_bytes = limit_of(resources);
         if limit_bytes == 0 && !settings.tools.disk.measures_all {
@@ -76,7 +62,7 @@ impl Containerizer {
                     },
                 )
             })
-            .map_err(|error| format!("Failed to record the disk limit: {error}"))
+            .map_err(|error| Error::io("record the disk limit", error))
     }
 
     /// Changes the limit after the tasks of an executor have changed.
@@ -139,7 +125,7 @@ impl Containerizer {
             }
             measured.insert(
                 owner,
-                Usage {
+                DiskUsage {
                     used_bytes,
                     limit_bytes,
                 },
@@ -187,7 +173,7 @@ impl Containerizer {
         self.signal(container, Signal::KILL);
     }
 
-    fn disk_usage(&self) -> MutexGuard<'_, BTreeMap<ContainerId, Usage>> {
+    fn disk_usage(&self) -> MutexGuard<'_, BTreeMap<ContainerId, DiskUsage>> {
         let usage = self.shared.disk_usage.lock();
         usage.unwrap_or_else(PoisonError::into_inner)
     }

@@ -1,4 +1,4 @@
-//! The environment of a container. The agent's own is not inherited; later rows override
+//! The environment of a container. The agent's own is not inherited, and later variables override
 //! earlier ones (Mesos: src/slave/slave.cpp `executorEnvironment`,
 //! src/slave/containerizer/mesos/containerizer.cpp).
 
@@ -12,10 +12,10 @@ use caprock_proto::mesos::v1::{CommandInfo, Environment};
 
 use crate::auth::ExecutorIdentity;
 
-/// What a container gets where nothing sets `PATH` (stout: `os::host_default_path`).
+/// The default `PATH` (stout: `os::host_default_path`).
 pub const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// What is the same for all containers of an agent.
+/// The settings that apply to all containers.
 #[derive(Debug, Clone, Default)]
 pub struct Settings {
     /// `--executor_environment_variables`, in order.
@@ -28,7 +28,7 @@ pub struct Settings {
     pub executor_shutdown_grace_period: DurationMs,
     pub recovery_timeout: DurationMs,
     pub executor_reregistration_timeout: DurationMs,
-    /// Signs the tokens by which executors prove who they are, if they have to.
+    /// Signs executor tokens, if executors must authenticate.
     pub executor_key: Option<Key>,
 }
 
@@ -52,8 +52,8 @@ pub fn environment(
     let mut variables = Variables::default();
     let sandbox = sandbox.to_string_lossy();
     if spec.parent.is_some() {
-        // Tasks of a pod are not executors and are told nothing of the agent
-        // (Mesos: src/launcher/default_executor.cpp).
+        // A pod's tasks are not executors, so they get no information about the agent (Mesos:
+        // src/launcher/default_executor.cpp).
         let host = settings
             .endpoint
             .rsplit_once(':')
@@ -75,8 +75,7 @@ pub fn environment(
     variables.0
 }
 
-/// The environment of a container that was launched through the agent's API: it is told its
-/// sandbox, and nothing of the agent.
+/// The environment of a container from the operator API: its sandbox and its command's variables.
 pub fn of_nested(command: &CommandInfo, sandbox: &Path) -> Vec<(String, String)> {
     let mut variables = Variables::default();
     variables.set("MESOS_SANDBOX", sandbox.to_string_lossy());
@@ -86,7 +85,7 @@ pub fn of_nested(command: &CommandInfo, sandbox: &Path) -> Vec<(String, String)>
     variables.0
 }
 
-/// Adds what every program expects. Containers with a root of their own have that of their image.
+/// Adds the default `PATH`. Containers with an image use the image's instead.
 pub fn complete(mut variables: Vec<(String, String)>) -> Vec<(String, String)> {
     if !variables.iter().any(|(name, _)| name == "PATH") {
         variables.push(("PATH".into(), DEFAULT_PATH.into()));
@@ -94,7 +93,7 @@ pub fn complete(mut variables: Vec<(String, String)>) -> Vec<(String, String)> {
     variables
 }
 
-/// The variables that a command brings.
+/// The variables of a command.
 pub fn values_of(command: &CommandInfo) -> impl Iterator<Item = (String, String)> {
     command.environment.iter().flat_map(plain_values)
 }
@@ -147,8 +146,8 @@ fn executor_variables(
     }
 }
 
-/// The variables that carry their value; one that names a secret needs a resolver, which
-/// this agent does not have, so it is set by value only (Mesos' default resolver).
+/// The variables that have a value. Like Mesos' default resolver, this resolves only secrets of
+/// type VALUE.
 fn plain_values(given: &Environment) -> impl Iterator<Item = (String, String)> {
     given.variables.iter().filter_map(|variable| {
         let value = match variable.r#type() {
@@ -169,7 +168,7 @@ mod tests {
     use caprock_proto::mesos::v1::environment::Variable;
 
     use super::*;
-    use crate::containerizer::test_support::launch_spec;
+    use crate::container::test_support::launch_spec;
 
     fn settings() -> Settings {
         Settings {
@@ -221,14 +220,14 @@ mod tests {
     ];
 
     #[test]
-    fn an_executor_without_checkpoints() {
+    fn executor_without_checkpointing_gets_the_mesos_variables() {
         let mut rows = COMMON.to_vec();
         rows.push(("MESOS_CHECKPOINT", "0"));
         expect(&of(&launch_spec("c1")), &rows);
     }
 
     #[test]
-    fn an_executor_with_checkpoints() {
+    fn checkpointing_executor_gets_recovery_variables() {
         let mut spec = launch_spec("c1");
         spec.checkpoint = true;
         let mut rows = COMMON.to_vec();
@@ -257,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_task_is_told_little() {
+    fn pod_task_gets_no_executor_variables() {
         let mut spec = launch_spec("c1");
         spec.parent = Some("pod".into());
         expect(
@@ -272,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn the_command_may_override_all() {
+    fn command_variables_override_all_others() {
         let mut spec = launch_spec("c1");
         let variable = |name: &str, value: &str| Variable {
             name: name.into(),

@@ -1,20 +1,21 @@
-//! How containers ended, for those who ask when it is over: the files of most containers go
-//! before anybody can (Mesos keeps them until the container above is destroyed).
+//! Remembers the exit statuses of recent containers, because their files are usually removed before
+//! a client asks (Mesos keeps them until the parent is destroyed).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::watch;
 
-use super::ContainerPath;
+/// A container's IDs, outermost first: a pod's ID precedes that of its task.
+pub type ContainerPath = Vec<String>;
 
-/// The raw wait(2) word; none if the launcher was killed with the container.
+/// The raw wait(2) status, or `None` if the launcher was killed with the container.
 pub type Exit = Option<i32>;
 
-/// Ends that are remembered.
+/// Maximum number of remembered exits.
 const REMEMBERED_MAX: usize = 1_000;
 
-/// The ends of the containers that ended last.
+/// The most recent exits.
 #[derive(Debug)]
 pub(super) struct Exits {
     known: Mutex<Known>,
@@ -37,7 +38,7 @@ impl Default for Exits {
 }
 
 impl Exits {
-    /// A container has ended.
+    /// Records an exit.
     pub fn remember(&self, container: ContainerPath, exit: Exit) {
         let mut known = self.known();
         if known.by_container.insert(container.clone(), exit).is_none() {
@@ -50,30 +51,30 @@ impl Exits {
         }
     }
 
-    /// How it ended, if that is remembered.
+    /// The exit of a container, if it is remembered.
     pub fn of(&self, container: &[String]) -> Option<Exit> {
         self.known().by_container.get(container).copied()
     }
 
-    /// Nobody will ask again; false if nothing was known.
+    /// Forgets an exit. Returns false if it was not known.
     pub fn forget(&self, container: &[String]) -> bool {
         let mut known = self.known();
         known.oldest_first.retain(|other| other != container);
         known.by_container.remove(container).is_some()
     }
 
-    /// The core has given a container up.
+    /// Announces that the state machine has released a container.
     pub fn given_up(&self) {
         self.given_up.send_replace(());
     }
 
-    /// Changes whenever the core gives a container up.
+    /// Changes whenever the state machine releases a container.
     pub fn watch_given_up(&self) -> watch::Receiver<()> {
         self.given_up.subscribe()
     }
 
     fn known(&self) -> MutexGuard<'_, Known> {
-        // Each change leaves both parts in step before anything can panic.
+        // Poisoning is harmless, because no change can panic between updating the two parts.
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -83,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_ends_are_remembered() {
+    fn only_recent_exits_are_remembered() {
         let exits = Exits::default();
         let id = |number: usize| vec![number.to_string()];
         for number in 0..=REMEMBERED_MAX {

@@ -1,4 +1,4 @@
-//! Fetching the URIs of a container into its sandbox, by a process that has the rights of its user.
+//! Fetches a container's URIs into its sandbox, in a process that runs as the container's user.
 
 use std::io;
 use std::path::PathBuf;
@@ -6,17 +6,18 @@ use std::process::Stdio;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::Containerizer;
+use super::error::Error;
 use super::prepare::Prepared;
+use super::state::Containerizer;
 use crate::fetcher::FetchSpec;
 use crate::launcher::FETCH;
 
-/// Longest text of a failed fetch that is passed on.
+/// Maximum length of the fetcher's error message.
 const FETCH_ERROR_MAX_BYTES: u64 = 4096;
 
 impl Containerizer {
-    /// Returns when all are there.
-    pub(super) async fn fetch(&self, prepared: &Prepared) -> Result<(), String> {
+    /// Returns when all URIs are fetched.
+    pub(super) async fn fetch(&self, prepared: &Prepared) -> Result<(), Error> {
         if prepared.items.is_empty() {
             return Ok(());
         }
@@ -37,8 +38,8 @@ impl Containerizer {
         fetched
     }
 
-    async fn run_fetcher(&self, prepared: &Prepared, cache: Option<PathBuf>) -> Result<(), String> {
-        let failed = |error: io::Error| format!("Failed to fetch URIs: {error}");
+    async fn run_fetcher(&self, prepared: &Prepared, cache: Option<PathBuf>) -> Result<(), Error> {
+        let failed = |error: io::Error| Error::io("fetch URIs", error);
         let spec = serde_json::to_vec(&FetchSpec {
             directory: prepared.launch_info.directory.clone(),
             items: prepared.items.clone(),
@@ -57,7 +58,7 @@ impl Containerizer {
             .kill_on_drop(true);
         let mut child = command.spawn().map_err(failed)?;
         if let Some(mut input) = child.stdin.take() {
-            // A child that is dead already says why with its status.
+            // If the child has exited already, its status reports why.
             let _ = input.write_all(&spec).await;
         }
         let mut cause = Vec::new();
@@ -74,8 +75,8 @@ impl Containerizer {
         }
         let cause = String::from_utf8_lossy(&cause);
         match cause.trim() {
-            "" => Err(format!("Failed to fetch all URIs: {status}")),
-            cause => Err(cause.to_string()),
+            "" => Err(Error::FetcherExited(status)),
+            cause => Err(Error::Reported(cause.to_string())),
         }
     }
 }

@@ -12,7 +12,7 @@ use caprock_runtime::cdi::{Spec, SpecError};
 use caprock_runtime::{Container, Runtime};
 use serde::{Deserialize, Serialize};
 
-use super::run_dir::{GPUS, RunDir};
+use crate::container::run_dir::{GPUS, RunDir};
 
 const NVIDIA_HOOK: &str = "nvidia-container-runtime-hook";
 const VISIBLE_DEVICES: &str = "NVIDIA_VISIBLE_DEVICES";

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::account::Account;
+use crate::container::account::Account;
 
 /// Adds `HOME` if the task sets `LOGNAME`, as jobs do, but no `HOME`. As in Mesos, other tasks
 /// have none. The sandbox stands in for a home directory that does not exist.
@@ -11,7 +11,7 @@ pub(super) fn add(
     account: Option<&Account>,
     sandbox: &Path,
 ) {
-    let has = |wanted: &str| variables.iter().any(|(name, _)| name == wanted);
+    let has = |request: &str| variables.iter().any(|(name, _)| name == request);
     if !has("LOGNAME") || has("HOME") {
         return;
     }

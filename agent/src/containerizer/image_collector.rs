@@ -1,5 +1,5 @@
-//! Deletes images that no container has used for a time (`--image_gc_delay`), and all that none
-//! uses when their disk is nearly full (`--image_gc_config`).
+//! Deletes images that have been unused for `--image-gc-delay`, and all unused images when their
+//! disk is nearly full (`--image-gc-config`).
 
 use std::collections::BTreeSet;
 use std::io;
@@ -9,15 +9,16 @@ use std::time::Duration;
 use caprock_images::{Images, Name};
 use caprock_proto::mesos::v1;
 
-use super::collector::disk_usage;
-use super::run_dir::RunDir;
-use super::{Containerizer, Settings};
+use super::error::Error;
+use super::settings::{Settings, disk_usage};
+use super::state::Containerizer;
 use crate::config::ImageGc;
+use crate::container::run_dir::RunDir;
 
-/// Between two looks.
+/// The maximum interval between collections.
 const INTERVAL: Duration = Duration::from_secs(60 * 60);
 
-/// Starts the task; it ends with the runtime.
+/// Starts the background task.
 pub(super) fn start(settings: &Settings) {
     let Ok(images) = settings.tools.images.clone() else {
         return;
@@ -25,53 +26,55 @@ pub(super) fn start(settings: &Settings) {
     let containers_dir = settings.containers_dir();
     let duration = |milliseconds| Duration::from_millis(u64::try_from(milliseconds).unwrap_or(0));
     let unused_for = duration(settings.image_gc_delay.0);
-    let room = settings.image_gc.clone();
+    let policy = settings.image_gc.clone();
     let mut interval = INTERVAL.min(unused_for.max(Duration::from_secs(1)));
-    if let Some(room) = &room {
-        interval = interval.min(duration(room.interval.0));
+    if let Some(policy) = &policy {
+        interval = interval.min(duration(policy.interval.0));
     }
     tokio::spawn(async move {
         loop {
             tokio::time::sleep(interval).await;
-            let is_short = room.as_ref().is_some_and(|room| is_short(&images, room));
-            let unused_for = if is_short { Duration::ZERO } else { unused_for };
-            let kept = room.as_ref().map(|room| room.excluded.as_slice());
+            let is_low = policy
+                .as_ref()
+                .is_some_and(|policy| is_low(&images, policy));
+            let unused_for = if is_low { Duration::ZERO } else { unused_for };
+            let kept = policy.as_ref().map(|policy| policy.excluded.as_slice());
             let kept = kept.unwrap_or_default();
             let collected = collect(&images, containers_dir.clone(), unused_for, kept).await;
             if let Err(error) = collected {
-                tracing::warn!("cannot delete images that are not used: {error}");
+                tracing::warn!(%error, "cannot delete unused images");
             }
         }
     });
 }
 
-/// Whether the disk of the images has less room than an operator wants.
-fn is_short(images: &Images, room: &ImageGc) -> bool {
-    disk_usage(images.dir()).is_ok_and(|used| used > 1.0 - room.headroom)
+/// Whether the image disk has less free space than the configured headroom.
+fn is_low(images: &Images, policy: &ImageGc) -> bool {
+    disk_usage(images.dir()).is_ok_and(|used| used > 1.0 - policy.headroom)
 }
 
 impl Containerizer {
-    /// Deletes the images that no container uses now, but for those that are named; if none is, for
-    /// those that an operator always keeps.
-    pub async fn prune_images(&self, kept: &[v1::Image]) -> Result<(), String> {
+    /// Deletes all unused images except those in `kept`. If that is empty, the images that
+    /// `--image-gc-config` excludes are kept.
+    pub async fn prune_images(&self, kept: &[v1::Image]) -> Result<(), Error> {
         let Ok(images) = &self.settings().tools.images else {
             return Ok(());
         };
         let names = kept.iter().filter_map(|image| image.docker.as_ref());
-        let names: Result<Vec<Name>, String> = names.map(|docker| docker.name.parse()).collect();
+        let names: Result<Vec<Name>, _> = names.map(|docker| docker.name.parse()).collect();
         let mut names = names?;
-        if let Some(room) = self
+        if let Some(policy) = self
             .settings()
             .image_gc
             .as_ref()
             .filter(|_| kept.is_empty())
         {
-            names.clone_from(&room.excluded);
+            names.clone_from(&policy.excluded);
         }
         let containers_dir = self.settings().containers_dir();
         collect(images, containers_dir, Duration::ZERO, &names)
             .await
-            .map_err(|error| format!("Failed to prune images: {error}"))
+            .map_err(|error| Error::io("prune images", error))
     }
 }
 
@@ -85,12 +88,12 @@ async fn collect(
     let collected = images.collect(in_use, unused_for, kept).await?;
     if collected.images > 0 {
         let (images, megabytes) = (collected.images, collected.bytes >> 20);
-        tracing::info!("deleted {images} images that were not used: {megabytes} MB");
+        tracing::info!(images, megabytes, "deleted unused images");
     }
     Ok(())
 }
 
-/// The folders that containers need, also those that an earlier agent has started.
+/// The layers of all containers, including those that a previous agent started.
 fn layers_in_use(containers_dir: &Path) -> io::Result<BTreeSet<PathBuf>> {
     let mut found = BTreeSet::new();
     let all = RunDir::list(containers_dir)?;

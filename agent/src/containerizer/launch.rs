@@ -1,4 +1,4 @@
-//! The one way to launch a container, from its description to its end.
+//! Launches a container and waits for it to exit. All kinds of containers use this path.
 
 use std::io;
 use std::pin::pin;
@@ -7,41 +7,41 @@ use std::time::Duration;
 use caprock_agent_core::{Input, LaunchSpec, Limitation};
 use caprock_model::ContainerId;
 use caprock_proto::mesos::v1::task_status::Reason;
-use caprock_proto::mesos::v1::{CommandInfo, NetworkInfo, Resource, value};
+use caprock_proto::mesos::v1::{NetworkInfo, Resource, value};
 use rustix::process::Signal;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::net::unix::pipe;
 use tokio::process::Child;
 use tokio::sync::watch;
 
-use super::Containerizer;
 use super::container_config::ContainerConfig;
+use super::error::Error;
 use super::prepare::Prepared;
 use super::rootfs::Provided;
-use super::run_dir::{Processes, RunDir};
-use super::signal;
+use super::state::Containerizer;
+use crate::container::run_dir::{Processes, RunDir};
+use crate::container::signal;
 
-/// What is there within this time is not worth a word.
+/// Pulls that finish faster than this are not reported to the state machine.
 const QUICK_PULL: Duration = Duration::from_secs(1);
-const KILLED: &str = "Container destroyed while it was being launched";
 
-/// A container whose command runs.
+/// A container whose command is running.
 #[derive(Debug)]
 pub(super) struct Started {
     pub child: Child,
     pub processes: Processes,
-    /// With the addresses of the container; none if it has only the host's.
+    /// The container's networks and addresses; empty in the host network.
     pub networks: Vec<NetworkInfo>,
 }
 
-/// The worst signal that came before there was a process.
+/// The most severe signal that arrived before the container had a process.
 pub(super) type Signals = watch::Receiver<Option<Signal>>;
 
 impl Containerizer {
-    /// Runs the container of an executor or a task to its end.
+    /// Launches the container of an executor or a task, and waits for it to exit.
     pub(super) async fn run(self, spec: LaunchSpec, signals: Signals) {
         let container = spec.container.clone();
-        // A launch needs much more memory than the wait for the end.
+        // The launch is boxed, because its future is much larger than that of the wait.
         let started = Box::pin(self.start(|this| this.config_of(spec), signals)).await;
         match started {
             Ok(Started {
@@ -49,9 +49,10 @@ impl Containerizer {
                 processes,
                 networks,
             }) => {
-                // Before it is told: who hears of it can signal and measure it at once.
+                // Store the PIDs first, so that the container can be signalled as soon as it is
+                // reported.
                 self.deliver_pending(&container, processes);
-                self.tell(Input::ContainerStarted {
+                self.notify(Input::ContainerStarted {
                     container: container.clone(),
                     pid: processes.command,
                     networks,
@@ -59,35 +60,36 @@ impl Containerizer {
                 .await;
                 self.wait(child, &container).await;
             }
-            Err(message) => {
+            Err(error) => {
                 self.live().remove(&container);
                 self.settings().tools.gpus.release(&container);
-                tracing::warn!(%container, "cannot launch the container: {message}");
-                self.tell(Input::ContainerFailed { container, message })
+                tracing::warn!(%container, %error, "cannot launch container");
+                let message = error.to_string();
+                self.notify(Input::ContainerFailed { container, message })
                     .await;
             }
         }
     }
 
-    /// Starts a container. It is described when its turn comes, as that takes files.
+    /// Starts a container. `describe` runs on a blocking thread, because it does file I/O.
     pub(super) async fn start(
         &self,
-        describe: impl FnOnce(&Self) -> Result<ContainerConfig, String> + Send + 'static,
+        describe: impl FnOnce(&Self) -> Result<ContainerConfig, Error> + Send + 'static,
         signals: Signals,
-    ) -> Result<Started, String> {
+    ) -> Result<Started, Error> {
         let this = self.clone();
         let prepared = tokio::task::spawn_blocking(move || this.prepare(describe(&this)?));
-        let prepared = prepared.await.map_err(|error| error.to_string())??;
+        let prepared = prepared.await??;
         let run = prepared.run.clone();
         let network = prepared.root.as_ref().map(|root| root.id.clone());
         let mut started = self.provide_and_spawn(prepared, signals.clone()).await;
         if let (Ok(launched), Some(_)) = (&mut started, run.engine())
-            && let Err(message) = self.started_by_engine(&run, launched, signals).await
+            && let Err(error) = self.started_by_engine(&run, launched, signals).await
         {
-            started = Err(message);
+            started = Err(error);
         }
         if started.is_err() {
-            self.clear_remains(&run, None).await;
+            self.clean_up(&run, None).await;
             if let (Some(id), Ok(networks)) = (network, &self.settings().tools.networks) {
                 networks.detach(&id).await;
             }
@@ -96,27 +98,28 @@ impl Containerizer {
         started
     }
 
-    /// Returns when the Docker engine runs what its client was told to run.
+    /// Waits until the Docker engine has started the container, or kills its client.
     async fn started_by_engine(
         &self,
         run: &RunDir,
         launched: &mut Started,
         mut signals: Signals,
-    ) -> Result<(), String> {
+    ) -> Result<(), Error> {
         let begun = tokio::select! {
             begun = self.wait_for_engine(run, &mut launched.child) => begun,
-            _ = signals.wait_for(Option::is_some) => Err(KILLED.into()),
+            _ = signals.wait_for(Option::is_some) => Err(Error::Killed),
         };
         match begun {
             Ok(networks) => launched.networks = networks,
-            Err(message) => {
+            Err(error) => {
                 let processes = launched.processes;
                 let killed = move || signal::send(processes, Signal::KILL);
-                // Joining fails only if the runtime is going down.
+                // Joining fails only during shutdown.
                 let _ = tokio::task::spawn_blocking(killed).await;
-                let ended = launched.child.wait().await;
-                ended.map_err(|error| format!("{message}; its client does not end: {error}"))?;
-                return Err(message);
+                if let Err(error) = launched.child.wait().await {
+                    tracing::warn!(%error, "cannot wait for the Docker client");
+                }
+                return Err(error);
             }
         }
         Ok(())
@@ -126,16 +129,16 @@ impl Containerizer {
         &self,
         prepared: Prepared,
         mut signals: Signals,
-    ) -> Result<Started, String> {
+    ) -> Result<Started, Error> {
         let (fetched, is_fetched) = watch::channel(false);
         let fetch = async {
             self.fetch(&prepared).await?;
             fetched.send_replace(true);
-            Ok::<_, String>(())
+            Ok::<_, Error>(())
         };
         let provide = async {
             match &prepared.root {
-                // Large, and most containers do without.
+                // The future is large, and most containers do not need it.
                 Some(root) => Box::pin(self.provide(root, &prepared.stderr, is_fetched))
                     .await
                     .map(Some),
@@ -145,11 +148,11 @@ impl Containerizer {
         let provided = Box::pin(async {
             tokio::select! {
                 provided = async { tokio::try_join!(fetch, provide) } => provided,
-                _ = signals.wait_for(Option::is_some) => Err(KILLED.into()),
+                _ = signals.wait_for(Option::is_some) => Err(Error::Killed),
             }
         });
         let provided = match &prepared.root {
-            Some(root) => self.without_hurry(&root.id, provided).await,
+            Some(root) => self.report_if_slow(&root.id, provided).await,
             None => provided.await,
         };
         if !prepared.items.is_empty() {
@@ -157,20 +160,20 @@ impl Containerizer {
         }
         let ((), provided) = provided?;
         if signals.borrow().is_some() {
-            return Err(KILLED.into());
+            return Err(Error::Killed);
         }
         self.spawn(prepared, provided).await
     }
 
-    /// Tells the core of images that take their time.
-    async fn without_hurry<T>(&self, id: &str, provided: impl Future<Output = T>) -> T {
+    /// Reports a slow pull to the state machine, which pauses the registration timeout.
+    async fn report_if_slow<T>(&self, id: &str, provided: impl Future<Output = T>) -> T {
         let mut provided = pin!(provided);
         if let Ok(provided) = tokio::time::timeout(QUICK_PULL, provided.as_mut()).await {
             return provided;
         }
-        self.tell(Input::PullBegan(id.into())).await;
+        self.notify(Input::PullBegan(id.into())).await;
         let provided = provided.await;
-        self.tell(Input::PullEnded(id.into())).await;
+        self.notify(Input::PullEnded(id.into())).await;
         provided
     }
 
@@ -178,22 +181,22 @@ impl Containerizer {
         &self,
         prepared: Prepared,
         provided: Option<Provided>,
-    ) -> Result<Started, String> {
-        let failed = |error: io::Error| format!("Failed to start the launcher: {error}");
+    ) -> Result<Started, Error> {
+        let failed = |error| Error::io("start the launcher", error);
         let networks = provided.as_ref().map(Provided::networks);
         let this = self.clone();
         let create = move || {
-            // Its images stay until the files name their layers.
+            // `provided` holds the images until the bundle record names their layers.
             let root = prepared.root.zip(provided.as_ref());
             this.create(&prepared.run, prepared.launch_info, prepared.group, root)
         };
         let created = tokio::task::spawn_blocking(create).await;
-        let spec_path = created.map_err(|error| error.to_string())??;
+        let spec_path = created??;
         let (reader, writer) = io::pipe().map_err(failed)?;
         let mut child = {
             let mut command =
                 tokio::process::Command::from(self.launcher_command([spec_path.into()]));
-            // The launcher answers on its standard input: the other two are the container's.
+            // The launcher replies on its stdin, because stdout and stderr belong to the container.
             command
                 .stdin(writer)
                 .stdout(prepared.stdout)
@@ -205,11 +208,11 @@ impl Containerizer {
             .strip_prefix("started ")
             .and_then(|pid| pid.parse().ok())
         else {
-            // It ends by itself; it must not be there when the files go.
+            // The launcher must have exited before its files are removed.
             let _ = child.wait().await;
             return Err(match answer.strip_prefix("error ") {
-                Some(cause) => cause.to_string(),
-                None => "the launcher ended without an answer".into(),
+                Some(cause) => Error::Reported(cause.to_string()),
+                None => Error::LauncherSilent,
             });
         };
         let launcher = child.id().unwrap_or_default();
@@ -233,18 +236,17 @@ impl Containerizer {
 
     async fn wait(&self, mut child: Child, container: &ContainerId) {
         if let Err(error) = child.wait().await {
-            tracing::warn!(%container, "cannot wait for the launcher: {error}");
+            tracing::warn!(%container, %error, "cannot wait for the launcher");
         }
         self.ended(container).await;
     }
 
-    /// The launcher has ended: tells what is known about the command.
+    /// Reports the exit of a container whose launcher has exited.
     pub(super) async fn ended(&self, container: &ContainerId) {
         let run = self.run_dir(container);
-        // A container with a sandbox of its own is given up by the core as soon as that hears of
-        // the end, and then all of it is cleared away.
-        if run.sandbox().is_none() || !self.is_out_of_the_way(&run, container.as_str()) {
-            self.clear_remains(&run, run.directory()).await;
+        // A container with its own sandbox is cleaned up later, when the state machine releases it.
+        if run.sandbox().is_none() || !self.can_defer_cleanup(&run, container.as_str()) {
+            self.clean_up(&run, run.directory()).await;
         }
         self.settings().tools.gpus.release(container);
         let wait_status = run.status();
@@ -258,7 +260,7 @@ impl Containerizer {
             tracing::warn!(%container, "the launcher was killed");
         }
         let container = container.clone();
-        self.tell(Input::ContainerExited {
+        self.notify(Input::ContainerExited {
             container,
             wait_status,
             limitation: limitation_of(&run),
@@ -267,7 +269,7 @@ impl Containerizer {
     }
 }
 
-/// Why the system ended a container, if it did.
+/// The limit that a container was killed for exceeding, if any.
 pub(super) fn limitation_of(run: &RunDir) -> Option<Limitation> {
     let exceeded = run.limitation()?;
     let value = exceeded.used_bytes as f64 / 1_048_576.0;
@@ -288,25 +290,6 @@ pub(super) fn limitation_of(run: &RunDir) -> Option<Limitation> {
     })
 }
 
-/// The program of a command, and its arguments with its name first.
-pub(super) fn program_of(command: &CommandInfo) -> Result<(String, Vec<String>), String> {
-    let value = command.value.clone().unwrap_or_default();
-    let (program, arguments) = if command.shell() {
-        (
-            "/bin/sh".to_string(),
-            vec!["sh".to_string(), "-c".to_string(), value],
-        )
-    } else if command.arguments.is_empty() {
-        (value.clone(), vec![value])
-    } else {
-        (value, command.arguments.clone())
-    };
-    if program.is_empty() {
-        return Err("the command has no value".into());
-    }
-    Ok((program, arguments))
-}
-
 async fn read_answer(reader: std::os::fd::OwnedFd) -> io::Result<String> {
     let mut line = String::new();
     let receiver = pipe::Receiver::from_owned_fd(reader)?;
@@ -317,7 +300,7 @@ async fn read_answer(reader: std::os::fd::OwnedFd) -> io::Result<String> {
 fn forget(run: RunDir) {
     tokio::task::spawn_blocking(move || {
         if let Err(error) = run.clear() {
-            tracing::warn!("cannot remove a run dir: {error}");
+            tracing::warn!(%error, "cannot clear a run directory");
         }
     });
 }

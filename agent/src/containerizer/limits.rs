@@ -1,14 +1,14 @@
-//! What the resources of a container come to as limits of its control group (Mesos:
+//! Converts a container's resources to cgroup limits (Mesos:
 //! src/slave/containerizer/mesos/isolators/cgroups/subsystems/{cpu,memory}.cpp).
 
 use caprock_agent_core::ContainerResources;
 use caprock_cgroups::{Limits, UNLIMITED};
 
-use super::isolation::Isolation;
+use crate::config::isolation::Isolation;
 
 const BYTES_PER_MB: f64 = 1_048_576.0;
 
-/// How an operator wants containers to be limited.
+/// The flags that determine how containers are limited.
 #[derive(Debug, Clone)]
 pub struct Policy {
     /// `--isolation`
@@ -20,10 +20,10 @@ pub struct Policy {
 }
 
 impl Policy {
-    /// The limits of a container; `always` for one that has them whatever the isolation. Also what
-    /// is not limited is said: it may have been before.
+    /// The limits of a container. With `always`, they apply regardless of `--isolation`. An
+    /// unlimited resource is set explicitly, because it may have been limited before.
     pub fn limits(&self, resources: &ContainerResources, always: bool) -> Limits {
-        // Who asks for limits has them.
+        // Explicit limits are always enforced.
         let always = always || resources.is_limited();
         let request = |name| resources.requests.get(name).copied().unwrap_or_default();
         let mut limits = Limits::default();
@@ -44,7 +44,7 @@ impl Policy {
     }
 }
 
-/// Memory, as Mesos counts it.
+/// Converts Mesos' megabytes to bytes.
 pub fn bytes(megabytes: f64) -> u64 {
     match megabytes.is_finite() {
         true => (megabytes * BYTES_PER_MB) as u64,
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn the_isolation_says_what_is_limited() {
+    fn isolation_determines_what_is_limited() {
         let plain = resources(&[]);
         let none = policy("posix/cpu,posix/mem").limits(&plain, false);
         assert_eq!(none, Limits::default());

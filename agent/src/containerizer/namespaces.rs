@@ -14,9 +14,8 @@ use caprock_proto::mesos::v1::linux_info::IpcMode;
 use caprock_runtime::Resolved;
 use serde::{Deserialize, Serialize};
 
-use super::Containerizer;
-use super::pod::Pod;
-use super::run_dir::{NAMESPACES, RunDir};
+use super::state::Containerizer;
+use crate::container::run_dir::{NAMESPACES, RunDir};
 use crate::launcher::POD_NAMESPACES;
 
 /// Which namespaces a container shares with its parent.
@@ -68,16 +67,17 @@ impl Containerizer {
     pub(super) fn share_with_pod(
         &self,
         task: &ContainerInfo,
-        pod: &Pod,
+        pod_id: &str,
+        pod: &ContainerInfo,
         resolved: &mut Resolved,
     ) -> io::Result<()> {
-        let (task, with_agent) = (Sharing::of(task), Sharing::of(&pod.info));
+        let (task, with_agent) = (Sharing::of(task), Sharing::of(pod));
         let sharing = Sharing {
             pid: task.pid && !with_agent.pid,
             ipc: task.ipc && !with_agent.ipc,
         };
         if sharing.is_any() {
-            let record = self.pod_init(&pod.id)?;
+            let record = self.pod_init(pod_id)?;
             sharing.join(record.init, resolved);
             resolved.shm = Some(record.directory.join("shm"));
         }
@@ -91,10 +91,9 @@ impl Containerizer {
         let run = self.run_dir(&ContainerId::from(pod));
         let spec = run.spec_path();
         // The PID may have been reused, but only the init process has this last argument.
-        let argument = [spec.as_os_str().as_encoded_bytes(), b"\0"].concat();
         let is_running = |record: &Record| {
-            let arguments = fs::read(format!("/proc/{}/cmdline", record.init));
-            arguments.is_ok_and(|arguments| arguments.ends_with(&argument))
+            let arguments = crate::processes::command_line(record.init);
+            arguments.last().is_some_and(|last| Path::new(last) == spec)
         };
         if let Some(record) = run.read_record(NAMESPACES).filter(is_running) {
             return Ok(record);

@@ -1,4 +1,4 @@
-//! The container of a pod. It has no process, only what its tasks share: a sandbox, volumes,
+//! The container of a pod. It has no process, and holds what its tasks share: a sandbox, volumes,
 //! limits and a network.
 
 use std::ops::RangeInclusive;
@@ -6,15 +6,17 @@ use std::sync::PoisonError;
 
 use caprock_agent_core::{LaunchSpec, VolumeMount};
 use caprock_model::ContainerId;
-use caprock_networks::Wanted as WantedNetwork;
+use caprock_networks::Request as NetworkRequest;
 use caprock_proto::mesos::v1::{CommandInfo, ContainerInfo};
 
-use super::account::Account;
-use super::container_config::{no_group, no_sandbox, no_volumes, plain};
+use super::error::Error;
 use super::namespaces::Sharing;
-use super::run_dir::{GroupPaths, GroupRecord, LaunchInfo, RunDir};
-use super::sandbox::Sandbox;
-use super::{Containerizer, cgroups, environment, supported};
+use super::state::Containerizer;
+use super::supported::plain;
+use super::{cgroups, environment, supported};
+use crate::container::account::Account;
+use crate::container::run_dir::{GroupPaths, GroupRecord, LaunchInfo, RunDir};
+use crate::container::sandbox::Sandbox;
 use crate::volumes;
 
 /// The pod that a container belongs to.
@@ -22,19 +24,19 @@ use crate::volumes;
 pub(super) struct Pod {
     pub id: String,
     pub info: ContainerInfo,
-    /// Persistent ones.
+    /// Its persistent volumes.
     pub volumes: Vec<VolumeMount>,
-    /// The ports of the host that it may map to.
+    /// The host ports that it may map.
     pub ports: Vec<RangeInclusive<u64>>,
 }
 
 impl Pod {
     /// The field for which a task of the pod needs an OCI runtime, if there is one.
-    pub fn needs_root(&self, task: &ContainerInfo) -> Result<Option<&'static str>, String> {
+    pub fn needs_root(&self, task: &ContainerInfo) -> Result<Option<&'static str>, Error> {
         if Sharing::of(task).with_private(&self.info).is_any() {
             return Ok(Some("ExecutorInfo.container.linux_info"));
         }
-        let network = WantedNetwork::of(&self.info)?;
+        let network = NetworkRequest::of(&self.info)?;
         Ok(network
             .needs_namespace()
             .then_some("ExecutorInfo.container.network_infos"))
@@ -42,14 +44,14 @@ impl Pod {
 }
 
 impl Containerizer {
-    /// The control group of an executor or a task. The tasks of a pod share the limits of the pod,
-    /// unless they ask for their own.
+    /// The cgroup of an executor or a task. A pod's tasks share the pod's limits, unless they
+    /// request their own.
     pub(super) fn group_of(
         &self,
         spec: &LaunchSpec,
         pod: Option<&LaunchInfo>,
         has_root: bool,
-    ) -> Result<Option<cgroups::Wanted>, String> {
+    ) -> Result<Option<cgroups::Request>, Error> {
         let Ok(groups) = &self.settings().tools.groups else {
             return supported::limits(&spec.resources.limits).map(|()| None);
         };
@@ -65,7 +67,7 @@ impl Containerizer {
                 (group.container.join(spec.container.as_str()), !shares)
             }
         };
-        Ok(Some(cgroups::Wanted {
+        Ok(Some(cgroups::Request {
             container: spec.container.clone(),
             record: GroupRecord {
                 path,
@@ -75,23 +77,23 @@ impl Containerizer {
         }))
     }
 
-    /// Makes the container of a pod, unless it is there. It has no process, but its tasks and what
-    /// users of the API launch in it need to know where, and as whom.
+    /// Creates a pod's container if it does not exist. Its launch information gives tasks and
+    /// nested containers their directory and user.
     pub(super) fn make_pod(
         &self,
         pod: &ContainerId,
         spec: &LaunchSpec,
         sandbox: &Sandbox,
         account: Option<&Account>,
-    ) -> Result<LaunchInfo, String> {
-        // Its tasks are launched at once. A panic of another one leaves nothing half done that the
-        // next would not do again.
+    ) -> Result<LaunchInfo, Error> {
+        // A pod's tasks launch concurrently. Poisoning is harmless, because every step is
+        // idempotent.
         let making = self.shared.making_pod.lock();
         let _making = making.unwrap_or_else(PoisonError::into_inner);
         let work_dir = &self.settings().work_dir;
         let run = self.run_dir(pod);
-        run.record_sandbox(&sandbox.path).map_err(no_sandbox)?;
-        sandbox.create(account).map_err(no_sandbox)?;
+        run.record_sandbox(&sandbox.path).map_err(Error::Sandbox)?;
+        sandbox.create(account).map_err(Error::Sandbox)?;
         volumes::link(work_dir, &sandbox.path, &spec.pod_volumes, account)?;
         if let Ok(known) = run.read_spec() {
             return Ok(known);
@@ -109,14 +111,14 @@ impl Containerizer {
             environment: environment::of_nested(&CommandInfo::default(), &sandbox.path),
             directory: sandbox.path.clone(),
             account: account.cloned(),
-            read_only: read_only.map_err(no_volumes)?,
+            read_only: read_only.map_err(Error::Volumes)?,
             rlimits: Vec::new(),
             group,
             inside: None,
             log_rotation: None,
             launcher_arguments: self.settings().launcher_arguments.clone(),
         };
-        run.create(&launch_info).map_err(no_sandbox)?;
+        run.create(&launch_info).map_err(Error::Sandbox)?;
         Ok(launch_info)
     }
 
@@ -125,20 +127,14 @@ impl Containerizer {
         pod: &ContainerId,
         spec: &LaunchSpec,
         run: &RunDir,
-    ) -> Result<Option<GroupPaths>, String> {
+    ) -> Result<Option<GroupPaths>, Error> {
         let Ok(groups) = &self.settings().tools.groups else {
             return Ok(None);
         };
         let path = groups.path_of(pod);
         let info = spec.container_info.as_ref();
-        let image = info.is_some_and(|info| {
-            info.docker.is_some()
-                || info
-                    .mesos
-                    .as_ref()
-                    .is_some_and(|mesos| mesos.image.is_some())
-        });
-        let wanted = cgroups::Wanted {
+        let image = info.is_some_and(supported::has_image);
+        let request = cgroups::Request {
             container: pod.clone(),
             record: GroupRecord {
                 path,
@@ -146,9 +142,9 @@ impl Containerizer {
             },
             resources: Some(spec.pod_resources.clone()),
         };
-        groups.create(&wanted, run).map_err(no_group)?;
+        groups.create(&request, run).map_err(Error::Cgroup)?;
         Ok(Some(GroupPaths {
-            container: wanted.record.path,
+            container: request.record.path,
             launchers: groups.launchers(),
         }))
     }

@@ -1,33 +1,37 @@
-//! The first part of a launch: the sandbox, and everything that is known before URIs, images and
-//! networks are there.
+//! The first phase of a launch: creates the sandbox, and computes everything that does not depend
+//! on URIs, images or networks.
 
 use std::fs::File;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use caprock_proto::mesos::v1::container_info::Type;
 
-use super::container_config::{ContainerConfig, no_group, no_sandbox};
-use super::rootfs::{OwnRoot, Provided};
-use super::run_dir::{GroupPaths, LaunchInfo, RunDir};
-use super::{Containerizer, cgroups, environment, launch, rlimit, supported};
+use super::container_config::ContainerConfig;
+use super::error::Error;
+use super::rootfs::{OciContainer, Provided};
+use super::state::Containerizer;
+use super::{cgroups, environment, supported};
+use crate::container::rlimit;
+use crate::container::run_dir::{GroupPaths, LaunchInfo, RunDir};
 use crate::fetcher::Item;
 use crate::volumes;
 
-/// A container whose command can start as soon as what it needs is there.
+/// A container that can start once its URIs, images and networks are ready.
 #[derive(Debug)]
 pub(super) struct Prepared {
     pub run: RunDir,
     pub launch_info: LaunchInfo,
-    pub group: Option<cgroups::Wanted>,
-    /// None for a container that runs beside the agent, in the files of the host.
-    pub root: Option<OwnRoot>,
+    pub group: Option<cgroups::Request>,
+    /// `None` for a plain container, which runs without an OCI runtime.
+    pub root: Option<OciContainer>,
     pub items: Vec<Item>,
     pub stdout: File,
     pub stderr: File,
 }
 
 impl Containerizer {
-    pub(super) fn prepare(&self, mut config: ContainerConfig) -> Result<Prepared, String> {
+    pub(super) fn prepare(&self, mut config: ContainerConfig) -> Result<Prepared, Error> {
         supported::command(&config.command)?;
         let tools = &self.settings().tools;
         let mut gpus = Vec::new();
@@ -35,19 +39,19 @@ impl Containerizer {
             && config.info.r#type() == Type::Docker
             && tools.allowed.docker
         {
-            config = self.hand_over(engine, config)?;
+            config = self.delegate_to_engine(engine, config)?;
         } else {
             let assigned = tools
                 .gpus
                 .assign(&config.id.as_str().into(), &config.resources);
-            gpus = assigned.map_err(|error| format!("Failed to assign GPUs: {error}"))?;
+            gpus = assigned.map_err(Error::AssignGpus)?;
         }
         if let Some(field) = config.needs_root {
             self.check_root(field, config.info.r#type())?;
         }
         let account = config.account.as_ref();
         let sandbox = &config.sandbox;
-        sandbox.create(account).map_err(no_sandbox)?;
+        sandbox.create(account).map_err(Error::Sandbox)?;
         let mut launch_info = LaunchInfo {
             program: String::new(),
             arguments: Vec::new(),
@@ -62,7 +66,7 @@ impl Containerizer {
             launcher_arguments: self.settings().launcher_arguments.clone(),
         };
         if config.needs_root.is_none() {
-            (launch_info.program, launch_info.arguments) = launch::program_of(&config.command)?;
+            (launch_info.program, launch_info.arguments) = supported::program_of(&config.command)?;
             launch_info.rlimits = rlimit::limits_of(config.info.rlimit_info.as_ref())?;
             let work_dir = &self.settings().work_dir;
             volumes::link(work_dir, &sandbox.path, &config.persistent_volumes, account)?;
@@ -76,58 +80,57 @@ impl Containerizer {
                 .extend(super::gpus::environment(&gpus));
             super::home::add(&mut launch_info.environment, account, &sandbox.path);
         }
-        let (stdout, stderr) = sandbox.open_outputs(account).map_err(no_sandbox)?;
+        let (stdout, stderr) = sandbox.open_outputs(account).map_err(Error::Sandbox)?;
         Ok(Prepared {
             run: config.run.clone(),
             launch_info,
             group: config.group.clone(),
             items: config.command.uris.iter().map(Item::from).collect(),
-            root: config.needs_root.map(|_| OwnRoot {
+            root: config.needs_root.map(|_| OciContainer {
                 gpus,
-                ..OwnRoot::from(config)
+                ..OciContainer::from(config)
             }),
             stdout,
             stderr,
         })
     }
 
-    /// Whether this agent can give a container what only a root of its own has.
-    fn check_root(&self, field: &str, kind: Type) -> Result<(), String> {
+    /// Checks that this agent can run an OCI container, which `field` requires.
+    fn check_root(&self, field: &'static str, kind: Type) -> Result<(), Error> {
         let tools = &self.settings().tools;
         if kind == Type::Docker && !tools.allowed.docker {
-            return Err(
-                "None of the enabled containerizers (mesos) could create a container for the \
-                 provided TaskInfo/ExecutorInfo message: it asks for Docker"
-                    .into(),
-            );
+            return Err(Error::DockerDisabled);
         }
         match &tools.runtime {
             Ok(_) => Ok(()),
-            Err(reason) => Err(format!("'{field}' cannot be done on this agent: {reason}")),
+            Err(reason) => Err(Error::FieldUnavailable {
+                field,
+                source: Arc::clone(reason),
+            }),
         }
     }
 
-    /// Writes what the launcher reads, and makes the control group that it needs.
+    /// Creates the cgroup, and writes the files that the launcher reads.
     pub(super) fn create(
         &self,
         run: &RunDir,
         mut launch_info: LaunchInfo,
-        group: Option<cgroups::Wanted>,
-        root: Option<(OwnRoot, &Provided)>,
-    ) -> Result<PathBuf, String> {
-        if let (Some(wanted), Ok(groups)) = (group, &self.settings().tools.groups) {
-            groups.create(&wanted, run).map_err(no_group)?;
+        group: Option<cgroups::Request>,
+        root: Option<(OciContainer, &Provided)>,
+    ) -> Result<PathBuf, Error> {
+        if let (Some(request), Ok(groups)) = (group, &self.settings().tools.groups) {
+            groups.create(&request, run).map_err(Error::Cgroup)?;
             launch_info.group = Some(GroupPaths {
-                container: wanted.record.path,
+                container: request.record.path,
                 launchers: groups.launchers(),
             });
         }
         if let Some((root, provided)) = root {
             let bundle = self.make_bundle(root, provided, run)?;
-            // For commands that run beside it.
+            // Checks and sessions inherit this environment.
             launch_info.environment = bundle.container.environment;
         }
         run.create(&launch_info)
-            .map_err(|error| format!("Failed to start the launcher: {error}"))
+            .map_err(|error| Error::io("start the launcher", error))
     }
 }

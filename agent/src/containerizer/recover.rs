@@ -1,4 +1,4 @@
-//! Finding the containers of an earlier life of the agent again.
+//! Recovers the running containers after an agent restart.
 
 use std::collections::BTreeSet;
 
@@ -8,16 +8,19 @@ use caprock_proto::mesos::v1::NetworkInfo;
 use rustix::process::Signal;
 use tokio::sync::watch as channel;
 
-use super::run_dir::{Found, RunDir};
-use super::watch::Watch;
-use super::{ContainerPath, Containerizer, Live, launch};
+use super::exits::ContainerPath;
+use super::launch;
+use super::state::Containerizer;
+use super::state::Live;
+use crate::container::run_dir::{Found, RunDir};
+use crate::container::watch::Watch;
 
-/// The containers that live, to be watched once the agent's core knows of them.
+/// The containers that are still running. They are watched once the state machine knows them.
 #[derive(Debug, Default)]
 pub struct Survivors(Vec<(ContainerId, Watch)>);
 
 impl Containerizer {
-    /// Looks at each stored container. Containers that nobody remembers are killed.
+    /// Determines the state of each checkpointed container, and kills orphaned containers.
     pub async fn probe(&self, stored: &[StoredContainer]) -> (Vec<ContainerProbe>, Survivors) {
         let mut probes = Vec::new();
         let mut survivors = Survivors::default();
@@ -39,7 +42,7 @@ impl Containerizer {
                     survivors.0.push((container.clone(), watch));
                 }
                 Err(found) => {
-                    self.clear_remains(&run, directory).await;
+                    self.clean_up(&run, directory).await;
                     self.settings().tools.gpus.release(&container);
                     let wait_status = match found {
                         Found::Exited(status) => Some(status),
@@ -49,7 +52,7 @@ impl Containerizer {
                 }
             }
         }
-        // The container of a pod has files, but no process of its own.
+        // A pod has a run directory but no process.
         let known: BTreeSet<&ContainerId> = stored
             .iter()
             .flat_map(|known| std::iter::once(&known.container).chain(&known.parent))
@@ -60,10 +63,10 @@ impl Containerizer {
         (probes, survivors)
     }
 
-    /// A task of a pod has what the pod has.
+    /// A pod's task has the pod's networks.
     fn networks_of(&self, known: &StoredContainer) -> Vec<NetworkInfo> {
-        if let Some(handed) = self.run_dir(&known.container).engine() {
-            return handed.networks();
+        if let Some(delegated) = self.run_dir(&known.container).engine() {
+            return delegated.networks();
         }
         let container = known.parent.as_ref().unwrap_or(&known.container);
         let networks = self.settings().tools.networks.as_ref().ok();
@@ -71,8 +74,8 @@ impl Containerizer {
         attached.map(|found| found.networks).unwrap_or_default()
     }
 
-    /// Gives back the addresses and ports of containers that did not survive, which after a reboot
-    /// are all. Before any other container can be launched.
+    /// Releases the addresses and ports of containers that did not survive, before any new
+    /// container is launched.
     async fn leave_networks(&self, stored: &[StoredContainer], probes: &[ContainerProbe]) {
         let Ok(networks) = &self.settings().tools.networks else {
             return;
@@ -102,15 +105,15 @@ impl Containerizer {
             let this = self.clone();
             tokio::spawn(async move {
                 if let Err(error) = watch.ended().await {
-                    tracing::error!(%container, "cannot watch the launcher: {error}");
+                    tracing::error!(%container, %error, "cannot watch the launcher");
                 }
                 this.ended(&container).await;
             });
         }
     }
 
-    /// What was launched through the API goes on below the containers that are known, and by
-    /// itself. If the container above is dead, the core gives that up, and all below it.
+    /// Adopts nested and standalone containers. If a parent is dead, the state machine releases it,
+    /// which destroys its children.
     async fn recover_nested(&self, stored: &[StoredContainer]) {
         let mut above: BTreeSet<ContainerPath> = BTreeSet::new();
         for known in stored {
@@ -131,7 +134,7 @@ impl Containerizer {
             let run = self.run_dir(&container);
             if run.is_standalone() {
                 let id = vec![container.to_string()];
-                self.take_up(id.clone(), &run).await;
+                self.adopt(id.clone(), &run).await;
                 self.recover_below(id, run).await;
             }
         }
@@ -142,7 +145,7 @@ impl Containerizer {
         let found = match RunDir::list(&containers_dir) {
             Ok(found) => found,
             Err(error) => {
-                tracing::warn!("cannot list {}: {error}", containers_dir.display());
+                tracing::warn!(path = %containers_dir.display(), %error, "cannot list containers");
                 return;
             }
         };
@@ -157,12 +160,12 @@ impl Containerizer {
             self.recover_below(vec![container.to_string()], run.clone())
                 .await;
             if let Ok(watch) = Watch::open(&run).await {
-                tracing::warn!(%container, "killing a container that nobody remembers");
-                if !super::signal::send(watch.processes, Signal::KILL) {
+                tracing::warn!(%container, "killing an orphaned container");
+                if !crate::container::signal::send(watch.processes, Signal::KILL) {
                     self.shared.counts.destroy_errors.add_one();
                 }
                 if let Err(error) = watch.ended().await {
-                    tracing::error!(%container, "cannot watch the launcher: {error}");
+                    tracing::error!(%container, %error, "cannot watch the launcher");
                 }
             }
             self.collect(&container);

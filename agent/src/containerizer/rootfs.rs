@@ -1,40 +1,42 @@
-//! Containers with a root of their own: those with an image, and those that ask for what only
-//! namespaces can give. Their images, networks and volumes are there before the launcher starts.
+//! Containers that an OCI runtime runs: those with an image, and those that need namespaces. Their
+//! images, networks and volumes are set up before the launcher starts.
 
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::Write;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use caprock_agent_core::{ContainerResources, VolumeMount};
-use caprock_images::{Image, Wanted as WantedImage};
-use caprock_networks::{Attached, Wanted as WantedNetwork};
+use caprock_images::{Image, Request as ImageRequest};
+use caprock_networks::{Attached, Request as NetworkRequest};
 use caprock_proto::mesos::v1::container_info::Type;
 use caprock_proto::mesos::v1::volume::Mode;
 use caprock_proto::mesos::v1::volume::source::sandbox_path;
 use caprock_proto::mesos::v1::{CommandInfo, ContainerInfo, NetworkInfo, Volume};
-use caprock_runtime::{Bundle, Mount, Resolved, Root, Runtime, Wanted, docker};
+use caprock_runtime::{Bundle, Mount, Request, Resolved, Root, Runtime, docker};
 use tokio::sync::watch;
 
-use super::Containerizer;
-use super::account::Account;
-use super::container_config::{ContainerConfig, no_group};
+use super::container_config::ContainerConfig;
+use super::error::Error;
 use super::namespaces::Sharing;
 use super::pod::Pod;
-use super::run_dir::{BundleRecord, RunDir};
+use super::state::Containerizer;
 use super::{limits, registry_login};
+use crate::container::account::Account;
+use crate::container::run_dir::{BundleRecord, RunDir};
 use crate::volumes::mounted::{self, Place};
 
-/// The group into which runtimes put a container's processes, below the one that has its limits.
+/// The child cgroup for a container's processes, below the cgroup that has its limits.
 const PROCESSES: &str = "run";
 
 const NO_NAME_SERVER: &str = "the container has no name server, because the host has none that is \
                               reachable from a container network; set --default-container-dns";
 
-/// What such a container is made of.
+/// The description of an OCI container.
 #[derive(Debug)]
-pub(super) struct OwnRoot {
+pub(super) struct OciContainer {
     /// Unique on this machine.
     pub id: String,
     pub info: ContainerInfo,
@@ -44,15 +46,15 @@ pub(super) struct OwnRoot {
     pub sandbox: PathBuf,
     pub parent_sandbox: Option<PathBuf>,
     pub persistent_volumes: Vec<VolumeMount>,
-    /// It has to reach the agent.
+    /// Executors must be able to reach the agent.
     pub is_executor: bool,
-    /// The container above it whose network it has.
+    /// The ancestor whose network it uses.
     pub network_of: Option<String>,
-    /// Whose network it shares.
+    /// The pod whose network it shares.
     pub pod: Option<Pod>,
-    /// With the ports of the host that it may map to.
+    /// Includes the host ports that it may map.
     pub resources: ContainerResources,
-    /// The control group that has its limits.
+    /// The cgroup that has its limits.
     pub group: Option<PathBuf>,
     /// The main process of the parent, for a nested container whose parent has a root filesystem.
     pub parent_pid: Option<u32>,
@@ -60,7 +62,7 @@ pub(super) struct OwnRoot {
     pub gpus: Vec<String>,
 }
 
-/// What takes time to get.
+/// A container's pulled images and attached networks.
 #[derive(Debug)]
 pub(super) struct Provided {
     image: Option<Image>,
@@ -69,7 +71,7 @@ pub(super) struct Provided {
 }
 
 impl Provided {
-    /// Its networks with their addresses, for the status.
+    /// The networks and addresses for status updates.
     pub fn networks(&self) -> Vec<NetworkInfo> {
         let attached = self.network.as_ref();
         attached
@@ -78,7 +80,7 @@ impl Provided {
     }
 }
 
-impl From<ContainerConfig> for OwnRoot {
+impl From<ContainerConfig> for OciContainer {
     fn from(config: ContainerConfig) -> Self {
         Self {
             id: config.id,
@@ -100,25 +102,25 @@ impl From<ContainerConfig> for OwnRoot {
     }
 }
 
-impl OwnRoot {
-    fn image(&self) -> Result<Option<WantedImage>, String> {
+impl OciContainer {
+    fn image(&self) -> Result<Option<ImageRequest>, Error> {
         let of_mesos = self
             .info
             .mesos
             .as_ref()
             .and_then(|mesos| mesos.image.as_ref());
         match (self.info.r#type(), &self.info.docker) {
-            (Type::Docker, Some(docker)) => Ok(Some(WantedImage {
+            (Type::Docker, Some(docker)) => Ok(Some(ImageRequest {
                 force_pull: docker.force_pull_image(),
-                ..WantedImage::new(&docker.image)
+                ..ImageRequest::new(&docker.image)
             })),
-            (Type::Docker, None) => Err("'ContainerInfo.docker' is missing".into()),
-            (Type::Mesos, _) => of_mesos.map(WantedImage::try_from).transpose(),
+            (Type::Docker, None) => Err(caprock_runtime::DescribeError::MissingDockerInfo.into()),
+            (Type::Mesos, _) => Ok(of_mesos.map(ImageRequest::try_from).transpose()?),
         }
     }
 
-    /// Takes out the volumes that show a persistent one of the pod. In the pod's sandbox that is a
-    /// link, which a container with a root of its own cannot follow.
+    /// Separates the volumes that refer to a persistent volume of the pod. In the pod's sandbox
+    /// that is a link, which an OCI container cannot follow.
     fn volumes_of_pod(&self, volumes: Vec<Volume>) -> (Vec<Volume>, Vec<VolumeMount>) {
         let persistent = self.pod.as_ref().map(|pod| pod.volumes.as_slice());
         let persistent = persistent.unwrap_or_default();
@@ -144,8 +146,8 @@ impl OwnRoot {
         (others, of_pod)
     }
 
-    /// Those of the description, and those that options of Docker name.
-    fn volumes(&self) -> Result<Vec<Volume>, String> {
+    /// The volumes from `ContainerInfo.volumes` and from Docker options.
+    fn volumes(&self) -> Result<Vec<Volume>, Error> {
         let docker = self.info.docker.as_ref();
         let docker = docker.filter(|_| self.info.r#type() == Type::Docker);
         let of_docker = docker.map(docker::volumes).transpose()?.unwrap_or_default();
@@ -157,32 +159,31 @@ impl OwnRoot {
 }
 
 impl Containerizer {
-    /// Gets the images of a container and puts it into its networks, at the same time. People read
-    /// in `stderr` how a pull goes on.
+    /// Pulls a container's images and joins its networks concurrently. Progress goes to `stderr`.
     pub(super) async fn provide(
         &self,
-        root: &OwnRoot,
+        root: &OciContainer,
         stderr: &File,
         is_fetched: watch::Receiver<bool>,
-    ) -> Result<Provided, String> {
+    ) -> Result<Provided, Error> {
         let images = async {
             let image = match root.image()? {
-                Some(wanted) => Some(self.main_image(root, wanted, stderr, is_fetched).await?),
+                Some(request) => Some(self.main_image(root, request, stderr, is_fetched).await?),
                 None => None,
             };
             let mut volume_images = BTreeMap::new();
             for image in mounted::images(&root.volumes()?) {
-                let wanted = WantedImage::try_from(image)?;
-                let found = self.image(&wanted, stderr).await?;
+                let request = ImageRequest::try_from(image)?;
+                let found = self.image(&request, stderr).await?;
                 volume_images.insert(mounted::name_of(image), found);
             }
-            Ok::<_, String>((image, volume_images))
+            Ok::<_, Error>((image, volume_images))
         };
         let (images, network) = tokio::join!(images, self.join_networks(root));
         let (image, volume_images) = images?;
         let network = network?;
         if network.as_ref().is_some_and(Attached::lacks_name_server) {
-            tracing::warn!(container = %root.id, "{NO_NAME_SERVER}");
+            tracing::warn!(container = %root.id, "no name server; set --default-container-dns");
             // The agent's log has the warning, even if the sandbox is full.
             let _ = writeln!(&mut { stderr }, "Warning: {NO_NAME_SERVER}");
         }
@@ -197,42 +198,42 @@ impl Containerizer {
     /// that the URIs have put into the sandbox, if there is one.
     async fn main_image(
         &self,
-        root: &OwnRoot,
-        mut wanted: WantedImage,
+        root: &OciContainer,
+        mut request: ImageRequest,
         stderr: &File,
         mut is_fetched: watch::Receiver<bool>,
-    ) -> Result<Image, String> {
-        let error = match self.image(&wanted, stderr).await {
-            Err(error) if wanted.pull_secret.is_none() && !root.command.uris.is_empty() => error,
+    ) -> Result<Image, Error> {
+        let error = match self.image(&request, stderr).await {
+            Err(error) if request.pull_secret.is_none() && !root.command.uris.is_empty() => error,
             other => return other,
         };
         if is_fetched.wait_for(|done| *done).await.is_err() {
             return Err(error);
         }
-        let login = registry_login::read(&root.sandbox).map_err(|cause| {
-            format!("{error}; cannot read the Docker configuration in the sandbox: {cause}")
-        })?;
-        wanted.pull_secret = Some(login.ok_or(error)?);
-        self.image(&wanted, stderr).await
+        let login = match registry_login::read(&root.sandbox) {
+            Ok(login) => login,
+            Err(source) => {
+                return Err(Error::SandboxLogin {
+                    pull: Box::new(error),
+                    source,
+                });
+            }
+        };
+        request.pull_secret = Some(login.ok_or(error)?);
+        self.image(&request, stderr).await
     }
 
-    async fn image(&self, wanted: &WantedImage, mut stderr: &File) -> Result<Image, String> {
-        let images = self.settings().tools.images.as_ref()?;
-        // A line that cannot be written is not worth a container.
+    async fn image(&self, request: &ImageRequest, stderr: &File) -> Result<Image, Error> {
+        let images = self.settings().tools.images.as_ref().map_err(Arc::clone)?;
+        // A failure to write progress must not fail the launch.
         let progress = |line: &str| drop(writeln!(&mut { stderr }, "{line}"));
-        let image = images.provide(wanted, progress).await;
-        stderr.flush().map_err(|error| error.to_string())?;
-        image.map_err(|error| error.to_string())
+        Ok(images.provide(request, progress).await?)
     }
 
-    async fn join_networks(&self, root: &OwnRoot) -> Result<Option<Attached>, String> {
+    async fn join_networks(&self, root: &OciContainer) -> Result<Option<Attached>, Error> {
         if let Some(above) = &root.network_of {
-            if WantedNetwork::of(&root.info)?.needs_namespace() {
-                return Err(
-                    "a nested container has the network of the one above it, and no \
-                            'network_infos' of its own"
-                        .into(),
-                );
+            if NetworkRequest::of(&root.info)?.needs_namespace() {
+                return Err(Error::NestedNetwork);
             }
             let networks = self.settings().tools.networks.as_ref().ok();
             return Ok(networks.and_then(|networks| networks.attached(above)));
@@ -241,41 +242,42 @@ impl Containerizer {
             Some(pod) => (&pod.id, &pod.info),
             None => (&root.id, &root.info),
         };
-        let mut wanted = WantedNetwork::of(info)?;
-        if wanted == WantedNetwork::default() {
+        let mut request = NetworkRequest::of(info)?;
+        if request == NetworkRequest::default() {
             return Ok(None);
         }
-        let networks = self.settings().tools.networks.as_ref()?;
+        let networks = self
+            .settings()
+            .tools
+            .networks
+            .as_ref()
+            .map_err(Arc::clone)?;
         if let Some(pod) = &root.pod {
-            // The first task of a pod brings it into its networks, and the others wait for that.
+            // The first task of a pod attaches it, and the others wait for that.
             let _alone = self.shared.joining_pod.lock().await;
             if let Some(attached) = networks.attached(id) {
                 return Ok(Some(attached));
             }
-            wanted.take_ports(&pod.ports)?;
-            return networks.attach(id, &wanted).await.map(Some);
+            request.take_ports(&pod.ports)?;
+            return Ok(Some(networks.attach(id, &request).await?));
         }
-        wanted.take_ports(&root.resources.ports)?;
+        request.take_ports(&root.resources.ports)?;
         let endpoint = &self.settings().environment.endpoint;
-        if root.is_executor && wanted.needs_namespace() && is_loopback(endpoint) {
-            return Err(format!(
-                "an executor with a network of its own cannot reach the agent at {endpoint}: start \
-                 the agent with another --listen or --advertise"
-            ));
+        if root.is_executor && request.needs_namespace() && is_loopback(endpoint) {
+            return Err(Error::AgentOnLoopback(endpoint.clone()));
         }
-        networks.attach(id, &wanted).await.map(Some)
+        Ok(Some(networks.attach(id, &request).await?))
     }
 
-    /// Describes the container to the runtime, and notes what it uses. Makes the folders of
-    /// volumes.
+    /// Builds and records the container's bundle, and creates the directories of its volumes.
     pub(super) fn make_bundle(
         &self,
-        root: OwnRoot,
+        root: OciContainer,
         provided: &Provided,
         run: &RunDir,
-    ) -> Result<Bundle, String> {
+    ) -> Result<Bundle, Error> {
         let tools = &self.settings().tools;
-        let failed = |error: std::io::Error| format!("Failed to write the bundle: {error}");
+        let failed = |error| Error::io("write the bundle", error);
         let path = run.make_bundle_dir().map_err(failed)?;
         let images = provided.volume_images.iter();
         let images: BTreeMap<String, Vec<PathBuf>> = images
@@ -288,7 +290,7 @@ impl Containerizer {
             private: &path,
             account: root.account.as_ref(),
             host_paths: &tools.allowed.host_paths,
-            makes_host_folders: root.info.r#type() == Type::Docker,
+            makes_host_dirs: root.info.r#type() == Type::Docker,
             images: &images,
         };
         let (volumes, of_pod) = root.volumes_of_pod(root.volumes()?);
@@ -303,7 +305,7 @@ impl Containerizer {
             })
         }));
         let image = provided.image.as_ref();
-        let wanted = Wanted {
+        let request = Request {
             info: &root.info,
             command: &root.command,
             image: image.map(|image| &image.config),
@@ -327,16 +329,16 @@ impl Containerizer {
             ..Resolved::default()
         };
         if let Some(pod) = &root.pod {
-            self.share_with_pod(&root.info, pod, &mut resolved)
-                .map_err(|error| format!("Failed to create the pod's namespaces: {error}"))?;
+            self.share_with_pod(&root.info, &pod.id, &pod.info, &mut resolved)
+                .map_err(|error| Error::io("create the pod's namespaces", error))?;
         } else if let Some(parent) = root.parent_pid {
             Sharing::of(&root.info).join(parent, &mut resolved);
         }
-        let mut container = caprock_runtime::describe(wanted, resolved, &tools.allowed.defaults)?;
+        let mut container = caprock_runtime::describe(request, resolved, &tools.allowed.defaults)?;
         let injected = tools
             .gpus
             .inject(&root.gpus, image.is_some(), &mut container);
-        injected.map_err(|error| format!("Failed to add GPUs: {error}"))?;
+        injected.map_err(Error::InjectGpus)?;
         let has_more_limits = container.has_more_limits();
         container.show_memory_limit(memory_bytes.map(caprock_cgroups::shown_memory));
         let mut runtime = tools.runtime.clone()?;
@@ -345,13 +347,13 @@ impl Containerizer {
         }
         let groups = tools.groups.as_ref();
         if let (Some(path), Ok(groups)) = (&group, groups)
-            && let Some((quota, period)) = groups.group(path).cpu_quota().map_err(no_group)?
+            && let Some((quota, period)) = groups.group(path).cpu_quota().map_err(Error::Cgroup)?
         {
             container.show_cpu_quota(quota, period);
         }
         let is_in_group = group.is_some()
             && !has_more_limits
-            && runtime.can_leave_groups_alone()
+            && runtime.can_skip_cgroups()
             && groups.is_ok_and(|groups| groups.can_begin_in_group(&root.resources));
         if is_in_group {
             container.cgroup = group;
@@ -383,7 +385,7 @@ fn is_loopback(endpoint: &str) -> bool {
     address.is_ok_and(|address| address.ip().is_loopback())
 }
 
-/// The agent's address is not that of a container with a network of its own.
+/// In a private network, the agent's address is replaced with the container's.
 fn in_network(
     mut environment: Vec<(String, String)>,
     network: Option<&Attached>,
@@ -411,7 +413,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_persistent_volume_of_the_pod_is_mounted_itself() {
+    fn persistent_volume_of_a_pod_is_mounted_directly() {
         let volume = |path: &str, inner: &str| {
             format!(
                 r#"{{"mode":"RO","container_path":"{path}","source":{{"type":"SANDBOX_PATH",
@@ -431,7 +433,7 @@ mod tests {
             read_only: false,
             shared: false,
         };
-        let root = OwnRoot {
+        let root = OciContainer {
             id: "c1".into(),
             info: info.clone(),
             command: CommandInfo::default(),

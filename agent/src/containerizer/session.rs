@@ -1,15 +1,13 @@
-//! Commands that run beside a container for as long as somebody is connected: what
-//! `mesos task exec` uses. They share the container's sandbox, environment and user, or run inside
-//! of it, if a runtime runs it. They do not survive the agent (Mesos:
+//! Sessions: commands that run with a container while a client is connected, as for `mesos task
+//! exec`. They run inside an OCI container, or share a plain container's sandbox, environment and
+//! user. They do not survive an agent restart (Mesos:
 //! src/slave/containerizer/mesos/io/switchboard.cpp).
 
 mod io;
 mod terminal;
 
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::ExitStatus;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use caprock_model::ContainerId;
 use caprock_proto::mesos::v1::{CommandInfo, ContainerInfo};
@@ -18,54 +16,22 @@ use rustix::process::Signal;
 use tokio::process::{Child, Command};
 use tokio::sync::{mpsc, watch};
 
-use super::exec::Inside;
-use super::nested::is_below;
-use super::run_dir::{LaunchInfo, RunDir};
-use super::{ContainerPath, Containerizer, Exit, environment, launch, signal, supported};
+use super::error::Error;
+use super::exits::{ContainerPath, Exit};
+use super::state::Containerizer;
+use super::state::{Session, is_below};
+use super::streams::{Output, SessionInput};
+use super::{environment, supported};
+use crate::container::run_dir::{ExecSpec, LaunchInfo, RunDir};
+use crate::container::signal;
 use crate::launcher::SESSION;
-pub use io::{Ends, Output, SessionInput};
+use io::Ends;
 use terminal::Terminal;
 
-/// Pieces of input that wait for the command to read them.
+/// Maximum number of input chunks that wait for the command.
 const INPUT_CAPACITY: usize = 64;
 
-/// The sessions that are open.
-#[derive(Debug, Default)]
-pub(super) struct Sessions(Mutex<BTreeMap<ContainerPath, Session>>);
-
-impl Sessions {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<ContainerPath, Session>> {
-        // A panic elsewhere leaves the map whole: every change of it is one call.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-/// What others may do with an open session.
-#[derive(Debug, Clone)]
-pub struct Session {
-    pid: u32,
-    is_inside: bool,
-    pub input: mpsc::Sender<SessionInput>,
-    /// How it ended, once it has.
-    pub ended: watch::Receiver<Option<Exit>>,
-}
-
-impl Session {
-    /// Signals its processes.
-    pub fn signal(&self, signal: Signal) {
-        let pid = self.pid;
-        // The first two walk /proc.
-        if signal == Signal::KILL {
-            tokio::task::spawn_blocking(move || signal::kill_session(pid));
-        } else if self.is_inside {
-            tokio::task::spawn_blocking(move || signal::signal_inside(pid, signal));
-        } else {
-            signal::signal_group(pid, signal);
-        }
-    }
-}
-
-/// A session for the one who has opened it. It ends when this is dropped.
+/// The client's end of a session. Dropping it kills the session.
 #[derive(Debug)]
 pub struct OpenSession {
     output: mpsc::Receiver<Output>,
@@ -73,13 +39,13 @@ pub struct OpenSession {
 }
 
 impl OpenSession {
-    /// What the command writes; none when it has ended and all of its output is read. It may have
-    /// closed its output long before.
+    /// The next output, or `None` once the command has exited and all output is read. The command
+    /// may close its output long before it exits.
     pub async fn next(&mut self) -> Option<Output> {
         if let Some(output) = self.output.recv().await {
             return Some(output);
         }
-        // The sender goes without a word only when the runtime does.
+        // The sender is dropped without a value only during shutdown.
         let _ = self.guard.ended.wait_for(Option::is_some).await;
         None
     }
@@ -97,7 +63,7 @@ impl Drop for Guard {
             return;
         }
         let pid = self.pid;
-        // Walks /proc. Without a runtime the process ends, and its pipes with it.
+        // This scans /proc. Without a Tokio runtime the agent is exiting, which closes the pipes.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn_blocking(move || signal::kill_session(pid));
         }
@@ -105,13 +71,13 @@ impl Drop for Guard {
 }
 
 impl Containerizer {
-    /// Starts a command beside the container that is the last but one of the ids.
+    /// Starts a session in the parent of the container `id`.
     pub async fn open_session(
         &self,
         id: ContainerPath,
         command: &CommandInfo,
         container: Option<&ContainerInfo>,
-    ) -> Result<OpenSession, String> {
+    ) -> Result<OpenSession, Error> {
         if let Some(info) = container {
             supported::session(info)?;
         }
@@ -119,20 +85,20 @@ impl Containerizer {
         let terminal = container.and_then(|info| info.tty_info.as_ref());
         let terminal = terminal.map(WindowSize::from);
         let [above @ .., own] = id.as_slice() else {
-            return Err("Expecting 'container_id' to be present".into());
+            return Err(Error::MissingField("container_id"));
         };
         if above.is_empty() {
-            return Err("Expecting 'container_id.parent' to be present".into());
+            return Err(Error::MissingField("container_id.parent"));
         }
         let Some((parent, spec)) = self.find_running(above) else {
-            return Err(format!("Container {} cannot be found", above.join(".")));
+            return Err(Error::NotFound(above.join(".")));
         };
         let run = parent.below(own);
         if run.read_spec().is_ok() || self.shared.sessions.lock().contains_key(&id) {
-            return Err(format!("Container {own} has already been started"));
+            return Err(Error::AlreadyStarted(own.clone()));
         }
         let spec = session_spec(&parent, spec, command, terminal)?;
-        let failed = |error: std::io::Error| format!("Failed to launch container: {error}");
+        let failed = |error| Error::io("launch container", error);
         let spec_path = run.create(&spec).map_err(failed)?;
         let started = self.start_session(&spec, &spec_path, terminal).await;
         let started = started.map_err(failed);
@@ -144,14 +110,14 @@ impl Containerizer {
             }
         };
         let pid = child.id().unwrap_or_default();
-        // For the next agent, which ends it if this one is killed.
+        // If this agent is killed, the next one uses the record to kill the session.
         let recorded = run.record_processes(pid, pid);
         let open = self.follow(id, run, child, ends, spec.inside.is_some());
         recorded.map_err(failed)?;
         Ok(open)
     }
 
-    /// Where the input of a session goes, or of a container that has a terminal.
+    /// The input channel of a session, or of a container that has a terminal.
     pub async fn input_of(&self, id: &ContainerPath) -> Option<mpsc::Sender<SessionInput>> {
         if let Some(session) = self.session(id) {
             return Some(session.input);
@@ -161,19 +127,19 @@ impl Containerizer {
         bundle.container.terminal?;
         let terminal = Terminal::of_container(bundle.path).await;
         if let Err(error) = &terminal {
-            tracing::warn!("cannot use the terminal of {}: {error}", id.join("."));
+            tracing::warn!(container = %id.join("."), %error, "cannot attach to a terminal");
         }
         let (input, inputs) = mpsc::channel(INPUT_CAPACITY);
         terminal.ok()?.take_input(inputs);
         Some(input)
     }
 
-    /// An open session.
+    /// Looks up an open session.
     pub fn session(&self, id: &ContainerPath) -> Option<Session> {
         self.shared.sessions.lock().get(id).cloned()
     }
 
-    /// The sessions that are open, each with the first of its processes.
+    /// The open sessions, each with the PID of its command.
     pub fn open_sessions(&self) -> Vec<(ContainerPath, u32)> {
         let sessions = self.shared.sessions.lock();
         let found = sessions
@@ -182,13 +148,13 @@ impl Containerizer {
         found.collect()
     }
 
-    /// Whether a session is open below a container of the core.
+    /// Whether a container has an open session.
     pub(super) fn has_session_below(&self, container: &ContainerId) -> bool {
         let sessions = self.shared.sessions.lock();
         sessions.keys().any(|id| is_below(id, container))
     }
 
-    /// A container of the core is over: so are the sessions below it.
+    /// Kills the sessions of a terminated container.
     pub(super) fn kill_sessions_below(&self, container: &ContainerId) {
         let sessions = self.shared.sessions.lock();
         let doomed = sessions.iter().filter(|(id, _)| is_below(id, container));
@@ -206,16 +172,17 @@ impl Containerizer {
         let command = self.launcher_command([SESSION.into(), spec_path.into()]);
         let mut command = Command::from(command);
         if spec.inside.is_some() {
-            // By this the next agent knows the session, if this one is killed.
+            // A restarted agent recognizes the session's processes by this variable.
             command.env("MESOS_SANDBOX", &spec.directory);
         }
-        match (terminal, spec_path.parent()) {
-            (None, _) => io::spawn_with_pipes(&mut command),
-            (Some(_), Some(folder)) if spec.inside.is_some() => {
-                terminal::spawn_inside(&mut command, folder).await
+        let (child, terminal) = match (terminal, spec_path.parent()) {
+            (None, _) => return io::spawn_with_pipes(&mut command),
+            (Some(_), Some(dir)) if spec.inside.is_some() => {
+                terminal::spawn_inside(&mut command, dir).await?
             }
-            (Some(size), _) => terminal::spawn(&mut command, size),
-        }
+            (Some(size), _) => terminal::spawn(&mut command, size)?,
+        };
+        Ok((child, Ends::Terminal(terminal)))
     }
 
     fn follow(
@@ -244,7 +211,7 @@ impl Containerizer {
         let this = self.clone();
         tokio::spawn(async move {
             let status = child.wait().await;
-            // What it left behind keeps the id of the session from being used again.
+            // Any leftover process keeps the session ID from being reused, so this is safe.
             let _ = tokio::task::spawn_blocking(move || signal::kill_session(pid)).await;
             let exit = status.ok().map(raw);
             this.shared.exits.remember(id.clone(), exit);
@@ -256,19 +223,19 @@ impl Containerizer {
     }
 }
 
-/// In the place of the container above, with its environment.
+/// Derives a session's launch information from that of its parent.
 fn session_spec(
     parent: &RunDir,
     mut spec: LaunchInfo,
     command: &CommandInfo,
     terminal: Option<WindowSize>,
-) -> Result<LaunchInfo, String> {
-    let mut inside = Inside::of(parent, &spec, command)?;
+) -> Result<LaunchInfo, Error> {
+    let mut inside = ExecSpec::of(parent, &spec, command)?;
     if let Some(inside) = &mut inside {
         inside.request.terminal = terminal;
     }
     spec.inside = inside.map(Box::new);
-    (spec.program, spec.arguments) = launch::program_of(command)?;
+    (spec.program, spec.arguments) = supported::program_of(command)?;
     spec.environment.extend(environment::values_of(command));
     Ok(spec)
 }
@@ -279,6 +246,6 @@ fn raw(status: ExitStatus) -> i32 {
 
 fn remove(run: &RunDir) {
     if let Err(error) = run.remove() {
-        tracing::warn!("cannot remove the files of a session: {error}");
+        tracing::warn!(%error, "cannot remove the files of a session");
     }
 }

@@ -1,20 +1,18 @@
-//! What a container uses: by its control group, or where that is missing summed over its processes
-//! (Mesos: the posix/cpu and posix/mem isolators,
-//! src/slave/containerizer/mesos/isolators/posix.hpp).
+//! A container's resource usage, from its cgroup or else summed over its processes (Mesos: the
+//! posix/cpu and posix/mem isolators, src/slave/containerizer/mesos/isolators/posix.hpp).
 
 use caprock_cgroups::Usage;
 use caprock_model::ContainerId;
 use caprock_process::clock;
 use caprock_proto::mesos::v1::ResourceStatistics;
 
-use super::Containerizer;
-use super::run_dir::Processes;
-use crate::procfs::{self, Process};
+use super::state::Containerizer;
+use crate::container::run_dir::Processes;
+use crate::processes::{self, Process};
 
 impl Containerizer {
-    /// Measures a container with all that is below it. `parts` is the container itself, or those
-    /// that a pod is made of; `None` if none of them runs. Reads many files: not for the threads
-    /// of the runtime.
+    /// Measures a container and its descendants. `parts` is the container itself, or a pod's tasks.
+    /// Returns `None` if none is running. This does blocking I/O.
     pub fn measure(&self, container: &ContainerId, parts: &[ContainerId]) -> Option<Usage> {
         let running: Vec<Processes> = {
             let live = self.live();
@@ -28,14 +26,14 @@ impl Containerizer {
         })
     }
 
-    /// The same for any container, by its ids from the outermost.
+    /// Measures any container, given its IDs from the outermost.
     pub fn measure_path(&self, id: &[String], running: &[Processes]) -> Usage {
         let found = self.find_running(id).and_then(|(_, spec)| spec.group);
         if let (Some(paths), Ok(groups)) = (found, &self.settings().tools.groups) {
             match groups.group(&paths.container).usage() {
                 Ok(usage) => return usage,
-                // It can end at any time.
-                Err(error) => tracing::debug!("cannot measure a control group: {error}"),
+                // The container may have just exited.
+                Err(error) => tracing::debug!(%error, "cannot read cgroup statistics"),
             }
         }
         Usage {
@@ -47,12 +45,12 @@ impl Containerizer {
 
 /// Sums over the processes that descend from launchers.
 fn of_processes(containers: &[Processes]) -> ResourceStatistics {
-    let all = procfs::processes();
+    let all = processes::all();
     let mut below: Vec<Process> = Vec::new();
     let mut ticks = (0, 0);
     for container in containers {
-        let found = procfs::descendants(&all, container.launcher);
-        // The launcher itself uses next to nothing, but has waited for what is over.
+        let found = processes::descendants(&all, container.launcher);
+        // The launcher's times include those of the processes that it has reaped.
         for process in found.iter().chain(all.get(&container.launcher)) {
             ticks.0 += process.user_ticks;
             ticks.1 += process.system_ticks;

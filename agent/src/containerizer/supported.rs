@@ -1,10 +1,10 @@
-//! What a description of a container needs. Who asks for what this agent cannot give is refused,
-//! instead of running without it: see the tables in docs/guides/containers.md.
+//! Determines what a container needs, and rejects what this agent cannot provide. The tables in
+//! docs/guides/containers.md list the rules.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use caprock_networks::Wanted as WantedNetwork;
+use caprock_networks::Request as NetworkRequest;
 use caprock_proto::mesos::v1::container_info::Type;
 use caprock_proto::mesos::v1::environment::variable;
 use caprock_proto::mesos::v1::linux_info::IpcMode;
@@ -12,12 +12,14 @@ use caprock_proto::mesos::v1::mount_propagation::Mode as Propagation;
 use caprock_proto::mesos::v1::volume::source;
 use caprock_proto::mesos::v1::{CommandInfo, ContainerInfo, LinuxInfo, Volume};
 
-/// The field for which a container needs a root and namespaces of its own; none for one that can
-/// run beside the agent, in the files of the host.
+use super::error::Error;
+
+/// The field that makes a container need an OCI runtime, or `None` if it can run as a plain
+/// process.
 pub(super) fn needs_root(
     info: &ContainerInfo,
     sandbox: &Path,
-) -> Result<Option<&'static str>, String> {
+) -> Result<Option<&'static str>, Error> {
     let image = info.mesos.as_ref().and_then(|mesos| mesos.image.as_ref());
     let needs = match info.r#type() {
         Type::Docker => Some("ContainerInfo.type"),
@@ -29,7 +31,7 @@ pub(super) fn needs_root(
     if needs.is_some() {
         return Ok(needs);
     }
-    if WantedNetwork::of(info)?.needs_namespace() {
+    if NetworkRequest::of(info)?.needs_namespace() {
         return Ok(Some("ContainerInfo.network_infos"));
     }
     let is_mount = |volume: &&Volume| needs_mount(volume, sandbox);
@@ -56,11 +58,10 @@ fn needs_mount(volume: &Volume, sandbox: &Path) -> bool {
         || propagation.is_some_and(|found| found.mode() == Propagation::Bidirectional)
 }
 
-/// Whether the container of a pod can be as it is described. It has no process, only what its tasks
-/// share: volumes and networks.
-pub(super) fn pod(info: &ContainerInfo) -> Result<(), String> {
+/// Validates a pod's `ContainerInfo`. A pod has no process, only volumes and networks.
+pub(super) fn pod(info: &ContainerInfo) -> Result<(), Error> {
     if info.tty_info.is_some() {
-        return Err("'ContainerInfo.tty_info': a pod has no process of its own".into());
+        return Err(Error::PodTerminal);
     }
     let linux_info = info.linux_info.clone().map(|linux| LinuxInfo {
         ipc_mode: None,
@@ -73,9 +74,9 @@ pub(super) fn pod(info: &ContainerInfo) -> Result<(), String> {
     })
 }
 
-/// Whether a command can be as it is described that runs beside a container: it may have a
-/// terminal, and uses the network and the volumes of that one.
-pub(super) fn session(info: &ContainerInfo) -> Result<(), String> {
+/// Validates a session's `ContainerInfo`. It may have a terminal, and otherwise uses its parent's
+/// settings.
+pub(super) fn session(info: &ContainerInfo) -> Result<(), Error> {
     let image = info.mesos.as_ref().and_then(|mesos| mesos.image.as_ref());
     let field = match info.r#type() {
         Type::Docker => Some("ContainerInfo.type"),
@@ -84,9 +85,7 @@ pub(super) fn session(info: &ContainerInfo) -> Result<(), String> {
         Type::Mesos => info.linux_info.as_ref().and_then(linux),
     };
     match field {
-        Some(field) => Err(format!(
-            "'{field}' is for containers that share with no other"
-        )),
+        Some(field) => Err(Error::NotForShared(field)),
         None => Ok(()),
     }
 }
@@ -116,34 +115,60 @@ fn linux(info: &LinuxInfo) -> Option<&'static str> {
         .map(|(_, field)| *field)
 }
 
-/// Whether a command can be given what it asks for.
-pub(super) fn command(command: &CommandInfo) -> Result<(), String> {
+/// Validates the secrets in a command's environment.
+pub(super) fn command(command: &CommandInfo) -> Result<(), Error> {
     let variables = command.environment.iter().flat_map(|all| &all.variables);
     for variable in variables.filter(|one| one.r#type() == variable::Type::Secret) {
         let value = variable.secret.as_ref().and_then(|one| one.value.as_ref());
         let name = &variable.name;
         let Some(value) = value else {
-            return Err(format!(
-                "the variable '{name}' needs a secret resolver: there is none"
-            ));
+            return Err(Error::SecretReference(name.clone()));
         };
         if str::from_utf8(&value.data).is_err() {
-            return Err(format!(
-                "the secret for the variable '{name}' is no UTF-8: a volume can hold it"
-            ));
+            return Err(Error::SecretEncoding(name.clone()));
         }
     }
     Ok(())
 }
 
-/// `TaskInfo.limits` without control groups: infinity is what there is.
-pub(super) fn limits(limits: &BTreeMap<String, f64>) -> Result<(), String> {
+/// Without cgroups, only infinite `TaskInfo.limits` are accepted.
+pub(super) fn limits(limits: &BTreeMap<String, f64>) -> Result<(), Error> {
     match limits.values().any(|limit| limit.is_finite()) {
-        true => {
-            Err("'TaskInfo.limits' needs control groups, which this agent does not have".into())
-        }
+        true => Err(Error::LimitsNeedCgroups),
         false => Ok(()),
     }
+}
+
+/// The program of a command, and its arguments including `argv[0]`.
+pub(super) fn program_of(command: &CommandInfo) -> Result<(String, Vec<String>), Error> {
+    let value = command.value.clone().unwrap_or_default();
+    let (program, arguments) = if command.shell() {
+        (
+            "/bin/sh".to_string(),
+            vec!["sh".to_string(), "-c".to_string(), value],
+        )
+    } else if command.arguments.is_empty() {
+        (value.clone(), vec![value])
+    } else {
+        (value, command.arguments.clone())
+    };
+    if program.is_empty() {
+        return Err(Error::EmptyCommand);
+    }
+    Ok((program, arguments))
+}
+
+/// The description of a container without any options.
+pub(super) fn plain() -> ContainerInfo {
+    ContainerInfo {
+        r#type: Type::Mesos.into(),
+        ..ContainerInfo::default()
+    }
+}
+
+pub(super) fn has_image(info: &ContainerInfo) -> bool {
+    let mesos = info.mesos.as_ref();
+    info.docker.is_some() || mesos.is_some_and(|mesos| mesos.image.is_some())
 }
 
 #[cfg(test)]
@@ -159,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn what_needs_a_root_is_named() {
+    fn field_that_needs_a_runtime_is_named() {
         for (fields, field) in [
             (r#""tty_info":{}"#, "tty_info"),
             (r#""hostname":"h""#, "hostname"),
@@ -190,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn the_others_run_beside_the_agent() {
+    fn other_containers_run_as_plain_processes() {
         for fields in [
             r#""network_infos":[{"ip_addresses":[{"protocol":"IPv4"}]}]"#,
             r#""linux_info":{"share_pid_namespace":true,"share_cgroups":true}"#,
@@ -214,12 +239,21 @@ mod tests {
             secret(r#"{"type":"VALUE","value":{"data":"YQ=="}}"#),
             Ok(())
         );
-        let error = secret(r#"{"type":"REFERENCE","reference":{"name":"n"}}"#).unwrap_err();
+        let error = secret(r#"{"type":"REFERENCE","reference":{"name":"n"}}"#)
+            .unwrap_err()
+            .to_string();
         assert!(error.contains("'KEY'"), "{error}");
-        let error = secret(r#"{"type":"VALUE","value":{"data":"/w=="}}"#).unwrap_err();
-        assert!(error.contains("'KEY' is no UTF-8"), "{error}");
+        let error = secret(r#"{"type":"VALUE","value":{"data":"/w=="}}"#)
+            .unwrap_err()
+            .to_string();
+        assert!(error.contains("'KEY' is not UTF-8"), "{error}");
         let of = |limit| limits(&BTreeMap::from([("cpus".to_string(), limit)]));
         assert_eq!(of(f64::INFINITY), Ok(()));
-        assert!(of(2.0).unwrap_err().contains("'TaskInfo.limits'"));
+        assert!(
+            of(2.0)
+                .unwrap_err()
+                .to_string()
+                .contains("'TaskInfo.limits'")
+        );
     }
 }

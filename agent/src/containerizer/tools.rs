@@ -1,5 +1,5 @@
-//! What this machine has for containers. It is looked for once, when the agent starts; in the place
-//! of what is missing is the reason, for the log and for the tasks that need it.
+//! Detects at startup what this host provides for containers. For a missing feature, the reason is
+//! kept for the log and for the tasks that need it.
 
 use std::ffi::OsString;
 use std::net::SocketAddr;
@@ -12,11 +12,11 @@ use caprock_networks::{Networks, Settings as NetworkSettings};
 use caprock_runtime::{Defaults, Runtime};
 
 use super::cgroups::Groups;
-use super::disk;
-use super::engine::Engine;
+use super::error::SetupError;
 use super::gpus::Gpus;
 use super::limits::Policy;
 use crate::config::{AgentConfig, Containers, Launcher};
+use crate::container::engine::Engine;
 use crate::fetcher::cache::Cache;
 use crate::launcher::NETWORK_NAMESPACE;
 use crate::logs::Rotation;
@@ -25,30 +25,30 @@ use crate::volumes::host_paths::HostPaths;
 /// Bounds the list of device indexes that is derived from `--resources`.
 const GPUS_MAX: usize = 65_536;
 
-/// A tool, or why it is missing.
-pub type Tool<T> = Result<T, String>;
+/// A feature, or the reason why it is unavailable.
+pub type Tool<T> = Result<T, Arc<SetupError>>;
 
 /// The tools of the containerizer.
 #[derive(Debug, Clone)]
 pub struct Tools {
-    /// Limits, and an end for all processes.
+    /// Enforces limits and kills all processes of a container.
     pub groups: Tool<Arc<Groups>>,
-    /// Roots and namespaces of their own.
+    /// Provides root filesystems and namespaces.
     pub runtime: Tool<Runtime>,
     pub images: Tool<Images>,
     pub networks: Tool<Networks>,
-    /// Runs the containers of the type DOCKER, if there is one.
+    /// The Docker engine that runs `DOCKER` containers, if one is configured.
     pub engine: Option<Engine>,
     pub allowed: Allowed,
     pub gpus: Arc<Gpus>,
-    pub disk: disk::Policy,
+    pub disk: DiskPolicy,
     /// None: logs are only rotated for tasks that ask for it.
     pub log_rotation: Option<Rotation>,
     /// None: `--fetcher-cache-size` is 0.
     pub fetcher_cache: Option<Cache>,
 }
 
-/// What containers may have, and get without asking.
+/// The permissions and defaults of containers.
 #[derive(Debug, Clone)]
 pub struct Allowed {
     pub host_paths: HostPaths,
@@ -60,10 +60,13 @@ pub struct Allowed {
 }
 
 impl Tools {
-    /// Fails if the operator asks for something that is missing.
-    pub fn find(config: &AgentConfig) -> Result<Self, String> {
+    /// Fails if a flag requires a feature that is unavailable.
+    pub fn find(config: &AgentConfig) -> Result<Self, SetupError> {
         let settings = &config.containers;
-        let unusable = |error| format!("cannot use {}: {error}", config.work_dir.display());
+        let unusable = |source| SetupError::Directory {
+            path: config.work_dir.clone(),
+            source,
+        };
         let log_rotation = Rotation::of_agent(
             settings.container_log_max_size,
             settings.container_log_max_files,
@@ -71,25 +74,32 @@ impl Tools {
             !config.work_dir.join("containers").exists(),
         );
         let log_rotation = log_rotation.map_err(unusable)?;
-        let fetcher_cache = Cache::open(&config.work_dir, settings.fetcher_cache_size);
-        let fetcher_cache = fetcher_cache.map_err(unusable)?;
+        let default_dir = config.work_dir.join("fetcher-cache");
+        let path = settings.fetcher_cache_dir.clone().unwrap_or(default_dir);
+        let fetcher_cache = Cache::open(path.clone(), settings.fetcher_cache_size);
+        let fetcher_cache =
+            fetcher_cache.map_err(|source| SetupError::Directory { path, source })?;
+        let required_by = |flag: String, reason: &Arc<SetupError>| SetupError::Required {
+            flag,
+            source: Arc::clone(reason),
+        };
         let groups = groups(settings);
         if let Err(reason) = &groups {
             let isolation = &settings.isolation;
             if isolation.cpu || isolation.memory {
-                return Err(format!("--isolation={isolation} cannot be done: {reason}"));
+                return Err(required_by(format!("--isolation={isolation}"), reason));
             }
             if settings.launcher == Some(Launcher::Linux) {
-                return Err(format!("--launcher=linux cannot be done: {reason}"));
+                return Err(required_by("--launcher=linux".into(), reason));
             }
         }
         let runtime = runtime(settings, &groups);
         if let (Some(name), Err(reason)) = (&settings.oci_runtime, &runtime) {
             let name = name.display();
-            return Err(format!("--oci-runtime={name} cannot be used: {reason}"));
+            return Err(required_by(format!("--oci-runtime={name}"), reason));
         }
         let (images, networks) = match &runtime {
-            Ok(_) => (Ok(images(config)?), networks(config)),
+            Ok(_) => (Ok(images(config)?), networks(config).map_err(Arc::new)),
             Err(reason) => (Err(reason.clone()), Err(reason.clone())),
         };
         Ok(Self {
@@ -121,29 +131,27 @@ impl Tools {
         })
     }
 
-    /// Tells an operator what tasks cannot have here.
+    /// Logs the features that are unavailable.
     pub fn log_missing(&self) {
         if let Err(reason) = &self.groups {
-            tracing::warn!(
-                "containers have no limits, and end with the service of this agent: {reason}"
-            );
+            tracing::warn!(%reason, "no cgroups; tasks have no limits and stop with the agent");
         }
         match (&self.runtime, &self.networks) {
-            (Err(reason), _) => tracing::warn!("tasks cannot have images or networks: {reason}"),
-            (_, Err(reason)) => tracing::warn!("tasks have only the host's network: {reason}"),
+            (Err(reason), _) => tracing::warn!(%reason, "tasks cannot use images or networks"),
+            (_, Err(reason)) => tracing::warn!(%reason, "tasks can only use the host network"),
             (Ok(_), Ok(networks)) => {
                 for problem in networks.problems() {
-                    tracing::warn!("networks of tasks: {problem}");
+                    tracing::warn!(%problem, "some container networks are unavailable");
                 }
             }
         }
     }
 }
 
-fn gpus(config: &AgentConfig) -> Result<Gpus, String> {
+fn gpus(config: &AgentConfig) -> Result<Gpus, SetupError> {
     let given = config.resources.as_deref().unwrap_or_default();
     let given = Resources::parse(given, &config.default_role);
-    let given = given.map_err(|error| format!("bad --resources: {error}"))?;
+    let given = given.map_err(SetupError::Resources)?;
     let given = given
         .to_protos()
         .into_iter()
@@ -154,18 +162,17 @@ fn gpus(config: &AgentConfig) -> Result<Gpus, String> {
         .sum();
     let spec_dirs = config.containers.cdi_spec_dirs.clone();
     let containers_dir = config.work_dir.join("containers");
-    Gpus::open(spec_dirs, (count as usize).min(GPUS_MAX), containers_dir)
-        .map_err(|error| format!("cannot discover GPUs: {error}"))
+    Gpus::open(spec_dirs, (count as usize).min(GPUS_MAX), containers_dir).map_err(SetupError::Gpus)
 }
 
-fn disk_policy(settings: &Containers) -> Result<disk::Policy, String> {
+fn disk_policy(settings: &Containers) -> Result<DiskPolicy, SetupError> {
     if settings.enforce_container_disk_quota && !settings.isolation.disk {
-        return Err("--enforce-container-disk-quota needs disk/du in --isolation".into());
+        return Err(SetupError::DiskQuotaWithoutIsolator);
     }
     let interval = u64::try_from(settings.container_disk_watch_interval.0).ok();
     let interval = interval.filter(|milliseconds| *milliseconds > 0);
-    let interval = interval.ok_or("--container-disk-watch-interval must be more than 0")?;
-    Ok(disk::Policy {
+    let interval = interval.ok_or(SetupError::ZeroDiskInterval)?;
+    Ok(DiskPolicy {
         measures_all: settings.isolation.disk,
         enforces: settings.enforce_container_disk_quota,
         interval: Duration::from_millis(interval),
@@ -174,7 +181,7 @@ fn disk_policy(settings: &Containers) -> Result<disk::Policy, String> {
 
 fn groups(settings: &Containers) -> Tool<Arc<Groups>> {
     if settings.launcher == Some(Launcher::Posix) {
-        return Err("the agent runs with --launcher=posix".into());
+        return Err(SetupError::PosixLauncher.into());
     }
     let policy = Policy {
         isolation: settings.isolation.clone(),
@@ -184,23 +191,24 @@ fn groups(settings: &Containers) -> Tool<Arc<Groups>> {
     let root = settings.cgroups_root.clone();
     match Groups::open(root, policy) {
         Ok(groups) => Ok(Arc::new(groups)),
-        Err(error) => Err(format!("control groups cannot be made: {error}")),
+        Err(error) => Err(SetupError::Cgroups(error).into()),
     }
 }
 
 fn runtime(settings: &Containers, groups: &Tool<Arc<Groups>>) -> Tool<Runtime> {
     if !rustix::process::geteuid().is_root() {
-        return Err("containers of their own need an agent that runs as root".into());
+        return Err(SetupError::NotRoot.into());
     }
     groups.as_ref().map_err(Clone::clone)?;
     let state_dir = settings.runtime_dir.join("containers");
     Runtime::find(settings.oci_runtime.as_deref(), state_dir)
+        .map_err(|error| SetupError::Runtime(error).into())
 }
 
-fn images(config: &AgentConfig) -> Result<Images, String> {
+fn images(config: &AgentConfig) -> Result<Images, SetupError> {
     let settings = &config.containers;
-    let usual = config.work_dir.join("images");
-    let dir = settings.docker_store_dir.clone().unwrap_or(usual);
+    let default_dir = config.work_dir.join("images");
+    let dir = settings.docker_store_dir.clone().unwrap_or(default_dir);
     let stall_timeout = u64::try_from(config.fetcher_stall_timeout.0).unwrap_or_default();
     let opened = Images::open(ImageSettings {
         registry: settings.docker_registry.parse()?,
@@ -210,31 +218,40 @@ fn images(config: &AgentConfig) -> Result<Images, String> {
         stall_timeout: Duration::from_millis(stall_timeout),
         ..ImageSettings::new(&dir)
     });
-    opened.map_err(|error| format!("images cannot be kept in {}: {error}", dir.display()))
+    opened.map_err(SetupError::Images)
 }
 
-fn networks(config: &AgentConfig) -> Tool<Networks> {
+fn networks(config: &AgentConfig) -> Result<Networks, SetupError> {
     let settings = &config.containers;
     let launcher = config.launcher_program.clone().into_os_string();
     let arguments = config.launcher_arguments.iter().map(OsString::from);
     let command = std::iter::once(launcher)
         .chain(arguments)
         .chain([NETWORK_NAMESPACE.into()]);
-    let state_dir = config.work_dir.join("networks");
-    let mut wanted = NetworkSettings::new(state_dir, command.collect());
-    wanted
+    let path = config.work_dir.join("networks");
+    let mut options = NetworkSettings::new(path.clone(), command.collect());
+    options
         .config_dirs
         .clone_from(&settings.network_cni_config_dir);
     if !settings.network_cni_plugins_dir.is_empty() {
-        wanted
+        options
             .plugin_dirs
             .clone_from(&settings.network_cni_plugins_dir);
     }
-    wanted.default_dns = settings.default_dns()?;
-    wanted.bridge.subnet = settings.bridge_subnet;
-    // Masters that are named by their address must not be in the subnet that is chosen.
+    options.default_dns = settings.default_dns()?;
+    options.bridge.subnet = settings.bridge_subnet;
+    // The chosen subnet must not contain the address of a master.
     let masters = config.masters.iter();
     let masters = masters.filter_map(|master| master.parse::<SocketAddr>().ok());
-    wanted.bridge.reachable = masters.map(|master| master.ip()).collect();
-    Networks::open(wanted).map_err(|error| format!("their folder cannot be used: {error}"))
+    options.bridge.reachable = masters.map(|master| master.ip()).collect();
+    Networks::open(options).map_err(|source| SetupError::Directory { path, source })
+}
+
+/// The flags for disk isolation.
+#[derive(Debug, Clone, Copy)]
+pub struct DiskPolicy {
+    /// `--isolation=disk/du`: measures all containers, and includes persistent volumes.
+    pub measures_all: bool,
+    pub enforces: bool,
+    pub interval: Duration,
 }

@@ -1,6 +1,6 @@
-//! Unpacking archives into the sandbox, and nowhere else. As in Mesos, the name of a file says
-//! whether it is to be unpacked, and its content of what kind it is
-//! (src/launcher/fetcher.cpp `extract`, which leaves that to libarchive).
+//! Extracts archives into the sandbox, and never outside it. As in Mesos, the file name decides
+//! whether a file is extracted, and the content decides its format (src/launcher/fetcher.cpp
+//! `extract`).
 
 use std::fs::File;
 use std::io::{self, Cursor, Read};
@@ -11,18 +11,19 @@ use flate2::read::MultiGzDecoder;
 use lzma_rust2::XzReader;
 use zip::read::{ExtractOptions, SymlinkExtractAction};
 
+use super::error::Error;
 use super::merge::merge;
-use super::{explain, sparse};
+use super::sparse;
 
-/// The first that fits counts. What is only `.gz` is a file, not an archive.
+/// The first match applies. A plain `.gz` is a compressed file, not an archive.
 const SUFFIXES: [&str; 11] = [
     ".tar", ".tar.gz", ".tgz", ".tar.bz2", ".tbz2", ".tar.xz", ".txz", ".tar.zst", ".tzst", ".zip",
     GZ,
 ];
 const GZ: &str = ".gz";
 
-/// Unpacks a file that is an archive by its name; leaves others alone.
-pub fn extract(file: &Path, directory: &Path) -> Result<(), String> {
+/// Extracts a file if its name marks it as an archive.
+pub fn extract(file: &Path, directory: &Path) -> Result<(), Error> {
     let name = file.file_name().unwrap_or_default();
     let bytes = name.as_encoded_bytes();
     let fits = |suffix: &&&str| bytes.len() > suffix.len() && bytes.ends_with(suffix.as_bytes());
@@ -34,7 +35,10 @@ pub fn extract(file: &Path, directory: &Path) -> Result<(), String> {
     } else {
         unpack(file, directory)
     };
-    unpacked.map_err(|error| format!("Failed to extract {}: {}", name.display(), explain(&error)))
+    unpacked.map_err(|source| Error::Extract {
+        name: name.into(),
+        source,
+    })
 }
 
 fn gunzip(file: &Path, plain: &Path) -> io::Result<()> {
@@ -42,8 +46,8 @@ fn gunzip(file: &Path, plain: &Path) -> io::Result<()> {
     io::copy(&mut input, &mut File::create(plain)?).map(drop)
 }
 
-/// Unpacks into an empty folder first: the libraries replace neither hard links nor, in zip
-/// archives, links and read-only files that an earlier archive has left.
+/// Extracts into an empty directory first, because the libraries do not replace hard links, nor the
+/// links and read-only files of an earlier zip archive.
 fn unpack(file: &Path, directory: &Path) -> io::Result<()> {
     let fresh = tempfile::Builder::new()
         .prefix(".unpacking-")
@@ -53,61 +57,59 @@ fn unpack(file: &Path, directory: &Path) -> io::Result<()> {
     fresh.close()
 }
 
-/// Both libraries write nothing outside of the folder, nor through links that lead out of it.
-fn unpack_afresh(file: &Path, folder: &Path) -> io::Result<()> {
+/// Neither library writes outside the directory, even through links.
+fn unpack_afresh(file: &Path, dir: &Path) -> io::Result<()> {
     let (start, input) = peek(File::open(file)?)?;
     match start.as_slice() {
-        [b'P', b'K', 3, 4, ..] | [b'P', b'K', 5, 6, ..] => unzip(file, folder),
-        [0x1f, 0x8b, ..] => untar(MultiGzDecoder::new(input), folder),
-        [b'B', b'Z', b'h', b'1'..=b'9', 0x31 | 0x17, ..] => {
-            untar(MultiBzDecoder::new(input), folder)
-        }
-        [0xfd, b'7', b'z', b'X', b'Z', 0, ..] => untar(XzReader::new(input, true), folder),
-        [0x28, 0xb5, 0x2f, 0xfd, ..] => untar(zstd::Decoder::new(input)?, folder),
-        // It may begin with the program that unpacks it.
-        [b'M', b'Z', ..] | [0x7f, b'E', b'L', b'F', ..] => unzip(file, folder),
-        _ => untar(input, folder),
+        [b'P', b'K', 3, 4, ..] | [b'P', b'K', 5, 6, ..] => unzip(file, dir),
+        [0x1f, 0x8b, ..] => untar(MultiGzDecoder::new(input), dir),
+        [b'B', b'Z', b'h', b'1'..=b'9', 0x31 | 0x17, ..] => untar(MultiBzDecoder::new(input), dir),
+        [0xfd, b'7', b'z', b'X', b'Z', 0, ..] => untar(XzReader::new(input, true), dir),
+        [0x28, 0xb5, 0x2f, 0xfd, ..] => untar(zstd::Decoder::new(input)?, dir),
+        // A self-extracting zip archive starts with a program.
+        [b'M', b'Z', ..] | [0x7f, b'E', b'L', b'F', ..] => unzip(file, dir),
+        _ => untar(input, dir),
     }
 }
 
-fn unzip(file: &Path, folder: &Path) -> io::Result<()> {
+fn unzip(file: &Path, dir: &Path) -> io::Result<()> {
     let links = SymlinkExtractAction::ExtractNoRestrictions;
     let options = ExtractOptions::default().symlink_action(links);
     zip::ZipArchive::new(File::open(file)?)
-        .and_then(|mut archive| archive.extract_with_options(folder, options))
+        .and_then(|mut archive| archive.extract_with_options(dir, options))
         .map_err(io::Error::other)
 }
 
-fn untar(input: impl Read, folder: &Path) -> io::Result<()> {
+fn untar(input: impl Read, dir: &Path) -> io::Result<()> {
     let (start, input) = peek(input)?;
     if !start.is_empty() && !is_tar(&start) {
-        return Err(io::Error::other("it is no archive of a known kind"));
+        return Err(io::Error::other("unknown archive format"));
     }
     let mut archive = tar::Archive::new(input);
-    let mut folders = Vec::new();
+    let mut dirs = Vec::new();
     for entry in archive.entries()? {
         let mut entry = entry?;
         if entry.header().entry_type().is_dir() {
-            folders.push(entry);
+            dirs.push(entry);
             continue;
         }
         let path = inside(&entry.path()?);
         let size = sparse::size_of(&mut entry)?;
-        if entry.unpack_in(folder)?
+        if entry.unpack_in(dir)?
             && let Some(size) = size
         {
-            sparse::expand(&folder.join(path), size)?;
+            sparse::expand(&dir.join(path), size)?;
         }
     }
-    // Last, and the inner ones first: their modes may forbid to fill them.
-    folders.sort_by(|a, b| b.path_bytes().cmp(&a.path_bytes()));
-    for mut entry in folders {
-        entry.unpack_in(folder)?;
+    // Directories come last, innermost first, because their modes may forbid writing.
+    dirs.sort_by(|a, b| b.path_bytes().cmp(&a.path_bytes()));
+    for mut entry in dirs {
+        entry.unpack_in(dir)?;
     }
     Ok(())
 }
 
-/// Where the library puts an entry of this name.
+/// The path at which the library stores an entry.
 fn inside(path: &Path) -> PathBuf {
     let parts = path.components();
     parts
@@ -115,14 +117,14 @@ fn inside(path: &Path) -> PathBuf {
         .collect()
 }
 
-/// The beginning of an input, as long as a header of tar, and the whole input.
+/// Returns the first 512 bytes, the size of a tar header, and the complete input.
 fn peek(mut input: impl Read) -> io::Result<(Vec<u8>, impl Read)> {
     let mut start = Vec::new();
     input.by_ref().take(512).read_to_end(&mut start)?;
     Ok((start.clone(), Cursor::new(start).chain(input)))
 }
 
-/// Whether the checksum of the first header is right. Old archives have no other mark.
+/// Checks the first header's checksum, because old archives have no magic number.
 fn is_tar(start: &[u8]) -> bool {
     let Ok(header) = <&[u8; 512]>::try_from(start) else {
         return false;

@@ -11,8 +11,10 @@ use std::time::SystemTime;
 use rustix::fs::{Mode, OFlags};
 use sha2::{Digest, Sha256};
 
-use crate::containerizer::account::Account;
-use crate::containerizer::sandbox::{create_directories, own};
+use super::error::Error;
+
+use crate::container::account::Account;
+use crate::container::sandbox::{create_directories, own};
 
 /// Extension of a download in progress, which is also the lock of its entry.
 const PARTIAL: &str = "part";
@@ -26,8 +28,10 @@ pub struct Cache {
 
 impl Cache {
     /// Empties the cache, as Mesos does when the agent starts. None if `max_bytes` is 0.
-    pub fn open(work_dir: &Path, max_bytes: u64) -> io::Result<Option<Self>> {
-        let root = work_dir.join("fetcher-cache");
+    pub fn open(root: PathBuf, max_bytes: u64) -> io::Result<Option<Self>> {
+        if max_bytes > 0 {
+            create_directories(&root)?;
+        }
         let cache = Self { root, max_bytes };
         cache.shrink_to(0)?;
         Ok((max_bytes > 0).then_some(cache))
@@ -48,6 +52,8 @@ impl Cache {
         self.shrink_to(self.max_bytes)
     }
 
+    /// Touches only the cache's own files, because `--fetcher-cache-dir` may name a directory
+    /// that also has others.
     fn shrink_to(&self, max_bytes: u64) -> io::Result<()> {
         let users = match fs::read_dir(&self.root) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -55,9 +61,16 @@ impl Cache {
         };
         let mut entries = Vec::new();
         for user in users {
-            for entry in fs::read_dir(user?.path())? {
+            let user = user?;
+            if !user.file_type()?.is_dir() || !is_user_name(&user.file_name().to_string_lossy()) {
+                continue;
+            }
+            for entry in fs::read_dir(user.path())? {
                 let entry = entry?;
                 let path = entry.path();
+                if !is_entry(&path) {
+                    continue;
+                }
                 // It may have been renamed or evicted meanwhile.
                 let Some(metadata) = entry.metadata().ok().filter(fs::Metadata::is_file) else {
                     continue;
@@ -82,6 +95,17 @@ impl Cache {
         }
         Ok(())
     }
+}
+
+fn is_user_name(name: &str) -> bool {
+    name == "agent" || name.parse::<u32>().is_ok()
+}
+
+/// Entries are named by the SHA-256 digest of their URI.
+fn is_entry(path: &Path) -> bool {
+    let stem = path.file_stem().unwrap_or_default().as_encoded_bytes();
+    let is_digest = stem.len() == 64 && stem.iter().all(u8::is_ascii_hexdigit);
+    is_digest && path.extension().is_none_or(|end| end == PARTIAL)
 }
 
 /// Removes the partial download of a fetcher that was killed.
@@ -111,9 +135,9 @@ pub fn fetch(
     directory: &Path,
     uri: &str,
     target: &Path,
-    download: impl FnOnce(&Path) -> Result<(), String>,
-) -> Result<(), String> {
-    let failed = |error: io::Error| format!("cannot use {}: {error}", directory.display());
+    download: impl FnOnce(&Path) -> Result<(), Error>,
+) -> Result<(), Error> {
+    let failed = |error| Error::file("use", directory, error);
     let entry = directory.join(format!("{:x}", Sha256::digest(uri)));
     let partial = entry.with_extension(PARTIAL);
     let mut cached = loop {
@@ -137,7 +161,7 @@ pub fn fetch(
     let copied = File::create(target).and_then(|mut file| io::copy(&mut cached, &mut file));
     copied
         .map(drop)
-        .map_err(|error| super::cannot("write", target, &error))
+        .map_err(|error| Error::file("write", target, error))
 }
 
 #[cfg(test)]
@@ -150,13 +174,17 @@ mod tests {
     #[test]
     fn concurrent_fetchers_share_one_download_after_a_failed_one() {
         let work = tempfile::tempdir().unwrap();
-        let cache = Cache::open(work.path(), 100).unwrap().unwrap();
+        let cache = Cache::open(work.path().join("fetcher-cache"), 100)
+            .unwrap()
+            .unwrap();
         let directory = cache.directory_of(None).unwrap();
         let broken = |path: &Path| {
             fs::write(path, "half of the file").unwrap();
-            Err("connection reset".to_string())
+            Err(Error::Empty)
         };
-        fetch(&directory, "u", &work.path().join("failed"), broken).unwrap_err();
+        fetch(&directory, "u", &work.path().join("failed"), broken)
+            .unwrap_err()
+            .to_string();
         let downloads = AtomicUsize::new(0);
         let download = |path: &Path| {
             downloads.fetch_add(1, Ordering::SeqCst);
@@ -179,16 +207,20 @@ mod tests {
     #[test]
     fn least_recently_used_and_oversized_entries_are_evicted() {
         let work = tempfile::tempdir().unwrap();
-        let cache = Cache::open(work.path(), 100).unwrap().unwrap();
+        let cache = Cache::open(work.path().join("fetcher-cache"), 100)
+            .unwrap()
+            .unwrap();
         let directory = cache.directory_of(None).unwrap();
+        let entry = |uri: &str| format!("{:x}", Sha256::digest(uri));
         let files = [
-            ("old", 10),
-            ("middle", 60),
-            ("new", 40),
-            ("huge", 101),
-            ("x.part", 1),
+            (entry("old"), 10),
+            (entry("middle"), 60),
+            (entry("new"), 40),
+            (entry("huge"), 101),
+            (entry("abandoned") + ".part", 1),
+            ("not-of-the-cache".into(), 500),
         ];
-        for (age, (name, size)) in (0..).zip(files) {
+        for (age, (name, size)) in (0..).zip(files.clone()) {
             let file = File::create(directory.join(name)).unwrap();
             file.set_len(size).unwrap();
             file.set_modified(SystemTime::UNIX_EPOCH + Duration::from_secs(age))
@@ -196,8 +228,8 @@ mod tests {
         }
         cache.evict().unwrap();
         let kept = files.map(|(name, _)| directory.join(name).exists());
-        assert_eq!(kept, [false, true, true, false, false]);
-        Cache::open(work.path(), 100).unwrap();
-        assert_eq!(fs::read_dir(directory).unwrap().count(), 0);
+        assert_eq!(kept, [false, true, true, false, false, true]);
+        Cache::open(work.path().join("fetcher-cache"), 100).unwrap();
+        assert_eq!(fs::read_dir(directory).unwrap().count(), 1);
     }
 }

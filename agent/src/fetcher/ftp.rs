@@ -1,4 +1,4 @@
-//! FTP, and FTPS as curl has it: encrypted from the first byte on.
+//! FTP, and FTPS with implicit TLS, as in curl.
 
 use std::sync::Arc;
 
@@ -7,49 +7,50 @@ use percent_encoding::percent_decode_str;
 use reqwest::Url;
 use suppaftp::tokio::{AsyncRustlsConnector, AsyncRustlsFtpStream};
 use suppaftp::types::FileType;
-use suppaftp::{FtpError, Mode, Status};
+use suppaftp::{Mode, Status};
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 
-use super::download::Saving;
+use super::error::DownloadError;
+use super::saving::Saving;
 use super::tls;
 
 const PORT: u16 = 21;
 const SECURE_PORT: u16 = 990;
 const PIECE_BYTES: usize = 64 * 1024;
 
-pub async fn download(url: &Url, saving: &mut Saving) -> Result<(), String> {
-    // A path is relative to the user's folder unless it begins with two slashes.
+pub async fn download(url: &Url, saving: &mut Saving) -> Result<(), DownloadError> {
+    // A path is relative to the user's home directory unless it begins with two slashes.
     let path = decoded(url.path().strip_prefix('/').unwrap_or_default())?;
     let transfer = async {
         let mut client = log_in(url).await?;
-        let transfer = client.retr_as_stream(&path).await.map_err(explain)?;
+        let transfer = client
+            .retr_as_stream(&path)
+            .await
+            .map_err(DownloadError::Ftp)?;
         Ok((client, transfer))
     };
     let (client, mut transfer) = saving.step(transfer).await?;
     let next = async || {
         let mut piece = BytesMut::with_capacity(PIECE_BYTES);
-        let length = transfer.read_buf(&mut piece).await;
-        let length = length.map_err(|error| error.to_string())?;
+        let length = transfer.read_buf(&mut piece).await?;
         Ok(Some(Bytes::from(piece)).filter(|_| length > 0))
     };
     saving.save(next).await?;
-    // The server says only now whether that was all.
+    // Only the final reply shows whether the transfer was complete.
     saving
-        .step(async { transfer.finish().await.map_err(explain) })
+        .step(async { transfer.finish().await.map_err(DownloadError::Ftp) })
         .await?;
     drop(client);
     Ok(())
 }
 
-async fn log_in(url: &Url) -> Result<AsyncRustlsFtpStream, String> {
+async fn log_in(url: &Url) -> Result<AsyncRustlsFtpStream, DownloadError> {
     let host = url.host_str().unwrap_or_default();
     let host = host.trim_start_matches('[').trim_end_matches(']');
     let is_secure = url.scheme() == "ftps";
     let port = if is_secure { SECURE_PORT } else { PORT };
-    let stream = TcpStream::connect((host, url.port().unwrap_or(port)))
-        .await
-        .map_err(|error| error.to_string())?;
+    let stream = TcpStream::connect((host, url.port().unwrap_or(port))).await?;
     let old_passive = stream.peer_addr().is_ok_and(|peer| peer.is_ipv4());
     let mut client = if is_secure {
         let connector = tokio_rustls::TlsConnector::from(Arc::new(tls::config()?));
@@ -58,9 +59,9 @@ async fn log_in(url: &Url) -> Result<AsyncRustlsFtpStream, String> {
     } else {
         AsyncRustlsFtpStream::connect_with_stream(stream).await
     }
-    .map_err(explain)?;
+    .map_err(DownloadError::Ftp)?;
     if old_passive {
-        // The address that a server behind a gateway names is often not the one it is reached at.
+        // A server behind NAT often advertises an unreachable address.
         client.set_passive_nat_workaround(true);
     } else {
         client.set_mode(Mode::ExtendedPassive);
@@ -69,37 +70,29 @@ async fn log_in(url: &Url) -> Result<AsyncRustlsFtpStream, String> {
         "" => ("anonymous".to_string(), "caprock@".to_string()),
         user => (decoded(user)?, decoded(url.password().unwrap_or_default())?),
     };
-    client.login(user, password).await.map_err(explain)?;
+    client
+        .login(user, password)
+        .await
+        .map_err(DownloadError::Ftp)?;
     if is_secure {
-        // The content, too.
+        // Encrypt the data connection too.
         for command in ["PBSZ 0", "PROT P"] {
             let answer = client.custom_command(command, &[Status::CommandOk]).await;
-            answer.map_err(explain)?;
+            answer.map_err(DownloadError::Ftp)?;
         }
     }
     client
         .transfer_type(FileType::Binary)
         .await
-        .map_err(explain)?;
+        .map_err(DownloadError::Ftp)?;
     Ok(client)
 }
 
 /// A part of a URL as a word of a command, which must not hold another command.
-fn decoded(part: &str) -> Result<String, String> {
+fn decoded(part: &str) -> Result<String, DownloadError> {
     let text = percent_decode_str(part).decode_utf8();
     match text {
         Ok(text) if !text.contains(char::is_control) => Ok(text.into_owned()),
-        _ => Err("the URI has characters that FTP cannot send".into()),
-    }
-}
-
-fn explain(error: FtpError) -> String {
-    match error {
-        FtpError::UnexpectedResponse(response) => {
-            let code = response.status.code();
-            let text = String::from_utf8_lossy(&response.body);
-            format!("received FTP return code {code}: {}", text.trim())
-        }
-        other => other.to_string(),
+        _ => Err(DownloadError::FtpCharacters),
     }
 }

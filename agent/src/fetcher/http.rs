@@ -6,33 +6,34 @@ use std::time::Duration;
 use reqwest::redirect::Policy;
 use reqwest::{Client, StatusCode, Url};
 
-use super::download::Saving;
-use super::{explain, tls};
+use super::error::DownloadError;
+use super::saving::Saving;
+use super::tls;
 
-/// Of an address that does not answer; a host may have others.
+/// Timeout for connecting to a server.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 const MAX_REDIRECTS: usize = 30;
 
-pub async fn download(url: Url, saving: &mut Saving) -> Result<(), String> {
+pub async fn download(url: Url, saving: &mut Saving) -> Result<(), DownloadError> {
     let client = Client::builder()
         .tls_backend_preconfigured(tls::config()?)
         .connect_timeout(CONNECT_TIMEOUT)
         .redirect(Policy::limited(MAX_REDIRECTS))
         .user_agent(concat!("caprock/", env!("CARGO_PKG_VERSION")))
         .build()
-        .map_err(told)?;
-    let answer = async { client.get(url).send().await.map_err(told) };
+        .map_err(redact)?;
+    let answer = async { client.get(url).send().await.map_err(redact) };
     let mut response = saving.step(answer).await?;
     if response.status() != StatusCode::OK {
         let code = response.status().as_u16();
-        return Err(format!("received HTTP return code {code}"));
+        return Err(DownloadError::Status(code));
     }
     saving
-        .save(async || response.chunk().await.map_err(told))
+        .save(async || response.chunk().await.map_err(redact))
         .await
 }
 
-/// The URL is told elsewhere, without its password.
-fn told(error: reqwest::Error) -> String {
-    explain(&error.without_url())
+/// Removes the URL, which may contain a password. The caller reports it without one.
+fn redact(error: reqwest::Error) -> DownloadError {
+    DownloadError::Http(error.without_url())
 }

@@ -1,12 +1,12 @@
-//! Moves what was unpacked to where it belongs, in the place of what has the same name there.
+//! Moves extracted files into place, replacing those with the same name.
 
 use std::fs::{self, DirEntry, Permissions};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-/// Moves everything in `from` into `to`, which is on the same disk. Folders that are there
-/// already are kept and filled, unless they lie outside behind a link.
+/// Moves everything in `from` into `to`, on the same file system. Existing directories are merged,
+/// unless a link leads outside `to`.
 pub fn merge(from: &Path, to: &Path) -> io::Result<()> {
     merge_below(from, to, &to.canonicalize()?)
 }
@@ -20,7 +20,7 @@ fn merge_below(from: &Path, to: &Path, root: &Path) -> io::Result<()> {
                 let text = format!("cannot replace {}: {error}", target.display());
                 io::Error::new(error.kind(), text)
             })?;
-        } else if is_folder(&target, root)? {
+        } else if is_dir(&target, root)? {
             writable(&source, &source, || {
                 writable(&target, &target, || merge_below(&source, &target, root))
             })?;
@@ -32,8 +32,8 @@ fn merge_below(from: &Path, to: &Path, root: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Whether there is a folder to fill; anything else of that name is removed.
-fn is_folder(target: &Path, root: &Path) -> io::Result<bool> {
+/// Whether a directory exists at the target. Anything else with that name is removed.
+fn is_dir(target: &Path, root: &Path) -> io::Result<bool> {
     match target.metadata() {
         Ok(found) if found.is_dir() => {
             if target.canonicalize()?.starts_with(root) {
@@ -49,8 +49,8 @@ fn is_folder(target: &Path, root: &Path) -> io::Result<bool> {
     }
 }
 
-/// Folders can only be moved, emptied and filled by an owner who may write to them. The second
-/// path is the one that the folder has after the work.
+/// Makes a directory writable while `work` runs, because moving or changing it needs that. `after`
+/// is its path once `work` is done.
 fn writable(before: &Path, after: &Path, work: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
     let mode = before.metadata()?.permissions().mode();
     if mode & 0o700 == 0o700 {

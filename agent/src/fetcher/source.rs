@@ -1,10 +1,12 @@
-//! Where a URI points to.
+//! Parses URIs.
 
 use std::path::{Path, PathBuf};
 
 use reqwest::Url;
 
-/// A place that can be fetched from.
+use super::error::Error;
+
+/// The location of a URI.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Source {
     Local(PathBuf),
@@ -13,34 +15,31 @@ pub enum Source {
 }
 
 impl Source {
-    /// Understands URLs of these schemes, `file://`, absolute paths, and paths relative to the
-    /// frameworks' home (Mesos: src/slave/containerizer/fetcher.cpp `uriToLocalPath`).
-    pub fn parse(uri: &str, frameworks_home: Option<&Path>) -> Result<Self, String> {
+    /// Accepts these URL schemes, `file://`, absolute paths, and paths relative to
+    /// `--frameworks-home` (Mesos: src/slave/containerizer/fetcher.cpp `uriToLocalPath`).
+    pub fn parse(uri: &str, frameworks_home: Option<&Path>) -> Result<Self, Error> {
         let Some((scheme, rest)) = uri.split_once("://") else {
             return local(uri, frameworks_home);
         };
         match scheme.to_ascii_lowercase().as_str() {
             "http" | "https" | "ftp" | "ftps" => Url::parse(uri)
                 .map(Source::Remote)
-                .map_err(|error| format!("Malformed URI ({error})")),
+                .map_err(|error| Error::Malformed(error.into())),
             "file" => {
                 let path = rest.strip_prefix("localhost").unwrap_or(rest);
                 if !path.starts_with('/') {
-                    return Err("file URI only supports absolute paths".into());
+                    return Err(Error::RelativeFileUri);
                 }
                 local(path, None)
             }
-            other => Err(format!(
-                "the scheme '{other}' is not supported, as there is no Hadoop client: use http, \
-                 https, ftp, ftps, file or a path"
-            )),
+            other => Err(Error::Scheme(other.into())),
         }
     }
 }
 
-/// The last component of the path. A query is part of it: who wants another name gives
-/// `output_file` (Mesos: `Fetcher::basename`).
-pub fn base_name(uri: &str) -> Result<&str, String> {
+/// The last path component, including any query string. `output_file` overrides it (Mesos:
+/// `Fetcher::basename`).
+pub fn base_name(uri: &str) -> Result<&str, Error> {
     let (text, is_url) = match uri.split_once("://") {
         Some((_, rest)) => (rest, true),
         None => (uri, false),
@@ -48,11 +47,11 @@ pub fn base_name(uri: &str) -> Result<&str, String> {
     match text.rsplit_once('/') {
         Some((_, name)) if !name.is_empty() => Ok(name),
         None if !is_url => Ok(text),
-        _ => Err("Malformed URI (missing path)".into()),
+        _ => Err(Error::NoPath),
     }
 }
 
-/// The URI as others may read it.
+/// The URI without its user name and password.
 pub fn without_password(uri: &str) -> String {
     let named = uri.split_once("://").and_then(|(scheme, rest)| {
         let end = rest.find('/').unwrap_or(rest.len());
@@ -62,16 +61,16 @@ pub fn without_password(uri: &str) -> String {
     named.unwrap_or_else(|| uri.to_string())
 }
 
-fn local(path: &str, frameworks_home: Option<&Path>) -> Result<Source, String> {
+fn local(path: &str, frameworks_home: Option<&Path>) -> Result<Source, Error> {
     if path.is_empty() {
-        return Err("empty URI".into());
+        return Err(Error::Empty);
     }
     if path.starts_with('/') {
         return Ok(Source::Local(path.into()));
     }
     match frameworks_home.filter(|home| !home.as_os_str().is_empty()) {
         Some(home) => Ok(Source::Local(home.join(path))),
-        None => Err("a relative path needs the agent's flag --frameworks-home".into()),
+        None => Err(Error::NoFrameworksHome),
     }
 }
 
@@ -80,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_uris_mean() {
+    fn uris_resolve_to_urls_or_paths() {
         let parse = |uri: &str| Source::parse(uri, None);
         assert_eq!(parse("/a/b"), Ok(Source::Local("/a/b".into())));
         assert_eq!(parse("file:///a/b"), Ok(Source::Local("/a/b".into())));
@@ -102,14 +101,16 @@ mod tests {
     #[test]
     fn other_schemes_are_refused_by_name() {
         for scheme in ["hdfs", "s3", "s3n"] {
-            let text = Source::parse(&format!("{scheme}://h/x"), None).unwrap_err();
+            let text = Source::parse(&format!("{scheme}://h/x"), None)
+                .unwrap_err()
+                .to_string();
             let start = format!("the scheme '{scheme}' is not supported");
             assert!(text.starts_with(&start), "{text}");
         }
     }
 
     #[test]
-    fn base_names() {
+    fn base_name_is_the_last_path_component() {
         assert_eq!(base_name("/a/b.tgz"), Ok("b.tgz"));
         assert_eq!(base_name("file:///a/b.tgz"), Ok("b.tgz"));
         assert_eq!(base_name("https://host:80/dir/b.tgz?x=1"), Ok("b.tgz?x=1"));

@@ -1,15 +1,15 @@
-//! Files with holes, as the tar of macOS and `tar -S --format=posix` pack them (the manual of GNU
-//! tar, "Storing Sparse Files", version 1.0): below a folder that is not theirs, as a list of what
-//! is no hole and then only that.
+//! Sparse files in the format of macOS tar and `tar -S --format=posix` (GNU tar manual, "Storing
+//! Sparse Files", version 1.0). Each is stored in a placeholder directory, as a map of its data
+//! regions followed by the data.
 
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Seek, SeekFrom};
 use std::path::Path;
 
-const FOLDER: &[u8] = b"GNUSparseFile.";
+const DIR: &[u8] = b"GNUSparseFile.";
 const BLOCK_BYTES: u64 = 512;
 
-/// The size of the file that an entry stands for, if it has holes.
+/// The real size of an entry, if it is a sparse file.
 pub fn size_of(entry: &mut tar::Entry<'_, impl Read>) -> io::Result<Option<u64>> {
     let (mut is_known, mut size) = (None, None);
     for extension in entry.pax_extensions()?.into_iter().flatten() {
@@ -28,14 +28,14 @@ pub fn size_of(entry: &mut tar::Entry<'_, impl Read>) -> io::Result<Option<u64>>
     }
 }
 
-/// Puts the file where it belongs, in the place of what was `packed`.
+/// Expands the extracted file `packed` to its real path and size.
 pub fn expand(packed: &Path, size: u64) -> io::Result<()> {
-    let (Some(folder), Some(name)) = (packed.parent(), packed.file_name()) else {
+    let (Some(dir), Some(name)) = (packed.parent(), packed.file_name()) else {
         return Err(unknown());
     };
-    let is_made_up = folder
+    let is_made_up = dir
         .file_name()
-        .is_some_and(|name| name.as_encoded_bytes().starts_with(FOLDER));
+        .is_some_and(|name| name.as_encoded_bytes().starts_with(DIR));
     if !is_made_up {
         return Err(unknown());
     }
@@ -51,12 +51,12 @@ pub fn expand(packed: &Path, size: u64) -> io::Result<()> {
     let parts: Vec<(u64, u64)> = parts.collect::<io::Result<_>>()?;
     input.seek(SeekFrom::Start(list_bytes.next_multiple_of(BLOCK_BYTES)))?;
 
-    let target = folder.with_file_name(name);
+    let target = dir.with_file_name(name);
     match fs::remove_file(&target) {
         Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
         _ => {}
     }
-    // Not through a link.
+    // `create_new` does not follow a symbolic link.
     let mut output = File::create_new(&target)?;
     for (offset, length) in parts {
         output.seek(SeekFrom::Start(offset))?;
@@ -67,12 +67,12 @@ pub fn expand(packed: &Path, size: u64) -> io::Result<()> {
     output.set_modified(metadata.modified()?)?;
     output.set_permissions(metadata.permissions())?;
     fs::remove_file(packed)?;
-    match fs::remove_dir(folder) {
+    match fs::remove_dir(dir) {
         Err(error) if error.kind() != ErrorKind::DirectoryNotEmpty => Err(error),
         _ => Ok(()),
     }
 }
 
 fn unknown() -> io::Error {
-    io::Error::other("it has a file with holes in a format that is not known")
+    io::Error::other("it contains a sparse file in an unsupported format")
 }

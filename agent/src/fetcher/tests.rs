@@ -1,4 +1,4 @@
-//! The fetcher with files, archives and servers of its own.
+//! Tests of the fetcher with local files, archives and servers.
 
 mod archives;
 mod downloads;
@@ -21,7 +21,7 @@ fn item(uri: impl Into<String>) -> Item {
     }
 }
 
-fn fetch_into(sandbox: &Path, items: &[Item]) -> Result<(), String> {
+fn fetch_into(sandbox: &Path, items: &[Item]) -> Result<(), FetchError> {
     fetch(&FetchSpec {
         directory: sandbox.to_path_buf(),
         items: items.to_vec(),
@@ -63,7 +63,9 @@ fn output_files_stay_inside() {
     assert_eq!(fs::read(sandbox.path().join("deep/er/b")).unwrap(), b"x");
     for bad in ["/tmp/b", "../b", "a/../../b", "."] {
         wanted.output_file = Some(bad.into());
-        let text = fetch_into(sandbox.path(), std::slice::from_ref(&wanted)).unwrap_err();
+        let text = fetch_into(sandbox.path(), std::slice::from_ref(&wanted))
+            .unwrap_err()
+            .to_string();
         assert!(text.starts_with("Failed to fetch '"), "{text}");
     }
 }
@@ -71,7 +73,9 @@ fn output_files_stay_inside() {
 #[test]
 fn a_missing_file_is_named() {
     let (sandbox, _) = sandbox_and_source();
-    let text = fetch_into(sandbox.path(), &[item("/no/such/file")]).unwrap_err();
+    let text = fetch_into(sandbox.path(), &[item("/no/such/file")])
+        .unwrap_err()
+        .to_string();
     assert_eq!(
         text,
         "Failed to fetch '/no/such/file': Local URI '/no/such/file' does not exist"
@@ -79,7 +83,7 @@ fn a_missing_file_is_named() {
 }
 
 #[test]
-fn a_target_that_is_a_link_is_the_users_own_business() {
+fn link_at_the_target_is_followed_with_the_users_rights() {
     // The fetcher runs as the task's user: a link gives it no right that it lacks.
     let (sandbox, source) = sandbox_and_source();
     let file = source.path().join("a");
@@ -90,7 +94,7 @@ fn a_target_that_is_a_link_is_the_users_own_business() {
 }
 
 #[test]
-fn blanks_around_a_uri_are_cut() {
+fn whitespace_around_a_uri_is_trimmed() {
     let (sandbox, source) = sandbox_and_source();
     fs::write(source.path().join("a"), "x").unwrap();
     let uri = Uri {
@@ -107,6 +111,8 @@ fn a_pipe_is_not_waited_for() {
     let pipe = source.path().join("pipe");
     let mode = rustix::fs::Mode::RUSR;
     rustix::fs::mknodat(rustix::fs::CWD, &pipe, rustix::fs::FileType::Fifo, mode, 0).unwrap();
-    let text = fetch_into(sandbox.path(), &[item(pipe.display().to_string())]).unwrap_err();
+    let text = fetch_into(sandbox.path(), &[item(pipe.display().to_string())])
+        .unwrap_err()
+        .to_string();
     assert!(text.ends_with("is not a regular file"), "{text}");
 }

@@ -15,11 +15,11 @@ use super::{Context, Refusal, nested};
 use crate::acl::{self, Action, Owner};
 use crate::auth::{Caller, ExecutorIdentity};
 
-/// What a call does with a container.
+/// The container that a call acts on.
 struct ContainerUse<'a> {
     action: Action,
     container: &'a ContainerId,
-    /// What it launches there.
+    /// The command that the call launches.
     command: Option<&'a CommandInfo>,
 }
 
@@ -197,8 +197,8 @@ fn use_of(call: &Call) -> Option<ContainerUse<'_>> {
     })
 }
 
-/// Executors may do something to what runs below them, and nothing else (Mesos:
-/// src/slave/slave.cpp, the implicit authorization of executors).
+/// An executor may act only on its own nested containers (Mesos: src/slave/slave.cpp, the implicit
+/// authorization of executors).
 fn check_executor(
     identity: &ExecutorIdentity,
     container: Option<&ContainerId>,
@@ -207,7 +207,7 @@ fn check_executor(
     allow(path.is_some_and(|path| path.len() > 1 && path[0] == identity.container))
 }
 
-/// 403 unless it is allowed.
+/// Responds with 403 unless the action is allowed.
 pub fn allow(allowed: bool) -> Result<(), Refusal> {
     match allowed {
         true => Ok(()),
@@ -222,7 +222,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn executors_are_not_let_through_by_what_else_a_call_holds() {
+    fn executor_is_authorized_only_by_the_field_of_the_calls_type() {
         let identity = ExecutorIdentity {
             framework: "F0".into(),
             executor: "e1".into(),

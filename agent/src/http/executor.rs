@@ -1,6 +1,5 @@
-//! `POST /api/v1/executor`. The checks are in the order in which Mesos makes them
-//! (Mesos: src/slave/http.cpp `Http::executor`); what needs the agent's state is asked of
-//! the core.
+//! `POST /api/v1/executor`. The checks follow Mesos' order (Mesos: src/slave/http.cpp
+//! `Http::executor`). The state machine performs those that need the agent's state.
 
 use caprock_agent_core::Reply as Answer;
 use caprock_http::server::Pipeline;

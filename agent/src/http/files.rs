@@ -1,4 +1,5 @@
-//! `/files/*`, LIST_FILES and READ_FILE: sandboxes from outside (Mesos: src/files/files.cpp).
+//! `/files/*`, LIST_FILES and READ_FILE, which give access to sandboxes (Mesos:
+//! src/files/files.cpp).
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -26,17 +27,17 @@ use super::byte_range::{self, Wanted};
 use super::legacy::write;
 use super::sandbox_file::SandboxFile;
 use super::{Context, Refusal, access};
-use crate::containerizer::{account, sandbox};
+use crate::container::{account, sandbox};
 use crate::{logs, volumes};
 
 type Query = BTreeMap<String, String>;
 
-/// Most bytes of one READ_FILE: 16 pages.
+/// Maximum size of one READ_FILE: 16 pages.
 const PART_MAX_BYTES: u64 = 16 * 4096;
-/// Bytes of one chunk of a download, and chunks that wait for the reader.
+/// The size of a download chunk, and the number of chunks that wait for the reader.
 const CHUNK_BYTES: usize = 64 * 1024;
 const CHUNKS_WAITING: usize = 4;
-/// Programs write in blocks, which end in the middle of letters: the rest comes by then.
+/// Buffered output can end in the middle of a character. The rest is expected within this time.
 const LETTER_TIME: Duration = Duration::from_secs(10);
 
 /// A piece of a file.
@@ -46,7 +47,7 @@ pub struct Part {
     pub size: u64,
     pub offset: u64,
     pub data: Vec<u8>,
-    /// The file was changed a moment ago.
+    /// Whether the file was modified very recently.
     pub is_fresh: bool,
 }
 
@@ -92,15 +93,15 @@ pub async fn read(context: &Context, headers: &HeaderMap, query: &Query) -> Resu
     ))
 }
 
-/// The bytes as text with just as many bytes: readers add its length to the offset to go on. What
-/// is no UTF-8 is a question mark for each byte. A letter that is cut off at the end is left to the
-/// next read, which may find the rest; one that is all there is only if the file `may_grow`.
+/// Converts bytes to text of the same length, because readers add that length to their offset. Each
+/// invalid byte becomes a question mark. A truncated character at the end is left for the next
+/// read, unless it is all that remains of a file that cannot grow.
 fn text_of(data: &[u8], may_grow: bool) -> String {
     let mut text = String::with_capacity(data.len());
     for chunk in data.utf8_chunks() {
         text.push_str(chunk.valid());
         let invalid = chunk.invalid();
-        // So far the text is as long as what it stands for.
+        // Up to here, the text has the length of its bytes.
         let is_last = text.len() + invalid.len() == data.len();
         let cut_off = str::from_utf8(invalid).is_err_and(|error| error.error_len().is_none());
         if !(is_last && cut_off && (may_grow || !text.is_empty())) {
@@ -191,7 +192,7 @@ pub async fn download(
     Ok(reply)
 }
 
-/// Holds no thread while the reader takes its time, which may be for ever.
+/// A slow reader must not occupy a thread.
 async fn send_chunks(mut file: impl AsyncRead + Unpin, sender: stream::Sender) {
     loop {
         let mut chunk = BytesMut::with_capacity(CHUNK_BYTES);
@@ -204,14 +205,14 @@ async fn send_chunks(mut file: impl AsyncRead + Unpin, sender: stream::Sender) {
                 }
             }
             Err(error) => {
-                tracing::debug!("cannot read a file for download: {error}");
+                tracing::debug!(%error, "cannot read a file for download");
                 return;
             }
         }
     }
 }
 
-/// `/files/debug`: virtual paths and what they stand for.
+/// `/files/debug`: the virtual paths and their real paths.
 pub async fn debug(
     context: &Context,
     headers: &HeaderMap,
@@ -223,11 +224,11 @@ pub async fn debug(
     Ok(write(headers, query, &Value::Object(rows)))
 }
 
-/// The sandboxes that are there, under all their names.
+/// The existing sandboxes, under all their names.
 fn attached(work_dir: &Path, view: &AgentView) -> Map<String, Value> {
     let agent = view.agent_id.as_ref().map_or("", |id| id.as_str());
     let mut rows = Map::new();
-    // Of several runs of one executor the last has the name `latest`.
+    // The last run of an executor is also called `latest`.
     for run in view.runs() {
         let (framework, executor) = (run.framework_id.as_str(), run.id.as_str());
         let found = sandbox::run_path(work_dir, agent, framework, executor, &run.container);
@@ -253,31 +254,31 @@ fn attached(work_dir: &Path, view: &AgentView) -> Map<String, Value> {
     rows
 }
 
-/// The entries of a folder, by path; nothing for a plain file.
+/// The entries of a directory, by path; nothing for a plain file.
 pub async fn list(context: &Context, path: String) -> Result<Vec<FileInfo>, Refusal> {
     let found = find(context, &path).await?;
-    blocking(move || list_folder(&found, path.trim_end_matches('/'))).await
+    blocking(move || list_dir(&found, path.trim_end_matches('/'))).await
 }
 
-fn list_folder(place: &SandboxFile, path: &str) -> io::Result<Vec<FileInfo>> {
-    let folder = place.open()?;
-    if !folder.metadata()?.is_dir() {
+fn list_dir(place: &SandboxFile, path: &str) -> io::Result<Vec<FileInfo>> {
+    let dir = place.open()?;
+    if !dir.metadata()?.is_dir() {
         return Ok(Vec::new());
     }
     let passwd = std::fs::read_to_string("/etc/passwd").unwrap_or_default();
     let group = std::fs::read_to_string("/etc/group").unwrap_or_default();
     let mut found = Vec::new();
-    for entry in Dir::read_from(&folder)? {
+    for entry in Dir::read_from(&dir)? {
         let entry = entry?;
         let name = entry.file_name();
         if name == c"." || name == c".." {
             continue;
         }
-        // An entry that has gone meanwhile is skipped.
-        let Ok(mut stat) = rustix::fs::statat(&folder, name, AtFlags::SYMLINK_NOFOLLOW) else {
+        // Skip an entry that was deleted meanwhile.
+        let Ok(mut stat) = rustix::fs::statat(&dir, name, AtFlags::SYMLINK_NOFOLLOW) else {
             continue;
         };
-        // A volume is a folder for readers, who do not know that it is a link here.
+        // A volume's link is listed as a directory.
         if FileType::from_raw_mode(stat.st_mode) == FileType::Symlink {
             let name = Path::new(OsStr::from_bytes(name.to_bytes()));
             stat = place.behind(name).unwrap_or(stat);
@@ -296,8 +297,8 @@ fn list_folder(place: &SandboxFile, path: &str) -> io::Result<Vec<FileInfo>> {
     Ok(found)
 }
 
-/// A piece of a file. Without an offset only the size is told: readers that follow a log
-/// start so.
+/// Reads part of a file. Without an offset it returns only the size, which log followers need
+/// first.
 pub async fn part(
     context: &Context,
     path: String,
@@ -314,7 +315,7 @@ fn read_part(mut file: File, offset: Option<u64>, length: Option<u64>) -> io::Re
         return Err(io::Error::from(io::ErrorKind::IsADirectory));
     }
     let size = metadata.size();
-    // A time to come is now: clocks are set back.
+    // A time in the future counts as now, because the clock may have been set back.
     let age = metadata.modified()?.elapsed().unwrap_or_default();
     let is_fresh = age < LETTER_TIME;
     let Some(offset) = offset else {
@@ -356,8 +357,8 @@ async fn find(context: &Context, path: &str) -> Result<SandboxFile, Refusal> {
     let run = view.executor_of(&container);
     access::check_sandbox(context, &view, run)?;
     let given = run.map(ExecutorView::volumes).unwrap_or_default();
-    let folders = given.iter().map(|of| volumes::path_of(&work_dir, of));
-    file.allow(folders.filter_map(Result::ok).collect());
+    let dirs = given.iter().map(|of| volumes::path_of(&work_dir, of));
+    file.allow(dirs.filter_map(Result::ok).collect());
     Ok(file)
 }
 
@@ -386,7 +387,7 @@ fn path_of(query: &Query) -> Result<String, Refusal> {
     }
 }
 
-/// A number of the query; -1 is as good as none.
+/// Parses a numeric query parameter, for which -1 means absent.
 fn number_of(query: &Query, name: &str) -> Result<Option<u64>, Refusal> {
     let Some(text) = query.get(name).filter(|text| *text != "-1") else {
         return Ok(None);
@@ -435,9 +436,9 @@ mod tests {
     }
 
     #[test]
-    fn parts_of_files() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("f");
+    fn reads_honour_offset_and_length() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("f");
         std::fs::write(&path, vec![b'x'; 100_000]).unwrap();
         let read = |offset, length| read_part(File::open(&path).unwrap(), offset, length).unwrap();
         let at_end = read(None, None);
@@ -449,7 +450,7 @@ mod tests {
         assert_eq!(read(Some(99_990), Some(100)).data.len(), 10);
         assert_eq!(read(Some(5), Some(3)).data, b"xxx");
         assert!(read(Some(200_000), None).data.is_empty());
-        assert!(read_part(File::open(folder.path()).unwrap(), None, None).is_err());
+        assert!(read_part(File::open(dir.path()).unwrap(), None, None).is_err());
     }
 
     #[test]
@@ -460,7 +461,7 @@ mod tests {
             (b"gr\xfcn\n", "gr?n\n"),
             (b"\xff\xfeh\0i\0", "??h\0i\0"),
             (b"a\xe2\x82z", "a??z"),
-            // The rest of the letter may follow: it is read with it.
+            // A truncated character is read again together with its remaining bytes.
             (b"a\xe2\x82", "a"),
             (b"\xe2\x82", "??"),
             (b"", ""),
@@ -476,7 +477,7 @@ mod tests {
         );
     }
 
-    /// Goes on where the text that it was given ends, as readers of logs do.
+    /// Continues at the end of the previous text, as log readers do.
     fn read_through(data: &[u8], page: usize) -> String {
         let (mut offset, mut text) = (0, String::new());
         while offset < data.len() {
@@ -490,7 +491,7 @@ mod tests {
     }
 
     #[test]
-    fn pages_end_between_letters() {
+    fn pages_end_on_character_boundaries() {
         let text = "na\u{ef}ve \u{20ac} \u{1f980}\n".repeat(50);
         for page in 4..40 {
             assert_eq!(read_through(text.as_bytes(), page), text, "{page}");
@@ -501,13 +502,13 @@ mod tests {
     }
 
     #[test]
-    fn folders_are_listed_by_path() {
+    fn dirs_are_listed_by_path() {
         let work = tempfile::tempdir().unwrap();
-        let folder = (work.path()).join("slaves/S/frameworks/F/executors/E/runs/c");
-        std::fs::create_dir_all(folder.join("a")).unwrap();
-        std::fs::write(folder.join("b"), "1").unwrap();
-        let file = SandboxFile::parse(work.path(), None, folder.to_str().unwrap());
-        let found = list_folder(&file.unwrap(), "/v").unwrap();
+        let dir = (work.path()).join("slaves/S/frameworks/F/executors/E/runs/c");
+        std::fs::create_dir_all(dir.join("a")).unwrap();
+        std::fs::write(dir.join("b"), "1").unwrap();
+        let file = SandboxFile::parse(work.path(), None, dir.to_str().unwrap());
+        let found = list_dir(&file.unwrap(), "/v").unwrap();
         let paths: Vec<&str> = found.iter().map(|info| info.path.as_str()).collect();
         assert_eq!(paths, ["/v/a", "/v/b"]);
         assert_eq!(found[1].size(), 1);
@@ -515,7 +516,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_of_queries() {
+    fn numeric_query_parameters_are_validated() {
         let query = |text: &str| query::parse(text);
         assert_eq!(number_of(&query("offset=-1"), "offset").ok(), Some(None));
         assert_eq!(number_of(&query(""), "offset").ok(), Some(None));

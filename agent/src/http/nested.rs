@@ -1,6 +1,5 @@
-//! Calls about single containers: LAUNCH_CONTAINER, WAIT_CONTAINER, KILL_CONTAINER,
-//! REMOVE_CONTAINER and their older forms for nested containers only (Mesos:
-//! src/slave/http.cpp `_launchContainer`, `_waitContainer` and their likes).
+//! LAUNCH_CONTAINER, WAIT_CONTAINER, KILL_CONTAINER, REMOVE_CONTAINER, and their older forms for
+//! nested containers (Mesos: src/slave/http.cpp `_launchContainer`, `_waitContainer`).
 
 use caprock_http::{Reply, reply};
 use caprock_model::validate;
@@ -15,7 +14,7 @@ use super::{Context, Refusal};
 use crate::containerizer::ContainerPath;
 use crate::containerizer::nested::{Launched, NestedSpec};
 
-/// Longest value of an id.
+/// Maximum length of an ID.
 const ID_BYTES_MAX: usize = 242;
 
 /// Maximum number of IDs in a `ContainerID`, including the top-level container.
@@ -40,16 +39,16 @@ pub async fn launch(context: &Context, call: Call) -> Result<Reply, Refusal> {
         }
     };
     let id = path_of(&wanted.container_id)?;
-    check(&wanted, id.len()).map_err(|text| invalid(&text))?;
+    check(&wanted, id.len()).map_err(|error| invalid(&error.to_string()))?;
     let spec = NestedSpec {
         id,
         command: wanted.command.unwrap_or_default(),
         container: wanted.container,
     };
     let launched = context.containerizer.launch_nested(spec).await;
-    let launched = launched.map_err(|text| {
-        tracing::warn!("cannot launch a container for a user of the API: {text}");
-        reply::bad_request(text)
+    let launched = launched.map_err(|error| {
+        tracing::warn!(%error, "cannot launch a container for an API call");
+        reply::bad_request(error.to_string())
     })?;
     Ok(reply::empty(match launched {
         Launched::Now => StatusCode::OK,
@@ -57,32 +56,43 @@ pub async fn launch(context: &Context, call: Call) -> Result<Reply, Refusal> {
     }))
 }
 
-/// What Mesos demands of a launch (Mesos: src/slave/validation.cpp).
-fn check(wanted: &LaunchContainer, depth: usize) -> Result<(), String> {
+/// A launch call is invalid.
+#[derive(Debug, thiserror::Error)]
+enum InvalidLaunch {
+    /// The model's validators, which the master shares, report Mesos' messages as text.
+    #[error("{0}")]
+    Model(String),
+    #[error("'resources' and 'limits' are only for containers with their own cgroups")]
+    SharedCgroups,
+    #[error("Standalone containers can only use unreserved resources")]
+    Reserved,
+}
+
+/// Validates a launch as Mesos does (Mesos: src/slave/validation.cpp).
+fn check(wanted: &LaunchContainer, depth: usize) -> Result<(), InvalidLaunch> {
     if let Some(command) = &wanted.command {
-        validate::environment::command(command)?;
+        validate::environment::command(command).map_err(InvalidLaunch::Model)?;
     }
     if let Some(container) = &wanted.container {
-        validate::container::container(container)?;
+        validate::container::container(container).map_err(InvalidLaunch::Model)?;
     }
     let has_resources = !wanted.resources.is_empty() || !wanted.limits.is_empty();
     let shares = |info: &ContainerInfo| info.linux_info.as_ref()?.share_cgroups;
     let own_cgroups = wanted.container.as_ref().and_then(shares) == Some(false);
     if depth > 1 && has_resources && !(depth == 2 && own_cgroups) {
-        let text = "'resources' and 'limits' are only for containers with cgroups of their own";
-        return Err(text.to_owned());
+        return Err(InvalidLaunch::SharedCgroups);
     }
-    validate::resources::resources(&wanted.resources)?;
+    validate::resources::resources(&wanted.resources).map_err(InvalidLaunch::Model)?;
     let reserved = |resource: &caprock_proto::mesos::v1::Resource| {
         !resource.reservations.is_empty() || resource.role() != "*"
     };
     if depth == 1 && wanted.resources.iter().any(reserved) {
-        return Err("Standalone containers can only use unreserved resources".to_owned());
+        return Err(InvalidLaunch::Reserved);
     }
     Ok(())
 }
 
-/// Answers when the container has ended.
+/// Responds when the container has exited.
 pub async fn wait(context: &Context, call: &Call) -> Result<Response, Refusal> {
     let of_nested = call.wait_nested_container.as_ref();
     let of_any = call.wait_container.as_ref();
@@ -132,7 +142,7 @@ pub fn kill(context: &Context, call: &Call) -> Result<Reply, Refusal> {
     }
 }
 
-/// Forgets a container that has ended, and deletes its sandbox.
+/// Forgets a terminated container, and deletes its sandbox.
 pub async fn remove(context: &Context, call: &Call) -> Result<Reply, Refusal> {
     let of_nested = call.remove_nested_container.as_ref();
     let of_any = call.remove_container.as_ref();
@@ -144,7 +154,7 @@ pub async fn remove(context: &Context, call: &Call) -> Result<Reply, Refusal> {
     match context.containerizer.remove_nested(&path_of(&id)?).await {
         Ok(true) => Ok(reply::empty(StatusCode::OK)),
         Ok(false) => Err(not_found(&id).into()),
-        Err(text) => Err(reply::text(StatusCode::INTERNAL_SERVER_ERROR, text).into()),
+        Err(error) => Err(reply::text(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into()),
     }
 }
 
@@ -188,7 +198,7 @@ fn invalid(text: &str) -> Refusal {
     reply::bad_request(format!("Failed to validate agent::Call: {text}")).into()
 }
 
-/// 404
+/// The response for an unknown container.
 pub fn not_found(id: &ContainerId) -> Reply {
     let text = format!("Container '{id}' cannot be found");
     reply::text(StatusCode::NOT_FOUND, text)

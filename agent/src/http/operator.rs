@@ -68,7 +68,9 @@ async fn respond(
         Type::PruneImages => {
             let kept = call.prune_images.unwrap_or_default().excluded_images;
             let pruned = context.containerizer.prune_images(&kept).await;
-            pruned.map_err(|message| reply::text(StatusCode::INTERNAL_SERVER_ERROR, message))?;
+            pruned.map_err(|error| {
+                reply::text(StatusCode::INTERNAL_SERVER_ERROR, error.to_string())
+            })?;
             Ok(reply::empty(StatusCode::OK))
         }
         Type::MarkResourceProviderGone => {
@@ -94,7 +96,7 @@ fn refuse_message_type(headers: &HeaderMap) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// So does that of a streamed answer.
+/// The inner accept type applies only to streamed responses.
 fn refuse_message_accept(headers: &HeaderMap, kind: Type) -> Result<(), Refusal> {
     let is_streamed = matches!(
         kind,
@@ -107,9 +109,13 @@ fn refuse_message_accept(headers: &HeaderMap, kind: Type) -> Result<(), Refusal>
     Ok(())
 }
 
-fn validate(call: &Call) -> Result<(), String> {
+#[derive(Debug, thiserror::Error)]
+#[error("Expecting '{0}' to be present")]
+struct MissingField(&'static str);
+
+fn validate(call: &Call) -> Result<(), MissingField> {
     if call.r#type.is_none() {
-        return Err("Expecting 'type' to be present".to_owned());
+        return Err(MissingField("type"));
     }
     let (field, present) = match call.r#type() {
         Type::SetLoggingLevel => ("set_logging_level", call.set_logging_level.is_some()),
@@ -157,11 +163,11 @@ fn validate(call: &Call) -> Result<(), String> {
     };
     match present {
         true => Ok(()),
-        false => Err(format!("Expecting '{field}' to be present")),
+        false => Err(MissingField(field)),
     }
 }
 
-/// The level goes back after a while.
+/// The level is restored after the given duration.
 fn set_logging_level(context: &Context, call: &Call) -> Result<Reply, Refusal> {
     let wanted = call.set_logging_level.unwrap_or_default();
     let Ok(nanoseconds) = u64::try_from(wanted.duration.nanoseconds) else {
@@ -220,11 +226,11 @@ async fn answer(context: &Context, call: &Call) -> Result<Response, Refusal> {
     }
 }
 
-/// What the reader may see of what runs here.
+/// Filters the state to what the caller may see.
 fn seen_from(context: &Context, view: &AgentView, kind: Type) -> Response {
     let principal = context.principal.as_deref();
     let mut seen = context.acls.without_hidden(principal, view);
-    // Before the executors go: a task may be seen whose executor is hidden.
+    // Filter tasks first, because a visible task may have a hidden executor.
     let get_tasks = Some(seen.get_tasks());
     context.acls.hide_executors(principal, &mut seen);
     let get_executors = Some(seen.get_executors());

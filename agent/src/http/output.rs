@@ -1,6 +1,6 @@
-//! ATTACH_CONTAINER_OUTPUT: what a container writes from now on, as a stream of records. Its
-//! output goes to files, which are followed; Mesos can do so only where the container was
-//! launched with a terminal (Mesos: src/slave/containerizer/mesos/io/switchboard.cpp).
+//! ATTACH_CONTAINER_OUTPUT: streams a container's new output by following its log files. Mesos
+//! supports this only for containers with a terminal (Mesos:
+//! src/slave/containerizer/mesos/io/switchboard.cpp).
 
 use std::fs::File;
 use std::io;
@@ -21,7 +21,7 @@ use super::{Context, Refusal};
 use crate::containerizer::{ContainerPath, Containerizer};
 use crate::logs;
 
-/// How often the files are looked at: nothing tells that they have grown.
+/// The interval at which the files are polled for new output.
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 const PIECE_BYTES: usize = 16 * 1024;
 
@@ -54,7 +54,7 @@ async fn forward(
     let mut ended = std::pin::pin!(containerizer.wait_for_end(&id));
     let mut look = tokio::time::interval(LOOK_INTERVAL);
     let mut heartbeat = tokio::time::interval(HEARTBEAT_INTERVAL);
-    // The first tick is at once.
+    // The first tick completes immediately.
     heartbeat.tick().await;
     loop {
         let over = tokio::select! {
@@ -82,7 +82,7 @@ struct Followed {
     kind: DataType,
     sandbox: PathBuf,
     name: &'static str,
-    /// In the whole stream.
+    /// The offset in the whole log, including rotated files.
     offset: u64,
 }
 

@@ -21,7 +21,7 @@ use super::{Context, Refusal, access, containers, executor, files, legacy, metri
 /// Name of the agent's actor in Mesos' paths.
 const ACTOR: &str = "slave(1)";
 
-/// A page for people: executors and their sandboxes.
+/// An HTML page that lists executors and their sandboxes.
 const UI: &str = include_str!("../ui/index.html");
 
 impl server::Service for Context {

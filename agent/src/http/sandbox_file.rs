@@ -1,8 +1,7 @@
-//! Opening files of sandboxes for readers outside, and no others. Tasks own their sandboxes
-//! and may put links into them; the kernel is asked to resolve paths beneath the sandbox, so
-//! that no link leads out, not even one that is changed at the right moment. The exception are
-//! links to the volumes that the agent has given to the container: whoever made the link, its
-//! target is only compared with them, and the volume is opened by the path that the agent knows.
+//! Opens files in sandboxes for API clients. Tasks can create links in their sandboxes, so the
+//! kernel resolves paths beneath the sandbox, which is safe even against concurrent changes. A link
+//! to one of the container's volumes is allowed: its target is compared with the known volumes, and
+//! the volume is opened by the agent's own path.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -16,14 +15,14 @@ use rustix::fs::{Dir, Mode, OFlags, ResolveFlags, Stat};
 
 /// Components of a sandbox's path below the work dir: `slaves/A/frameworks/F/executors/E/runs/R`.
 const SANDBOX_DEPTH: usize = 8;
-/// What stands at these places.
+/// The fixed components and their positions.
 const FIXED: [(usize, &str); 4] = [
     (0, "slaves"),
     (2, "frameworks"),
     (4, "executors"),
     (6, "runs"),
 ];
-/// As many links to volumes as one path may lead over: links may go in circles.
+/// Maximum number of volume links in one path, which prevents loops.
 const LINKS_MAX: usize = 40;
 
 /// A path inside of a sandbox.
@@ -32,13 +31,13 @@ pub struct SandboxFile {
     /// The sandbox; its last component may be the link `latest`.
     root: PathBuf,
     inner: PathBuf,
-    /// Folders of the volumes that links may lead to.
+    /// Directories of the volumes that links may lead to.
     volumes: Vec<PathBuf>,
 }
 
 impl SandboxFile {
-    /// Understands the sandbox's real path, and the virtual one that starts with
-    /// `/frameworks` and leaves the agent out. `None` if the path is neither.
+    /// Parses a sandbox's real path, or the virtual path that starts with `/frameworks`. Returns
+    /// `None` for any other path.
     pub fn parse(work_dir: &Path, agent_id: Option<&str>, path: &str) -> Option<Self> {
         let path = Path::new(path);
         let below = match path.strip_prefix(work_dir) {
@@ -74,7 +73,7 @@ impl SandboxFile {
         })
     }
 
-    /// Finds out which run is the latest, and whose sandbox this is.
+    /// Resolves `latest`, and determines the sandbox's owner.
     pub fn settle(&mut self) -> io::Result<ContainerId> {
         // The link `latest` is the agent's own; what is below belongs to the task.
         self.root = fs::canonicalize(&self.root)?;
@@ -82,12 +81,12 @@ impl SandboxFile {
         Ok(ContainerId::from(&*name.to_string_lossy()))
     }
 
-    /// Lets links lead to these folders.
+    /// Lets links lead to these directories.
     pub fn allow(&mut self, volumes: Vec<PathBuf>) {
         self.volumes = volumes;
     }
 
-    /// Opens the file or folder for reading.
+    /// Opens the file or directory for reading.
     pub fn open(&self) -> io::Result<File> {
         // A pipe without a writer must not hold up the reader.
         let opened = self.reach(&self.inner, OFlags::RDONLY | OFlags::NONBLOCK)?;
@@ -102,7 +101,7 @@ impl SandboxFile {
             .into())
     }
 
-    /// What a link in this folder leads to, if that may be seen.
+    /// The target of a link in this directory, if it is accessible.
     pub fn behind(&self, name: &Path) -> io::Result<Stat> {
         let reached = self.reach(&self.inner.join(name), OFlags::PATH)?;
         Ok(rustix::fs::fstat(reached)?)
@@ -111,20 +110,20 @@ impl SandboxFile {
     fn reach(&self, inner: &Path, how: OFlags) -> io::Result<OwnedFd> {
         let (mut root, mut inner) = (self.root.as_path(), self.with_real_names(inner)?);
         for _ in 0..LINKS_MAX {
-            let folder = rustix::fs::open(
+            let dir = rustix::fs::open(
                 root,
                 OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC,
                 Mode::empty(),
             )?;
-            match self.follow(&folder, &inner) {
+            match self.follow(&dir, &inner) {
                 Some(next) => (root, inner) = next,
-                None => return open_beneath(folder, &inner, how),
+                None => return open_beneath(dir, &inner, how),
             }
         }
         Err(io::ErrorKind::NotFound.into())
     }
 
-    /// Names that are no UTF-8 are told, and asked for, with U+FFFD in the place of what is not.
+    /// Names that are not UTF-8 are listed and requested with U+FFFD for the invalid bytes.
     fn with_real_names(&self, inner: &Path) -> io::Result<PathBuf> {
         let mut real = PathBuf::new();
         for part in inner {
@@ -138,12 +137,12 @@ impl SandboxFile {
         Ok(real)
     }
 
-    fn name_told_as(&self, folder: &Path, told: &str) -> io::Result<Option<OsString>> {
-        let folder = self.reach(
-            &Path::new(".").join(folder),
+    fn name_told_as(&self, dir: &Path, told: &str) -> io::Result<Option<OsString>> {
+        let dir = self.reach(
+            &Path::new(".").join(dir),
             OFlags::RDONLY | OFlags::DIRECTORY,
         )?;
-        for entry in Dir::read_from(folder)? {
+        for entry in Dir::read_from(dir)? {
             let entry = entry?;
             if entry.file_name().to_string_lossy() == told {
                 let name = entry.file_name().to_bytes().to_vec();
@@ -153,14 +152,14 @@ impl SandboxFile {
         Ok(None)
     }
 
-    /// Where the path goes on if it leads over a link to a volume, or over one that names the
-    /// sandbox by its full path: the kernel takes any such link for one that leads out.
-    fn follow(&self, folder: &OwnedFd, inner: &Path) -> Option<(&Path, PathBuf)> {
+    /// Redirects a path through a link to a volume, or an absolute link into the sandbox. The
+    /// kernel would reject both as escaping.
+    fn follow(&self, dir: &OwnedFd, inner: &Path) -> Option<(&Path, PathBuf)> {
         let mut way = PathBuf::new();
         let mut rest = inner.components();
         while let Some(part) = rest.next() {
             way.push(part);
-            let found = open_beneath(folder, &way, OFlags::PATH | OFlags::NOFOLLOW).ok()?;
+            let found = open_beneath(dir, &way, OFlags::PATH | OFlags::NOFOLLOW).ok()?;
             let Ok(target) = rustix::fs::readlinkat(found, "", Vec::new()) else {
                 continue;
             };
@@ -177,16 +176,16 @@ impl SandboxFile {
     }
 }
 
-fn open_beneath(folder: impl AsFd, inner: &Path, how: OFlags) -> io::Result<OwnedFd> {
+fn open_beneath(dir: impl AsFd, inner: &Path, how: OFlags) -> io::Result<OwnedFd> {
     let opened = rustix::fs::openat2(
-        folder,
+        dir,
         inner,
         how | OFlags::CLOEXEC,
         Mode::empty(),
         ResolveFlags::BENEATH | ResolveFlags::NO_MAGICLINKS,
     );
     opened.map_err(|error| match error {
-        // A path that leads out is no path.
+        // A path that escapes is reported as missing.
         rustix::io::Errno::XDEV | rustix::io::Errno::LOOP => io::ErrorKind::NotFound.into(),
         other => other.into(),
     })
@@ -261,12 +260,12 @@ mod tests {
     }
 
     #[test]
-    fn names_that_are_no_utf8_are_found_as_they_are_told() {
+    fn non_utf8_names_can_be_opened_as_listed() {
         let work = tempfile::tempdir().unwrap();
         let run = work.path().join(RUN).join("c1");
-        let folder = run.join(OsString::from_vec(b"f\xfcr".to_vec()));
-        fs::create_dir_all(&folder).unwrap();
-        fs::write(folder.join(OsString::from_vec(b"\xe4".to_vec())), "text").unwrap();
+        let dir = run.join(OsString::from_vec(b"f\xfcr".to_vec()));
+        fs::create_dir_all(&dir).unwrap();
+        fs::write(dir.join(OsString::from_vec(b"\xe4".to_vec())), "text").unwrap();
         let open = |inner: &str| {
             let path = format!("{}/{RUN}/c1/{inner}", work.path().display());
             let file = SandboxFile::parse(work.path(), None, &path).unwrap();
@@ -307,8 +306,8 @@ mod tests {
         for good in ["own", "tasks/t/data", "tasks/t/shared"] {
             let opened = file(&format!("{good}/dir/file")).open();
             assert_eq!(io::read_to_string(opened.unwrap()).unwrap(), "own");
-            let (folder, name) = good.rsplit_once('/').unwrap_or((".", good));
-            let stat = file(folder).behind(Path::new(name)).unwrap();
+            let (dir, name) = good.rsplit_once('/').unwrap_or((".", good));
+            let stat = file(dir).behind(Path::new(name)).unwrap();
             assert_eq!(stat.st_mode & 0o170_000, 0o040_000, "{good} is a folder");
         }
         for bad in ["other", "aside", "own/out", "circle"] {

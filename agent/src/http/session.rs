@@ -22,7 +22,8 @@ use tokio::sync::mpsc;
 use super::nested::{not_found, path_of};
 use super::{Context, Refusal, access};
 use crate::auth::Caller;
-use crate::containerizer::session::{OpenSession, Output, SessionInput};
+use crate::containerizer::session::OpenSession;
+use crate::containerizer::streams::{Output, SessionInput};
 
 /// Media type of the records of a streamed request.
 pub const MESSAGE_CONTENT_TYPE: &str = "message-content-type";
@@ -48,7 +49,7 @@ pub async fn launch(context: &Context, headers: &HeaderMap, call: &Call) -> Resu
         .containerizer
         .open_session(id.clone(), &command, container)
         .await
-        .map_err(reply::bad_request)?;
+        .map_err(|error| reply::bad_request(error.to_string()))?;
     let terminal = container.and_then(|container| container.tty_info.as_ref());
     if let Some(size) = terminal.and_then(|terminal| terminal.window_size.as_ref())
         && let Some(session) = context.containerizer.session(&id)

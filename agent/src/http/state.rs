@@ -10,7 +10,7 @@ use serde_json::{Map, Value, json};
 
 use super::Context;
 use super::containers::proto_value;
-use crate::containerizer::sandbox;
+use crate::container::sandbox;
 
 /// The whole document.
 pub fn document(context: &Context, view: &AgentView) -> Value {

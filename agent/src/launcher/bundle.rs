@@ -1,31 +1,32 @@
-//! A container that an OCI runtime makes.
+//! Runs a container through an OCI runtime.
 
 use caprock_runtime::Bundle;
 
+use super::error::Error;
 use super::group::Group;
 use super::terminal::Terminal;
 
-/// What the launcher keeps until the container has ended.
+/// The state that the launcher keeps until the container exits.
 #[derive(Debug)]
 pub(super) struct Running {
     bundle: Bundle,
     terminal: Option<Terminal>,
 }
 
-/// Starts it, and returns its first process: a child of this one, as that is a subreaper.
-pub(super) fn start(mut bundle: Bundle, group: Option<&Group>) -> Result<(u32, Running), String> {
+/// Starts the container and returns its main PID, which is a child of this subreaper.
+pub(super) fn start(mut bundle: Bundle, group: Option<&Group>) -> Result<(u32, Running), Error> {
     let is_in_group = bundle.is_in_group;
     if let Some(group) = group.filter(|_| !is_in_group) {
-        // The runtime puts the container into its own.
+        // The runtime moves the container into its cgroup.
         group.leave_agent()?;
-        // Unless the task asks for another one.
+        // The task's own setting takes precedence.
         if bundle.container.oom_score_adj.is_none() {
             bundle.container.oom_score_adj = group.oom_score()?;
         }
     }
     let devices = bundle.prepare()?;
     let start = || match bundle.container.terminal {
-        None => bundle.create_and_start().map(|pid| (pid, None)),
+        None => Ok((bundle.create_and_start()?, None)),
         Some(_) => start_at_terminal(&bundle),
     };
     let started = match group.filter(|_| is_in_group) {
@@ -36,33 +37,33 @@ pub(super) fn start(mut bundle: Bundle, group: Option<&Group>) -> Result<(u32, R
     };
     match started {
         Ok((pid, terminal)) => Ok((pid, Running { bundle, terminal })),
-        Err(message) => {
+        Err(error) => {
             if let Err(error) = bundle.delete() {
-                eprintln!("caprock launch: cannot remove what has not started: {error}");
+                eprintln!("caprock launch: cannot clean up after the failed start: {error}");
             }
-            Err(message)
+            Err(error)
         }
     }
 }
 
-fn start_at_terminal(bundle: &Bundle) -> Result<(u32, Option<Terminal>), String> {
+fn start_at_terminal(bundle: &Bundle) -> Result<(u32, Option<Terminal>), Error> {
     let created = bundle.create()?;
     let terminal = created.terminal;
     let terminal = terminal.map(|terminal| Terminal::keep(terminal, &bundle.path));
     let terminal = terminal.transpose();
-    let terminal = terminal.map_err(|error| format!("Failed to keep the terminal: {error}"))?;
+    let terminal = terminal.map_err(|error| Error::io("set up the terminal", error))?;
     bundle.start()?;
     Ok((created.pid, terminal))
 }
 
 impl Running {
-    /// All processes have ended.
+    /// Cleans up after all processes have exited.
     pub fn finish(self) {
         if let Some(terminal) = self.terminal {
             terminal.finish();
         }
         if let Err(error) = self.bundle.forget() {
-            eprintln!("caprock launch: cannot forget the container: {error}");
+            eprintln!("caprock launch: cannot remove the runtime's state: {error}");
         }
     }
 }

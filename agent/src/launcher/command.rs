@@ -1,30 +1,34 @@
-//! The stage between the launcher and a command: it takes on the limits, gives up root for good,
-//! then becomes the command. A process of its own, because the launcher must keep the right to
-//! write the status.
+//! Starts a plain command. If needed, an intermediate stage sets the rlimits, drops privileges and
+//! execs the command. It is a separate process, because the launcher needs its privileges to write
+//! the status.
 
 use std::io;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use super::{BECOME, inside};
-use crate::containerizer::run_dir::{LaunchInfo, RunDir};
+use super::error::Error;
+use super::inside;
+use crate::container::run_dir::{LaunchInfo, RunDir};
 use crate::mounts;
 
+/// The first argument of the intermediate stage.
+pub(super) const BECOME: &str = "--become";
+
 /// Starts the command, in a process group of its own.
-pub(super) fn spawn(info: &LaunchInfo, spec_path: &Path) -> Result<u32, String> {
+pub(super) fn spawn(info: &LaunchInfo, spec_path: &Path) -> Result<u32, Error> {
     enter_sandbox(info)?;
     let account = info.account.as_ref();
-    // Who has more than one group needs a stage that takes them on.
-    let is_usual = account.is_none_or(|account| account.groups == [account.gid]);
-    let mut command = if is_usual && info.rlimits.is_empty() {
+    // Supplementary groups and rlimits need the intermediate stage.
+    let has_one_group = account.is_none_or(|account| account.groups == [account.gid]);
+    let mut command = if has_one_group && info.rlimits.is_empty() {
         let mut command = command_of(info);
         if let Some(account) = account {
             command.uid(account.uid).gid(account.gid);
         }
         command
     } else {
-        // Still root: the container's environment must not reach this stage's loader.
+        // The stage still runs as root, so the container's environment must not reach its loader.
         let mut command = Command::new("/proc/self/exe");
         command
             .args(&info.launcher_arguments)
@@ -33,18 +37,22 @@ pub(super) fn spawn(info: &LaunchInfo, spec_path: &Path) -> Result<u32, String> 
         command
     };
     command.stdin(Stdio::null()).process_group(0);
-    // The child is waited for together with everything it leaves behind.
+    // The launcher reaps the child together with its orphans.
     match command.spawn() {
         Ok(child) => Ok(child.id()),
-        Err(error) => Err(format!("Failed to execute '{}': {error}", info.program)),
+        Err(error) => Err(cannot_execute(info, error)),
     }
 }
 
+fn cannot_execute(info: &LaunchInfo, error: io::Error) -> Error {
+    Error::io(format!("execute '{}'", info.program), error)
+}
+
 /// Done before the change of user, who may not be allowed to traverse the directories above.
-fn enter_sandbox(info: &LaunchInfo) -> Result<(), String> {
+fn enter_sandbox(info: &LaunchInfo) -> Result<(), Error> {
     std::env::set_current_dir(&info.directory).map_err(|error| {
         let sandbox = info.directory.display();
-        format!("Failed to enter the sandbox {sandbox}: {error}")
+        Error::io(format!("enter the sandbox {sandbox}"), error)
     })
 }
 
@@ -67,53 +75,52 @@ fn program_path(info: &LaunchInfo) -> PathBuf {
         return program.to_path_buf();
     }
     let path = info.environment.iter().rfind(|(name, _)| name == "PATH");
-    let folders = path.map(|(_, value)| value.as_str()).unwrap_or_default();
-    folders
-        .split(':')
-        .map(|folder| Path::new(".").join(folder).join(program))
+    let dirs = path.map(|(_, value)| value.as_str()).unwrap_or_default();
+    dirs.split(':')
+        .map(|dir| Path::new(".").join(dir).join(program))
         .find(|candidate| candidate.is_file())
         .unwrap_or_else(|| program.to_path_buf())
 }
 
 /// Returns only on failure.
-pub(super) fn become_command(spec_path: &Path) -> String {
+pub(super) fn become_command(spec_path: &Path) -> Error {
     let info = match RunDir::of_spec(spec_path).read_spec() {
         Ok(info) => info,
-        Err(error) => return format!("cannot read {}: {error}", spec_path.display()),
+        Err(error) => return Error::spec(spec_path, error),
     };
-    if let Err(message) = enter_sandbox(&info) {
-        return message;
+    if let Err(error) = enter_sandbox(&info) {
+        return error;
     }
-    if let Err(message) = info.rlimits.iter().try_for_each(|limit| limit.set()) {
-        return message;
+    if let Err(error) = info.rlimits.iter().try_for_each(|limit| limit.set()) {
+        return error.into();
     }
     if let Some(account) = &info.account
-        && let Err(error) = account.take_on()
+        && let Err(error) = account.switch_to()
     {
-        return format!("cannot become user {}: {error}", account.uid);
+        return Error::io(format!("switch to user {}", account.uid), error);
     }
     let error = command_of(&info).exec();
-    format!("Failed to execute '{}': {error}", info.program)
+    cannot_execute(&info, error)
 }
 
-/// Becomes a command beside a container, in a session of its own. Returns only on failure.
-pub(super) fn begin_session(spec_path: &Path) -> String {
+/// Execs a session's command in a new session. Returns only on failure.
+pub(super) fn begin_session(spec_path: &Path) -> Error {
     if let Err(error) = rustix::process::setsid() {
-        return format!("cannot begin a session: {error}");
+        return Error::io("create a session", error);
     }
     let terminal = io::stdin();
     if rustix::termios::isatty(&terminal)
         && let Err(error) = rustix::process::ioctl_tiocsctty(&terminal)
     {
-        return format!("cannot take the terminal: {error}");
+        return Error::io("set the controlling terminal", error);
     }
-    // It sees what its container sees.
+    // The session has the same view of the file system as its container.
     if let Ok(info) = RunDir::of_spec(spec_path).read_spec() {
         if let Some(inside) = &info.inside {
             return inside::run(inside, info.group.as_ref(), spec_path);
         }
         if let Err(error) = mounts::protect(&info.read_only, &info.directory) {
-            return error;
+            return error.into();
         }
     }
     become_command(spec_path)

@@ -1,4 +1,4 @@
-//! The control group of a container, as its launcher uses it.
+//! The launcher's view of a container's cgroup.
 
 use std::io;
 use std::path::Path;
@@ -6,9 +6,11 @@ use std::path::Path;
 use caprock_cgroups::{Cgroup, Hierarchies};
 use caprock_runtime::Bundle;
 
-use crate::containerizer::run_dir::{GroupPaths, LimitExceeded};
+use super::error::Error;
 
-/// The groups that a launcher works with.
+use crate::container::run_dir::{GroupPaths, LimitExceeded};
+
+/// The cgroups of the container and of the launchers.
 #[derive(Debug)]
 pub(super) struct Group {
     container: Cgroup,
@@ -16,20 +18,20 @@ pub(super) struct Group {
 }
 
 impl Group {
-    pub fn open(paths: &GroupPaths) -> Result<Self, String> {
+    pub fn open(paths: &GroupPaths) -> Result<Self, Error> {
         Self::open_at(&paths.container, paths)
     }
 
-    /// The group that a command needs to be in which is to run in the container of another one.
-    /// None if the runtime puts it there.
-    pub fn of_inside(bundle: &Bundle, paths: Option<&GroupPaths>) -> Result<Option<Self>, String> {
+    /// The cgroup that a command must enter to run inside another container, or `None` if the
+    /// runtime moves it there.
+    pub fn of_inside(bundle: &Bundle, paths: Option<&GroupPaths>) -> Result<Option<Self>, Error> {
         let path = bundle.container.cgroup.as_deref();
         let path = path.filter(|_| bundle.is_in_group).zip(paths);
         path.map(|(path, paths)| Self::open_at(path, paths))
             .transpose()
     }
 
-    fn open_at(container: &Path, paths: &GroupPaths) -> Result<Self, String> {
+    fn open_at(container: &Path, paths: &GroupPaths) -> Result<Self, Error> {
         let hierarchies = Hierarchies::detect().map_err(failed)?;
         Ok(Self {
             container: hierarchies.group(container),
@@ -37,33 +39,33 @@ impl Group {
         })
     }
 
-    /// Starts a process in the container's group. It begins where its parent is, so this one goes
-    /// there, and leaves again: that is faster than a stage between.
-    pub fn start<T>(&self, start: impl FnOnce() -> Result<T, String>) -> Result<T, String> {
+    /// Starts a process in the container's cgroup. A child starts in its parent's cgroup, so the
+    /// launcher enters it briefly, which is faster than an intermediate process.
+    pub fn start<T>(&self, start: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
         self.container.enter().map_err(failed)?;
         let started = start();
         self.leave_agent()?;
         started
     }
 
-    /// Leaves the agent's group, and with it the fate of its service.
-    pub fn leave_agent(&self) -> Result<(), String> {
+    /// Leaves the agent's cgroup, so that stopping the agent's service does not kill the launcher.
+    pub fn leave_agent(&self) -> Result<(), Error> {
         self.launchers.enter().map_err(failed)
     }
 
-    /// What the container may do with devices, if its runtime leaves groups alone.
-    pub fn set_devices(&self, rules: &[(bool, String)]) -> Result<(), String> {
+    /// Applies the device rules, for a runtime that does not manage cgroups.
+    pub fn set_devices(&self, rules: &[(bool, String)]) -> Result<(), Error> {
         self.container.set_devices(rules).map_err(failed)
     }
 
-    /// For processes that a runtime puts into the group; those that begin there have it.
-    pub fn oom_score(&self) -> Result<Option<i32>, String> {
+    /// The OOM score for processes that the runtime moves into the cgroup. Processes that start
+    /// there inherit it.
+    pub fn oom_score(&self) -> Result<Option<i32>, Error> {
         let score = self.container.oom_score().map_err(failed)?;
         Ok((score > 0).then_some(score))
     }
 
-    /// From now on one process that is killed for lack of memory takes the whole container along,
-    /// as in Mesos.
+    /// Kills the whole container when any of its processes is OOM-killed, as Mesos does.
     pub fn end_when_out_of_memory(&self) -> io::Result<()> {
         let group = self.container.clone();
         let watch = move || {
@@ -73,7 +75,7 @@ impl Group {
                 Err(error) => Err(error),
             };
             if let Err(error) = ended {
-                eprintln!("caprock launch: cannot end a container that is out of memory: {error}");
+                eprintln!("caprock launch: cannot kill the container after an OOM kill: {error}");
             }
         };
         std::thread::Builder::new()
@@ -82,7 +84,7 @@ impl Group {
             .map(drop)
     }
 
-    /// Whether the system has killed for lack of memory, and what was used.
+    /// The exceeded memory limit, if a process was OOM-killed.
     pub fn exceeded(&self) -> io::Result<Option<LimitExceeded>> {
         if self.container.oom_kills()? == 0 {
             return Ok(None);
@@ -99,7 +101,6 @@ impl Group {
     }
 }
 
-#[expect(clippy::needless_pass_by_value, reason = "as map_err hands it over")]
-fn failed(error: io::Error) -> String {
-    format!("Failed to use the control group: {error}")
+fn failed(error: io::Error) -> Error {
+    Error::io("use the cgroup", error)
 }

@@ -1,5 +1,5 @@
-//! A command in a container that a runtime runs. The runtime starts it and ends; this process
-//! waits.
+//! Runs a command inside an OCI container. The runtime starts it and exits, and this process waits
+//! for it.
 
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
@@ -7,57 +7,58 @@ use std::process::{ExitStatus, Stdio};
 
 use rustix::process::{Pid, Resource, Rlimit, Signal, kill_process, setrlimit};
 
+use super::children::{end_descendants, wait_for};
+use super::error::Error;
 use super::group::Group;
-use super::wait_for;
-use crate::containerizer::exec::Inside;
-use crate::containerizer::run_dir::GroupPaths;
+use crate::container::run_dir::{ExecSpec, GroupPaths};
 
-/// What shells add to the number of a signal.
+/// Shells report death by a signal as this value plus the signal's number.
 const SIGNALLED: i32 = 128;
 
-/// Starts it, and returns its process: a child of this one, if that is a subreaper.
+/// Starts the command and returns its PID. It is a child of this process if that is a subreaper.
 pub(super) fn start(
-    inside: &Inside,
+    inside: &ExecSpec,
     groups: Option<&GroupPaths>,
     spec_path: &Path,
     input: Stdio,
-) -> Result<u32, String> {
+) -> Result<u32, Error> {
     let mut request = inside.request.clone();
-    request.folder = spec_path.parent().unwrap_or(Path::new(".")).to_path_buf();
-    let start = || inside.bundle.exec(&request, input);
+    request.dir = spec_path.parent().unwrap_or(Path::new(".")).to_path_buf();
+    let start = || Ok(inside.bundle.exec(&request, input)?);
     match Group::of_inside(&inside.bundle, groups)? {
         Some(group) => group.start(start),
         None => start(),
     }
 }
 
-/// Runs it with the standard streams of this process, and ends as it ends. Returns only on failure.
-pub(super) fn run(inside: &Inside, groups: Option<&GroupPaths>, spec_path: &Path) -> String {
+/// Runs the command with this process's standard streams, and exits with its status. Returns only
+/// on failure.
+pub(super) fn run(inside: &ExecSpec, groups: Option<&GroupPaths>, spec_path: &Path) -> Error {
     let me = rustix::process::getpid();
     if let Err(error) = rustix::process::set_child_subreaper(Some(me)) {
-        return format!("cannot become a subreaper: {error}");
+        return Error::io("become a subreaper", error);
     }
     let child = match start(inside, groups, spec_path, Stdio::inherit()) {
         Ok(child) => child,
-        Err(message) => {
-            super::end_descendants();
-            return message;
+        Err(error) => {
+            end_descendants();
+            return error;
         }
     };
     let status = match wait_for(child) {
         Ok(status) => ExitStatus::from_raw(status),
-        Err(error) => return format!("cannot wait: {error}"),
+        Err(error) => return Error::io("wait for the command", error),
     };
     if let Some(code) = status.code() {
         std::process::exit(code);
     }
     let signal = status.signal().unwrap_or_default();
     end_by(me, signal);
-    // The signal does not end a process of this kind.
+    // The signal did not terminate this process.
     std::process::exit(SIGNALLED + signal)
 }
 
-/// Who waits for this process is to see the same signal, but no second memory dump.
+/// Raises the signal so that the parent sees it, without a second core dump.
 fn end_by(me: Pid, signal: i32) {
     let none = Rlimit {
         current: Some(0),
@@ -65,7 +66,7 @@ fn end_by(me: Pid, signal: i32) {
     };
     let limited = setrlimit(Resource::Core, none);
     if let (Ok(()), Some(signal)) = (limited, Signal::from_named_raw(signal)) {
-        // It may be one that this process ignores.
+        // This process may ignore the signal.
         let _ = kill_process(me, signal);
     }
 }

@@ -8,24 +8,26 @@ use std::time::Duration;
 use rustix::process::WaitOptions;
 use rustix::thread::UnshareFlags;
 
-use super::POD_INIT;
+use super::error::Error;
 use super::group::Group;
-use crate::containerizer::run_dir::RunDir;
+use crate::container::run_dir::RunDir;
 
-/// Time between checks for orphans while there are none.
+/// The first argument of PID 1 in a pod's namespaces.
+pub(super) const POD_INIT: &str = "--pod-init";
+/// The interval between checks for orphans while there are none.
 const IDLE: Duration = Duration::from_secs(1);
 
 /// Starts the init process in new namespaces and prints its PID.
-pub(super) fn start(spec_path: &Path) -> Result<(), String> {
+pub(super) fn start(spec_path: &Path) -> Result<(), Error> {
     let info = RunDir::of_spec(spec_path).read_spec();
-    let info = info.map_err(|error| format!("cannot read {}: {error}", spec_path.display()))?;
-    let group = Group::open(info.group.as_ref().ok_or("the pod has no cgroup")?)?;
+    let info = info.map_err(|error| Error::spec(spec_path, error))?;
+    let group = Group::open(info.group.as_ref().ok_or(Error::PodWithoutCgroup)?)?;
     #[expect(
         deprecated,
         reason = "it is unsafe for file descriptors, not for these namespaces"
     )]
     rustix::thread::unshare(UnshareFlags::NEWPID | UnshareFlags::NEWIPC)
-        .map_err(|error| format!("cannot create namespaces: {error}"))?;
+        .map_err(|error| Error::io("create namespaces", error))?;
     let mut command = Command::new("/proc/self/exe");
     command
         .args(&info.launcher_arguments)
@@ -36,7 +38,11 @@ pub(super) fn start(spec_path: &Path) -> Result<(), String> {
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(Stdio::null());
-    let spawn = || command.spawn().map_err(|error| error.to_string());
+    let spawn = || {
+        command
+            .spawn()
+            .map_err(|error| Error::io("start the pod's init process", error))
+    };
     println!("{}", group.start(spawn)?.id());
     Ok(())
 }

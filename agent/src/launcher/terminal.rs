@@ -1,5 +1,5 @@
-//! The terminal of a container. What its programs write goes to standard output, as without one.
-//! Agents that ask get the terminal itself: they type into it and tell the size of a window.
+//! A container's terminal. Its output is copied to stdout. An agent can request the terminal
+//! itself, to send input and the window size.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -11,21 +11,22 @@ use caprock_runtime::console;
 
 const PIECE_BYTES: usize = 16 * 1024;
 
-/// A terminal that is kept until the container has ended.
+/// A terminal that is kept open until the container exits.
 #[derive(Debug)]
 pub(super) struct Terminal {
     written: JoinHandle<()>,
 }
 
 impl Terminal {
-    /// Begins to write out what comes, and to hand the terminal to who connects in the folder.
-    pub fn keep(terminal: OwnedFd, folder: &Path) -> io::Result<Self> {
-        let listener = console::listen(folder)?;
+    /// Starts copying the output, and sends the terminal to each client of the socket in a
+    /// directory.
+    pub fn keep(terminal: OwnedFd, dir: &Path) -> io::Result<Self> {
+        let listener = console::listen(dir)?;
         let reader = File::from(terminal.try_clone()?);
         let written = Builder::new()
             .name("terminal".into())
             .spawn(move || write_out(reader))?;
-        // It ends with this process.
+        // This thread ends with the process.
         Builder::new().name("attach".into()).spawn(move || {
             for stream in listener.incoming() {
                 let sent = stream.and_then(|stream| console::send(&stream, terminal.as_fd()));
@@ -37,7 +38,7 @@ impl Terminal {
         Ok(Self { written })
     }
 
-    /// Returns when all is written out, which is when nobody is at the terminal any more.
+    /// Waits until all output is copied, which is when the terminal's last process has exited.
     pub fn finish(self) {
         if self.written.join().is_err() {
             eprintln!("caprock launch: some output of the terminal is lost");
@@ -48,9 +49,9 @@ impl Terminal {
 fn write_out(mut from: File) {
     let mut piece = vec![0; PIECE_BYTES];
     let mut output = io::stdout().lock();
-    // Reading fails when the last program at the terminal has ended.
+    // Reading fails once the terminal's last process has exited.
     while let Ok(length @ 1..) = from.read(&mut piece) {
-        // On a full disk output is lost, but programs do not wait for it for ever.
+        // On a full disk, output is dropped so that the container does not block.
         let _ = output.write_all(&piece[..length]);
         let _ = output.flush();
     }

@@ -1,5 +1,5 @@
-//! The volumes of a `ContainerInfo`: folders of the host, folders that the tasks of a pod share,
-//! and secrets. Without a file system of its own a container sees them through links (Mesos:
+//! The volumes of a plain container's `ContainerInfo`: host directories, directories that a pod's
+//! tasks share, and secrets. They appear as links in the sandbox (Mesos:
 //! src/slave/containerizer/mesos/isolators/volume/{host_path,sandbox_path,secret}.cpp).
 
 use std::collections::BTreeMap;
@@ -13,39 +13,39 @@ use caprock_proto::mesos::v1::volume::Mode;
 use caprock_proto::mesos::v1::volume::source::{Type, sandbox_path};
 use caprock_proto::mesos::v1::{ContainerInfo, Secret, Volume, secret};
 
-use super::link_one;
-use crate::containerizer::account::Account;
-use crate::containerizer::sandbox::{make_owned, own, unique_sibling};
+use super::{MountError, link_one};
+use crate::container::account::Account;
+use crate::container::sandbox::{make_owned, own, unique_sibling};
 
-/// Puts the volumes into a sandbox, and tells which folders may only be read. `parent` is the
-/// sandbox of the container that it is nested in.
+/// Links the volumes into a sandbox, and returns the directories that must be read-only. `parent`
+/// is the sandbox of the parent container.
 pub fn attach(
     info: &ContainerInfo,
     sandbox: &Path,
     parent: Option<&Path>,
     account: Option<&Account>,
-) -> Result<Vec<PathBuf>, String> {
+) -> Result<Vec<PathBuf>, MountError> {
     let place = Place {
         sandbox,
         parent,
         account,
     };
-    let mut folders = BTreeMap::new();
+    let mut dirs = BTreeMap::new();
     for volume in &info.volumes {
-        let folder = place.attach(volume).map_err(|error| {
-            let path = &volume.container_path;
-            format!("Failed to mount a volume at '{path}': {error}")
+        let dir = place.attach(volume).map_err(|source| MountError::Volume {
+            target: volume.container_path.clone(),
+            source,
         })?;
-        if let Some(folder) = folder {
-            // A container that may write to it in one place may do so in all.
-            *folders.entry(folder).or_insert(true) &= volume.mode() == Mode::Ro;
+        if let Some(dir) = dir {
+            // A volume that is writable under one path is writable under all.
+            *dirs.entry(dir).or_insert(true) &= volume.mode() == Mode::Ro;
         }
     }
-    folders.retain(|_, is_read_only| *is_read_only);
-    Ok(folders.into_keys().collect())
+    dirs.retain(|_, is_read_only| *is_read_only);
+    Ok(dirs.into_keys().collect())
 }
 
-/// Where volumes are put, and whose they are.
+/// The sandbox that receives the volumes, and their owner.
 #[derive(Debug, Clone, Copy)]
 struct Place<'a> {
     sandbox: &'a Path,
@@ -54,7 +54,7 @@ struct Place<'a> {
 }
 
 impl Place<'_> {
-    /// Returns what the volume shows, if that is not the container's alone.
+    /// Returns the volume's source, unless only this container can reach it.
     fn attach(self, volume: &Volume) -> io::Result<Option<PathBuf>> {
         let path = &volume.container_path;
         if let Some(host_path) = &volume.host_path {
@@ -83,7 +83,7 @@ impl Place<'_> {
         }
     }
 
-    /// An absolute path is one of the host, another one lies in the sandbox.
+    /// An absolute path is on the host, and a relative one is in the sandbox.
     fn host(self, host_path: &str, container_path: &str) -> io::Result<Option<PathBuf>> {
         let target = Path::new(host_path);
         if !target.is_absolute() {
@@ -91,14 +91,14 @@ impl Place<'_> {
         }
         if !target.exists() {
             return Err(unsupported(&format!(
-                "there is no '{host_path}' on this host"
+                "'{host_path}' does not exist on this host"
             )));
         }
         self.link(container_path, target)?;
         target.canonicalize().map(Some)
     }
 
-    /// A folder of the container's own sandbox, or of the one above, which is made if need be.
+    /// A directory in the container's or its parent's sandbox, which is created if needed.
     fn shared(
         self,
         kind: sandbox_path::Type,
@@ -108,7 +108,7 @@ impl Place<'_> {
         let root = match kind {
             sandbox_path::Type::Parent => self
                 .parent
-                .ok_or_else(|| unsupported("only nested containers have a sandbox above"))?,
+                .ok_or_else(|| unsupported("only nested containers have a parent sandbox"))?,
             sandbox_path::Type::Self_ | sandbox_path::Type::Unknown => self.sandbox,
         };
         let target = inside(root, inner)?;
@@ -123,7 +123,7 @@ impl Place<'_> {
         let value = secret.filter(|secret| secret.r#type() == secret::Type::Value);
         let value = value.and_then(|secret| secret.value.as_ref());
         let value = value.ok_or_else(|| unsupported("only secrets by value are supported"))?;
-        // Beside the sandbox's own files, for the task's user only.
+        // The file is in the sandbox, and only the task's user can read it.
         let file = unique_sibling(&self.sandbox.join("secret"));
         let mut options = OpenOptions::new();
         let mut opened = options
@@ -138,7 +138,7 @@ impl Place<'_> {
     }
 
     fn link(self, container_path: &str, target: &Path) -> io::Result<()> {
-        // What is to be seen where it is needs no link.
+        // No link is needed if the target is the source itself.
         if Path::new(container_path) == target {
             return Ok(());
         }
@@ -151,7 +151,7 @@ impl Place<'_> {
     }
 }
 
-/// A path in a sandbox. That belongs to tasks, which may have put links there.
+/// Resolves a path in a sandbox. Links are rejected, because tasks can create them.
 pub(super) fn inside(sandbox: &Path, inner: &str) -> io::Result<PathBuf> {
     let mut path = sandbox.to_path_buf();
     for part in Path::new(inner).components() {
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn tasks_of_a_pod_share_a_folder() {
+    fn tasks_of_a_pod_share_a_directory() {
         let pod = tempfile::tempdir().unwrap();
         let json = r#"{"mode":"RW","container_path":"data/shared","source":{"type":"SANDBOX_PATH",
             "sandbox_path":{"type":"PARENT","path":"common"}}}"#;
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn folders_of_the_host_and_secrets() {
+    fn host_paths_and_secrets_are_linked() {
         let (host, sandbox) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let volume = |mode: &str, container_path: &str| {
             let host = host.path().display();
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_shown_is_an_error() {
+    fn unsupported_volumes_are_rejected() {
         let sandbox = tempfile::tempdir().unwrap();
         for json in [
             r#"{"mode":"RW","container_path":"x","host_path":"/no/such/path"}"#,

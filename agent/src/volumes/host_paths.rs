@@ -1,5 +1,5 @@
-//! Which paths of the host a container with a root of its own may see. Others share all of the
-//! host's files anyway, and are held back by their user.
+//! Restricts the host paths that OCI containers may mount. Plain containers see all host files, and
+//! are restricted only by their user.
 
 use std::fmt;
 use std::io;
@@ -13,17 +13,17 @@ pub enum HostPaths {
     #[default]
     Any,
     None,
-    /// Those in these folders.
+    /// Only paths in these directories.
     In(Vec<PathBuf>),
 }
 
 impl HostPaths {
-    /// Fails if the path, in which there are no links, must not be seen.
+    /// Fails if the path, which must be canonical, is not allowed.
     pub fn check(&self, path: &Path) -> io::Result<()> {
         let is_allowed = match self {
             Self::Any => true,
             Self::None => false,
-            Self::In(folders) => folders.iter().any(|one| path.starts_with(one)),
+            Self::In(dirs) => dirs.iter().any(|one| path.starts_with(one)),
         };
         if is_allowed {
             return Ok(());
@@ -31,7 +31,7 @@ impl HostPaths {
         Err(io::Error::new(
             io::ErrorKind::PermissionDenied,
             format!(
-                "'{}' may not be seen by containers: this agent runs with \
+                "'{}' may not be mounted in containers: this agent runs with \
                  --host-path-volumes={self}",
                 path.display()
             ),
@@ -39,27 +39,29 @@ impl HostPaths {
     }
 }
 
-impl FromStr for HostPaths {
-    type Err = String;
+/// An entry of `--host-path-volumes` is invalid.
+#[derive(Debug, thiserror::Error)]
+#[error("'{}' is neither 'any', 'none' nor an absolute path", .0.display())]
+pub struct InvalidHostPath(PathBuf);
 
-    fn from_str(text: &str) -> Result<Self, String> {
+impl FromStr for HostPaths {
+    type Err = InvalidHostPath;
+
+    fn from_str(text: &str) -> Result<Self, InvalidHostPath> {
         match text.trim() {
             "any" => return Ok(Self::Any),
             "none" => return Ok(Self::None),
             _ => {}
         }
-        let folders = text.split(',').map(|folder| {
-            let folder = Path::new(folder.trim());
-            if !folder.is_absolute() {
-                return Err(format!(
-                    "'{}' is neither 'any', 'none' nor an absolute path",
-                    folder.display()
-                ));
+        let dirs = text.split(',').map(|dir| {
+            let dir = Path::new(dir.trim());
+            if !dir.is_absolute() {
+                return Err(InvalidHostPath(dir.into()));
             }
-            // Volumes are compared after links in their paths were followed.
-            Ok(folder.canonicalize().unwrap_or_else(|_| folder.into()))
+            // Volume paths are canonicalized before they are compared.
+            Ok(dir.canonicalize().unwrap_or_else(|_| dir.into()))
         });
-        folders.collect::<Result<_, _>>().map(Self::In)
+        dirs.collect::<Result<_, _>>().map(Self::In)
     }
 }
 
@@ -68,9 +70,9 @@ impl fmt::Display for HostPaths {
         match self {
             Self::Any => f.write_str("any"),
             Self::None => f.write_str("none"),
-            Self::In(folders) => {
-                let folders = folders.iter().map(|folder| folder.display().to_string());
-                f.write_str(&folders.collect::<Vec<_>>().join(","))
+            Self::In(dirs) => {
+                let dirs = dirs.iter().map(|dir| dir.display().to_string());
+                f.write_str(&dirs.collect::<Vec<_>>().join(","))
             }
         }
     }

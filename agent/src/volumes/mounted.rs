@@ -1,6 +1,5 @@
-//! The volumes of a container that has a root of its own: each is a mount, at any path, and no link
-//! leads out of the container (Mesos: src/slave/containerizer/mesos/isolators/{filesystem/linux,
-//! volume,docker/volume}).
+//! The volumes of an OCI container. Each is a mount, at any path (Mesos:
+//! src/slave/containerizer/mesos/isolators/{filesystem/linux,volume,docker/volume}).
 
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};
@@ -16,41 +15,41 @@ use caprock_proto::mesos::v1::{Image, Secret, Volume, secret};
 use caprock_runtime::{Mount, Ownership};
 
 use super::host_paths::HostPaths;
-use super::{component, path_of};
-use crate::containerizer::account::Account;
-use crate::containerizer::sandbox::{create_directories, make_owned, own};
+use super::{MountError, component, path_of};
+use crate::container::account::Account;
+use crate::container::sandbox::{create_directories, make_owned, own};
 
-/// A container that is launched, and what its volumes are made of.
+/// The context in which a container's volumes are resolved.
 #[derive(Debug, Clone, Copy)]
 pub struct Place<'a> {
     pub work_dir: &'a Path,
-    /// On the host.
+    /// The sandbox's host path.
     pub sandbox: &'a Path,
     /// The sandbox of the container that it is nested in.
     pub parent: Option<&'a Path>,
-    /// An absolute path that nobody but root can enter, and that goes with the container.
+    /// An absolute path that only root can enter, and that is deleted with the container.
     pub private: &'a Path,
-    /// None: as the agent's own user, or as the image says.
+    /// `None` means the agent's user, or the image's.
     pub account: Option<&'a Account>,
     pub host_paths: &'a HostPaths,
-    /// Whether folders of the host that are missing are made, as Docker does it.
-    pub makes_host_folders: bool,
-    /// The layers of the images of [`images`], lowest first, by their names.
+    /// Whether missing host directories are created, as in Docker.
+    pub makes_host_dirs: bool,
+    /// The layers of each image from [`images`], lowest first, by image name.
     pub images: &'a BTreeMap<String, Vec<PathBuf>>,
 }
 
-/// The images that volumes show: they are to be there before.
+/// The images of image volumes, which must be pulled first.
 pub fn images(volumes: &[Volume]) -> impl Iterator<Item = &Image> {
     volumes.iter().filter_map(|volume| volume.image.as_ref())
 }
 
-/// The name of an image, by which its layers are found.
+/// The name under which an image's layers are stored in [`Place::images`].
 pub fn name_of(image: &Image) -> String {
     let docker = image.docker.as_ref();
     docker.map(|docker| docker.name.clone()).unwrap_or_default()
 }
 
-/// With a driver for all volumes of a container, a host path that is none names one of them.
+/// If the container has a volume driver, a relative host path is the name of a volume.
 pub fn with_driver(mut volume: Volume, driver: Option<&str>) -> Volume {
     let name = volume.host_path.as_deref();
     if let (Some(driver), Some(name)) = (driver, name)
@@ -77,14 +76,10 @@ impl Place<'_> {
         &self,
         volumes: &[Volume],
         persistent: &[VolumeMount],
-    ) -> Result<Vec<Mount>, String> {
+    ) -> Result<Vec<Mount>, MountError> {
         let persistent = persistent.iter().map(|mount| {
-            self.persistent(mount).map_err(|error| {
-                format!(
-                    "Failed to mount persistent volume '{}' at '{}': {error}",
-                    mount.volume.id, mount.container_path
-                )
-            })
+            self.persistent(mount)
+                .map_err(|error| MountError::persistent(mount, error))
         });
         let mut mounts: Vec<Mount> = persistent.collect::<Result<_, _>>()?;
         // Volumes from the sandbox come last, because their source may be another volume.
@@ -98,9 +93,9 @@ impl Place<'_> {
                 Ok(None) => self.described(index, volume),
                 Err(error) => Err(error),
             };
-            let mount = mount.map_err(|error| {
-                let path = &volume.container_path;
-                format!("Failed to mount a volume at '{path}': {error}")
+            let mount = mount.map_err(|source| MountError::Volume {
+                target: volume.container_path.clone(),
+                source,
             })?;
             described.insert(index, mount);
         }
@@ -143,19 +138,19 @@ impl Place<'_> {
         Ok(Some(mount))
     }
 
-    fn persistent(&self, wanted: &VolumeMount) -> io::Result<Mount> {
-        let source = path_of(self.work_dir, &wanted.volume)?;
+    fn persistent(&self, request: &VolumeMount) -> io::Result<Mount> {
+        let source = path_of(self.work_dir, &request.volume)?;
         if !source.is_dir() {
-            return Err(io::Error::other("it is not on this agent"));
+            return Err(io::Error::other("it does not exist on this agent"));
         }
-        if !wanted.shared {
+        if !request.shared {
             own(&source, self.account)?;
         }
         Ok(Mount {
             source: source.canonicalize()?,
-            target: target(&wanted.container_path)?,
-            read_only: wanted.read_only,
-            ownership: match wanted.shared {
+            target: target(&request.container_path)?,
+            read_only: request.read_only,
+            ownership: match request.shared {
                 true => Ownership::Unchanged,
                 false => Ownership::Directory,
             },
@@ -216,7 +211,7 @@ impl Place<'_> {
         }
     }
 
-    /// An absolute path is one of the host, another one lies in the sandbox.
+    /// An absolute path is on the host, and a relative one is in the sandbox.
     fn host(&self, path: &str) -> io::Result<PathBuf> {
         let source = Path::new(path);
         if !source.is_absolute() {
@@ -225,20 +220,20 @@ impl Place<'_> {
         let source = followed(source)?;
         self.host_paths.check(&source)?;
         if !source.exists() {
-            if !self.makes_host_folders {
-                return Err(invalid(&format!("there is no '{path}' on this host")));
+            if !self.makes_host_dirs {
+                return Err(invalid(&format!("'{path}' does not exist on this host")));
             }
             create_directories(&source)?;
         }
         Ok(source)
     }
 
-    /// A folder of the container's own sandbox, or of the one above, which is made if need be.
+    /// A directory in the container's or its parent's sandbox, which is created if needed.
     fn shared(&self, kind: sandbox_path::Type, inner: &str) -> io::Result<PathBuf> {
         let root = match kind {
             sandbox_path::Type::Parent => self
                 .parent
-                .ok_or_else(|| invalid("only nested containers have a sandbox above"))?,
+                .ok_or_else(|| invalid("only nested containers have a parent sandbox"))?,
             sandbox_path::Type::Self_ | sandbox_path::Type::Unknown => self.sandbox,
         };
         let source = super::described::inside(root, inner)?;
@@ -248,13 +243,14 @@ impl Place<'_> {
         source.canonicalize()
     }
 
-    /// In a file that only its container sees.
+    /// Writes a secret to a file that only its container can see.
     fn secret(&self, index: usize, secret: Option<&Secret>) -> io::Result<PathBuf> {
         let value = secret.filter(|secret| secret.r#type() == secret::Type::Value);
         let value = value.and_then(|secret| secret.value.as_ref());
         let value = value.ok_or_else(|| invalid("only secrets by value are supported"))?;
         let file = self.private.join(format!("secret-{index}"));
-        // An image may name a user whom nobody knows yet. The folder is closed to all others.
+        // The image's user is not known yet, so the file is world-readable. Its directory is
+        // private.
         let mode = if self.account.is_some() { 0o400 } else { 0o444 };
         let mut options = OpenOptions::new();
         options.write(true).create_new(true).mode(mode);
@@ -264,8 +260,8 @@ impl Place<'_> {
         Ok(file)
     }
 
-    /// A volume of Docker's driver `local`: a folder that stays when its containers have gone, or
-    /// whatever its options have mounted.
+    /// A volume of Docker's `local` driver: a directory that outlives its containers, or a file
+    /// system that the options describe.
     fn named(&self, volume: &DockerVolume, mount: Mount) -> io::Result<Mount> {
         match volume.driver() {
             "" | "local" => {}
@@ -284,7 +280,11 @@ impl Place<'_> {
                 "device" => device = option.value,
                 "o" => flags = option.value,
                 "nocopy" => begins_empty = true,
-                other => return Err(invalid(&format!("'{other}' is no option of 'local'"))),
+                other => {
+                    return Err(invalid(&format!(
+                        "'{other}' is not an option of the driver 'local'"
+                    )));
+                }
             }
         }
         let flags: Vec<String> = flags
@@ -307,14 +307,14 @@ impl Place<'_> {
                 ..mount
             });
         }
-        let folder = self.work_dir.join("volumes/docker");
-        fs::create_dir_all(&folder)?;
-        let source = folder.canonicalize()?.join(component(&volume.name)?);
+        let directory = self.work_dir.join("volumes/docker");
+        fs::create_dir_all(&directory)?;
+        let source = directory.canonicalize()?.join(component(&volume.name)?);
         if begins_empty && !source.exists() {
             create_directories(&source)?;
             own(&source, self.account)?;
         }
-        // What is not there yet is made by the launcher, which sees the files of the image.
+        // The launcher creates a missing volume, because it has the image's files.
         Ok(Mount {
             source,
             begins_as_image: true,
@@ -322,7 +322,7 @@ impl Place<'_> {
         })
     }
 
-    /// The files of an image. What a container writes there goes with it.
+    /// An image volume. Writes to it are discarded with the container.
     fn image(&self, image: &Image, mount: Mount) -> io::Result<Mount> {
         let name = name_of(image);
         let layers = self.images.get(&name).filter(|layers| !layers.is_empty());
@@ -346,12 +346,12 @@ fn path_in_sandbox(volume: &Volume) -> Option<&str> {
     (!path.starts_with('/')).then_some(path.as_str())
 }
 
-/// The path without links, also if the end of it does not exist yet.
+/// Canonicalizes a path whose last components need not exist.
 fn followed(path: &Path) -> io::Result<PathBuf> {
     if path.components().any(|part| part == Component::ParentDir) {
         return Err(invalid("the path on the host has '..' in it"));
     }
-    let existing = path.ancestors().find(|folder| folder.exists());
+    let existing = path.ancestors().find(|directory| directory.exists());
     let existing = existing.unwrap_or(Path::new("/"));
     let missing = path.strip_prefix(existing).unwrap_or(Path::new(""));
     let mut followed = existing.canonicalize()?;
@@ -359,7 +359,7 @@ fn followed(path: &Path) -> io::Result<PathBuf> {
     Ok(followed)
 }
 
-/// Where the container sees it: an absolute path, or one below its sandbox.
+/// Normalizes a target, which is absolute or relative to the sandbox.
 fn target(path: &str) -> io::Result<PathBuf> {
     let mut target = PathBuf::new();
     for part in Path::new(path.trim()).components() {
@@ -399,8 +399,8 @@ mod tests {
     impl Fixture {
         fn new() -> Self {
             let dir = tempfile::tempdir().unwrap();
-            for folder in ["sandbox", "pod", "private", "host"] {
-                fs::create_dir(dir.path().join(folder)).unwrap();
+            for directory in ["sandbox", "pod", "private", "host"] {
+                fs::create_dir(dir.path().join(directory)).unwrap();
             }
             let images = BTreeMap::from([
                 ("one".to_string(), vec!["/l/1".into()]),
@@ -417,7 +417,7 @@ mod tests {
             self.dir.path().canonicalize().unwrap().join(name)
         }
 
-        /// The mounts of volumes from their JSON without braces; `@HOST` is a folder of the host.
+        /// Resolves volumes from their JSON without braces. `@HOST` stands for a host directory.
         fn mounts(&self, volumes: &[&str], is_docker: bool) -> Result<Vec<Mount>, String> {
             let volumes = format!("{{{}}}", volumes.join("},{"));
             let volumes = volumes.replace("@HOST", self.path("host").to_str().unwrap());
@@ -431,7 +431,7 @@ mod tests {
                 private: &self.path("private"),
                 account: None,
                 host_paths: &self.host_paths,
-                makes_host_folders: is_docker,
+                makes_host_dirs: is_docker,
                 images: &self.images,
             };
             let driver = is_docker.then_some("local");
@@ -471,14 +471,14 @@ mod tests {
             (fixture.path("host"), "/mnt"),
         ];
         assert_eq!(found, expected);
-        let folders = mounts.iter().filter(|mount| !mount.begins_as_image);
-        assert!(folders.clone().count() == 4 && folders.clone().all(|one| one.source.is_dir()));
+        let dirs = mounts.iter().filter(|mount| !mount.begins_as_image);
+        assert!(dirs.clone().count() == 4 && dirs.clone().all(|one| one.source.is_dir()));
         assert!(mounts[0].read_only && !mounts[1].read_only);
         assert_eq!(mounts[4].options, ["rshared"]);
     }
 
     #[test]
-    fn persistent_volumes_keep_their_folders() {
+    fn persistent_volumes_keep_their_directories() {
         let fixture = Fixture::new();
         let (work, sandbox) = (fixture.path("work"), fixture.path("sandbox"));
         let place = Place {
@@ -488,7 +488,7 @@ mod tests {
             private: &fixture.path("private"),
             account: None,
             host_paths: &HostPaths::None,
-            makes_host_folders: false,
+            makes_host_dirs: false,
             images: &BTreeMap::new(),
         };
         let mount = VolumeMount {
@@ -501,14 +501,14 @@ mod tests {
             read_only: true,
             shared: false,
         };
-        let wanted = std::slice::from_ref(&mount);
-        let absent = place.mounts(&[], wanted).unwrap_err();
+        let request = std::slice::from_ref(&mount);
+        let absent = place.mounts(&[], request).unwrap_err().to_string();
         assert!(
             absent.contains("'v1'") && absent.contains("not on this agent"),
             "{absent}"
         );
         super::super::make(&work, std::slice::from_ref(&mount.volume)).unwrap();
-        let mounts = place.mounts(&[], wanted).unwrap();
+        let mounts = place.mounts(&[], request).unwrap();
         assert_eq!(mounts[0].source, work.join("volumes/roles/eng web/v1"));
         assert!(mounts[0].read_only && mounts[0].target == Path::new("data"));
     }
@@ -542,13 +542,14 @@ mod tests {
     }
 
     #[test]
-    fn only_docker_makes_folders_of_the_host() {
+    fn only_docker_makes_directories_of_the_host() {
         let fixture = Fixture::new();
         let new = [r#""mode":"RW","container_path":"/a","host_path":"@HOST/new/one""#];
         assert!(
             fixture
                 .mounts(&new, false)
                 .unwrap_err()
+                .to_string()
                 .contains("there is no")
         );
         assert!(!fixture.path("host/new").exists());
@@ -592,9 +593,12 @@ mod tests {
         }
         assert!(!fixture.path("host/allowed2").exists());
         fixture.host_paths = "none".parse().unwrap();
-        let error = fixture.mounts(&[&volume("allowed")], true).unwrap_err();
+        let error = fixture
+            .mounts(&[&volume("allowed")], true)
+            .unwrap_err()
+            .to_string();
         assert!(error.contains("--host-path-volumes=none"), "{error}");
-        // What is not the host's is not meant.
+        // The restriction applies only to host paths.
         let own = r#""mode":"RW","container_path":"/a","host_path":"inner""#;
         assert!(fixture.mounts(&[own], true).is_ok());
         assert!("srv".parse::<HostPaths>().is_err());
@@ -631,7 +635,7 @@ mod tests {
             ),
         ] {
             let volume = format!(r#""mode":"RW",{volume}"#);
-            let error = fixture.mounts(&[&volume], false).unwrap_err();
+            let error = fixture.mounts(&[&volume], false).unwrap_err().to_string();
             assert!(error.contains(why), "{error}");
         }
     }
@@ -647,7 +651,7 @@ mod tests {
             private: &fixture.path("private"),
             account: None,
             host_paths: &HostPaths::Any,
-            makes_host_folders: true,
+            makes_host_dirs: true,
             images: &BTreeMap::new(),
         };
         let mut persistent = VolumeMount {

@@ -6,11 +6,13 @@ use caprock_images::testing::{Access, TestRegistry};
 use caprock_proto::mesos::v1::TaskState;
 use caprock_proto::mesos::v1::command_info::Uri;
 
-use super::{command_task, sandbox, world};
+use super::{command_task, sandbox, world_with};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn cached_uri_is_downloaded_once_and_each_task_has_its_own_copy() {
-    let mut world = world().await;
+    let directory = tempfile::tempdir().unwrap();
+    let flag = format!("--fetcher-cache-dir={}", directory.path().display());
+    let mut world = world_with(&[&flag]).await;
     let server = TestRegistry::start(Access::Everybody);
     server.put("data", "text/plain", b"contents");
     for (ids, cache, downloads) in [
@@ -34,4 +36,10 @@ async fn cached_uri_is_downloaded_once_and_each_task_has_its_own_copy() {
         }
         assert_eq!(server.requests().len(), downloads);
     }
+    assert_eq!(
+        fs::read_dir(directory.path().join("agent"))
+            .unwrap()
+            .count(),
+        1
+    );
 }

@@ -19,8 +19,8 @@ struct Engine {
 }
 
 impl Engine {
-    /// An engine that takes images from a registry without encryption, as Docker's would on the
-    /// same machine. None where there is none to start.
+    /// Starts an engine that allows plaintext registries on loopback, as Docker does. Returns
+    /// `None` if none is installed.
     fn start(registry: &TestRegistry) -> Option<Self> {
         if !rustix::process::geteuid().is_root() {
             return None;
@@ -68,7 +68,7 @@ impl Drop for Engine {
         drop(removed);
         let ended = self.service.kill().and_then(|()| self.service.wait());
         drop(ended);
-        // It leaves its folder mounted on itself.
+        // It leaves its directory mounted on itself.
         let overlay = self.dir.path().join("root/overlay");
         while Command::new("umount")
             .arg(&overlay)
@@ -103,7 +103,7 @@ fn task(id: &str, image: &str, script: &str) -> TaskInfo {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_docker_engine_runs_containers_to_their_end() {
+async fn docker_engine_runs_containers_to_completion() {
     let registry = TestRegistry::start(Access::Everybody);
     let Some(engine) = Engine::start(&registry) else {
         return;
@@ -115,8 +115,8 @@ async fn a_docker_engine_runs_containers_to_their_end() {
     world.master.launch(task("ends", &image, script));
     let update = world.master.hear_state("ends", TaskState::TaskFailed).await;
     let status = update.status.unwrap();
-    let folder = sandbox(world.work.path(), "ends");
-    let output = |name: &str| fs::read_to_string(folder.join(name)).unwrap();
+    let directory = sandbox(world.work.path(), "ends");
+    let output = |name: &str| fs::read_to_string(directory.join(name)).unwrap();
     assert_eq!(
         status.message(),
         "Command exited with status 7",
@@ -126,7 +126,7 @@ async fn a_docker_engine_runs_containers_to_their_end() {
     assert_eq!(output("stdout"), "less\n");
     assert_eq!(output("file"), "text\n");
 
-    // The end of its client is not the end of a container: the agent has to see to that.
+    // The container outlives its killed client, so the agent must remove it.
     let deaf = "trap '' TERM; echo ready; while true; do sleep 1; done";
     world.master.launch(task("deaf", &image, deaf));
     world
@@ -158,10 +158,7 @@ async fn an_engine_that_cannot_start_a_container_fails_the_task() {
         .await;
     let status = update.status.unwrap();
     assert_eq!(status.reason(), Reason::ContainerLaunchFailed);
-    assert!(
-        status.message().contains("its 'stderr' says why"),
-        "{status:?}"
-    );
+    assert!(status.message().contains("see its 'stderr'"), "{status:?}");
     let stderr = fs::read_to_string(sandbox(world.work.path(), "missing").join("stderr"));
     assert!(
         stderr.unwrap().contains("no/such"),

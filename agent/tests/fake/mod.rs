@@ -1,4 +1,4 @@
-//! A master that admits every agent and keeps what it says, and an agent process to talk to.
+//! A fake master that admits every agent and records its messages, and a real agent process.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -30,7 +30,7 @@ pub struct FakeMaster {
     pub address: SocketAddr,
     current: Arc<Mutex<Option<ToAgent>>>,
     heard: mpsc::UnboundedReceiver<from_agent::Message>,
-    /// Heard, but not asked for yet.
+    /// Messages that were received but not yet consumed.
     updates: Vec<StatusUpdate>,
 }
 
@@ -122,7 +122,7 @@ impl FakeMaster {
         }
     }
 
-    /// The next message that fits.
+    /// Waits for the next matching message.
     pub async fn hear<T>(
         &mut self,
         what: &str,
@@ -149,7 +149,7 @@ impl FakeMaster {
         .await
     }
 
-    /// Acknowledges all updates until this task has had this state.
+    /// Acknowledges all updates until this task has reached this state.
     pub async fn hear_state(&mut self, task: &str, state: TaskState) -> StatusUpdate {
         let mut next = 0;
         loop {

@@ -1,4 +1,4 @@
-//! A work dir on a disk of its own that tasks fill.
+//! Tests with a work directory on a small disk that tasks fill.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -10,8 +10,7 @@ use rustix::process::Signal;
 
 use super::{AgentProcess, FakeMaster, command_task, end_containers, text_of, until};
 
-/// A small disk that only its holder and what is started there can see, so that nothing is left
-/// of it in the end.
+/// A small disk in a private mount namespace, which disappears with its holder process.
 struct Disk {
     holder: Child,
     place: tempfile::TempDir,
@@ -59,7 +58,7 @@ impl Drop for Disk {
     }
 }
 
-/// Writes until nothing more fits.
+/// Writes until the disk is full.
 fn fill(path: &Path) {
     let mut file = File::create(path).unwrap();
     for size in [1 << 20, 1 << 12, 1] {
@@ -72,7 +71,7 @@ fn fill(path: &Path) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_agent_goes_on_although_tasks_fill_its_disk() {
+async fn agent_keeps_running_when_tasks_fill_its_disk() {
     if !rustix::process::geteuid().is_root() {
         // Only root can mount.
         return;
@@ -96,7 +95,7 @@ async fn an_agent_goes_on_although_tasks_fill_its_disk() {
     master.launch(command_task("t2", "true"));
     master.hear_state("t2", TaskState::TaskFinished).await;
 
-    // Started on a disk that somebody else has filled, it lives on what it has kept.
+    // On a disk that is already full, the agent starts by using its reserve.
     agent.signal(Signal::KILL);
     agent.child.wait().unwrap();
     let filler = disk.path().join("filler");

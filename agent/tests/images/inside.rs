@@ -1,6 +1,5 @@
-//! What runs in a container beside its command: sessions, checks, nested containers, and people at
-//! its terminal. Busybox has no `/etc/debian_version`, and the host no `/bin/busybox` by these
-//! names.
+//! Sessions, checks, nested containers and terminals inside a container. The image has no
+//! `/etc/debian_version`, which distinguishes it from the host.
 
 use std::fs;
 
@@ -114,7 +113,7 @@ async fn a_session_in_a_container_ends_with_its_client() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn people_type_at_the_terminal_of_a_container() {
+async fn input_reaches_the_terminal_of_a_container() {
     let terminal = r#""tty_info":{"window_size":{"rows":25,"columns":80}},"mesos""#;
     let container = MESOS.replace(r#""mesos""#, terminal);
     let script = "stty size; read word; echo got $word; stty size; exit 3";
@@ -131,11 +130,11 @@ async fn people_type_at_the_terminal_of_a_container() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn checks_look_into_the_container() {
+async fn checks_run_inside_the_container() {
     let Some((mut world, _images)) = world().await else {
         return;
     };
-    // In a network of its own, where nobody else reaches the server.
+    // The server is in a private network, where only the check can reach it.
     let container = DOCKER.replace(r#""image""#, r#""network":"NONE","image""#);
     let script = "echo hello > /tmp/index.html; httpd -f -p 127.0.0.1:8099 -h /tmp";
     let mut task = task("t1", &container, command(script));
@@ -173,7 +172,7 @@ async fn checks_look_into_the_container() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nested_containers_without_an_image_run_in_the_one_above() {
+async fn nested_containers_without_an_image_run_inside_their_parent() {
     let Some((world, _images, container)) = running(MESOS, "sleep 1000").await else {
         return;
     };
@@ -193,7 +192,7 @@ async fn nested_containers_without_an_image_run_in_the_one_above() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nested_containers_with_an_image_share_the_network() {
-    // Alone with its loopback.
+    // The network has only a loopback interface.
     let container = DOCKER.replace(r#""image""#, r#""network":"NONE","image""#);
     let script = "echo hello > /tmp/index.html; httpd -f -p 127.0.0.1:8098 -h /tmp";
     let Some((world, _images, container)) = running(&container, script).await else {

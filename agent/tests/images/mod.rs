@@ -1,4 +1,4 @@
-//! Containers with an image. Only root can have them.
+//! Tests of containers with an image, which need root.
 
 mod differential;
 mod inside;
@@ -27,12 +27,12 @@ use super::{
     world_with,
 };
 
-/// An agent whose images come from a folder with one of busybox, `app`. None without root.
+/// An agent with a local registry that has the busybox image `app`. `None` without root.
 async fn world() -> Option<(World, tempfile::TempDir)> {
     world_and(&[]).await
 }
 
-/// With more flags of the agent.
+/// The same with additional agent flags.
 async fn world_and(flags: &[&str]) -> Option<(World, tempfile::TempDir)> {
     if !rustix::process::geteuid().is_root() {
         return None;
@@ -71,10 +71,10 @@ async fn a_container_has_the_files_of_its_image_and_its_sandbox() {
             "Command exited with status 7",
             "{status:?}"
         );
-        let folder = sandbox(world.work.path(), id);
-        let output = fs::read_to_string(folder.join("stdout")).unwrap();
+        let dir = sandbox(world.work.path(), id);
+        let output = fs::read_to_string(dir.join("stdout")).unwrap();
         assert_eq!(output, "/mnt/mesos/sandbox\n2\n", "{id}");
-        assert_eq!(fs::read_to_string(folder.join("file")).unwrap(), "text\n");
+        assert_eq!(fs::read_to_string(dir.join("file")).unwrap(), "text\n");
     }
     is_clean(world.work.path());
     let kept = |world: &World| {
@@ -87,11 +87,11 @@ async fn a_container_has_the_files_of_its_image_and_its_sandbox() {
     assert_eq!((status, kept(&world)), (200, 0.0), "{text}");
 }
 
-/// Nothing is left of containers that are over but what the collector needs.
+/// Only the files for garbage collection remain of terminated containers.
 fn is_clean(work_dir: &Path) {
     let runs = fs::read_dir(work_dir.join("containers")).unwrap().flatten();
-    let names = |folder: &Path| {
-        let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+    let names = |dir: &Path| {
+        let entries = fs::read_dir(dir).into_iter().flatten().flatten();
         let mut names: Vec<_> = entries.map(|entry| entry.file_name()).collect();
         names.sort();
         names
@@ -115,11 +115,11 @@ async fn containers_with_an_image_survive_the_agent() {
                   while ! test -e $MESOS_SANDBOX/go; do sleep 0.01; done; exit 4";
     world.master.launch(task("t1", DOCKER, command(script)));
     world.master.hear_state("t1", TaskState::TaskRunning).await;
-    let folder = sandbox(world.work.path(), "t1");
-    text_of(&folder.join("ready"));
+    let dir = sandbox(world.work.path(), "t1");
+    text_of(&dir.join("ready"));
     world.agent.signal(Signal::KILL);
     world.agent.child.wait().unwrap();
-    fs::write(folder.join("go"), "").unwrap();
+    fs::write(dir.join("go"), "").unwrap();
     let port = world.agent.port;
     world.agent = AgentProcess::start_on(world.master.address, world.work.path(), port);
     let update = world.master.hear_state("t1", TaskState::TaskFailed).await;
@@ -131,7 +131,7 @@ async fn containers_with_an_image_survive_the_agent() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn images_that_are_not_there_fail_the_task_by_name() {
+async fn missing_image_fails_the_task_and_is_named() {
     let Some((mut world, _images)) = world().await else {
         return;
     };
@@ -143,7 +143,7 @@ async fn images_that_are_not_there_fail_the_task_by_name() {
     is_clean(world.work.path());
 }
 
-/// One that waits for an image does not hold up its end.
+/// A pending pull does not delay a kill.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_task_is_killed_while_its_image_is_pulled() {
     if !rustix::process::geteuid().is_root() {
@@ -156,7 +156,7 @@ async fn a_task_is_killed_while_its_image_is_pulled() {
     let wait = std::sync::Mutex::new(wait);
     registry.change(move |request, answer| {
         if request.path.contains("/blobs/") {
-            // Until the test ends.
+            // The registry hangs until the test ends.
             let _ = wait.lock().unwrap().recv();
         }
         answer
@@ -205,7 +205,7 @@ async fn containers_with_an_image_always_have_limits() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_may_use_more_memory_than_was_promised_is_killed_first() {
+async fn burstable_container_gets_a_higher_oom_score() {
     let Some((mut world, _images)) = world_and(&["--isolation=cgroups/mem"]).await else {
         return;
     };
@@ -225,7 +225,7 @@ async fn who_may_use_more_memory_than_was_promised_is_killed_first() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_an_operator_forbids_is_refused() {
+async fn options_that_the_operator_forbids_are_rejected() {
     let flags = ["--allow-privileged=false", "--host-path-volumes=none"];
     let Some((mut world, _images)) = world_and(&flags).await else {
         return;
@@ -247,10 +247,10 @@ async fn what_an_operator_forbids_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_address_of_a_container_is_told_and_given_back() {
+async fn container_address_is_reported_and_released() {
     let cni = tempfile::tempdir().unwrap();
     let plugin = cni.path().join("fixed");
-    // Stands for a real one: it changes nothing, and tells what it was asked for.
+    // A fake plugin that changes nothing and logs its calls.
     let script = r#"#!/bin/sh
         echo "$CNI_COMMAND $CNI_IFNAME" >> "$(dirname "$0")/calls"
         cat > /dev/null
@@ -383,11 +383,11 @@ async fn tasks_of_a_pod_may_have_images() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn programs_find_the_limit_of_their_memory() {
+async fn memory_limit_is_visible_inside_the_container() {
     let Some((mut world, _images)) = world().await else {
         return;
     };
-    // Where both versions of control groups are looked for.
+    // These are the paths for cgroup v1 and v2.
     let script = "cat /sys/fs/cgroup/memory/memory.limit_in_bytes /sys/fs/cgroup/memory.max";
     world
         .master
@@ -395,6 +395,7 @@ async fn programs_find_the_limit_of_their_memory() {
     world.master.hear_state("t", TaskState::TaskFinished).await;
     let output = fs::read_to_string(sandbox(world.work.path(), "t").join("stdout")).unwrap();
     let limit: u64 = output.trim().parse().unwrap();
-    // A little more than the 32 MB of the task, so that it is the container that is out of memory.
+    // The limit is slightly above the task's 32 MB, so that the container's cgroup gets the OOM
+    // event.
     assert_eq!(limit, 33 << 20);
 }

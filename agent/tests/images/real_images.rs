@@ -55,7 +55,7 @@ async fn repeated_layers_and_declared_volumes_work() {
     };
     let remove = Files::default()
         .file("data/.wh.seed", b"")
-        .folder("srv", 0o755);
+        .dir("srv", 0o755);
     let mut image = TestImage::busybox()
         .layer(add(), Packing::Gzip)
         .layer(remove, Packing::Gzip)

@@ -55,7 +55,7 @@ async fn nginx_logs_through_links_and_shuts_down_gracefully() {
     );
     let files = Files::default()
         .file("etc/nginx/nginx.conf", config.as_bytes())
-        .folder("var/lib/nginx", 0o777)
+        .dir("var/lib/nginx", 0o777)
         .link("var/log/nginx/access.log", "/dev/stdout")
         .link("var/log/nginx/error.log", "/dev/stderr");
     let mut image = image_with("/usr/sbin/nginx", files);
@@ -80,10 +80,7 @@ async fn nginx_logs_through_links_and_shuts_down_gracefully() {
 #[tokio::test(flavor = "multi_thread")]
 async fn redis_saves_to_its_volume_when_it_is_stopped() {
     let port = free_port();
-    let mut image = image_with(
-        "/usr/bin/redis-server",
-        Files::default().folder("data", 0o777),
-    );
+    let mut image = image_with("/usr/bin/redis-server", Files::default().dir("data", 0o777));
     let server = json!([
         "redis-server",
         "--bind",
@@ -124,8 +121,8 @@ async fn postgresql_finishes_a_transaction_during_a_smart_shutdown() {
     );
     let mut files = Files::default()
         .program("start", start.as_bytes())
-        .folder("data", 0o777)
-        .folder("usr/share/zoneinfo", 0o755);
+        .dir("data", 0o777)
+        .dir("usr/share/zoneinfo", 0o755);
     let shared = format!("find /usr/share/postgresql/{version} -type f ! -path '*/man/*'");
     for path in sh(&shared).lines() {
         files = files.file(&path[1..], &fs::read(path).unwrap());

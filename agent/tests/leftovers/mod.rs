@@ -1,4 +1,4 @@
-//! Nothing is left of containers that are over.
+//! Checks that terminated containers leave nothing behind.
 
 use std::collections::VecDeque;
 use std::fs;
@@ -11,9 +11,10 @@ use caprock_proto::mesos::v1::{ContainerInfo, TaskState};
 use super::fake::command_task;
 use super::{World, until, world_with};
 
-/// As many by default; one in four has an image. `CAPROCK_TEST_CONTAINERS` says another number.
+/// The number of containers, of which one in four has an image. `CAPROCK_TEST_CONTAINERS` overrides
+/// it.
 const CONTAINERS: usize = 40;
-/// That are under way at a time.
+/// The number of concurrent containers.
 const AT_ONCE: usize = 10;
 
 /// What a container can leave behind.
@@ -24,7 +25,7 @@ struct Traces {
     processes: usize,
     files: Vec<PathBuf>,
     networks: Vec<PathBuf>,
-    /// Of the agent, but for those of its database.
+    /// The agent's open files, except those of its database.
     open_files: usize,
 }
 
@@ -35,12 +36,12 @@ impl Traces {
         let own = |line: &&str| line.contains(work_dir.to_str().unwrap());
         let agent = PathBuf::from(format!("/proc/{}", world.agent.child.id()));
         let sandboxes = work_dir.join("slaves/S0/frameworks");
-        let folders = [work_dir.join("containers"), sandboxes];
+        let dirs = [work_dir.join("containers"), sandboxes];
         Self {
             groups: groups(&mounts, root),
             mounts: mounts.lines().filter(own).map(str::to_owned).collect(),
             processes: processes(work_dir.to_str().unwrap()),
-            files: folders.iter().flat_map(|folder| below(folder)).collect(),
+            files: dirs.iter().flat_map(|dir| below(dir)).collect(),
             networks: below(&work_dir.join("networks")),
             open_files: below(&agent.join("fd"))
                 .iter()
@@ -50,7 +51,7 @@ impl Traces {
     }
 }
 
-/// Those below the agent's, in all hierarchies.
+/// The cgroups below the agent's root, in all hierarchies.
 fn groups(mounts: &str, root: &str) -> Vec<PathBuf> {
     let points = mounts.lines().filter(|line| line.contains(" - cgroup"));
     let roots = points.map(|line| Path::new(line.split(' ').nth(4).unwrap()).join(root));
@@ -63,7 +64,7 @@ fn is_of_database(file: &Path) -> bool {
     target.components().any(|part| part.as_os_str() == "meta")
 }
 
-/// Those whose command line or environment names the work dir: launchers, and whatever they ran.
+/// Processes whose command line or environment refers to the work directory.
 fn processes(work_dir: &str) -> usize {
     let names = |path: PathBuf| {
         let text = fs::read(path).unwrap_or_default();
@@ -76,8 +77,8 @@ fn processes(work_dir: &str) -> usize {
     own.count()
 }
 
-fn below(folder: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+fn below(dir: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     let mut paths: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
     paths.sort();
     paths
@@ -104,7 +105,7 @@ async fn nothing_is_left_of_many_containers() {
 
     let containers = std::env::var("CAPROCK_TEST_CONTAINERS");
     let containers = containers.map_or(CONTAINERS, |number| number.parse().unwrap());
-    // The first ones of each kind open what stays open.
+    // The first container of each kind opens files that stay open.
     let mut before = None;
     for (round, containers) in [4, containers].into_iter().enumerate() {
         let mut under_way = VecDeque::new();

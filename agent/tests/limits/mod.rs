@@ -1,4 +1,4 @@
-//! What containers may use, and that all of them ends. Only root can do that.
+//! Tests of limits and of killing all processes, which need root.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -27,12 +27,12 @@ fn group_of_only_container(world: &World) -> Cgroup {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn out_of_memory_ends_all_of_a_container_and_says_so() {
+async fn oom_kills_the_whole_container_and_is_reported() {
     if !is_root() {
         return;
     }
     let mut world = world_with(&["--isolation=cgroups/cpu,cgroups/mem"]).await;
-    // The shell itself needs little, and would go on.
+    // The shell itself uses little memory, and would keep running.
     let script = "sleep 1000 & echo $! > other; tail /dev/zero; sleep 1000";
     world.master.launch(command_task("t1", script));
     let update = world.master.hear_state("t1", TaskState::TaskFailed).await;
@@ -53,7 +53,7 @@ async fn out_of_memory_ends_all_of_a_container_and_says_so() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_asks_for_limits_has_them() {
+async fn explicit_limits_apply_without_isolation() {
     if !is_root() {
         return;
     }
@@ -70,12 +70,37 @@ async fn who_asks_for_limits_has_them() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn plain_task_finds_its_limits_in_its_own_cgroup() {
+    if !is_root() {
+        return;
+    }
+    let mut world = world().await;
+    // The JVM and Go find their limits in this way, for cgroup v1 and v2.
+    let script = r#"own() { sed -nE "s/^[0-9]+:$1://p" /proc/self/cgroup; }; cd /sys/fs/cgroup
+        if [ -e cgroup.controllers ]; then
+            cat .$(own '')/memory.max; cut -d' ' -f1 .$(own '')/cpu.max
+        else
+            cat memory$(own memory)/memory.limit_in_bytes
+            cat cpu$(own 'cpu(,cpuacct)?')/cpu.cfs_quota_us
+        fi"#;
+    let mut task = command_task("t1", script);
+    let limits = [("cpus", 1.5), ("mem", 64.0)];
+    task.limits = limits
+        .map(|(name, value)| (name.to_string(), value::Scalar { value }))
+        .into();
+    world.master.launch(task);
+    world.master.hear_state("t1", TaskState::TaskFinished).await;
+    let output = fs::read_to_string(super::sandbox(world.work.path(), "t1").join("stdout"));
+    assert_eq!(output.unwrap(), format!("{}\n150000\n", 65 << 20));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn containers_are_not_in_the_group_of_the_agent() {
     if !is_root() {
         return;
     }
     let mut world = world().await;
-    // It has lost everything by which it could be known.
+    // Only its cgroup still identifies this process.
     let script = "setsid env -i sh -c 'sh -c \"echo \\$\\$ > stray; exec sleep 1000\" &' \
                   & sleep 1000";
     world.master.launch(command_task("t1", script));
@@ -91,7 +116,7 @@ async fn containers_are_not_in_the_group_of_the_agent() {
     let group_of = |pid: &str| fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap();
     let agent = world.agent.child.id().to_string();
     assert!(!members.contains(&launcher.parse().unwrap()));
-    // Beside version 1, version 2 may have groups for services only.
+    // On a hybrid host, v2 may be used only for services.
     let memberships = group_of(launcher);
     let is_hybrid = memberships.lines().count() > 1;
     for line in memberships
@@ -101,7 +126,7 @@ async fn containers_are_not_in_the_group_of_the_agent() {
         assert!(line.contains("/launchers"), "{line}");
     }
     assert!(!group_of(&agent).contains("/launchers"));
-    // As a service manager ends a service that has no other processes.
+    // A service manager stops a service in this way.
     world.agent.signal(Signal::KILL);
     world.agent.child.wait().unwrap();
     let port = world.agent.port;
@@ -122,7 +147,7 @@ async fn the_tasks_of_a_pod_share_its_limits() {
         return;
     }
     let mut world = world_with(&["--isolation=cgroups/mem"]).await;
-    // More than is its own, and less than they have together.
+    // This exceeds the task's own memory, but not the pod's.
     let hold = "while ! test -e go; do sleep 0.01; done; \
                 head -c 40000000 /dev/zero | tail -c 40000000 | (sleep 1; wc -c)";
     let tasks = [("t1", "sleep 1000"), ("t2", hold)];
@@ -141,9 +166,9 @@ async fn the_tasks_of_a_pod_share_its_limits() {
     world.master.hear_state("t2", TaskState::TaskFinished).await;
 }
 
-/// Agents of earlier versions made none either.
+/// Earlier versions did not create cgroups either.
 #[tokio::test(flavor = "multi_thread")]
-async fn containers_without_a_control_group_are_taken_up() {
+async fn containers_without_a_cgroup_are_recovered() {
     let mut world = world_with(&["--launcher=posix"]).await;
     let script = "while ! test -e go; do sleep 0.01; done; exit 3";
     world.master.launch(command_task("t1", script));
@@ -174,7 +199,7 @@ async fn containers_without_a_control_group_are_taken_up() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn limits_that_cannot_be_had_stop_the_agent() {
+async fn unavailable_isolation_prevents_startup() {
     let work = tempfile::tempdir().unwrap();
     let address = "127.0.0.1:9".parse().unwrap();
     let flags = ["--isolation=cgroups/mem", "--launcher=posix"];

@@ -9,7 +9,7 @@ use super::fake::command_task;
 use super::{get_json, request, until, world, world_with};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_used_fetched_and_removed_is_measured() {
+async fn usage_fetches_and_removals_appear_in_metrics() {
     let mut world = world().await;
     for (id, uri) in [("good", "file:///etc/passwd"), ("bad", "file:///no/file")] {
         let mut task = command_task(id, "sleep 1000");
@@ -42,7 +42,7 @@ async fn containers_are_measured_by_their_control_groups() {
         return;
     }
     let mut world = world_with(&["--isolation=cgroups/cpu,cgroups/mem"]).await;
-    // Left by its parent, and in a session of its own.
+    // This process is an orphan with its own session.
     let script = "(setsid sleep 1000 &); head -c 5000000 /dev/zero > file; exec sleep 1000";
     let mut limited = command_task("limited", script);
     let limits = [("cpus", 0.5), ("mem", 64.0)];
@@ -79,7 +79,7 @@ async fn containers_are_measured_by_their_control_groups() {
         assert!(found["cpus_soft_limit"].as_f64().unwrap() > 0.0);
         let total = found["mem_total_bytes"].as_u64().unwrap();
         assert!(total > found["mem_rss_bytes"].as_u64().unwrap());
-        // All there is.
+        // The limit is the host's total.
         let machine = get_json(&world.agent.url("/system/stats.json"));
         let limit = measured(path, "free")["mem_limit_bytes"].as_f64();
         assert_eq!(limit, machine["mem_total_bytes"].as_f64());

@@ -1,4 +1,4 @@
-//! Containers that users of the agent's API launch: below a task's, and standalone ones.
+//! Tests of nested and standalone containers from the operator API.
 
 use std::fs;
 
@@ -15,7 +15,7 @@ fn id_below(parent: &str, own: &str) -> Value {
     json!({"value": own, "parent": {"value": parent}})
 }
 
-/// Makes a call whose payload has the type's name in small letters.
+/// Makes a call whose payload field is the lower-case name of its type.
 fn call(agent: &AgentProcess, kind: &str, payload: &Value) -> (u16, String) {
     let body = json!({"type": kind, kind.to_lowercase(): payload}).to_string();
     request(
@@ -42,7 +42,7 @@ fn wait(agent: &AgentProcess, id: &Value) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_nested_container_from_launch_to_removal() {
+async fn nested_container_is_launched_awaited_and_removed() {
     let (world, container) = world_with_container().await;
     let agent = &world.agent;
     let id = id_below(&container, "n1");
@@ -79,7 +79,7 @@ async fn sessions_are_nested_containers() {
     let _open = open_session(&world.agent, &container, "s1", command);
     let (_, shown) = call(&world.agent, "GET_CONTAINERS", &json!({}));
     assert!(!shown.contains(r#""value":"s1""#), "{shown}");
-    // A process that has only just begun has no memory to speak of.
+    // A process that has just started has almost no memory.
     until("its resources are told", || {
         let all = json!({"show_nested": true});
         let (_, shown) = call(&world.agent, "GET_CONTAINERS", &all);
@@ -94,7 +94,7 @@ async fn sessions_are_nested_containers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_cannot_be_launched() {
+async fn invalid_launches_are_rejected() {
     let (world, container) = world_with_container().await;
     let refused = |kind: &str, payload: Value| {
         let (status, text) = call(&world.agent, kind, &payload);
@@ -134,7 +134,7 @@ async fn the_output_of_containers_is_followed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn containers_survive_the_agent_and_end_with_the_one_above() {
+async fn nested_containers_survive_a_restart_and_end_with_their_parent() {
     let (mut world, container) = world_with_container().await;
     let script = "echo $$ > pid; sleep 1000";
     let below = id_below(&container, "n1");
@@ -171,11 +171,11 @@ async fn containers_survive_the_agent_and_end_with_the_one_above() {
     assert_eq!(left, json!([]));
 }
 
-/// Found by review: the call was answered, and the task started all the same.
+/// A kill during the launch must prevent the start.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_container_is_killed_while_it_is_launched() {
     let mut world = super::world().await;
-    // It never answers, so that the launch goes on for ever.
+    // The server never responds, so the launch never completes.
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let mut task = super::command_task("t1", "true");
     let uri = caprock_proto::mesos::v1::command_info::Uri {

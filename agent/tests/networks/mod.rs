@@ -1,5 +1,4 @@
-//! Containers of Docker's type with ports and volumes of their own, on a "host" that each test
-//! makes itself. Only root can have them.
+//! Tests of Docker networks and volumes, each in its own simulated host. They need root.
 
 #[path = "../../../containers/networks/tests/networks/own_host.rs"]
 pub mod own_host;
@@ -10,7 +9,7 @@ use std::net::{Ipv4Addr, TcpStream};
 
 use caprock_images::testing::TestImage;
 use caprock_model::Resources;
-use caprock_networks::Wanted;
+use caprock_networks::Request;
 use caprock_proto::MesosMessage;
 use caprock_proto::caprock::session::{Kill, order};
 use caprock_proto::mesos::v1::{ContainerInfo, NetworkInfo, TaskInfo, TaskState, TaskStatus};
@@ -102,11 +101,11 @@ fn a_server_on_a_bridge_answers_at_its_mapped_port() {
 }
 
 #[test]
-fn a_volume_begins_as_the_image_and_outlives_its_container() {
+fn named_volume_is_initialized_from_the_image_and_outlives_its_container() {
     if !rustix::process::geteuid().is_root() {
         return;
     }
-    let name = "networks::a_volume_begins_as_the_image_and_outlives_its_container";
+    let name = "networks::named_volume_is_initialized_from_the_image_and_outlives_its_container";
     on_own_host(name, async {
         let (mut world, _images) = world().await;
         let host = tempfile::tempdir().unwrap();
@@ -144,11 +143,11 @@ fn a_volume_begins_as_the_image_and_outlives_its_container() {
 }
 
 #[test]
-fn volumes_are_images_and_other_file_systems() {
+fn images_and_file_systems_can_be_volumes() {
     if !rustix::process::geteuid().is_root() {
         return;
     }
-    let name = "networks::volumes_are_images_and_other_file_systems";
+    let name = "networks::images_and_file_systems_can_be_volumes";
     on_own_host(name, async {
         let (mut world, _images) = world().await;
         let image = r#""image":{"type":"DOCKER","docker":{"name":"app"}}"#;
@@ -175,13 +174,13 @@ fn volumes_are_images_and_other_file_systems() {
 }
 
 #[test]
-fn each_option_of_docker_about_networks_is_done() {
+fn each_docker_network_option_changes_the_request() {
     let wanted = |parameters: &str| {
         let info = format!(
             r#"{{"type":"DOCKER","docker":{{"image":"a","network":"BRIDGE",
                 "parameters":[{parameters}]}}}}"#
         );
-        Wanted::of(&ContainerInfo::from_json(info.as_bytes()).unwrap()).unwrap()
+        Request::of(&ContainerInfo::from_json(info.as_bytes()).unwrap()).unwrap()
     };
     let mut count = 0;
     for option in OPTIONS {

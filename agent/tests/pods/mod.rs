@@ -35,7 +35,7 @@ pub fn pod_of(container: ContainerInfo, tasks: Vec<TaskInfo>) -> order::Order {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_volumes_of_a_pod_are_there_for_its_tasks() {
+async fn pod_volumes_are_available_to_its_tasks() {
     let mut world = world().await;
     let host = tempfile::tempdir().unwrap();
     fs::write(host.path().join("file"), "text").unwrap();
@@ -52,10 +52,10 @@ async fn the_volumes_of_a_pod_are_there_for_its_tasks() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_pod_cannot_have_fails_it() {
+async fn unsupported_pod_settings_fail_the_pod() {
     let mut world = world().await;
     let info = container(r#""network_infos":[{"name":"weave"}]"#);
-    // One task: the first that fails has the others killed.
+    // Use one task, because the first failure kills the others.
     world.master.order(pod(info, &["t1"], "true"));
     let update = world.master.hear_state("t1", TaskState::TaskFailed).await;
     let status = update.status.unwrap();

@@ -1,4 +1,4 @@
-//! A group in all hierarchies at once: how it comes to be, and how processes come into it.
+//! A cgroup in all hierarchies: its creation, and moving processes into it.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -11,15 +11,15 @@ use crate::detect::{Hierarchy, Version};
 use crate::files::{self, errno, is_gone, named};
 use crate::hierarchies::Hierarchies;
 
-/// The group below each group that has its processes.
+/// The child cgroup that holds a cgroup's processes.
 pub(crate) const LEAF: &str = "leaf";
-/// Where the agent goes if its own group is to have groups with controllers.
+/// The child cgroup that the agent moves to, so that its own cgroup can delegate controllers.
 const AGENT: &str = "agent";
-/// What groups of version 2 get if the kernel has it. I/O is there for the sake of memory: see
-/// "The share of the agent".
+/// The v2 controllers to enable, if available. `io` is needed for writeback accounting: see "The
+/// agent's share" in the crate documentation.
 pub(crate) const ENABLED: [&str; 4] = ["cpu", "memory", "pids", "io"];
 
-/// A control group, by its path from the top: the same in each hierarchy. It need not exist.
+/// A cgroup, identified by the same relative path in each hierarchy. It need not exist.
 #[derive(Debug, Clone)]
 pub struct Cgroup {
     hierarchies: Hierarchies,
@@ -35,30 +35,29 @@ impl Cgroup {
         Self { hierarchies, path }
     }
 
-    /// From the top of its hierarchies.
+    /// The path relative to the root of each hierarchy.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// The group below this one that has a name.
+    /// The child cgroup with this name.
     pub fn child(&self, name: impl AsRef<Path>) -> Self {
         let below = Self::new(self.hierarchies.clone(), name.as_ref());
         let path = match below.path.as_os_str().is_empty() {
-            // Not this group: nothing can be done to one that is called so.
+            // An empty name must not refer to this cgroup, so make the path invalid.
             true => self.path.join(".."),
             false => self.path.join(below.path),
         };
         Self { path, ..below }
     }
 
-    /// Whether any hierarchy has it.
+    /// Whether the cgroup exists in any hierarchy.
     pub fn exists(&self) -> bool {
         self.dirs()
             .is_ok_and(|dirs| dirs.iter().any(|(_, dir)| dir.exists()))
     }
 
-    /// Makes the group in all hierarchies that are of use, and what is above it. One that exists
-    /// stays as it is.
+    /// Creates the cgroup and its ancestors in all hierarchies that are in use. Idempotent.
     pub fn create(&self) -> io::Result<()> {
         for (hierarchy, dir) in self.dirs_in_use()? {
             let leaf = leaf_of(&dir);
@@ -70,8 +69,8 @@ impl Cgroup {
         Ok(())
     }
 
-    /// Moves a process to the leaf of this group, with all its threads; what it starts later is
-    /// there too.
+    /// Moves a process with all its threads into this cgroup's leaf. Its future children inherit
+    /// it.
     pub fn add(&self, pid: u32) -> io::Result<()> {
         for (_, dir) in self.dirs_in_use()? {
             files::write(&leaf_of(&dir).join("cgroup.procs"), pid)?;
@@ -79,15 +78,15 @@ impl Cgroup {
         self.set_oom_score(pid)
     }
 
-    /// Moves the calling thread to the leaf of this group, which is all of a process that has no
-    /// other. What it starts later is there too.
+    /// Moves the calling thread, and so a single-threaded process, into this cgroup's leaf. Its
+    /// future children inherit it.
     pub fn enter(&self) -> io::Result<()> {
         for (hierarchy, dir) in self.dirs_in_use()? {
             let file = match hierarchy.version {
-                // Whoever moves a process waits until nobody on the machine starts or ends one, for
-                // some 10 ms. A thread that moves itself does not.
+                // Moving a process takes a global lock and about 10 ms. A thread that moves itself
+                // avoids that.
                 Version::V1 => "tasks",
-                // Here threads cannot leave the group of their process.
+                // In v2, a thread cannot leave the cgroup of its process.
                 Version::V2 => "cgroup.procs",
             };
             files::write(&leaf_of(&dir).join(file), 0)?;
@@ -99,7 +98,7 @@ impl Cgroup {
         &self.hierarchies
     }
 
-    /// Its folder in each hierarchy.
+    /// The cgroup's directory in each hierarchy.
     pub(crate) fn dirs(&self) -> io::Result<Vec<(&Hierarchy, PathBuf)>> {
         let path = self.checked_path()?;
         let all = self.hierarchies.all().iter();
@@ -108,15 +107,15 @@ impl Cgroup {
             .collect())
     }
 
-    /// Its folder where containers have groups. Others may be there too, of earlier versions and of
-    /// runtimes.
+    /// The directories in the hierarchies that are in use. Earlier versions and runtimes may have
+    /// created others.
     fn dirs_in_use(&self) -> io::Result<Vec<(&Hierarchy, PathBuf)>> {
         let mut dirs = self.dirs()?;
         dirs.retain(|(hierarchy, _)| self.hierarchies.is_in_use(hierarchy));
         Ok(dirs)
     }
 
-    /// Its folder where something is controlled or counted.
+    /// The directory in the hierarchy that has a controller.
     pub(crate) fn dir_with(&self, controller: Controller) -> io::Result<(Version, PathBuf)> {
         let hierarchy = self.hierarchies.find(controller)?;
         Ok((
@@ -125,7 +124,7 @@ impl Cgroup {
         ))
     }
 
-    /// Nothing here may ever reach the group at the top: all processes of the machine are in it.
+    /// Rejects the root cgroup, which contains every process of the host.
     fn checked_path(&self) -> io::Result<&Path> {
         let leads_up = self
             .path
@@ -133,7 +132,7 @@ impl Cgroup {
             .any(|part| part == Component::ParentDir);
         if leads_up || self.path.as_os_str().is_empty() {
             let text = format!(
-                "'{}' does not name a cgroup below the top",
+                "'{}' does not name a cgroup below the root",
                 self.path.display()
             );
             return Err(io::Error::new(ErrorKind::InvalidInput, text));
@@ -142,7 +141,7 @@ impl Cgroup {
     }
 }
 
-/// What an operator can do about a group that cannot be made.
+/// Adds advice to an error from creating a cgroup.
 fn explain(hierarchy: &Hierarchy, error: io::Error) -> io::Error {
     let mount = hierarchy.mount.display();
     let cure = match errno(&error) {
@@ -151,7 +150,7 @@ fn explain(hierarchy: &Hierarchy, error: io::Error) -> io::Error {
              or start the container that this runs in with --privileged"
         ),
         Some(Errno::ACCESS | Errno::PERM) => {
-            "run as root, or in a cgroup that was given to this user: \
+            "run as root, or in a cgroup that is delegated to this user: \
              under systemd by Delegate=yes in the unit, with a cgroups root below its cgroup"
                 .to_string()
         }
@@ -160,7 +159,7 @@ fn explain(hierarchy: &Hierarchy, error: io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{error}: {cure}"))
 }
 
-/// The folder of the processes of a group, which may have been named itself.
+/// The leaf directory of a cgroup. A path that already names a leaf is returned unchanged.
 pub(crate) fn leaf_of(dir: &Path) -> PathBuf {
     match dir.ends_with(LEAF) {
         true => dir.to_owned(),
@@ -168,7 +167,7 @@ pub(crate) fn leaf_of(dir: &Path) -> PathBuf {
     }
 }
 
-/// Makes a group and all above it.
+/// Creates a cgroup and its ancestors.
 fn make(hierarchy: &Hierarchy, dir: &Path) -> io::Result<()> {
     if let Some(above) = dir.parent() {
         if above != hierarchy.mount {
@@ -184,11 +183,11 @@ fn make(hierarchy: &Hierarchy, dir: &Path) -> io::Result<()> {
 fn make_one(hierarchy: &Hierarchy, dir: &Path) -> io::Result<()> {
     match fs::create_dir(dir) {
         Err(error) if error.kind() == ErrorKind::AlreadyExists && dir.is_dir() => {}
-        made => made.map_err(|error| named("make", dir, error))?,
+        made => made.map_err(|error| named("create", dir, error))?,
     }
     let has = |name: &str| hierarchy.controllers.iter().any(|found| found == name);
     if hierarchy.version == Version::V1 && has("cpuset") {
-        // Without CPUs and memory nodes a group takes no processes.
+        // A cpuset without CPUs and memory nodes accepts no processes.
         for name in ["cpuset.cpus", "cpuset.mems"] {
             let file = dir.join(name);
             if files::read(&file)?.is_empty() {
@@ -198,7 +197,7 @@ fn make_one(hierarchy: &Hierarchy, dir: &Path) -> io::Result<()> {
         }
     }
     if hierarchy.version == Version::V1 && has("memory") {
-        // Before Linux 5.11 a limit counts for the groups below only if this is on.
+        // Before Linux 5.11, a limit applies to child cgroups only if this is on.
         let counts_below = dir.join("memory.use_hierarchy");
         if files::read_if_there(&counts_below)?.as_deref() == Some("0") {
             files::write(&counts_below, 1)?;
@@ -207,7 +206,7 @@ fn make_one(hierarchy: &Hierarchy, dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Gives the groups below `dir` what can be limited.
+/// Enables the controllers for the children of `dir`.
 fn enable_controllers(hierarchy: &Hierarchy, dir: &Path) -> io::Result<()> {
     let file = dir.join("cgroup.subtree_control");
     let enabled = files::read(&file)?;
@@ -225,8 +224,8 @@ fn enable_controllers(hierarchy: &Hierarchy, dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// A group with processes gives no controllers to those below it, but for the one at the top. So
-/// what is in the group that a container or a unit started the agent in moves into one below.
+/// Except for the root, a cgroup with processes cannot enable controllers for its children. The
+/// processes in the agent's own cgroup therefore move to a child.
 fn leave_for_leaf(hierarchy: &Hierarchy, dir: &Path) -> io::Result<()> {
     let is_top = !dir.join("cgroup.type").exists();
     if is_top {
@@ -236,7 +235,7 @@ fn leave_for_leaf(hierarchy: &Hierarchy, dir: &Path) -> io::Result<()> {
     for pid in files::read(&dir.join("cgroup.procs"))?.lines() {
         make_one(hierarchy, &leaf)?;
         match files::write(&leaf.join("cgroup.procs"), pid) {
-            // It has ended meanwhile.
+            // The process has exited.
             Err(error) if errno(&error) == Some(Errno::SRCH) => {}
             other => other?,
         }
@@ -244,7 +243,7 @@ fn leave_for_leaf(hierarchy: &Hierarchy, dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// The folder of a group and those of all groups below it, the lowest first.
+/// The directories of a cgroup and its descendants, deepest first.
 pub(crate) fn subtree(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     let entries = match fs::read_dir(dir) {
@@ -277,11 +276,11 @@ mod tests {
         tree.file("cgroup.subtree_control", "memory io");
         tree.file("caprock/cgroup.subtree_control", "");
         tree.hierarchies().group("/caprock/c1").create().unwrap();
-        // The kernel adds one after the other; a plain file keeps the last.
+        // The kernel accumulates the writes, but a plain file keeps only the last one.
         assert_eq!(tree.read("cgroup.subtree_control"), "+pids");
         assert_eq!(tree.read("caprock/cgroup.subtree_control"), "+io");
         assert!(tree.path("caprock/c1/leaf").is_dir());
-        // The leaf can be named itself, and gets no controllers.
+        // A path may name the leaf itself, whose parent gets no controllers.
         tree.hierarchies()
             .group("caprock/c1")
             .child("leaf")
@@ -291,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn the_agent_makes_room_in_the_group_that_it_was_started_in() {
+    fn agent_moves_to_a_child_of_its_own_cgroup() {
         let mut tree = Unified::new("memory");
         tree.own = PathBuf::new();
         tree.file("cgroup.subtree_control", "");
@@ -311,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn the_group_at_the_top_is_out_of_reach() {
+    fn root_cgroup_cannot_be_named() {
         let tree = Unified::new("memory");
         for name in ["", "/", ".", "..", "caprock/..", "../init.scope"] {
             let group = tree.hierarchies().group(name);
@@ -330,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_cannot_make_groups_is_told_why() {
+    fn failure_to_create_a_cgroup_includes_advice() {
         let tree = Unified::new("memory");
         let hierarchies = tree.hierarchies();
         let told = |errno: Errno| {

@@ -1,13 +1,15 @@
-//! What of a machine is controlled, and why it is not.
+//! Cgroup controllers, and the reasons why one is unavailable.
 
 use std::fmt::{self, Display};
 use std::path::Path;
 
-/// A part of the kernel that limits groups or counts what they use.
+use procfs::{CGroupControllers, FromBufRead};
+
+/// A cgroup controller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Controller {
     Cpu,
-    /// The CPU time that was used: a controller of its own in version 1, always there in version 2.
+    /// CPU time accounting, which is a controller in v1 and built into v2.
     CpuAccounting,
     Memory,
     Pids,
@@ -27,25 +29,24 @@ impl Controller {
         }
     }
 
-    /// What an operator can do about a controller that no mounted hierarchy has. `kernel` is
-    /// /proc/cgroups, and `unified` is where version 2 is mounted.
+    /// Explains a controller that no hierarchy has. `kernel` is the content of /proc/cgroups, and
+    /// `unified` is the v2 mount point.
     pub(crate) fn why_missing(self, kernel: &str, unified: Option<&Path>) -> String {
         let name = self.name();
-        // Such as `memory 4 19 1`: the name, the hierarchy, how many groups, and whether it is on.
-        let row = kernel.lines().find_map(|line| {
-            let fields: Vec<&str> = line.split_whitespace().collect();
-            match fields[..] {
-                [found, hierarchy, _, on] if found == name => Some((hierarchy != "0", on == "1")),
-                _ => None,
-            }
-        });
+        // A kernel without cgroups has no such table.
+        let all = CGroupControllers::from_buf_read(kernel.as_bytes()).map(|all| all.0);
+        let row = all
+            .unwrap_or_default()
+            .into_iter()
+            .find(|row| row.name == name);
+        let row = row.map(|row| (row.hierarchy != 0, row.enabled));
         match (row, unified) {
             (Some((_, false)), _) => format!(
                 "the kernel was started without the cgroup controller '{name}': \
                  add cgroup_enable={name} to its command line"
             ),
             (None, None) => format!("this kernel has no cgroup controller '{name}'"),
-            // Newer kernels list only controllers that version 1 can have.
+            // Newer kernels list only the controllers that v1 supports.
             (None | Some((false, _)), Some(mount)) => format!(
                 "the cgroup controller '{name}' is not offered in {}/cgroup.controllers: \
                  under systemd the unit needs Delegate=yes, or this kernel does not have it",
@@ -75,7 +76,7 @@ memory\t0\t1\t0
 cpuacct\t3\t1\t1";
 
     #[test]
-    fn the_reason_says_what_to_do() {
+    fn missing_controller_is_explained() {
         let unified = Some(Path::new("/sys/fs/cgroup"));
         let why = |controller: Controller, unified| controller.why_missing(KERNEL, unified);
         assert!(why(Controller::Memory, unified).contains("cgroup_enable=memory"));

@@ -1,8 +1,11 @@
-//! Which hierarchies there are, from /proc/self/mountinfo and /proc/self/cgroup.
+//! Finds the cgroup hierarchies from the mount table and /proc/self/cgroup.
 
-use std::ffi::OsString;
-use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
+
+use procfs::process::MountInfo;
+use procfs::{FromBufRead, ProcessCGroups};
+
+use crate::mounts::unescape;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Version {
@@ -10,7 +13,7 @@ pub enum Version {
     V2,
 }
 
-/// One tree of groups.
+/// One cgroup hierarchy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Hierarchy {
     pub version: Version,
@@ -18,122 +21,66 @@ pub struct Hierarchy {
     pub read_only: bool,
     /// Empty if it only tracks processes, as systemd's own does.
     pub controllers: Vec<String>,
-    /// The group of this process, below `mount`.
+    /// This process's cgroup, relative to `mount`.
     pub own: PathBuf,
 }
 
-struct Mount {
-    id: String,
-    /// What it was mounted on.
-    parent: String,
-    version: Option<Version>,
-    /// The group that is seen at the mount point: not `/` in many containers.
-    root: PathBuf,
-    point: PathBuf,
-    read_only: bool,
-    options: Vec<String>,
-}
-
-/// Each hierarchy once, at the place where most of it is seen. Those of version 2 have no
-/// controllers yet: a file tells them.
-pub fn hierarchies(mountinfo: &str, memberships: &str) -> Vec<Hierarchy> {
-    let all: Vec<Mount> = mountinfo.lines().filter_map(parse_mount).collect();
-    let hides =
-        |upper: &Mount, lower: &Mount| upper.parent == lower.id && upper.point == lower.point;
-    let is_seen = |mount: &&Mount| !all.iter().any(|other| hides(other, mount));
-    let mounts: Vec<&Mount> = all.iter().filter(is_seen).collect();
-    let found = memberships.lines().filter_map(|line| {
-        // Such as `4:cpu,cpuacct:/user.slice`, `1:name=systemd:/` and `0::/`.
-        let mut fields = line.splitn(3, ':').skip(1);
-        let names: Vec<&str> = fields
-            .next()?
-            .split(',')
-            .filter(|n| !n.is_empty())
-            .collect();
-        let own = Path::new(fields.next()?);
-        let version = if names.is_empty() {
-            Version::V2
-        } else {
-            Version::V1
+/// Lists each hierarchy once, at the mount that shows most of it. The controllers of a v2 hierarchy
+/// are left empty, because they come from another file.
+pub fn hierarchies(all: &[MountInfo], memberships: &str) -> Vec<Hierarchy> {
+    let is_visible = |mount: &&MountInfo| {
+        let hides =
+            |upper: &MountInfo| upper.pid == mount.mnt_id && upper.mount_point == mount.mount_point;
+        !all.iter().any(hides)
+    };
+    let mounts = all
+        .iter()
+        .filter(|mount| mount.fs_type.starts_with("cgroup"));
+    let mounts: Vec<&MountInfo> = mounts.filter(is_visible).collect();
+    let memberships = ProcessCGroups::from_buf_read(memberships.as_bytes());
+    let found = memberships.into_iter().flatten().filter_map(|membership| {
+        let mut names = membership.controllers;
+        let (version, fs_type) = match names.is_empty() {
+            true => (Version::V2, "cgroup2"),
+            false => (Version::V1, "cgroup"),
         };
-        let fits = |mount: &&&Mount| {
-            let has = |name: &&str| mount.options.iter().any(|option| option == *name);
-            mount.version == Some(version) && names.iter().all(has)
+        let fits = |mount: &&&MountInfo| {
+            mount.fs_type == fs_type && names.iter().all(|name| has_option(mount, name))
         };
-        let depth = |mount: &&&Mount| mount.root.components().count();
+        // In many containers, a mount shows only a subtree.
+        let depth = |mount: &&&MountInfo| Path::new(&mount.root).components().count();
         let mount = mounts.iter().filter(fits).min_by_key(depth)?;
-        let named = |name: &&&str| !name.starts_with("name=");
+        names.retain(|name| !name.starts_with("name="));
+        let own = Path::new(&membership.pathname);
+        let own = own.strip_prefix(unescape(&mount.root)).unwrap_or(own);
         Some(Hierarchy {
             version,
-            mount: mount.point.clone(),
-            read_only: mount.read_only,
-            controllers: names
-                .iter()
-                .filter(named)
-                .map(ToString::to_string)
-                .collect(),
-            own: relative(own.strip_prefix(&mount.root).unwrap_or(own)),
+            mount: mount.mount_point.clone(),
+            read_only: mount.mount_options.contains_key("ro") || has_option(mount, "ro"),
+            controllers: names,
+            own: own.strip_prefix("/").unwrap_or(own).to_owned(),
         })
     });
     found.collect()
 }
 
-/// Without what would make it absolute.
-fn relative(path: &Path) -> PathBuf {
-    path.strip_prefix("/").unwrap_or(path).to_owned()
-}
-
-/// Such as `33 32 0:30 / /sys/fs/cgroup/cpu rw,relatime shared:9 - cgroup cgroup rw,cpu`.
-fn parse_mount(line: &str) -> Option<Mount> {
-    let (place, kind) = line.split_once(" - ")?;
-    let mut place = place.split(' ');
-    let (id, parent) = (place.next()?.to_string(), place.next()?.to_string());
-    let mut place = place.skip(1);
-    let (root, point, flags) = (place.next()?, place.next()?, place.next()?);
-    let mut kind = kind.split(' ');
-    let version = match kind.next()? {
-        "cgroup" => Some(Version::V1),
-        "cgroup2" => Some(Version::V2),
-        _ => None,
-    };
-    let options: Vec<String> = kind.nth(1)?.split(',').map(str::to_string).collect();
-    let read_only = flags.split(',').any(|flag| flag == "ro") || options[0] == "ro";
-    Some(Mount {
-        id,
-        parent,
-        version,
-        root: unescape(root),
-        point: unescape(point),
-        read_only,
-        options,
-    })
-}
-
-/// The kernel writes spaces, tabs, line ends and backslashes as `\040` and the like.
-fn unescape(text: &str) -> PathBuf {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.as_bytes();
-    while let [first, others @ ..] = rest {
-        let code = others
-            .get(..3)
-            .and_then(|code| std::str::from_utf8(code).ok());
-        match code.and_then(|code| u8::from_str_radix(code, 8).ok()) {
-            Some(byte) if *first == b'\\' => {
-                bytes.push(byte);
-                rest = &others[3..];
-            }
-            _ => {
-                bytes.push(*first);
-                rest = others;
-            }
-        }
-    }
-    OsString::from_vec(bytes).into()
+/// Whether a file system has an option such as `cpu` or `name=systemd`.
+fn has_option(mount: &MountInfo, option: &str) -> bool {
+    let (name, value) = option.split_once('=').unwrap_or((option, ""));
+    let found = mount.super_options.get(name);
+    found.is_some_and(|found| found.as_deref().unwrap_or_default() == value)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn hierarchies(mountinfo: &str, memberships: &str) -> Vec<Hierarchy> {
+        super::hierarchies(
+            &crate::mounts::parse(mountinfo.as_bytes()).unwrap(),
+            memberships,
+        )
+    }
 
     fn found(mountinfo: &str, memberships: &str) -> Vec<(String, String, String)> {
         let row = |hierarchy: &Hierarchy| {

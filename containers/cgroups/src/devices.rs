@@ -1,5 +1,4 @@
-//! The devices that a container may use, with version 1. Version 2 has no files for them: there the
-//! runtimes give the kernel a program.
+//! Device rules in v1. In v2, the runtime loads a BPF program instead.
 
 use std::io;
 
@@ -8,8 +7,8 @@ use crate::controller::Controller;
 use crate::files;
 
 impl Cgroup {
-    /// Allows or forbids devices to the processes of this group, in this order. They are written as
-    /// the kernel reads them: `c 1:3 rwm`, and `a` for all.
+    /// Applies allow and deny rules in order. They use the kernel's syntax, such as `c 1:3 rwm`, or
+    /// `a` for all devices.
     pub fn set_devices(&self, rules: &[(bool, String)]) -> io::Result<()> {
         let (_, dir) = self.dir_with(Controller::Devices)?;
         for (is_allowed, devices) in rules {

@@ -1,4 +1,4 @@
-//! The files through which the kernel is asked and told. Errors name the file.
+//! Reads and writes cgroup files. Errors name the file.
 
 use std::fmt::Display;
 use std::fs::{self, OpenOptions};
@@ -15,7 +15,7 @@ struct FileError {
     source: io::Error,
 }
 
-/// Says what was tried with which file, and keeps the kernel's number for [`errno`].
+/// Adds the action and the path to an error, and keeps its code for [`errno`].
 pub fn named(action: impl Into<String>, path: &Path, source: io::Error) -> io::Error {
     let kind = source.kind();
     let error = FileError {
@@ -26,13 +26,13 @@ pub fn named(action: impl Into<String>, path: &Path, source: io::Error) -> io::E
     io::Error::new(kind, error)
 }
 
-/// The kernel's number of an error, also of one that names a file.
+/// The OS error code, including that of an error from [`named`].
 pub fn errno(error: &io::Error) -> Option<Errno> {
     let inner = error.get_ref().and_then(|e| e.downcast_ref::<FileError>());
     Errno::from_io_error(inner.map_or(error, |inner| &inner.source))
 }
 
-/// Whether the group went away: its files are no longer found, or do not answer.
+/// Whether the error means that the cgroup was removed.
 pub fn is_gone(error: &io::Error) -> bool {
     matches!(errno(error), Some(Errno::NOENT | Errno::NODEV))
 }
@@ -42,7 +42,7 @@ pub fn read(path: &Path) -> io::Result<String> {
     Ok(text.trim_end().to_string())
 }
 
-/// Writes a value at once, which the kernel demands. Never creates a file.
+/// Writes a value in a single call, as the kernel requires. Never creates a file.
 pub fn write(path: &Path, value: impl Display) -> io::Result<()> {
     let value = value.to_string();
     let file = OpenOptions::new().write(true).truncate(true).open(path);
@@ -59,7 +59,7 @@ pub fn read_if_there(path: &Path) -> io::Result<Option<String>> {
     }
 }
 
-/// A number, or the word for none: `max`, or in version 1 a number beyond all memory.
+/// Reads a limit. No limit is `max`, or in v1 a very large number.
 pub fn read_limit(path: &Path) -> io::Result<Option<u64>> {
     Ok(parse_limit(&read(path)?))
 }
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[test]
-    fn both_versions_have_a_word_for_no_limit() {
+    fn no_limit_is_recognized_in_both_versions() {
         assert_eq!(parse_limit("max"), None);
         assert_eq!(parse_limit("-1"), None);
         assert_eq!(parse_limit("9223372036854771712"), None);

@@ -1,4 +1,4 @@
-//! The trees of groups that this machine has.
+//! The cgroup hierarchies of this host.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -10,17 +10,17 @@ use crate::controller::Controller;
 use crate::detect::{self, Hierarchy, Version};
 use crate::files;
 
-/// All hierarchies at once: version 1 has one for each controller or a few, version 2 a single one,
-/// and many machines have both. A handle, cheap to clone.
+/// A cheaply cloneable handle to all hierarchies. V1 has several, v2 has one, and hybrid hosts have
+/// both.
 #[derive(Debug, Clone)]
 pub struct Hierarchies {
     all: Arc<[Hierarchy]>,
 }
 
 impl Hierarchies {
-    /// Finds what is mounted. Fails with what to do if there is nothing.
+    /// Finds the mounted hierarchies, and fails if there are none.
     pub fn detect() -> io::Result<Self> {
-        let mounts = files::read(Path::new("/proc/self/mountinfo"))?;
+        let mounts = crate::mounts()?;
         // A kernel without cgroups has no such file.
         let own = files::read_if_there(Path::new("/proc/self/cgroup"))?.unwrap_or_default();
         let mut found = detect::hierarchies(&mounts, &own);
@@ -44,17 +44,17 @@ impl Hierarchies {
         Self { all: all.into() }
     }
 
-    /// A group by its path from the top. It need not exist yet.
+    /// The cgroup at a path, which need not exist.
     pub fn group(&self, path: impl Into<PathBuf>) -> Cgroup {
         Cgroup::new(self.clone(), &path.into())
     }
 
-    /// Whether groups can have limits or statistics of this kind.
+    /// Whether a controller is available.
     pub fn controls(&self, controller: Controller) -> bool {
         self.with(controller).is_some()
     }
 
-    /// Why something cannot be controlled, in words for an operator; `Ok` if it can.
+    /// Fails with advice if a controller is unavailable.
     pub fn require(&self, controller: Controller) -> io::Result<()> {
         self.find(controller).map(|_| ())
     }
@@ -82,9 +82,8 @@ impl Hierarchies {
         found.or_else(|| self.all.iter().find(counts_always))
     }
 
-    /// Beside version 1, version 2 often controls nothing. Then only service managers use it, to
-    /// end what belongs to a service. An agent that is at its top belongs to none, and neither do
-    /// its containers: they can do without a group there, and start sooner.
+    /// On a hybrid host, v2 often has no controllers and only tracks services. An agent in its root
+    /// cgroup belongs to no service, so its containers skip that hierarchy and start faster.
     pub(crate) fn is_in_use(&self, hierarchy: &Hierarchy) -> bool {
         let mut offered = hierarchy.controllers.iter();
         hierarchy.version == Version::V1
@@ -93,9 +92,9 @@ impl Hierarchies {
             || self.all.iter().all(|other| other.version == Version::V2)
     }
 
-    /// Whether a container can begin in its group, held to its devices, without a runtime that
-    /// moves it there: see [`Cgroup::enter`] and [`Cgroup::set_devices`].
-    pub fn are_quick(&self) -> bool {
+    /// Whether a container can start in its cgroup, with device rules, without the runtime moving
+    /// it: see [`Cgroup::enter`] and [`Cgroup::set_devices`].
+    pub fn allow_direct_entry(&self) -> bool {
         let mut in_use = self.all.iter().filter(|one| self.is_in_use(one));
         in_use.all(|one| one.version == Version::V1) && self.controls(Controller::Devices)
     }
@@ -120,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn a_controller_is_where_the_kernel_has_it() {
+    fn controllers_are_found_in_their_hierarchy() {
         let both = Hierarchies::new(vec![
             hierarchy(Version::V1, &["cpu", "cpuacct"]),
             hierarchy(Version::V2, &["memory"]),
@@ -132,23 +131,23 @@ mod tests {
         let error = both.require(Controller::Pids).unwrap_err();
         assert!(error.to_string().contains("'pids'"), "{error}");
 
-        assert!(!both.are_quick());
+        assert!(!both.allow_direct_entry());
 
         let unified = Hierarchies::new(vec![hierarchy(Version::V2, &[])]);
-        assert!(unified.is_in_use(&unified.all[0]) && !unified.are_quick());
+        assert!(unified.is_in_use(&unified.all[0]) && !unified.allow_direct_entry());
         assert!(unified.controls(Controller::CpuAccounting));
         assert!(!unified.controls(Controller::Cpu));
     }
 
     #[test]
-    fn a_second_hierarchy_that_controls_nothing_is_for_services() {
+    fn hybrid_v2_hierarchy_is_used_only_inside_a_service() {
         let with = |own: &str| {
             let mut second = hierarchy(Version::V2, &["hugetlb"]);
             second.own = own.into();
             Hierarchies::new(vec![hierarchy(Version::V1, &["memory", "devices"]), second])
         };
         let (shell, service) = (with(""), with("system.slice/caprock-agent.service"));
-        assert!(!shell.is_in_use(&shell.all[1]) && shell.are_quick());
-        assert!(service.is_in_use(&service.all[1]) && !service.are_quick());
+        assert!(!shell.is_in_use(&shell.all[1]) && shell.allow_direct_entry());
+        assert!(service.is_in_use(&service.all[1]) && !service.allow_direct_entry());
     }
 }

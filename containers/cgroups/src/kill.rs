@@ -1,5 +1,4 @@
-//! Signals for every process of a container, and the end of them all: those in sessions of their
-//! own too, and those that are started meanwhile.
+//! Signals and kills all processes of a container, including daemons and those that fork meanwhile.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -17,15 +16,15 @@ use crate::controller::Controller;
 use crate::detect::Version;
 use crate::files::{self, errno, is_gone, named};
 
-/// Processes that are held at a time, each by an open file.
-const AT_ONCE: usize = 128;
-/// As long as Mesos waits (`--cgroups_destroy_timeout`).
-pub const PATIENCE: Duration = Duration::from_secs(60);
-/// Longest pause between two looks at what is left.
+/// The number of pidfds that are open at a time.
+const BATCH_SIZE: usize = 128;
+/// How long to wait for killed processes, as in Mesos (`--cgroups_destroy_timeout`).
+pub const KILL_TIMEOUT: Duration = Duration::from_secs(60);
+/// The maximum interval between checks for remaining processes.
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 
 impl Cgroup {
-    /// All processes of the container, in whatever hierarchy and group below this one they are.
+    /// All processes in this cgroup and its descendants, in any hierarchy.
     pub fn processes(&self) -> io::Result<BTreeSet<u32>> {
         let mut found = BTreeSet::new();
         for (_, dir) in self.dirs()? {
@@ -34,17 +33,16 @@ impl Cgroup {
         Ok(found)
     }
 
-    /// Sends a signal once to each process that is here now.
+    /// Sends a signal once to each current process.
     pub fn signal(&self, signal: Signal) -> io::Result<()> {
         let all: Vec<u32> = self.processes()?.into_iter().collect();
-        for some in all.chunks(AT_ONCE) {
+        for some in all.chunks(BATCH_SIZE) {
             let held: Vec<(u32, Handle)> = some
                 .iter()
                 .filter_map(|pid| Handle::open(*pid).transpose().map(|handle| (*pid, handle)))
                 .map(|(pid, handle)| Ok((pid, handle?)))
                 .collect::<io::Result<_>>()?;
-            // A number may by now be that of another process. Whoever is held and still here is
-            // meant.
+            // A PID may have been reused before its pidfd was opened, so check membership again.
             let here = self.processes()?;
             for (_, handle) in held.iter().filter(|(pid, _)| here.contains(pid)) {
                 handle.signal(signal)?;
@@ -53,17 +51,17 @@ impl Cgroup {
         Ok(())
     }
 
-    /// Kills everything that runs here or is started meanwhile. Returns when nothing is left, or
-    /// with an error that names what is left after a minute.
+    /// Kills all processes, including new ones, and waits until none is left. After a minute, fails
+    /// with the remaining ones.
     pub fn kill(&self) -> io::Result<()> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + KILL_TIMEOUT;
         if self.processes()?.is_empty() {
             return Ok(());
         }
         let forks = self.forbid_forks()?;
         let killed = self.kill_until(deadline);
         match forks.map_or(Ok(()), |(file, before)| files::write(&file, before)) {
-            // The group has gone meanwhile.
+            // The cgroup has been removed meanwhile.
             Err(error) if is_gone(&error) => killed,
             restored => killed.and(restored),
         }
@@ -72,7 +70,7 @@ impl Cgroup {
     fn kill_until(&self, deadline: Instant) -> io::Result<()> {
         let mut pause = Duration::from_millis(1);
         loop {
-            if !self.kill_at_once()? {
+            if !self.kill_through_kernel()? {
                 self.signal(Signal::KILL)?;
                 self.thaw()?;
             }
@@ -88,9 +86,8 @@ impl Cgroup {
         }
     }
 
-    /// Since Linux 5.14 the kernel kills a group of version 2 in one go, with whatever it starts.
-    /// Tells whether that reaches all processes.
-    fn kill_at_once(&self) -> io::Result<bool> {
+    /// Uses `cgroup.kill` (v2, Linux 5.14). Returns whether that covers all hierarchies.
+    fn kill_through_kernel(&self) -> io::Result<bool> {
         let mut all = true;
         for (hierarchy, dir) in self.dirs()? {
             let file = dir.join("cgroup.kill");
@@ -106,8 +103,8 @@ impl Cgroup {
         Ok(all)
     }
 
-    /// Whoever starts processes faster than they are killed cannot start any more. Returns the file
-    /// and what was in it, unless that is of no use here.
+    /// Stops processes from forking faster than they are killed. Returns the file and its previous
+    /// value, if the pids controller is available.
     fn forbid_forks(&self) -> io::Result<Option<(PathBuf, String)>> {
         if !self.hierarchies().controls(Controller::Pids) {
             return Ok(None);
@@ -124,7 +121,7 @@ impl Cgroup {
         }
     }
 
-    /// In version 1 a frozen process does not even die.
+    /// In v1, a frozen process does not die until it is thawed.
     fn thaw(&self) -> io::Result<()> {
         for (hierarchy, dir) in self.dirs()? {
             if !hierarchy.controllers.iter().any(|name| name == "freezer") {
@@ -144,19 +141,19 @@ impl Cgroup {
     }
 }
 
-/// The processes of a group and of those below it.
+/// The processes of a cgroup and its descendants.
 pub fn processes_below(dir: &Path) -> io::Result<BTreeSet<u32>> {
     let mut found = BTreeSet::new();
     for group in cgroup::subtree(dir)? {
         let file = group.join("cgroup.procs");
         match files::read(&file) {
-            // Zero is a process that this process may not see.
+            // Zero stands for a process in another PID namespace.
             Ok(text) => found.extend(
                 text.lines()
                     .filter_map(|pid| pid.parse::<u32>().ok())
                     .filter(|p| *p > 0),
             ),
-            // The group above a threaded one lists its processes.
+            // The processes of a threaded cgroup are listed by its parent.
             Err(error) if errno(&error) == Some(Errno::OPNOTSUPP) || is_gone(&error) => {}
             Err(error) => return Err(error),
         }
@@ -164,7 +161,7 @@ pub fn processes_below(dir: &Path) -> io::Result<BTreeSet<u32>> {
     Ok(found)
 }
 
-/// A process that cannot be taken for another one.
+/// A reference to a process that is safe against PID reuse, where the kernel allows that.
 enum Handle {
     Held(OwnedFd),
     /// Before Linux 5.3.
@@ -172,7 +169,7 @@ enum Handle {
 }
 
 impl Handle {
-    /// `None` if it has ended.
+    /// Returns `None` if the process has exited.
     fn open(pid: u32) -> io::Result<Option<Self>> {
         let Some(pid) = i32::try_from(pid).ok().and_then(Pid::from_raw) else {
             return Ok(None);
@@ -182,7 +179,7 @@ impl Handle {
             Err(Errno::NOSYS) => Ok(Some(Self::Number(pid))),
             Err(Errno::SRCH | Errno::INVAL) => Ok(None),
             Err(error) => Err(named(
-                "hold",
+                "open a pidfd for",
                 Path::new(&format!("/proc/{pid}")),
                 error.into(),
             )),
@@ -208,8 +205,8 @@ fn still_running(group: &Path, left: &BTreeSet<u32>) -> io::Error {
     };
     let names: Vec<String> = left.iter().take(5).map(name).collect();
     let text = format!(
-        "{} processes of cgroup '{}' do not end, as if they wait for a disk or a network file \
-         system: {}",
+        "{} processes of cgroup '{}' did not exit; they may be blocked on a disk or a \
+             network file system: {}",
         left.len(),
         group.display(),
         names.join(", "),

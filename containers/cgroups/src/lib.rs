@@ -1,5 +1,5 @@
-//! Control groups: what a container may use, what it has used, and the end of every process of it.
-//! Works with version 1, version 2, and both side by side.
+//! Cgroups for containers: limits, usage statistics, and killing all processes. Supports v1, v2 and
+//! hybrid hosts.
 //!
 //! ```text
 //! /sys/fs/cgroup/…/caprock            all containers: they leave the agent its share
@@ -12,30 +12,27 @@
 //!                      └── CONTAINER  a task of the pod, with limits of its own
 //! ```
 //!
-//! Limits stand on the group of a container and its processes in a group below it, since version 2
-//! allows no processes beside groups that have controllers. Whatever puts them there, limits,
-//! counters and [`Cgroup::kill`] work the same.
+//! A container's cgroup has the limits, and a child holds its processes, because v2 allows no
+//! processes next to child cgroups with controllers. Limits, counters and [`Cgroup::kill`] work the
+//! same whether the agent or a runtime placed the processes.
 //!
-//! Everything here is synchronous and of files only, so that a small process without a runtime can
-//! use it too. Read [`Hierarchies`] first, then [`Cgroup`], then [`Limits`].
+//! All calls are synchronous file I/O, so the launcher can use them without an async runtime. Read
+//! [`Hierarchies`] first, then [`Cgroup`], then [`Limits`].
 //!
-//! # The share of the agent
+//! # The agent's share
 //!
-//! No container, and not all of them together, can take from the agent what it needs to write its
-//! log and to send its heartbeats. [`Hierarchies::prepare`] sets that on the group above all
-//! containers, by these rules of the kernel:
+//! Containers must not take the resources that the agent needs for its log and its heartbeats.
+//! [`Hierarchies::prepare`] therefore limits the parent cgroup of all containers:
 //!
-//! - **Memory.** When a group is at its limit, the kernel reclaims and kills inside of that group
-//!   only. So the limit of all containers is what the machine has without a reserve: 1/16 of it, at
-//!   least 256 MB and at most 1 GB. An agent offers less than that by default. Containers that use
-//!   more than they were promised go first ([`Cgroup::oom_score`]).
-//! - **Processes.** A fork bomb fills the kernel's table of processes, and then nobody can start
-//!   one. Groups count their threads, so all containers together get 15/16 of the table.
-//! - **CPU.** Groups compete with their siblings only: a container with the shares of 64 CPUs is
-//!   stronger than other containers, not stronger than the agent. The group of all containers keeps
-//!   the weight that each process outside of groups, and each group beside it, has by default.
-//! - **Writing.** Where version 2 controls memory and I/O together, each group is slowed down by
-//!   its own unwritten pages instead of those of all, so both are enabled together.
+//! - **Memory.** The kernel reclaims and kills only within a cgroup that is at its limit. All
+//!   containers together get the host's memory minus a reserve of 1/16, between 256 MB and 1 GB.
+//!   Containers that exceed their request are killed first ([`Cgroup::oom_score`]).
+//! - **Processes.** All containers together get 15/16 of the kernel's process table, so that a
+//!   fork bomb cannot fill it.
+//! - **CPU.** Cgroups compete only with their siblings, so a container's shares matter only
+//!   among containers. The parent cgroup keeps the default weight.
+//! - **Writeback.** If v2 controls both memory and I/O, each cgroup is throttled only by its
+//!   own dirty pages, so both controllers are enabled.
 
 mod cgroup;
 mod controller;
@@ -45,6 +42,7 @@ mod files;
 mod hierarchies;
 mod kill;
 mod limits;
+mod mounts;
 mod oom;
 mod oom_score;
 mod remove;
@@ -56,6 +54,7 @@ pub use cgroup::Cgroup;
 pub use controller::Controller;
 pub use hierarchies::Hierarchies;
 pub use limits::{Limits, UNLIMITED, shown_memory};
+pub use mounts::mounts;
 pub use share::LAUNCHERS;
 pub use usage::Usage;
 

@@ -1,16 +1,16 @@
-//! What a container may use, as Mesos sets it (src/slave/containerizer/mesos/isolators/cgroups).
+//! Resource limits, as Mesos sets them (src/slave/containerizer/mesos/isolators/cgroups).
 
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use crate::cgroup::Cgroup;
+use crate::cgroup::{Cgroup, LEAF};
 use crate::controller::Controller;
 use crate::detect::Version;
 use crate::{files, soft_limit};
 
-/// No limit, for amounts of bytes and of processes.
+/// The absence of a limit on bytes or processes.
 pub const UNLIMITED: u64 = u64::MAX;
 
 const SHARES_PER_CPU: f64 = 1024.0;
@@ -19,23 +19,23 @@ const PERIOD_US: u64 = 100_000;
 const MIN_QUOTA_US: u64 = 1_000;
 const MIN_MEMORY_BYTES: u64 = 32 << 20;
 const SHOWN_MARGIN_BYTES: u64 = 1 << 20;
-/// Groups in that of a container which have its processes: ours, and the one that runtimes make.
+/// The child cgroups that hold a container's processes: ours, and the one that runtimes create.
 pub(crate) const PROCESSES: [&str; 2] = ["leaf", "run"];
 
-/// What is `None` stays as it is; a new group has no limits.
+/// Limits to apply. A field that is `None` stays unchanged, and a new cgroup has no limits.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Limits {
-    /// The share of the CPUs that it gets when others want them too.
+    /// The share of CPU time under contention, in CPUs.
     pub cpus: Option<f64>,
-    /// The most CPUs that it gets, also when others want none; infinite for all.
+    /// The hard CPU limit, in CPUs. Infinity means no limit.
     #[serde(with = "maybe_infinite", skip_serializing_if = "Option::is_none")]
     pub cpu_quota: Option<f64>,
-    /// What is left to it when memory is short.
+    /// The memory that is protected under memory pressure.
     pub memory_soft_bytes: Option<u64>,
-    /// When it needs more than this, it is killed.
+    /// The hard memory limit. A container that exceeds it is OOM-killed.
     pub memory_bytes: Option<u64>,
-    /// Memory and swap together, as `docker run --memory-swap` has it. At least `memory_bytes`.
+    /// Memory plus swap, as in `docker run --memory-swap`. At least `memory_bytes`.
     pub memory_and_swap_bytes: Option<u64>,
     /// Processes and threads.
     pub pids: Option<u64>,
@@ -45,9 +45,8 @@ fn shares(cpus: f64) -> u64 {
     ((cpus * SHARES_PER_CPU) as u64).clamp(*SHARES.start(), *SHARES.end())
 }
 
-/// As runc 1.1 and crun convert it: version 2 has 1 to 10000 instead of 2 to 262144. Later versions
-/// of theirs bend the line so that the defaults of both versions meet, and then four CPUs weigh
-/// three times as much as one. Between containers only the proportion matters.
+/// Maps v1 shares (2 to 262144) linearly to v2 weights (1 to 10000), as runc 1.1 and crun do. Their
+/// later versions use a curve, under which four CPUs weigh only three times as much as one.
 fn weight(shares: u64) -> u64 {
     1 + (shares - SHARES.start()) * 9_999 / (SHARES.end() - SHARES.start())
 }
@@ -60,7 +59,7 @@ fn quota_us(cpus: f64) -> u64 {
     }
 }
 
-/// As the kernel reads it: `none` is its word for no limit.
+/// Formats a limit. `none` is the file's keyword for no limit.
 fn text(limit: u64, none: &str) -> String {
     match limit {
         UNLIMITED => none.to_string(),
@@ -69,9 +68,15 @@ fn text(limit: u64, none: &str) -> String {
 }
 
 impl Cgroup {
-    /// Sets limits, also of a running container. The hard limit of its memory is never set below
-    /// what it uses, because that would kill it: then the old one stays.
+    /// Sets limits, even on a running container. A hard memory limit below the current usage is not
+    /// applied, because it would kill the container.
     pub fn set(&self, limits: &Limits) -> io::Result<()> {
+        if limits.cpu_quota.is_some_and(f64::is_finite) {
+            self.enable_for_processes(Controller::Cpu)?;
+        }
+        if limits.memory_bytes.is_some_and(|bytes| bytes != UNLIMITED) {
+            self.enable_for_processes(Controller::Memory)?;
+        }
         if let Some(cpus) = limits.cpus {
             match self.dir_with(Controller::Cpu)? {
                 (Version::V1, dir) => files::write(&dir.join("cpu.shares"), shares(cpus))?,
@@ -87,11 +92,28 @@ impl Cgroup {
         if limits.memory_bytes.is_some() {
             self.end_together()?;
         }
-        self.hold_to(limits)
+        self.set_hard_limits(limits)
     }
 
-    /// What a group cannot have more of, whatever it is the group of.
-    pub(crate) fn hold_to(&self, limits: &Limits) -> io::Result<()> {
+    /// Programs such as the JVM size themselves by the limits of their own cgroup, which
+    /// mirrors the container's. In v2, that cgroup has the files only if its parent enables the
+    /// controller.
+    fn enable_for_processes(&self, controller: Controller) -> io::Result<()> {
+        let (version, dir) = self.dir_with(controller)?;
+        if version == Version::V1 || dir.ends_with(LEAF) {
+            return Ok(());
+        }
+        let file = dir.join("cgroup.subtree_control");
+        match files::read_if_there(&file)? {
+            Some(enabled) if !enabled.split(' ').any(|name| name == controller.name()) => {
+                files::write(&file, format!("+{controller}"))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Sets the hard limits on memory and processes.
+    pub(crate) fn set_hard_limits(&self, limits: &Limits) -> io::Result<()> {
         let amounts = [limits.memory_bytes, limits.memory_and_swap_bytes];
         let [memory, with_swap] = amounts.map(|amount| amount.map(|a| a.max(MIN_MEMORY_BYTES)));
         if memory.is_some() || with_swap.is_some() {
@@ -135,13 +157,18 @@ impl Cgroup {
     fn set_soft_memory(&self, bytes: u64) -> io::Result<()> {
         match self.dir_with(Controller::Memory)? {
             (Version::V1, dir) => soft_limit::write(&dir, &text(bytes, "-1")),
-            // The other way round: it keeps this much when other containers need memory.
-            (Version::V2, dir) => files::write(&dir.join("memory.low"), text(bytes, "max")),
+            // In v2, the soft limit is memory that is protected from reclaim. A child is
+            // protected only as far as it claims protection itself.
+            (Version::V2, dir) => {
+                files::write(&dir.join("memory.low"), text(bytes, "max"))?;
+                let claims = PROCESSES.map(|group| dir.join(group).join("memory.low"));
+                let mut claims = claims.iter().filter(|file| file.exists());
+                claims.try_for_each(|file| files::write(file, "max"))
+            }
         }
     }
 
-    /// One process that is killed for memory ends its container, so the kernel may end all of it at
-    /// once. Version 2 can.
+    /// Any OOM kill ends the container, so in v2 the kernel may kill all its processes together.
     fn end_together(&self) -> io::Result<()> {
         let (_, dir) = self.dir_with(Controller::Memory)?;
         let file = dir.join("memory.oom.group");
@@ -158,12 +185,12 @@ impl Cgroup {
             Version::V2 => ("memory.max", "memory.current"),
         };
         let read = |name: &str| files::read_limit(&dir.join(name));
-        if let Some(wanted) = memory
-            && wanted < read(limit)?.unwrap_or(UNLIMITED)
-            && wanted < read(usage)?.unwrap_or(UNLIMITED)
+        if let Some(requested) = memory
+            && requested < read(limit)?.unwrap_or(UNLIMITED)
+            && requested < read(usage)?.unwrap_or(UNLIMITED)
         {
             let group = self.path().display();
-            tracing::debug!(%group, wanted, "more memory is in use: the old limit stays");
+            tracing::debug!(%group, limit = requested, "memory limit is below usage; not applied");
             return Ok(());
         }
         match version {
@@ -211,9 +238,8 @@ fn write_quota(version: Version, dir: &Path, quota: u64) -> io::Result<()> {
     }
 }
 
-/// What the group of a container's processes has for a limit of memory, as programs size themselves
-/// by it. It is a little more than the container's own, because whoever reaches that has to be
-/// killed for it.
+/// The memory limit of the cgroup that holds a container's processes, by which programs size
+/// themselves. It is slightly above the container's limit, so that the OOM event occurs there.
 pub fn shown_memory(memory_bytes: u64) -> u64 {
     match memory_bytes {
         UNLIMITED => UNLIMITED,
@@ -233,7 +259,7 @@ fn set_memory_1(dir: &Path, memory: Option<u64>, with_swap: Option<u64>) -> io::
         write(hard, memory)?;
         return without_swap_limits(with_swap);
     };
-    // At no time may the limit of both be below that of memory alone.
+    // The combined limit must never be below the memory limit, so the order matters.
     if memory > Some(files::parse_limit(&current).unwrap_or(UNLIMITED)) {
         write(both, with_swap.or(memory))?;
         write(hard, memory)
@@ -251,7 +277,7 @@ fn set_memory_2(dir: &Path, memory: Option<u64>, with_swap: Option<u64>) -> io::
     let Some(both) = with_swap else {
         return Ok(());
     };
-    // Here swap is limited by itself.
+    // In v2, swap has a separate limit.
     let swap = match files::read_limit(&hard)? {
         Some(memory) if both != UNLIMITED => both.checked_sub(memory).ok_or_else(|| {
             let text = format!("{both} bytes of memory and swap are less than {memory} of memory");
@@ -266,10 +292,10 @@ fn set_memory_2(dir: &Path, memory: Option<u64>, with_swap: Option<u64>) -> io::
     }
 }
 
-/// The kernel cannot limit swap, which does no harm on a machine without any.
-fn without_swap_limits(wanted: Option<u64>) -> io::Result<()> {
-    let is_limited = wanted.is_some_and(|wanted| wanted != UNLIMITED);
-    // The first line is a title.
+/// Handles a kernel that cannot limit swap, which is harmless on a host without swap.
+fn without_swap_limits(requested: Option<u64>) -> io::Result<()> {
+    let is_limited = requested.is_some_and(|requested| requested != UNLIMITED);
+    // The first line is a header.
     if !is_limited || files::read(Path::new("/proc/swaps"))?.lines().count() <= 1 {
         return Ok(());
     }
@@ -278,7 +304,7 @@ fn without_swap_limits(wanted: Option<u64>) -> io::Result<()> {
     Err(io::Error::new(ErrorKind::Unsupported, text))
 }
 
-/// JSON has no number for infinity, so it is the word that Mesos writes.
+/// JSON has no infinity, so it is written as the string that Mesos uses.
 mod maybe_infinite {
     use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -319,7 +345,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn cpus_in_the_numbers_of_the_kernel() {
+    fn cpus_convert_to_shares_weights_and_quotas() {
         let both = |cpus| (shares(cpus), weight(shares(cpus)));
         assert_eq!(both(0.0), (2, 1));
         assert_eq!(both(f64::NAN), (2, 1));
@@ -349,7 +375,7 @@ mod tests {
     }
 
     #[test]
-    fn version_2_has_words_and_numbers_of_its_own() {
+    fn version_2_limits_use_its_files_and_units() {
         let tree = Unified::new("cpu memory pids");
         let group = group_with_files(&tree);
         let limits = Limits {
@@ -395,10 +421,11 @@ mod tests {
     }
 
     #[test]
-    fn programs_find_a_limit_where_they_look() {
+    fn limits_are_mirrored_to_the_cgroups_of_the_processes() {
         let tree = Unified::new("cpu memory pids");
         let group = group_with_files(&tree);
         tree.file("c1/run/memory.max", "max");
+        tree.file("c1/cgroup.subtree_control", "");
         for (memory, shown) in [(64 << 20, "68157440"), (UNLIMITED, "max")] {
             let limits = Limits {
                 memory_bytes: Some(memory),
@@ -406,11 +433,12 @@ mod tests {
             };
             group.set(&limits).unwrap();
             assert_eq!(tree.read("c1/run/memory.max"), shown);
+            assert_eq!(tree.read("c1/cgroup.subtree_control"), "+memory");
         }
     }
 
     #[test]
-    fn memory_in_use_is_not_taken_away() {
+    fn memory_limit_is_not_lowered_below_the_usage() {
         let tree = Unified::new("memory");
         let group = group_with_files(&tree);
         let set = |megabytes: u64| {
@@ -434,7 +462,7 @@ mod tests {
     }
 
     #[test]
-    fn less_with_swap_than_without_is_refused() {
+    fn combined_limit_below_the_memory_limit_is_rejected() {
         let tree = Unified::new("memory");
         let limits = Limits {
             memory_bytes: Some(64 << 20),
@@ -446,7 +474,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_there_cannot_be_limited() {
+    fn limit_without_its_controller_is_an_error() {
         let tree = Unified::new("memory");
         let limits = Limits {
             pids: Some(5),

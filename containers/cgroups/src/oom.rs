@@ -1,4 +1,4 @@
-//! Out of memory: how often it killed a process of a container, and a wait for the first time.
+//! Counts the OOM kills in a container, and waits for the first one.
 
 use std::fs::File;
 use std::io::{self, Read, Seek};
@@ -13,22 +13,20 @@ use crate::controller::Controller;
 use crate::detect::Version;
 use crate::files::{self, is_gone, named, value_of};
 
-/// Version 1 tells that memory is short before it kills. So often, and after such pauses, is looked
-/// for the kill that follows.
-const LOOKS: u32 = 50;
+/// In v1, the OOM event precedes the kill, so the counter is polled this often afterwards.
+const POLLS: u32 = 50;
 const PAUSE: Timespec = Timespec {
     tv_sec: 0,
     tv_nsec: 20_000_000,
 };
 
 impl Cgroup {
-    /// Processes of the container that the kernel has killed because memory was short. What a
-    /// runtime has removed is no longer counted in version 1: ask before.
+    /// The number of OOM-killed processes. In v1, call this before the runtime removes its cgroup.
     pub fn oom_kills(&self) -> io::Result<u64> {
         let (version, dir) = self.dir_with(Controller::Memory)?;
         match version {
             Version::V1 => {
-                // Each group counts only what was killed in itself.
+                // Each cgroup counts only its own kills.
                 let mut sum = 0;
                 for group in cgroup::subtree(&dir)? {
                     match files::read(&group.join("memory.oom_control")) {
@@ -46,9 +44,8 @@ impl Cgroup {
         }
     }
 
-    /// Blocks until memory was short and a process of the container was killed for it, also if that
-    /// was before: `true`. Or until the group goes, in version 2 also until its last process ends:
-    /// `false`. Sleeps meanwhile, and needs two open files.
+    /// Blocks until a process has been OOM-killed, and returns true. Returns false when the cgroup
+    /// is removed or, in v2, becomes empty.
     pub fn wait_for_oom(&self) -> io::Result<bool> {
         let (version, dir) = self.dir_with(Controller::Memory)?;
         let ended = match version {
@@ -62,28 +59,28 @@ impl Cgroup {
     }
 
     fn wait_1(&self, dir: &Path) -> io::Result<bool> {
-        let told = listen(dir)?;
-        let mut looks = 0_u32;
+        let events = listen(dir)?;
+        let mut polls = 0_u32;
         loop {
             if self.oom_kills()? > 0 {
                 return Ok(true);
             }
-            // The kernel also tells when the group goes.
+            // The event also fires when the cgroup is removed.
             if !dir.exists() {
                 return Ok(false);
             }
-            let pause = (looks > 0).then_some(&PAUSE);
-            looks = looks.saturating_sub(1);
-            if poll(&mut [PollFd::new(&told, PollFlags::IN)], pause)? {
+            let pause = (polls > 0).then_some(&PAUSE);
+            polls = polls.saturating_sub(1);
+            if poll(&mut [PollFd::new(&events, PollFlags::IN)], pause)? {
                 let mut count = [0; 8];
-                rustix::io::read(&told, &mut count)?;
-                looks = LOOKS;
+                rustix::io::read(&events, &mut count)?;
+                polls = POLLS;
             }
         }
     }
 
-    /// What an operator and a framework read about a container that ran out of memory, in the words
-    /// of Mesos (src/slave/containerizer/mesos/isolators/cgroups/subsystems/memory.cpp).
+    /// The status message of an OOM-killed container, in Mesos' words
+    /// (src/slave/containerizer/mesos/isolators/cgroups/subsystems/memory.cpp).
     pub fn oom_message(&self) -> io::Result<String> {
         let usage = self.usage()?;
         let (_, dir) = self.dir_with(Controller::Memory)?;
@@ -96,13 +93,13 @@ impl Cgroup {
     }
 }
 
-/// The first line.
+/// The first line of the message.
 fn reason(limit: Option<u64>, peak: Option<u64>) -> String {
-    // The kernel reclaims before it kills, so that the last page need not have been in use.
+    // The kernel reclaims before it kills, so the peak may be slightly below the limit.
     let reached = |limit: u64| peak.is_none_or(|peak| peak >= limit - limit / 16);
     let cause = match limit.is_some_and(reached) {
         true => "Memory limit exceeded",
-        // Of a group above, and this one was the largest in it.
+        // An ancestor reached its limit, and this container was the largest in it.
         false => "Out of memory, together with other containers",
     };
     let requested = limit.map_or_else(|| "unlimited".to_string(), bytes);
@@ -110,7 +107,7 @@ fn reason(limit: Option<u64>, peak: Option<u64>) -> String {
     format!("{cause}: Requested: {requested} Maximum Used: {used}")
 }
 
-/// Mesos writes the largest unit that leaves no rest.
+/// Mesos uses the largest unit that divides the amount.
 fn bytes(amount: u64) -> String {
     let units = [(30, "GB"), (20, "MB"), (10, "KB")];
     let fits = |(shift, _): &&(u32, &str)| amount > 0 && amount.trailing_zeros() >= *shift;
@@ -120,18 +117,17 @@ fn bytes(amount: u64) -> String {
     }
 }
 
-/// Version 1 tells through a counter of events that is registered with the group.
+/// Registers an eventfd for OOM events in v1.
 fn listen(dir: &Path) -> io::Result<OwnedFd> {
-    let told = rustix::event::eventfd(0, EventfdFlags::CLOEXEC)?;
+    let events = rustix::event::eventfd(0, EventfdFlags::CLOEXEC)?;
     let file = dir.join("memory.oom_control");
     let subject = File::open(&file).map_err(|error| named("open", &file, error))?;
-    let numbers = format!("{} {}", told.as_raw_fd(), subject.as_raw_fd());
+    let numbers = format!("{} {}", events.as_raw_fd(), subject.as_raw_fd());
     files::write(&dir.join("cgroup.event_control"), numbers)?;
-    Ok(told)
+    Ok(events)
 }
 
-/// Version 2 wakes who polls a file that has changed since it was read. Unlike inotify that has no
-/// small limit for each user.
+/// In v2, `poll` reports changes of the event files. Unlike inotify, it has no per-user limit.
 fn wait_2(dir: &Path) -> io::Result<bool> {
     let mut memory = Watched::open(dir, "memory.events")?;
     let mut group = Watched::open(dir, "cgroup.events")?;
@@ -175,7 +171,7 @@ impl Watched {
     }
 }
 
-/// Whether something has happened, and not only time passed.
+/// Returns false on a timeout.
 fn poll(files: &mut [PollFd<'_>], timeout: Option<&Timespec>) -> io::Result<bool> {
     match rustix::event::poll(files, timeout) {
         Ok(count) => Ok(count > 0),
@@ -189,13 +185,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn amounts_as_mesos_writes_them() {
+    fn amounts_are_formatted_as_in_mesos() {
         let texts = [32 << 20, 3 << 30, (32 << 20) + 4096, 5, 0].map(bytes);
         assert_eq!(texts, ["32MB", "3GB", "32772KB", "5B", "0B"]);
     }
 
     #[test]
-    fn whose_limit_was_reached() {
+    fn message_distinguishes_own_limit_from_shared_limit() {
         let own = reason(Some(32 << 20), Some(32 << 20));
         assert_eq!(
             own,

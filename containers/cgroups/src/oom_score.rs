@@ -1,4 +1,4 @@
-//! Who goes first when all containers together need more memory than there is (Mesos:
+//! Decides which container is OOM-killed first when the host runs out of memory (Mesos:
 //! `MemorySubsystemProcess::isolate` in
 //! src/slave/containerizer/mesos/isolators/cgroups/subsystems/memory.cpp).
 
@@ -15,9 +15,8 @@ use crate::limits::UNLIMITED;
 use crate::{share, soft_limit};
 
 impl Cgroup {
-    /// `oom_score_adj` for the processes of this container. The kernel kills whoever uses most; one
-    /// that may use more than it was promised, and does, counts as if it used everything. 0 for all
-    /// others.
+    /// The `oom_score_adj` for this container's processes. It is positive only if the limit exceeds
+    /// the request, so that a container that bursts beyond its request is killed first.
     pub fn oom_score(&self) -> io::Result<i32> {
         if !self.hierarchies().controls(Controller::Memory) {
             return Ok(0);
@@ -31,20 +30,20 @@ impl Cgroup {
         Ok(score(soft, read(hard)?, share::total_memory()))
     }
 
-    /// A process has come here from another group.
+    /// Sets the score of a process that has just entered this cgroup.
     pub(crate) fn set_oom_score(&self, pid: u32) -> io::Result<()> {
         let file = Path::new("/proc")
             .join(pid.to_string())
             .join("oom_score_adj");
         match files::write(&file, self.oom_score()?) {
-            // Nobody can be less likely to go than the agent was made to be.
+            // Without privileges, the score cannot be lowered below the agent's.
             Err(error) if errno(&error) == Some(Errno::ACCESS) || is_gone(&error) => Ok(()),
             other => other,
         }
     }
 }
 
-/// Version 2 promises nothing by default, version 1 everything.
+/// The default soft limit is zero in v2 and unlimited in v1.
 fn score(soft: Option<u64>, hard: Option<u64>, total: u64) -> i32 {
     match soft {
         Some(soft) if soft > 0 && soft < hard.unwrap_or(UNLIMITED) => {
@@ -60,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_may_use_more_than_was_promised_goes_first() {
+    fn burstable_containers_are_killed_first() {
         let total = 1000 << 20;
         assert_eq!(score(Some(64 << 20), Some(64 << 20), total), 0);
         assert_eq!(score(Some(64 << 20), Some(128 << 20), total), 936);

@@ -1,4 +1,4 @@
-//! Removing a group, so that nothing of it is left.
+//! Removes cgroups.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -12,30 +12,29 @@ use rustix::io::Errno;
 
 use crate::cgroup::{self, Cgroup, LEAF};
 use crate::files::{errno, is_gone, named};
-use crate::kill::PATIENCE;
+use crate::kill::KILL_TIMEOUT;
 use crate::share::LAUNCHERS;
 
 const PAUSE: Duration = Duration::from_millis(5);
 
 impl Cgroup {
-    /// Kills what runs here and removes the group from all hierarchies, with all groups below it.
-    /// One that is gone is fine. An error says what is in the way after a minute.
+    /// Kills all processes, and removes the cgroup and its descendants from all hierarchies.
+    /// Idempotent. Fails if the cgroup is still busy after a minute.
     pub fn remove(&self) -> io::Result<()> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + KILL_TIMEOUT;
         loop {
             self.kill()?;
-            match self.remove_folders() {
-                // A process that has just ended can keep its group for a moment, and whoever was
-                // killed last can have made another group.
+            match self.remove_dirs() {
+                // An exiting process can hold its cgroup briefly, and the last one may have created
+                // another cgroup.
                 Err(error) if is_busy(&error) && Instant::now() < deadline => thread::sleep(PAUSE),
                 done => return done,
             }
         }
     }
 
-    /// Removes groups below this one, the one above all containers, that nobody remembers: they
-    /// have no process, nothing was made in them for `age`, and `is_known` does not know their
-    /// names. Tells how many there were.
+    /// Removes orphaned children: those without processes, unchanged for `age`, and not accepted by
+    /// `is_known`. Returns their number.
     pub fn remove_forgotten(
         &self,
         age: Duration,
@@ -44,8 +43,9 @@ impl Cgroup {
         let mut names = BTreeSet::new();
         for (_, dir) in self.dirs()? {
             let entries = fs::read_dir(&dir).into_iter().flatten().flatten();
-            let folders = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
-            names.extend(folders.filter_map(|entry| entry.file_name().into_string().ok()));
+            let directories =
+                entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
+            names.extend(directories.filter_map(|entry| entry.file_name().into_string().ok()));
         }
         let ours = [LAUNCHERS, LEAF];
         names.retain(|name| !ours.contains(&name.as_str()) && !is_known(name));
@@ -54,15 +54,15 @@ impl Cgroup {
             let group = self.child(&name);
             let dirs = group.dirs()?;
             let is_old = dirs.iter().all(|(_, dir)| is_older(dir, age));
-            // A process that comes meanwhile keeps its group: only empty ones can be removed.
-            if is_old && group.processes()?.is_empty() && group.remove_folders().is_ok() {
+            // This is safe against a new process, because only empty cgroups can be removed.
+            if is_old && group.processes()?.is_empty() && group.remove_dirs().is_ok() {
                 removed += 1;
             }
         }
         Ok(removed)
     }
 
-    fn remove_folders(&self) -> io::Result<()> {
+    fn remove_dirs(&self) -> io::Result<()> {
         for (_, dir) in self.dirs()? {
             for group in cgroup::subtree(&dir)? {
                 match fs::remove_dir(&group).map_err(|error| named("remove", &group, error)) {
@@ -75,7 +75,7 @@ impl Cgroup {
     }
 }
 
-/// Also a group that this hierarchy does not have.
+/// A cgroup that does not exist in this hierarchy counts as old.
 fn is_older(dir: &Path, age: Duration) -> bool {
     let Ok(found) = fs::metadata(dir) else {
         return true;

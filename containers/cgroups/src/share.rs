@@ -1,5 +1,5 @@
-//! The group above all containers, which leaves the agent its share: see the crate's documentation
-//! for the rules of the kernel behind it.
+//! The parent cgroup of all containers, whose limits reserve resources for the agent. The crate
+//! documentation explains the rules.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -10,12 +10,12 @@ use crate::files;
 use crate::hierarchies::Hierarchies;
 use crate::limits::Limits;
 
-/// The group beside the containers for the processes that watch them.
+/// The cgroup of the launchers, next to those of the containers.
 pub const LAUNCHERS: &str = "launchers";
 
 const RESERVED_BYTES: std::ops::RangeInclusive<u64> = 256 << 20..=1 << 30;
 
-/// What there is, for the agent and all containers.
+/// The resources that the agent and all containers share.
 #[derive(Debug, Clone, Copy, PartialEq)]
 struct Machine {
     memory_bytes: u64,
@@ -23,22 +23,21 @@ struct Machine {
 }
 
 impl Hierarchies {
-    /// Makes the group above all containers, and [`LAUNCHERS`] in it, or sets their limits anew.
-    /// Fails with what an operator can do about it.
+    /// Creates or updates the parent cgroup of all containers, and [`LAUNCHERS`] in it.
     pub fn prepare(&self, root: impl Into<PathBuf>) -> io::Result<Cgroup> {
         let all = self.group(root);
         all.create()?;
         let mut limits = for_containers(self.machine()?);
-        // The agent says once what cannot be controlled, and may go on without.
+        // The agent can run without these controllers.
         limits.memory_bytes = limits
             .memory_bytes
             .filter(|_| self.controls(Controller::Memory));
         limits.pids = limits.pids.filter(|_| self.controls(Controller::Pids));
-        all.hold_to(&limits)?;
+        all.set_hard_limits(&limits)?;
         let launchers = all.child(LAUNCHERS);
         launchers.create()?;
         if self.controls(Controller::Cpu) {
-            // They need little, and how a container has ended is not to wait for the others.
+            // Launchers use little CPU, and must not wait behind containers to report an exit.
             let cpus = Some(f64::INFINITY);
             launchers.set(&Limits {
                 cpus,
@@ -48,7 +47,7 @@ impl Hierarchies {
         Ok(all)
     }
 
-    /// A container that the agent runs in can have less than the machine.
+    /// If the agent runs in a container, that may have less than the host.
     fn machine(&self) -> io::Result<Machine> {
         let limit = |controller: Controller, names: [&str; 2]| {
             let Ok(hierarchy) = self.find(controller) else {
@@ -76,13 +75,13 @@ impl Hierarchies {
     }
 }
 
-/// Of the machine.
+/// The host's memory.
 pub fn total_memory() -> u64 {
     let info = rustix::system::sysinfo();
     info.totalram as u64 * u64::from(info.mem_unit)
 }
 
-/// What all containers together may take. The CPU needs no limit: a new group has the right weight.
+/// The limits for all containers together. The default CPU weight is already right.
 fn for_containers(machine: Machine) -> Limits {
     let reserved =
         (machine.memory_bytes / 16).clamp(*RESERVED_BYTES.start(), *RESERVED_BYTES.end());

@@ -1,5 +1,5 @@
-//! The memory that a group of version 1 was promised. New kernels take a soft limit and forget it,
-//! but it also decides who is killed first: there it is kept in an attribute of the folder.
+//! The soft memory limit in v1. New kernels accept it but do not store it. The OOM score depends on
+//! it, so it is then kept in an extended attribute.
 
 use std::io;
 use std::path::Path;
@@ -19,9 +19,9 @@ pub(crate) fn write(dir: &Path, value: &str) -> io::Result<()> {
         return Ok(());
     }
     match setxattr(dir, ATTRIBUTE, value.as_bytes(), XattrFlags::empty()) {
-        // Kernels without attributes are old enough to keep the limit.
+        // Kernels without these attributes are old enough to store the limit.
         Ok(()) | Err(Errno::NOTSUP) => Ok(()),
-        Err(errno) => Err(files::named("note the soft limit of", dir, errno.into())),
+        Err(errno) => Err(files::named("store the soft limit of", dir, errno.into())),
     }
 }
 

@@ -1,4 +1,4 @@
-//! A folder that looks like a hierarchy of version 2.
+//! A directory that looks like a hierarchy of version 2.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -7,16 +7,16 @@ use crate::detect::{Hierarchy, Version};
 use crate::hierarchies::Hierarchies;
 
 pub struct Unified {
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
     controllers: Vec<String>,
-    /// The group of this process.
+    /// This process's cgroup.
     pub own: PathBuf,
 }
 
 impl Unified {
     pub fn new(controllers: &str) -> Self {
         let tree = Self {
-            folder: tempfile::tempdir().unwrap(),
+            dir: tempfile::tempdir().unwrap(),
             controllers: controllers.split(' ').map(str::to_string).collect(),
             own: "init.scope".into(),
         };
@@ -27,7 +27,7 @@ impl Unified {
     pub fn hierarchies(&self) -> Hierarchies {
         Hierarchies::new(vec![Hierarchy {
             version: Version::V2,
-            mount: self.folder.path().to_owned(),
+            mount: self.dir.path().to_owned(),
             read_only: false,
             controllers: self.controllers.clone(),
             own: self.own.clone(),
@@ -35,10 +35,10 @@ impl Unified {
     }
 
     pub fn path(&self, name: impl AsRef<Path>) -> PathBuf {
-        self.folder.path().join(name)
+        self.dir.path().join(name)
     }
 
-    /// Files are there before the kernel would make them.
+    /// Creates a file that the kernel would create.
     pub fn file(&self, name: &str, text: &str) {
         let path = self.path(name);
         fs::create_dir_all(path.parent().unwrap()).unwrap();

@@ -1,4 +1,5 @@
-//! What a container has used (Mesos: src/slave/containerizer/mesos/isolators/cgroups/subsystems).
+//! A container's resource usage (Mesos:
+//! src/slave/containerizer/mesos/isolators/cgroups/subsystems).
 
 use std::collections::BTreeSet;
 use std::io;
@@ -13,21 +14,20 @@ use crate::detect::Version;
 use crate::files::{self, value_of};
 use crate::{kill, soft_limit};
 
-/// Statistics, with what Mesos has no fields for.
+/// Mesos' statistics, plus values for which it has no fields.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Usage {
     /// Fields of controllers that are missing stay empty.
     pub statistics: ResourceStatistics,
-    /// The most memory that it ever used at once.
+    /// The peak memory usage.
     pub memory_peak_bytes: Option<u64>,
     pub pids_limit: Option<u64>,
-    /// Processes that were killed because memory was short.
+    /// The number of OOM-killed processes.
     pub oom_kills: Option<u64>,
 }
 
 impl Cgroup {
-    /// Measures the container with everything below it. Limits are those that the kernel holds it
-    /// to.
+    /// Measures the container and its descendants. The limits are those that the kernel enforces.
     pub fn usage(&self) -> io::Result<Usage> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH);
         let mut usage = Usage::default();
@@ -92,7 +92,7 @@ impl Cgroup {
                 (quota.to_string(), period.to_string())
             }
         };
-        // `-1` and `max` are no numbers.
+        // `-1` and `max` do not parse, and mean no limit.
         if let (Ok(quota), Ok(period)) = (quota.parse::<u32>(), period.parse::<u32>()) {
             to.cpus_limit = Some(f64::from(quota) / f64::from(period));
         }
@@ -131,14 +131,14 @@ impl Cgroup {
                 statistics.mem_kmem_tcp_usage_bytes = value_of(&text, "sock");
                 statistics.mem_swap_bytes = swap;
                 statistics.mem_limit_bytes = optional("memory.max")?;
-                // Nothing is kept for it: that is no limit.
+                // Zero protection is not reported as a limit.
                 statistics.mem_soft_limit_bytes = optional("memory.low")?.filter(|low| *low > 0);
                 to.memory_peak_bytes = optional("memory.peak")?;
                 ["anon", "file", "file_mapped", "", "unevictable"]
             }
         };
         let [rss, cache, mapped, swap, unevictable] = names.map(|name| value_of(&text, name));
-        // Some exporters still read the names that Mesos had first.
+        // Some exporters still read Mesos' older field names.
         statistics.mem_rss_bytes = rss;
         statistics.mem_anon_bytes = rss;
         statistics.mem_cache_bytes = cache;
@@ -172,7 +172,7 @@ mod tests {
     use crate::test_support::Unified;
 
     #[test]
-    fn version_2_in_the_terms_of_mesos() {
+    fn version_2_statistics_map_to_mesos_fields() {
         let tree = Unified::new("cpu memory pids");
         let cpu = "usage_usec 3500000\nuser_usec 2500000\nsystem_usec 1000000\n\
                    nr_periods 10\nnr_throttled 4\nthrottled_usec 250000";
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_controlled_is_not_told() {
+    fn missing_controllers_leave_their_fields_empty() {
         let tree = Unified::new("io");
         tree.file("c1/cpu.stat", "user_usec 2500000\nsystem_usec 0");
         let found = tree.hierarchies().group("c1").usage().unwrap();

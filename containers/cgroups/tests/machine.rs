@@ -1,5 +1,5 @@
-//! On the hierarchies of this machine, with real processes, in groups of the tests' own. Skipped
-//! with the reason where there are none; `script/test-cgroup2` runs the same tests with version 2.
+//! Tests with real processes in this host's hierarchies. They are skipped, with the reason, if
+//! cgroups are unavailable. `script/test-cgroup2` runs them with v2.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
@@ -14,17 +14,17 @@ use caprock_cgroups::{Cgroup, Controller, Hierarchies, LAUNCHERS, Limits, UNLIMI
 use rustix::process::Signal;
 use rustix::thread::CpuSet;
 
-/// Far beyond what anything here takes, also on an emulated machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Generous even for an emulated machine.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A group with processes that go when the test ends.
+/// A cgroup whose processes are killed when the test ends.
 struct Group {
     group: Cgroup,
     children: Vec<Child>,
 }
 
 impl Group {
-    /// `None` if the machine has no groups for this process.
+    /// Returns `None` if this process cannot create cgroups.
     fn new(name: &str) -> Option<Self> {
         let path = format!("caprock-test-{}-{name}", std::process::id());
         let made = Hierarchies::detect().and_then(|hierarchies| {
@@ -77,12 +77,12 @@ impl Drop for Group {
         self.wait();
         if !thread::panicking() {
             removed.unwrap();
-            assert_eq!(folders(&self.group), Vec::<PathBuf>::new());
+            assert_eq!(dirs(&self.group), Vec::<PathBuf>::new());
         }
     }
 }
 
-/// Does nothing before it has read a line.
+/// The script waits for a line before it starts.
 fn waiting_shell(script: &str) -> Child {
     Command::new("setsid")
         .args(["sh", "-c", &format!("read go; {script}")])
@@ -93,17 +93,17 @@ fn waiting_shell(script: &str) -> Child {
         .unwrap()
 }
 
-/// Where the group is in the file system: in each hierarchy.
-fn folders(group: &Cgroup) -> Vec<PathBuf> {
+/// The cgroup's directory in each hierarchy.
+fn dirs(group: &Cgroup) -> Vec<PathBuf> {
     let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap();
     let groups = mounts.lines().filter(|line| line.contains(" - cgroup"));
     let points = groups.map(|line| line.split(' ').nth(4).unwrap());
-    let folders = points.map(|point| Path::new(point).join(group.path()));
-    folders.filter(|folder| folder.exists()).collect()
+    let dirs = points.map(|point| Path::new(point).join(group.path()));
+    dirs.filter(|dir| dir.exists()).collect()
 }
 
 fn until(what: &str, condition: impl Fn() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while !condition() {
         assert!(Instant::now() < deadline, "waited in vain: {what}");
         thread::sleep(Duration::from_millis(5));
@@ -123,7 +123,7 @@ fn a_process_is_in_every_hierarchy() {
     let own = test.group.path().join("leaf").display().to_string();
     let memberships = read(format!("/proc/{pid}/cgroup"));
     assert!(!memberships.is_empty());
-    // Beside version 1, version 2 may have groups for services only.
+    // On a hybrid host, v2 may be used only for services.
     let is_hybrid = memberships.lines().count() > 1;
     for line in memberships
         .lines()
@@ -132,7 +132,7 @@ fn a_process_is_in_every_hierarchy() {
         assert!(line.ends_with(&own), "{line}");
     }
     assert!(test.group.processes().unwrap().contains(&pid));
-    // Again is fine, and nothing that runs there is lost.
+    // Creating it again is harmless.
     test.group.create().unwrap();
     assert!(test.group.processes().unwrap().contains(&pid));
     let ended = test.group.add(0x3fff_ffff).unwrap_err().to_string();
@@ -140,13 +140,13 @@ fn a_process_is_in_every_hierarchy() {
 }
 
 #[test]
-fn the_kernel_holds_the_limits() {
+fn kernel_enforces_the_limits() {
     let Some(mut test) = Group::new("limits") else {
         return;
     };
     let mut limits = Limits {
         cpus: Some(0.5),
-        // Also reached where a machine has little time to give.
+        // The quota is low enough to be reached on a busy machine.
         cpu_quota: Some(0.01),
         memory_soft_bytes: Some(40 << 20),
         memory_bytes: Some(64 << 20),
@@ -169,7 +169,7 @@ fn the_kernel_holds_the_limits() {
         (Some(0.01), [Some(40), Some(64)], Some(9))
     );
 
-    // What a process had before it came here stays with the group before.
+    // Memory that was allocated before the move stays charged to the previous cgroup.
     test.run("text=$(head -c 1000000 /dev/zero | tr '\\0' x); while :; do :; done");
     until("it is throttled", || {
         let found = test.group.usage().unwrap().statistics;
@@ -219,7 +219,7 @@ fn memory_with_swap_is_limited_in_any_order() {
 }
 
 #[test]
-fn whoever_needs_too_much_memory_is_killed_and_counted() {
+fn process_above_the_memory_limit_is_killed_and_counted() {
     let Some(mut test) = Group::new("oom") else {
         return;
     };
@@ -237,7 +237,7 @@ fn whoever_needs_too_much_memory_is_killed_and_counted() {
     assert!(waiting.join().unwrap().unwrap());
     // Version 2 kills the shell as well, and counts one of them twice.
     assert!(test.group.oom_kills().unwrap() > 0);
-    // Who asks later hears of it too.
+    // A later call reports the kill too.
     assert!(test.group.wait_for_oom().unwrap());
     let message = test.group.oom_message().unwrap();
     let first = "Memory limit exceeded: Requested: 32MB Maximum Used: 3";
@@ -247,7 +247,7 @@ fn whoever_needs_too_much_memory_is_killed_and_counted() {
 }
 
 #[test]
-fn a_group_that_ends_in_peace_wakes_who_waits() {
+fn oom_wait_ends_when_the_cgroup_is_removed() {
     let Some(mut test) = Group::new("peace") else {
         return;
     };
@@ -261,7 +261,7 @@ fn a_group_that_ends_in_peace_wakes_who_waits() {
 }
 
 #[test]
-fn everything_dies_wherever_it_went() {
+fn kill_reaches_daemons_stopped_and_forking_processes() {
     let Some(mut test) = Group::new("kill") else {
         return;
     };
@@ -272,8 +272,8 @@ fn everything_dies_wherever_it_went() {
             ..Limits::default()
         })
         .unwrap();
-    // In a session of its own, left by its parent, deaf to signals, stopped, and one that forks all
-    // the time.
+    // One process has its own session, one is an orphan, one ignores signals, one is stopped, and
+    // one keeps forking.
     test.run("setsid sleep 100 & (sleep 101 &) ; exec sleep 102");
     test.run("trap '' TERM HUP INT; while :; do sleep 100; done");
     let stopped = test.run("kill -STOP $$; sleep 100");
@@ -294,17 +294,17 @@ fn everything_dies_wherever_it_went() {
 }
 
 #[test]
-fn the_frozen_die_too() {
+fn frozen_processes_are_killed() {
     let Some(mut test) = Group::new("frozen") else {
         return;
     };
     test.run("exec sleep 100");
     let mut frozen = false;
-    for folder in folders(&test.group) {
+    for dir in dirs(&test.group) {
         for (file, word) in [("freezer.state", "FROZEN"), ("cgroup.freeze", "1")] {
             // Where both versions are mounted, one is enough.
-            if !frozen && folder.join(file).exists() {
-                fs::write(folder.join(file), word).unwrap();
+            if !frozen && dir.join(file).exists() {
+                fs::write(dir.join(file), word).unwrap();
                 frozen = true;
             }
         }
@@ -315,7 +315,7 @@ fn the_frozen_die_too() {
 }
 
 #[test]
-fn groups_that_a_container_made_itself_go_with_it() {
+fn cgroups_that_a_container_created_are_removed_with_it() {
     let Some(mut test) = Group::new("below") else {
         return;
     };
@@ -326,13 +326,13 @@ fn groups_that_a_container_made_itself_go_with_it() {
     assert_eq!(test.group.processes().unwrap().len(), 2);
     test.group.remove().unwrap();
     assert!(!test.group.exists());
-    // Once more is fine.
+    // Removing it again is harmless.
     test.group.remove().unwrap();
     test.group.kill().unwrap();
 }
 
 #[test]
-fn nothing_is_left_of_many() {
+fn many_cgroups_are_removed_without_leftovers() {
     let Some(test) = Group::new("many") else {
         return;
     };
@@ -351,9 +351,9 @@ fn nothing_is_left_of_many() {
             });
         }
     });
-    let left: Vec<PathBuf> = folders(&test.group)
+    let left: Vec<PathBuf> = dirs(&test.group)
         .iter()
-        .flat_map(|folder| fs::read_dir(folder).unwrap())
+        .flat_map(|dir| fs::read_dir(dir).unwrap())
         .map(|entry| entry.unwrap().path())
         .filter(|path| path.is_dir() && !path.ends_with("leaf"))
         .collect();
@@ -383,9 +383,9 @@ fn the_agent_keeps_its_share_of_the_machine() {
     assert_eq!(all.usage().unwrap().statistics.mem_limit_bytes, Some(limit));
 }
 
-/// As in the test before, with limits that can be reached without harm to the machine.
+/// Like the previous test, but with limits that are safe to reach.
 #[test]
-fn no_container_takes_memory_or_processes_from_others_than_containers() {
+fn containers_cannot_exhaust_the_hosts_memory_or_processes() {
     let Some(mut test) = Group::new("greedy") else {
         return;
     };
@@ -410,11 +410,11 @@ fn no_container_takes_memory_or_processes_from_others_than_containers() {
     until("it has all processes that it can have", || {
         test.group.usage().unwrap().statistics.threads >= Some(39)
     });
-    // Others can still start some.
+    // Processes outside the containers can still fork.
     assert!(Command::new("true").status().unwrap().success());
     greedy.kill().unwrap();
 
-    // Without a fork: who has just been killed counts until its parent has noticed.
+    // Avoid forking, because a killed process counts until it is reaped.
     test.run_in(&greedy, "exec tail /dev/zero");
     until("it was killed", || greedy.oom_kills().unwrap() > 0);
     let message = greedy.oom_message().unwrap();
@@ -427,7 +427,7 @@ fn no_container_takes_memory_or_processes_from_others_than_containers() {
 }
 
 #[test]
-fn whoever_uses_more_than_was_promised_goes_first() {
+fn container_above_its_request_is_killed_first() {
     let Some(mut test) = Group::new("first") else {
         return;
     };
@@ -436,9 +436,9 @@ fn whoever_uses_more_than_was_promised_goes_first() {
         ..Limits::default()
     };
     test.group.set(&all).unwrap();
-    // Version 2 would end all of it, as it does with a pod.
-    for folder in folders(&test.group) {
-        let together = folder.join("memory.oom.group");
+    // With this setting, v2 would kill the whole parent, as it does for a pod.
+    for dir in dirs(&test.group) {
+        let together = dir.join("memory.oom.group");
         if together.exists() {
             fs::write(together, "0").unwrap();
         }
@@ -453,7 +453,7 @@ fn whoever_uses_more_than_was_promised_goes_first() {
         };
         group.set(&limits).unwrap();
     }
-    // The end of a pipe that nobody reads stays in memory.
+    // The data for a pipe without a reader stays in memory.
     let hold = "head -c 70000000 /dev/zero | tail -c 70000000 | sleep 1000";
     test.run_in(&modest, hold);
     until("one uses what it was promised", || {
@@ -468,7 +468,7 @@ fn whoever_uses_more_than_was_promised_goes_first() {
 }
 
 #[test]
-fn no_container_takes_the_cpu_from_others_than_containers() {
+fn containers_cannot_starve_the_host_of_cpu() {
     let Some(mut test) = Group::new("busy") else {
         return;
     };
@@ -497,14 +497,14 @@ fn no_container_takes_the_cpu_from_others_than_containers() {
     until("they run", || used_by(&busy) > 0.0);
     let before = used_by(&busy);
     other.stdin.take().unwrap().write_all(b"go\n").unwrap();
-    // Seconds of the CPU, however long that takes on a machine with other work.
+    // Measure CPU time, which does not depend on other load.
     until("both have worked", || {
         used_by(&busy) - before + used_by_process(other.id()) > 1.0
     });
     let (theirs, own) = (used_by(&busy) - before, used_by_process(other.id()));
     other.kill().unwrap();
     other.wait().unwrap();
-    // Half of it; one of 65 if it had to compete with the container itself.
+    // Expect half of the CPU. Competing with the container directly would give 1/65.
     assert!(
         own > theirs / 4.0,
         "{own} s beside {theirs} s of the container"
@@ -525,7 +525,7 @@ fn used_by_process(pid: u32) -> f64 {
 }
 
 #[test]
-fn what_is_there_is_told() {
+fn available_controllers_are_reported() {
     let Ok(hierarchies) = Hierarchies::detect() else {
         return;
     };

@@ -3,7 +3,7 @@
 
 use std::process::ExitCode;
 
-use caprock_images::{Images, Settings, Wanted};
+use caprock_images::{Images, Request, Settings};
 
 #[tokio::main]
 async fn main() -> ExitCode {
@@ -25,17 +25,17 @@ async fn pull(
     dir: String,
     name: String,
     mut more: impl Iterator<Item = String>,
-) -> Result<(), String> {
+) -> Result<(), Box<dyn std::error::Error>> {
     let mut settings = Settings::new(dir);
     if let Some(registry) = more.next() {
         settings.registry = registry.parse()?;
     }
     settings.docker_config = more.next();
-    let images = Images::open(settings).map_err(|error| error.to_string())?;
+    let images = Images::open(settings)?;
     let pulled = images
-        .provide(&Wanted::new(name), |line| eprintln!("{line}"))
+        .provide(&Request::new(name), |line| eprintln!("{line}"))
         .await;
-    let image = pulled.map_err(|error| error.to_string())?;
+    let image = pulled?;
     println!("{}", image.digest);
     for layer in &image.layers {
         println!("{}", layer.display());

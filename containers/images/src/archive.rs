@@ -1,5 +1,5 @@
-//! Images in files: a layout of OCI, or what `docker save` writes; each as a folder or as a tar
-//! file, which is read in place.
+//! Reads images from an OCI layout or from the output of `docker save`. Either may be a directory
+//! or a tar file, which is read in place.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -13,18 +13,19 @@ use serde::Deserialize;
 
 use crate::compression::{Kind, kind, unpacked};
 use crate::digest;
+use crate::error::PullError;
 use crate::manifest::{self, Document, MAX_BYTES};
 
-/// The list of images as Docker writes it.
+/// The image list of a Docker archive.
 const DOCKER_LIST: &str = "manifest.json";
-/// The same of OCI.
+/// The image list of an OCI layout.
 const OCI_LIST: &str = "index.json";
-/// The names that an OCI layout may give an image: in part, and in full.
+/// The annotations that hold an image's short and full name.
 const NAMES: [&str; 2] = [
     "org.opencontainers.image.ref.name",
     "io.containerd.image.name",
 ];
-/// An index may name others.
+/// Maximum nesting of indexes and of links.
 const MAX_DEPTH: usize = 5;
 
 /// The files of an archive, by their paths in it.
@@ -43,14 +44,14 @@ pub enum Part {
         start: u64,
         size: u64,
     },
-    /// Docker writes a layer that several images have once.
+    /// Docker stores a layer that several images share only once.
     Link(String),
 }
 
 /// An image in an archive.
 #[derive(Debug)]
 pub struct Entry {
-    /// Names, or tags alone.
+    /// Full names, or bare tags.
     pub names: Vec<String>,
     form: Form,
 }
@@ -69,17 +70,17 @@ struct DockerEntry {
     layers: Vec<String>,
 }
 
-/// What an entry leads to.
+/// The configuration and layers of an entry.
 #[derive(Debug)]
 pub struct Contents {
     pub digest: String,
     pub config: Vec<u8>,
-    /// Files with layers, the lowest first.
+    /// The paths of the layer files, lowest first.
     pub layers: Vec<String>,
 }
 
 impl Archive {
-    /// `scratch`: a folder for the plain content of an archive that is packed as a whole.
+    /// Opens an archive. A compressed one is decompressed into the directory `scratch`.
     pub fn open(path: &Path, scratch: &Path) -> io::Result<Self> {
         if path.is_dir() {
             return Ok(Self::Folder(path.to_owned()));
@@ -99,11 +100,14 @@ impl Archive {
         Ok(Self::Tar { file, parts })
     }
 
-    /// All images, under the names that they have here.
-    pub fn entries(&self) -> Result<Vec<Entry>, String> {
+    /// Lists the images in the archive.
+    pub fn entries(&self) -> Result<Vec<Entry>, PullError> {
         if let Some(list) = self.read(DOCKER_LIST)? {
-            let list: Vec<DockerEntry> = serde_json::from_slice(&list)
-                .map_err(|error| format!("{DOCKER_LIST} is not a list of images: {error}"))?;
+            let list: Vec<DockerEntry> =
+                serde_json::from_slice(&list).map_err(|source| PullError::ImageList {
+                    name: DOCKER_LIST,
+                    source,
+                })?;
             let entries = list.into_iter().map(|entry| Entry {
                 names: entry.repo_tags.clone().unwrap_or_default(),
                 form: Form::Docker(entry),
@@ -111,10 +115,7 @@ impl Archive {
             return Ok(entries.collect());
         }
         let Some(index) = self.index()? else {
-            return Err(format!(
-                "it has neither {OCI_LIST} nor {DOCKER_LIST}, as `skopeo copy` and `docker save` \
-                 write them"
-            ));
+            return Err(PullError::NotAnArchive);
         };
         let entries = index.manifests().iter().map(|manifest| Entry {
             names: names(manifest),
@@ -123,28 +124,29 @@ impl Archive {
         Ok(entries.collect())
     }
 
-    /// The image with this digest: newer archives of Docker tell it beside their list.
-    pub fn by_digest(&self, wanted: &Digest) -> Result<Option<Entry>, String> {
+    /// Finds an image by digest. Newer Docker archives include an OCI index for this.
+    pub fn by_digest(&self, digest: &Digest) -> Result<Option<Entry>, PullError> {
         let index = self.index()?;
         let mut manifests = index.iter().flat_map(|index| index.manifests());
-        let found = manifests.find(|manifest| manifest.digest() == wanted);
+        let found = manifests.find(|manifest| manifest.digest() == digest);
         Ok(found.map(|manifest| Entry {
             names: Vec::new(),
             form: Form::Oci(Box::new(manifest.clone())),
         }))
     }
 
-    fn index(&self) -> Result<Option<ImageIndex>, String> {
+    fn index(&self) -> Result<Option<ImageIndex>, PullError> {
         let Some(index) = self.read(OCI_LIST)? else {
             return Ok(None);
         };
         let index = serde_json::from_slice(&index);
-        index
-            .map(Some)
-            .map_err(|error| format!("{OCI_LIST} is not a list of images: {error}"))
+        index.map(Some).map_err(|source| PullError::ImageList {
+            name: OCI_LIST,
+            source,
+        })
     }
 
-    pub fn contents(&self, entry: &Entry) -> Result<Contents, String> {
+    pub fn contents(&self, entry: &Entry) -> Result<Contents, PullError> {
         match &entry.form {
             Form::Docker(entry) => {
                 let config = self.read_all(&entry.config)?;
@@ -158,7 +160,7 @@ impl Archive {
         }
     }
 
-    fn oci_contents(&self, descriptor: &Descriptor) -> Result<Contents, String> {
+    fn oci_contents(&self, descriptor: &Descriptor) -> Result<Contents, PullError> {
         let mut descriptor = descriptor.clone();
         for _ in 0..MAX_DEPTH {
             let next = match manifest::parse(&self.blob(descriptor.digest())?)? {
@@ -176,49 +178,50 @@ impl Archive {
             };
             descriptor = next;
         }
-        Err(format!(
-            "its index names others, more than {MAX_DEPTH} deep"
-        ))
+        Err(PullError::IndexTooDeep(MAX_DEPTH))
     }
 
-    fn blob(&self, digest: &Digest) -> Result<Vec<u8>, String> {
+    fn blob(&self, digest: &Digest) -> Result<Vec<u8>, PullError> {
         let bytes = self.read_all(&blob(digest))?;
         digest::check(&bytes, digest)?;
         Ok(bytes)
     }
 
-    fn read_all(&self, name: &str) -> Result<Vec<u8>, String> {
+    fn read_all(&self, name: &str) -> Result<Vec<u8>, PullError> {
         let found = self.read(name)?;
-        found.ok_or_else(|| format!("the archive has no '{name}', which it names itself"))
+        found.ok_or_else(|| PullError::MissingFile(name.into()))
     }
 
-    /// A small file, if it is there.
-    fn read(&self, name: &str) -> Result<Option<Vec<u8>>, String> {
-        let told = |error: io::Error| format!("cannot read '{name}': {error}");
+    /// Reads a small file, if it exists.
+    fn read(&self, name: &str) -> Result<Option<Vec<u8>>, PullError> {
+        let failed = |error| PullError::read(format!("'{name}'"), error);
         let (content, size) = match self.content(name) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-            found => found.map_err(told)?,
+            found => found.map_err(failed)?,
         };
         if size > MAX_BYTES {
-            return Err(format!("'{name}' is larger than {} MiB", MAX_BYTES >> 20));
+            return Err(PullError::FileTooLarge {
+                name: name.into(),
+                limit_bytes: MAX_BYTES,
+            });
         }
         let mut bytes = Vec::new();
         content
             .take(MAX_BYTES)
             .read_to_end(&mut bytes)
-            .map_err(told)?;
+            .map_err(failed)?;
         Ok(Some(bytes))
     }
 
     /// The content of a file, and its size.
     pub fn content(&self, name: &str) -> io::Result<(Box<dyn Read + Send>, u64)> {
         match self {
-            Self::Folder(folder) => {
+            Self::Folder(dir) => {
                 let inside = |part| matches!(part, Component::Normal(_) | Component::CurDir);
                 if !Path::new(name).components().all(inside) {
                     return Err(io::Error::other("it is outside of the archive"));
                 }
-                let file = File::open(folder.join(name))?;
+                let file = File::open(dir.join(name))?;
                 let size = file.metadata()?.len();
                 Ok((Box::new(file), size))
             }
@@ -244,7 +247,7 @@ impl Archive {
     }
 }
 
-/// A part of a file that others read, too.
+/// A byte range of a shared file.
 struct Section {
     file: Arc<File>,
     at: u64,
@@ -253,10 +256,10 @@ struct Section {
 
 impl Read for Section {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let wanted = buffer
+        let length = buffer
             .len()
             .min(usize::try_from(self.left).unwrap_or(usize::MAX));
-        let count = self.file.read_at(&mut buffer[..wanted], self.at)?;
+        let count = self.file.read_at(&mut buffer[..length], self.at)?;
         self.at += count as u64;
         self.left -= count as u64;
         Ok(count)
@@ -286,7 +289,7 @@ fn parts(file: &File) -> io::Result<HashMap<String, Part>> {
     Ok(parts)
 }
 
-/// A path as a key: without `.` and `..`.
+/// Normalizes a path by removing `.` and `..`.
 fn clean(path: &Path) -> String {
     let mut parts = Vec::new();
     for part in path.components() {

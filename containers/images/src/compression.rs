@@ -1,10 +1,10 @@
-//! Layers and archives are told by their first bytes: media types and file names are often wrong.
+//! Detects compression from the first bytes, because media types and file names are often wrong.
 
 use std::io::{self, BufReader, Cursor, Read};
 
 use flate2::read::MultiGzDecoder;
 
-/// The plain content of something that is packed with gzip or zstd, or not packed.
+/// Decompresses gzip or zstd, and passes uncompressed input through.
 pub fn unpacked<'a>(mut input: impl Read + Send + 'a) -> io::Result<Box<dyn Read + Send + 'a>> {
     let mut start = Vec::new();
     input.by_ref().take(6).read_to_end(&mut start)?;
@@ -12,11 +12,11 @@ pub fn unpacked<'a>(mut input: impl Read + Send + 'a) -> io::Result<Box<dyn Read
     let input = BufReader::with_capacity(128 << 10, Cursor::new(start).chain(input));
     match packed {
         Kind::Plain => Ok(Box::new(input)),
-        // Some writers end a member now and then, so that readers can begin in the middle.
+        // Some writers split the stream into several members, to allow seeking.
         Kind::Gzip => Ok(Box::new(MultiGzDecoder::new(input))),
         Kind::Zstd => Ok(Box::new(zstd::Decoder::with_buffer(input)?)),
         Kind::Other(name) => Err(io::Error::other(format!(
-            "it is packed with {name}; gzip, zstd and plain tar can be read"
+            "{name} compression is not supported: use gzip, zstd or plain tar"
         ))),
     }
 }
@@ -32,7 +32,7 @@ pub enum Kind {
 pub fn kind(start: &[u8]) -> Kind {
     match start {
         [0x1f, 0x8b, ..] => Kind::Gzip,
-        // The second form is a frame to be skipped, which some writers put first.
+        // The second pattern is a skippable frame, which some writers put first.
         [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => Kind::Zstd,
         [0xfd, b'7', b'z', b'X', b'Z', 0] => Kind::Other("xz"),
         [b'B', b'Z', b'h', b'1'..=b'9', ..] => Kind::Other("bzip2"),

@@ -1,11 +1,13 @@
-//! Content is known by its digest, and never believed without it.
+//! Computes and verifies content digests.
 
 use std::fmt::Write;
 
 use oci_spec::image::{Digest, DigestAlgorithm};
 use sha2::{Digest as _, Sha256, Sha512};
 
-/// Takes the digest of a content that comes in pieces.
+use crate::error::PullError;
+
+/// Computes a digest incrementally.
 #[derive(Debug, Clone)]
 pub enum Hasher {
     Sha256(Sha256),
@@ -13,12 +15,12 @@ pub enum Hasher {
 }
 
 impl Hasher {
-    /// In the algorithm of the digest that is expected.
-    pub fn like(expected: &Digest) -> Result<Self, String> {
+    /// Uses the algorithm of the expected digest.
+    pub fn like(expected: &Digest) -> Result<Self, PullError> {
         match expected.algorithm() {
             DigestAlgorithm::Sha256 => Ok(Self::Sha256(Sha256::new())),
             DigestAlgorithm::Sha512 => Ok(Self::Sha512(Sha512::new())),
-            other => Err(format!("digests of the kind '{other}' cannot be checked")),
+            other => Err(PullError::DigestAlgorithm(other.to_string())),
         }
     }
 
@@ -29,32 +31,33 @@ impl Hasher {
         }
     }
 
-    pub fn check(self, expected: &Digest) -> Result<(), String> {
+    pub fn check(self, expected: &Digest) -> Result<(), PullError> {
         let found = match self {
-            Self::Sha256(hasher) => written("sha256", &hasher.finalize()),
-            Self::Sha512(hasher) => written("sha512", &hasher.finalize()),
+            Self::Sha256(hasher) => format_digest("sha256", &hasher.finalize()),
+            Self::Sha512(hasher) => format_digest("sha512", &hasher.finalize()),
         };
         if found == expected.as_ref() {
             return Ok(());
         }
-        Err(format!(
-            "its content is not what its digest says: it has {found} instead of {expected}"
-        ))
+        Err(PullError::DigestMismatch {
+            expected: expected.to_string(),
+            actual: found,
+        })
     }
 }
 
-/// The digest of a content that nothing is known about.
+/// The SHA-256 digest of the bytes.
 pub fn of(bytes: &[u8]) -> String {
-    written("sha256", &Sha256::digest(bytes))
+    format_digest("sha256", &Sha256::digest(bytes))
 }
 
-pub fn check(bytes: &[u8], expected: &Digest) -> Result<(), String> {
+pub fn check(bytes: &[u8], expected: &Digest) -> Result<(), PullError> {
     let mut hasher = Hasher::like(expected)?;
     hasher.update(bytes);
     hasher.check(expected)
 }
 
-fn written(algorithm: &str, hash: &[u8]) -> String {
+fn format_digest(algorithm: &str, hash: &[u8]) -> String {
     let mut text = format!("{algorithm}:");
     for byte in hash {
         // Writing into a string cannot fail.
@@ -68,16 +71,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn contents_are_told_apart() {
+    fn different_content_fails_verification() {
         let digest: Digest = of(b"abc").parse().unwrap();
         let known = "sha256:ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
         assert_eq!(digest.as_ref(), known);
-        assert_eq!(check(b"abc", &digest), Ok(()));
-        let error = check(b"abd", &digest).unwrap_err();
+        check(b"abc", &digest).unwrap();
+        let error = check(b"abd", &digest).unwrap_err().to_string();
         assert!(error.contains("instead of sha256:ba78"), "{error}");
         let long: Digest = format!("sha512:{}", "0".repeat(128)).parse().unwrap();
-        assert!(check(b"", &long).unwrap_err().contains("sha512:cf83e1357e"));
+        assert!(
+            check(b"", &long)
+                .unwrap_err()
+                .to_string()
+                .contains("sha512:cf83e1357e")
+        );
         let odd: Digest = "md5:00".parse().unwrap();
-        assert!(check(b"", &odd).unwrap_err().contains("'md5'"));
+        assert!(check(b"", &odd).unwrap_err().to_string().contains("'md5'"));
     }
 }

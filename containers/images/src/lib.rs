@@ -1,28 +1,29 @@
-//! Images of containers: found by name, pulled, unpacked once for all, and collected.
+//! Container images: resolves names, pulls and unpacks each layer once, and deletes unused images.
 //!
-//! It gives folders, one for each layer, and the configuration of the image. It mounts nothing and
+//! The result is one directory per layer, plus the image's configuration. This crate mounts and
 //! runs nothing.
 //!
 //! ```text
-//!   Wanted ──► name ──► store: is it there? ── yes ──────────────────────────► Image
+//!   Request ─► name ──► store: is it there? ── yes ──────────────────────────► Image
 //!                         │ no                                                  ▲
 //!                         ▼                                                     │
-//!              shared: one pull for all who wait                                │
+//!              shared: concurrent requests join                                 │
 //!                         ▼                                                     │
-//!   source ──► registry, or a folder of archives ──► manifest ──► layers ──► store
-//!                 (logins, tls)      (folder, archive)     (compression, unpack)
+//!   source ──► registry, or a directory of archives ──► manifest ──► layers ──► store
+//!                 (logins, tls)      (local, archive)     (compression, unpack)
 //! ```
 //!
 //! Reading order: `request`, `name`, `source`; `shared`, `pull`, `manifest`; `registry` with
-//! `logins` and `tls`; `folder` and `archive`; `unpack`, `store`.
+//! `logins` and `tls`; `local` and `archive`; `unpack`, `store`.
 //!
-//! [`Images::collect`] leaves an [`Image`] alone that somebody holds. Keep it until a file says
-//! which layers the container has: `collect` asks for those, too.
+//! [`Images::collect`] keeps every [`Image`] that is still referenced. Hold the value until the
+//! container's layers are recorded on disk, where `collect` also looks.
 
 mod archive;
 mod compression;
 mod digest;
-mod folder;
+mod error;
+mod local;
 mod logins;
 mod manifest;
 mod metrics;
@@ -47,9 +48,13 @@ use std::time::{Duration, Instant};
 
 use oci_spec::image::Config;
 
+pub use error::{
+    ConfigError, Error, HelperError, NameError, PullError, RegistryError, RequestError, SourceError,
+};
+
 pub use metrics::Metrics;
 pub use name::Name;
-pub use request::Wanted;
+pub use request::Request;
 pub use source::{DefaultRegistry, Source};
 pub use store::Collected;
 
@@ -61,24 +66,24 @@ use store::{Lease, Record, Store};
 
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// Where images are kept. One process at a time has it.
+    /// The image store. Only one process can use it at a time.
     pub dir: PathBuf,
     pub registry: Source,
-    /// Logins: the path of a configuration of Docker, or its text.
+    /// The path or the contents of a Docker configuration with registry logins.
     pub docker_config: Option<String>,
-    /// Certificates of authorities to trust beside those of this machine, in PEM.
+    /// PEM files with CA certificates to trust in addition to the system's.
     pub ca_files: Vec<PathBuf>,
     /// Registries (`HOST:PORT` or a CIDR range) that may use plaintext or an untrusted certificate.
     /// Those on loopback always may.
     pub insecure_registries: Vec<String>,
-    /// A pull ends that brings less than a byte a second for so long.
+    /// A pull fails if it averages less than one byte per second for this long.
     pub stall_timeout: Duration,
-    /// Before a request that failed is sent again; it doubles each time.
+    /// The delay before the first retry of a request. It doubles with each retry.
     pub retry_delay: Duration,
 }
 
 impl Settings {
-    /// Docker Hub, without a login.
+    /// Default settings: Docker Hub, without a login.
     pub fn new(dir: impl Into<PathBuf>) -> Self {
         Self {
             dir: dir.into(),
@@ -92,14 +97,14 @@ impl Settings {
     }
 }
 
-/// An image whose layers are on disk, and stay there as long as this value or a clone of it lives.
+/// An unpacked image. Its layers stay on disk while this value or a clone exists.
 #[derive(Debug, Clone)]
 pub struct Image {
-    /// Of the manifest, or of the configuration if the image came without one.
+    /// The digest of the manifest, or of the configuration if there is no manifest.
     pub digest: String,
-    /// Folders for overlayfs, the lowest first. They have one parent, and short names.
+    /// The layer directories, lowest first.
     pub layers: Vec<PathBuf>,
-    /// How to run it.
+    /// The image's runtime configuration.
     pub config: Config,
     _leases: Arc<Vec<Lease>>,
 }
@@ -108,20 +113,11 @@ impl Image {
     fn new(store: &Store, record: Record, leases: Vec<Lease>) -> Self {
         Self {
             digest: record.digest,
-            layers: store.folders(&leases),
+            layers: store.dirs(&leases),
             config: record.config,
             _leases: Arc::new(leases),
         }
     }
-}
-
-/// Why there is no image.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Error {
-    #[error("'{name}' is not the name of an image: {cause}")]
-    Name { name: String, cause: String },
-    #[error("cannot pull the image '{name}': {cause}")]
-    Pull { name: String, cause: String },
 }
 
 /// All images of an agent.
@@ -134,7 +130,7 @@ pub struct Images {
 
 impl Images {
     /// # Errors
-    /// A setting is wrong, or the folder cannot be used; they say which.
+    /// Fails if a setting is invalid or the store cannot be used.
     pub fn open(settings: Settings) -> io::Result<Self> {
         for file in &settings.ca_files {
             tls::read(file).map_err(io::Error::other)?;
@@ -156,32 +152,32 @@ impl Images {
         })
     }
 
-    /// The image, pulled if it is not there. Two that want the same one pull it once.
+    /// Returns an image, and pulls it if needed. Concurrent requests share one pull.
     ///
-    /// `progress` gets lines for people, one at a time.
+    /// `progress` receives lines of text for the user.
     pub async fn provide(
         &self,
-        wanted: &Wanted,
+        request: &Request,
         progress: impl Fn(&str) + Send + Sync,
     ) -> Result<Image, Error> {
-        let name: Name = wanted.name.parse().map_err(|cause| Error::Name {
-            name: wanted.name.clone(),
-            cause,
+        let name: Name = request.name.parse().map_err(|source| Error::Name {
+            name: request.name.clone(),
+            source,
         })?;
         let key = self.key(&name);
         let store = &self.puller.store;
-        if !wanted.force_pull
+        if !request.force_pull
             && let Some((record, leases)) = store.image(&key)
         {
             return Ok(Image::new(store, record, leases));
         }
         let began = Instant::now();
-        let pull_secret = wanted.pull_secret.clone();
+        let pull_secret = request.pull_secret.clone();
         let task = Task { key, pull_secret };
         let pull = self.pulls.join(task, &name, &self.puller, &self.counters);
-        let image = pull.wait(&progress).await.map_err(|cause| Error::Pull {
+        let image = pull.wait(&progress).await.map_err(|source| Error::Pull {
             name: name.to_string(),
-            cause,
+            source,
         })?;
         progress(&format!(
             "Pulled {name} in {:.1} s",
@@ -190,9 +186,8 @@ impl Images {
         Ok(image)
     }
 
-    /// Deletes what nobody uses and nobody has used for `unused_for`, but for images with the names
-    /// of `keep`. `in_use` finds the layers of containers whose [`Image`] this process does not
-    /// hold any more.
+    /// Deletes the images that have been unused for `unused_for`, except those in `keep`. `in_use`
+    /// lists the layers of containers for which this process holds no [`Image`].
     pub async fn collect(
         &self,
         in_use: impl FnOnce() -> io::Result<BTreeSet<PathBuf>> + Send + 'static,
@@ -204,14 +199,14 @@ impl Images {
         let kept = move |name: &str| keep.iter().any(|kept| kept == name);
         let work = move || {
             let collected = store.collect(in_use, unused_for, kept)?;
-            // Also what an interrupted pull or process has left.
+            // This also syncs layers that an interrupted pull has left unsynced.
             store.settle()?;
             Ok(collected)
         };
         tokio::task::spawn_blocking(work).await?
     }
 
-    /// Where they are kept.
+    /// The directory of the image store.
     pub fn dir(&self) -> &Path {
         &self.puller.settings.dir
     }
@@ -220,8 +215,8 @@ impl Images {
         self.counters.with(self.puller.store.usage())
     }
 
-    /// An image under one name, however it is spelled. It says where it comes from, as the agent
-    /// may have another default registry the next time.
+    /// The canonical name of an image in the store. It includes the registry, because the agent's
+    /// default registry may change.
     fn key(&self, name: &Name) -> String {
         let settings = &self.puller.settings;
         let reference = name.reference();

@@ -1,5 +1,5 @@
-//! Logins to registries, from the configuration of Docker: `config.json`, the older `.dockercfg`,
-//! or a pull secret, which is the same text.
+//! Registry logins from a Docker configuration: `config.json`, the older `.dockercfg`, or a pull
+//! secret in either format.
 
 mod helper;
 
@@ -11,14 +11,16 @@ use base64::alphabet::STANDARD;
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use serde_json::{Map, Value};
 
+use crate::error::{ConfigError, PullError};
+
 use crate::name::{self, DOCKER_HUB};
 
-/// As `docker login` writes it, and as people do who leave out the end.
+/// Accepts Base64 with or without padding.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
     &STANDARD,
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
 );
-/// What a credential helper answers as the user if its secret is an identity token.
+/// The user name with which a credential helper marks an identity token.
 const TOKEN_USER: &str = "<token>";
 
 /// How to log in to a registry.
@@ -28,9 +30,9 @@ pub enum Login {
         user: String,
         password: String,
     },
-    /// To be changed for a token at the registry's token server.
+    /// Exchanged for an access token at the registry's token server.
     IdentityToken(String),
-    /// To be shown to the registry as it is.
+    /// Sent to the registry as a bearer token.
     RegistryToken(String),
 }
 
@@ -40,32 +42,31 @@ impl fmt::Debug for Login {
     }
 }
 
-/// All that a configuration has.
+/// The logins and credential helpers of a configuration.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Logins {
-    /// By registry, and perhaps the beginning of the repositories that it is for.
+    /// Keyed by registry, optionally followed by a repository prefix.
     logins: Vec<(String, Login)>,
-    /// Programs that know logins, by registry.
+    /// Credential helpers by registry.
     helpers: Vec<(String, String)>,
-    /// The program for all other registries.
+    /// The credential helper for all other registries.
     store: Option<String>,
 }
 
 impl Logins {
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, ConfigError> {
         let text = plain(text);
         if text.is_empty() {
             return Ok(Self::default());
         }
-        // Secrets of Kubernetes are shown in Base64.
+        // Kubernetes shows secrets in Base64.
         let packed: String = text.split_whitespace().collect();
         let decoded = BASE64.decode(packed).ok();
         let decoded = decoded.and_then(|bytes| String::from_utf8(bytes).ok());
         let text = decoded.as_deref().map_or(text, plain);
-        let config: Value =
-            serde_json::from_str(text).map_err(|error| format!("it is not JSON: {error}"))?;
+        let config: Value = serde_json::from_str(text)?;
         let Value::Object(config) = config else {
-            return Err("it is not a JSON object, as `docker login` writes it".to_owned());
+            return Err(ConfigError::NotAnObject);
         };
         let known = ["auths", "credHelpers", "credsStore"];
         let logins = match field(&config, "auths") {
@@ -90,46 +91,43 @@ impl Logins {
         })
     }
 
-    /// The login for a repository, from here or from a program that the configuration names.
-    /// Nobody but the operator of this machine may have programs run: `may_run`.
+    /// Finds the login for a repository. Credential helpers run only if `may_run` is set, which it
+    /// must be only for the operator's own configuration.
     pub async fn find(
         &self,
         registry: &str,
         repository: &str,
         may_run: bool,
-        patience: Duration,
-    ) -> Result<Option<Login>, String> {
+        timeout: Duration,
+    ) -> Result<Option<Login>, PullError> {
         let helper = self.helpers.iter().find(|(of, _)| of == registry);
         let helper = helper.map(|(_, helper)| helper).or(self.store.as_ref());
-        let written = self.written(registry, repository);
+        let stored = self.stored(registry, repository);
         match helper {
-            Some(helper) if may_run || written.is_none() => {
+            Some(helper) if may_run || stored.is_none() => {
                 if !may_run {
-                    return Err(format!(
-                        "the pull secret leaves the login to the credential helper '{helper}'; it \
-                         has to have the login itself"
-                    ));
+                    return Err(PullError::HelperInPullSecret(helper.clone()));
                 }
-                // Docker Hub has its old address there.
+                // Helpers know Docker Hub by its legacy address.
                 let server = match registry {
                     DOCKER_HUB => "https://index.docker.io/v1/",
                     registry => registry,
                 };
                 // The helper takes precedence, because `auths` often holds an expired login.
-                match helper::ask(helper, server, patience).await {
-                    Err(error) if written.is_some() => {
+                match helper::ask(helper, server, timeout).await {
+                    Err(error) if stored.is_some() => {
                         tracing::warn!(%registry, %error, "using the login from 'auths' instead");
-                        Ok(written)
+                        Ok(stored)
                     }
-                    answer => Ok(answer?.or(written)),
+                    answer => Ok(answer?.or(stored)),
                 }
             }
-            _ => Ok(written),
+            _ => Ok(stored),
         }
     }
 
-    /// The login with the longest fitting beginning of the repository's name.
-    fn written(&self, registry: &str, repository: &str) -> Option<Login> {
+    /// The stored login with the longest matching repository prefix.
+    fn stored(&self, registry: &str, repository: &str) -> Option<Login> {
         let path = format!("{registry}/{repository}");
         let fits = |key: &str| {
             path.strip_prefix(key)
@@ -141,12 +139,12 @@ impl Logins {
     }
 }
 
-/// Without the mark that some editors put first.
+/// Strips a byte-order mark and surrounding whitespace.
 fn plain(text: &str) -> &str {
     text.trim_start_matches('\u{feff}').trim()
 }
 
-/// Go reads the names of fields in any case, and so Docker does.
+/// Docker matches field names case-insensitively, as Go does.
 fn field<'a>(object: &'a Map<String, Value>, name: &str) -> Option<&'a Value> {
     let exact = object.get(name);
     let other = || {
@@ -158,27 +156,37 @@ fn field<'a>(object: &'a Map<String, Value>, name: &str) -> Option<&'a Value> {
     found.filter(|value| !value.is_null())
 }
 
-fn object<'a>(value: &'a Value, name: &str) -> Result<&'a Map<String, Value>, String> {
+fn object<'a>(value: &'a Value, name: &str) -> Result<&'a Map<String, Value>, ConfigError> {
     let object = value.as_object();
-    object.ok_or_else(|| format!("'{name}' is not an object with registries as its keys"))
+    object.ok_or_else(|| wrong_type(name, "an object with registries as keys"))
 }
 
-fn text_of<'a>(value: &'a Value, name: &str) -> Result<&'a str, String> {
+fn text_of<'a>(value: &'a Value, name: &str) -> Result<&'a str, ConfigError> {
     let text = value.as_str().map(str::trim);
-    text.ok_or_else(|| format!("'{name}' does not name a program"))
+    text.ok_or_else(|| wrong_type(name, "the name of a credential helper"))
 }
 
-/// `all`: whatever is there is a registry. Else it may be another setting.
-fn logins(auths: &Map<String, Value>, all: bool) -> Result<Vec<(String, Login)>, String> {
+fn wrong_type(field: &str, expected: &'static str) -> ConfigError {
+    ConfigError::WrongType {
+        field: field.into(),
+        expected,
+    }
+}
+
+/// With `all`, every key is a registry. Otherwise some keys may be other settings.
+fn logins(auths: &Map<String, Value>, all: bool) -> Result<Vec<(String, Login)>, ConfigError> {
     let mut logins = Vec::new();
     for (registry, entry) in auths {
         let login = match entry.as_object() {
             Some(entry) => login(entry),
-            None if all => Err("it is not an object".to_owned()),
+            None if all => Err(ConfigError::NotAnObject),
             None => Ok(None),
         };
-        let named = |cause| format!("the login for '{registry}': {cause}");
-        // An empty entry says that a credential helper knows it.
+        let named = |error| ConfigError::Login {
+            registry: registry.clone(),
+            source: Box::new(error),
+        };
+        // An empty entry means that a credential helper has the login.
         if let Some(login) = login.map_err(named)? {
             logins.push((key(registry), login));
         }
@@ -186,11 +194,11 @@ fn logins(auths: &Map<String, Value>, all: bool) -> Result<Vec<(String, Login)>,
     Ok(logins)
 }
 
-fn login(entry: &Map<String, Value>) -> Result<Option<Login>, String> {
+fn login(entry: &Map<String, Value>) -> Result<Option<Login>, ConfigError> {
     let text = |name: &str| match field(entry, name) {
         None => Ok(None),
         Some(Value::String(text)) => Ok(Some(text.trim_end_matches(['\r', '\n']).to_owned())),
-        Some(_) => Err(format!("'{name}' is not a text")),
+        Some(_) => Err(wrong_type(name, "a string")),
     };
     let text = |name: &str| text(name).map(|text| text.filter(|text| !text.is_empty()));
     if let Some(token) = text("registrytoken")? {
@@ -207,27 +215,32 @@ fn login(entry: &Map<String, Value>) -> Result<Option<Login>, String> {
             user: user.trim().to_owned(),
             password,
         })),
-        (Some(_), None) => Err("it has a 'username' and no 'password'".to_owned()),
-        (None, Some(_)) => Err("it has a 'password' and no 'username'".to_owned()),
+        (Some(_), None) => Err(ConfigError::Incomplete {
+            present: "username",
+            missing: "password",
+        }),
+        (None, Some(_)) => Err(ConfigError::Incomplete {
+            present: "password",
+            missing: "username",
+        }),
         (None, None) => Ok(None),
     }
 }
 
 /// `user:password` in Base64.
-fn password(auth: &str) -> Result<Login, String> {
+fn password(auth: &str) -> Result<Login, ConfigError> {
     let packed: String = auth.split_whitespace().collect();
-    let wrong = "'auth' has to be user:password in Base64, as `docker login` writes it";
-    let bytes = BASE64.decode(packed).map_err(|_| wrong)?;
-    let text = String::from_utf8(bytes).map_err(|_| wrong)?;
-    let (user, password) = text.split_once(':').ok_or(wrong)?;
+    let bytes = BASE64.decode(packed).map_err(|_| ConfigError::Auth)?;
+    let text = String::from_utf8(bytes).map_err(|_| ConfigError::Auth)?;
+    let (user, password) = text.split_once(':').ok_or(ConfigError::Auth)?;
     Ok(Login::Password {
         user: user.to_owned(),
-        // `echo` and some versions of Docker leave these behind it.
+        // `echo` and some versions of Docker append these.
         password: password.trim_end_matches(['\0', '\r', '\n']).to_owned(),
     })
 }
 
-/// A registry as people write it here: with `https://`, the path of an API, or a slash too many.
+/// Normalizes a registry key, which may have a scheme, an API path or extra slashes.
 fn key(text: &str) -> String {
     let text = text.trim();
     let address = text.split_once("://").map_or(text, |(_, address)| address);
@@ -235,10 +248,10 @@ fn key(text: &str) -> String {
     let host = host.strip_suffix(":443").unwrap_or(host);
     let path = path.trim_matches('/');
     match path {
-        "" | "v1" | "v2" => name::usual(host),
+        "" | "v1" | "v2" => name::normalize_registry(host),
         path => {
             let path = path.trim_start_matches("v2/").trim_start_matches("v1/");
-            format!("{}/{path}", name::usual(host))
+            format!("{}/{path}", name::normalize_registry(host))
         }
     }
 }

@@ -1,13 +1,14 @@
-//! What an image is made of: manifests of OCI and of Docker (schema 2), and the indexes that have
-//! one for each kind of machine.
+//! Parses OCI and Docker (schema 2) manifests, and the indexes that list one for each platform.
 
 use oci_spec::image::{Arch, Config, Descriptor, Digest, ImageIndex, ImageManifest, Os, Platform};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-/// Of a manifest, an index or a configuration. Registries themselves take no larger ones.
+use crate::error::PullError;
+
+/// Maximum size of a manifest, an index or a configuration. Registries have the same limit.
 pub const MAX_BYTES: u64 = 4 << 20;
-/// What registries are asked for.
+/// The `Accept` header for registry requests.
 pub const MEDIA_TYPES: &str = "application/vnd.oci.image.index.v1+json, \
     application/vnd.docker.distribution.manifest.list.v2+json, \
     application/vnd.oci.image.manifest.v1+json, \
@@ -19,23 +20,21 @@ pub enum Document {
     Index(Box<ImageIndex>),
 }
 
-/// Tells the kinds apart by what they have: media types are left out, or are wrong.
+/// Detects the kind of document from its fields, because media types may be missing or wrong.
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Shape {
     manifests: Option<IgnoredAny>,
     layers: Option<IgnoredAny>,
-    /// Of the first schema.
+    /// Present only in schema 1.
     fs_layers: Option<IgnoredAny>,
 }
 
-pub fn parse(bytes: &[u8]) -> Result<Document, String> {
-    let wrong = |error| format!("the manifest of the image cannot be read: {error}");
+pub fn parse(bytes: &[u8]) -> Result<Document, PullError> {
+    let wrong = PullError::Manifest;
     let shape: Shape = serde_json::from_slice(bytes).map_err(wrong)?;
     if shape.fs_layers.is_some() && shape.layers.is_none() {
-        let text = "the image is in the form that Docker wrote until 2016 (schema 1): pull it with \
-                    a current Docker and push it again";
-        return Err(text.to_owned());
+        return Err(PullError::Schema1);
     }
     if shape.manifests.is_some() {
         let index = serde_json::from_slice(bytes).map_err(wrong)?;
@@ -45,32 +44,31 @@ pub fn parse(bytes: &[u8]) -> Result<Document, String> {
     Ok(Document::Image(Box::new(manifest)))
 }
 
-/// This machine's entry of an index.
-pub fn choose<'a>(index: &'a ImageIndex, machine: &Platform) -> Result<&'a Descriptor, String> {
+/// Selects the index entry that best matches a platform.
+pub fn choose<'a>(index: &'a ImageIndex, machine: &Platform) -> Result<&'a Descriptor, PullError> {
     let entries = index.manifests();
     let best = entries
         .iter()
         .filter_map(|entry| Some((fitness(entry.platform().as_ref(), machine)?, entry)))
-        // The first of equals.
+        // Among equal matches, the first wins.
         .rev()
         .max_by_key(|(fitness, _)| *fitness);
     if let Some((_, entry)) = best {
         return Ok(entry);
     }
     let platforms = entries.iter().filter_map(|entry| entry.platform().as_ref());
-    // Builders add notes as images for `unknown/unknown`.
+    // Builders store attestations as images for `unknown/unknown`.
     let known = platforms.filter(|platform| platform.os().to_string() != "unknown");
-    let mut names: Vec<String> = known.map(written).collect();
+    let mut names: Vec<String> = known.map(platform_name).collect();
     names.dedup();
-    Err(format!(
-        "the image is not for {}, but for {}",
-        written(machine),
-        if names.is_empty() {
-            "no machine at all".to_owned()
+    Err(PullError::Platform {
+        platform: platform_name(machine),
+        available: if names.is_empty() {
+            "unknown platforms".to_owned()
         } else {
             names.join(", ")
-        }
-    ))
+        },
+    })
 }
 
 pub fn this_machine() -> Platform {
@@ -79,8 +77,8 @@ pub fn this_machine() -> Platform {
     platform
 }
 
-/// None if it does not run here. Of those that do, variants for newer processors come last, as
-/// nothing tells which one this is. All 64-bit ARM processors are of the variant v8.
+/// Ranks a platform, or returns `None` if it cannot run here. Variants for newer CPUs rank last,
+/// because the host's variant is unknown. All 64-bit ARM CPUs support v8.
 fn fitness(platform: Option<&Platform>, machine: &Platform) -> Option<u8> {
     let Some(platform) = platform else {
         return Some(0);
@@ -95,38 +93,34 @@ fn fitness(platform: Option<&Platform>, machine: &Platform) -> Option<u8> {
     }
 }
 
-fn written(platform: &Platform) -> String {
+fn platform_name(platform: &Platform) -> String {
     let variant = platform.variant().as_deref().unwrap_or_default();
     let slash = if variant.is_empty() { "" } else { "/" };
     let (os, architecture) = (platform.os(), platform.architecture());
     format!("{os}/{architecture}{slash}{variant}")
 }
 
-/// What is needed of an image's configuration.
+/// The parts of an image's configuration that Caprock uses.
 #[derive(Debug, Deserialize)]
 pub struct ImageConfig {
-    /// How to run it.
+    /// The runtime configuration.
     pub config: Option<Config>,
     pub rootfs: Layers,
 }
 
 #[derive(Debug, Deserialize)]
 pub struct Layers {
-    /// Digests of the plain tar files, the lowest first.
+    /// Digests of the uncompressed layers, lowest first.
     #[serde(default)]
     pub diff_ids: Vec<Digest>,
 }
 
-/// Reads the configuration of an image that has so many layers.
-pub fn config(bytes: &[u8], layers: usize) -> Result<ImageConfig, String> {
-    let config: ImageConfig = serde_json::from_slice(bytes).map_err(|error| {
-        format!("it is not the image of a container, or its configuration is damaged: {error}")
-    })?;
-    let told = config.rootfs.diff_ids.len();
-    if told != layers {
-        return Err(format!(
-            "the image has {layers} layers, and its configuration tells of {told}"
-        ));
+/// Parses an image's configuration, and checks that it lists this number of layers.
+pub fn config(bytes: &[u8], layers: usize) -> Result<ImageConfig, PullError> {
+    let config: ImageConfig = serde_json::from_slice(bytes).map_err(PullError::ImageConfig)?;
+    let listed = config.rootfs.diff_ids.len();
+    if listed != layers {
+        return Err(PullError::LayerCount { layers, listed });
     }
     Ok(config)
 }
@@ -163,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn an_index_has_one_for_this_machine() {
+    fn index_entry_is_chosen_by_platform() {
         let mut machine = this_machine();
         let cases = [
             (Arch::Amd64, &["linux/arm64", "linux/amd64"][..], Some(1)),
@@ -185,26 +179,28 @@ mod tests {
         }
         machine.set_architecture(Arch::Amd64);
         let other = index(&["linux/arm/v7", "unknown/unknown", "windows/amd64"]);
-        let error = choose(&other, &machine).unwrap_err();
-        let expected = "the image is not for linux/amd64, but for linux/arm/v7, windows/amd64";
+        let error = choose(&other, &machine).unwrap_err().to_string();
+        let expected =
+            "the image is not available for linux/amd64, only for linux/arm/v7, windows/amd64";
         assert_eq!(error, expected);
     }
 
     #[test]
-    fn what_is_no_image_is_refused() {
+    fn invalid_manifests_and_configurations_are_rejected() {
         let old = br#"{"schemaVersion": 1, "fsLayers": [], "history": []}"#;
-        assert!(parse(old).unwrap_err().contains("schema 1"));
-        assert!(parse(b"<html>").unwrap_err().contains("line 1"));
+        assert!(parse(old).unwrap_err().to_string().contains("schema 1"));
+        assert!(parse(b"<html>").unwrap_err().to_string().contains("line 1"));
         let evil = br#"{"schemaVersion": 2, "layers": [], "config": {"mediaType": "x",
             "digest": "sha256:../../x", "size": 1}}"#;
         assert!(parse(evil).is_err());
         assert!(
             config(b"{}", 0)
                 .unwrap_err()
-                .contains("not the image of a container")
+                .to_string()
+                .contains("not a container image")
         );
         let one = br#"{"rootfs": {"type": "layers", "diff_ids": []}}"#;
-        assert!(config(one, 1).unwrap_err().contains("1 layers"));
+        assert!(config(one, 1).unwrap_err().to_string().contains("1 layers"));
         assert!(config(one, 0).unwrap().config.is_none());
     }
 }

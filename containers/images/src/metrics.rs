@@ -1,20 +1,20 @@
-//! What pulls have cost, and what the images take.
+//! Metrics of pulls and of the image store.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use crate::store::Usage;
 
-/// Since this process began, but for the last three.
+/// Counters since the process started, and the current size of the store.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct Metrics {
-    /// Those that have ended, failures included.
+    /// Completed pulls, including failed ones.
     pub pulls: u64,
     pub failures: u64,
-    /// Of layers, as they were sent.
+    /// Compressed layer bytes received.
     pub bytes: u64,
     pub seconds: f64,
-    /// What there is now.
+    /// The number of stored images.
     pub images: usize,
     pub layers: usize,
     pub bytes_on_disk: u64,
@@ -29,9 +29,9 @@ pub struct Counters {
 }
 
 impl Counters {
-    pub fn pulled(&self, well: bool, bytes: u64, took: Duration) {
+    pub fn pulled(&self, succeeded: bool, bytes: u64, took: Duration) {
         self.pulls.fetch_add(1, Relaxed);
-        self.failures.fetch_add(u64::from(!well), Relaxed);
+        self.failures.fetch_add(u64::from(!succeeded), Relaxed);
         self.bytes.fetch_add(bytes, Relaxed);
         let took = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
         self.milliseconds.fetch_add(took, Relaxed);

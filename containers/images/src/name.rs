@@ -1,5 +1,4 @@
-//! Names of images, by the rules of `docker pull`:
-//! `[REGISTRY[:PORT]/]REPOSITORY[:TAG][@DIGEST]`.
+//! Parses image names as `docker pull` does: `[REGISTRY[:PORT]/]REPOSITORY[:TAG][@DIGEST]`.
 
 use std::fmt;
 use std::net::Ipv6Addr;
@@ -7,9 +6,11 @@ use std::str::FromStr;
 
 use oci_spec::image::Digest;
 
-/// Docker Hub, as names call it. Its server has another name.
+use crate::error::NameError;
+
+/// Docker Hub's name in image references. Its server has a different name.
 pub const DOCKER_HUB: &str = "docker.io";
-/// Other names of Docker Hub that people and `docker login` use.
+/// Aliases of Docker Hub.
 const ALSO_DOCKER_HUB: [&str; 4] = [
     "index.docker.io",
     "registry-1.docker.io",
@@ -20,19 +21,19 @@ const DEFAULT_TAG: &str = "latest";
 const MAX_TAG: usize = 128;
 const MAX_REPOSITORY: usize = 255;
 
-/// A name that is right in its form.
+/// A syntactically valid image name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Name {
-    /// Host and perhaps port, in lower case. None: the default registry.
+    /// The lower-case host and optional port, or `None` for the default registry.
     pub registry: Option<String>,
     pub repository: String,
-    /// None with a digest alone: that says more than a tag.
+    /// `None` if the name has only a digest.
     pub tag: Option<String>,
     pub digest: Option<Digest>,
 }
 
 impl Name {
-    /// What registries call it: the digest, else the tag.
+    /// The reference for registry requests: the digest, or else the tag.
     pub fn reference(&self) -> &str {
         match (&self.digest, &self.tag) {
             (Some(digest), _) => digest.as_ref(),
@@ -48,7 +49,7 @@ impl Name {
         format!("{library}{}", self.repository)
     }
 
-    /// Whether both mean the same image, whichever way it is spelled.
+    /// Whether both names refer to the same image.
     pub fn same(&self, other: &Self) -> bool {
         let registry = |name: &Self| name.registry.clone().unwrap_or_else(|| DOCKER_HUB.into());
         let (here, there) = (registry(self), registry(other));
@@ -75,12 +76,15 @@ impl fmt::Display for Name {
 }
 
 impl FromStr for Name {
-    type Err = String;
+    type Err = NameError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, NameError> {
         let text = text.trim();
         if let Some((scheme, rest)) = text.split_once("://") {
-            return Err(format!("leave out '{scheme}://' and write '{rest}'"));
+            return Err(NameError::Scheme {
+                scheme: scheme.into(),
+                rest: rest.into(),
+            });
         }
         let (text, digest) = match text.split_once('@') {
             Some((rest, digest)) => (rest, Some(digest_of(digest)?)),
@@ -118,8 +122,8 @@ impl FromStr for Name {
     }
 }
 
-/// A registry under its usual name: in lower case, Docker Hub as `docker.io`.
-pub fn usual(registry: &str) -> String {
+/// Normalizes a registry name: lower case, and `docker.io` for Docker Hub.
+pub fn normalize_registry(registry: &str) -> String {
     let registry = registry.to_ascii_lowercase();
     if ALSO_DOCKER_HUB.contains(&registry.as_str()) {
         return DOCKER_HUB.to_owned();
@@ -127,32 +131,30 @@ pub fn usual(registry: &str) -> String {
     registry
 }
 
-fn digest_of(text: &str) -> Result<Digest, String> {
+fn digest_of(text: &str) -> Result<Digest, NameError> {
     let known = ["sha256:", "sha512:"].iter().any(|a| text.starts_with(a));
     if !known {
-        return Err(format!(
-            "'{text}' is not a digest of the form sha256:0123..."
-        ));
+        return Err(NameError::DigestAlgorithm(text.into()));
     }
-    Digest::from_str(text).map_err(|error| format!("'{text}' is not a digest: {error}"))
+    Digest::from_str(text).map_err(|source| NameError::Digest {
+        value: text.into(),
+        source,
+    })
 }
 
-fn tag_of(tag: &str) -> Result<String, String> {
+fn tag_of(tag: &str) -> Result<String, NameError> {
     let word = |c: char| c.is_ascii_alphanumeric() || c == '_';
     let fits = tag.starts_with(word) && tag.chars().all(|c| word(c) || c == '.' || c == '-');
     if tag.is_empty() {
-        return Err("there is no tag behind the last ':'".to_owned());
+        return Err(NameError::EmptyTag);
     }
     if !fits || tag.len() > MAX_TAG {
-        return Err(format!(
-            "'{tag}' cannot be a tag: up to {MAX_TAG} letters, digits, '_', '.' and '-', and \
-             neither '.' nor '-' first"
-        ));
+        return Err(NameError::Tag(tag.into()));
     }
     Ok(tag.to_owned())
 }
 
-fn registry_of(text: &str) -> Result<String, String> {
+fn registry_of(text: &str) -> Result<String, NameError> {
     let (host, port) = match text.rsplit_once(':') {
         // The colons of an IPv6 address are within its brackets.
         Some((host, port)) if !port.ends_with(']') => (host, Some(port)),
@@ -161,7 +163,7 @@ fn registry_of(text: &str) -> Result<String, String> {
     if let Some(port) = port
         && !port.parse::<u16>().is_ok_and(|port| port > 0)
     {
-        return Err(format!("'{port}' is not a port of a registry"));
+        return Err(NameError::Port(port.into()));
     }
     let address = host.strip_prefix('[').and_then(|h| h.strip_suffix(']'));
     let fits = match address {
@@ -172,41 +174,38 @@ fn registry_of(text: &str) -> Result<String, String> {
         }),
     };
     if !fits {
-        return Err(format!("'{host}' is not the name of a registry's host"));
+        return Err(NameError::Host(host.into()));
     }
-    Ok(usual(text))
+    Ok(normalize_registry(text))
 }
 
-fn check_repository(repository: &str) -> Result<(), String> {
+fn check_repository(repository: &str) -> Result<(), NameError> {
     if repository.is_empty() {
-        return Err("it has no name of a repository".to_owned());
+        return Err(NameError::EmptyRepository);
     }
     if repository.len() > MAX_REPOSITORY {
-        return Err(format!("it is longer than {MAX_REPOSITORY} characters"));
+        return Err(NameError::TooLong(MAX_REPOSITORY));
     }
     if repository.contains(|c: char| c.is_ascii_uppercase()) {
         let lower = repository.to_ascii_lowercase();
-        return Err(format!("a repository is in lower case: '{lower}'"));
+        return Err(NameError::UpperCase(lower));
     }
     let odd = |c: char| !(c.is_ascii_lowercase() || c.is_ascii_digit() || "._-/".contains(c));
     if let Some(character) = repository.chars().find(|c| odd(*c)) {
-        return Err(format!("a repository cannot have {character:?} in it"));
+        return Err(NameError::Character(character));
     }
     let id = repository.len() == 64 && repository.chars().all(|c| c.is_ascii_hexdigit());
     if id {
-        return Err("it is the id of an image, and registries know names only".to_owned());
+        return Err(NameError::ImageId);
     }
     match repository.split('/').find(|part| !is_component(part)) {
-        Some("") => Err("there is a '/' too many".to_owned()),
-        Some(part) => Err(format!(
-            "'{part}' does not begin and end with a letter or a digit, or has more than one '.' \
-             or two '_' between them"
-        )),
+        Some("") => Err(NameError::ExtraSlash),
+        Some(part) => Err(NameError::Component(part.into())),
         None => Ok(()),
     }
 }
 
-/// Letters and digits, in groups that a dot, one or two underscores or any number of dashes join.
+/// A component is groups of letters and digits, joined by a dot, one or two underscores, or dashes.
 fn is_component(part: &str) -> bool {
     let group = |c: char| c.is_ascii_alphanumeric();
     let joints = part.split(group).filter(|joint| !joint.is_empty());
@@ -235,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn names_as_docker_reads_them() {
+    fn names_are_parsed_as_in_docker() {
         let with_digest = |name: &str| format!("{name}@{DIGEST}");
         let cases = [
             ("busybox", None, "busybox", Some("latest"), false),
@@ -276,36 +275,36 @@ mod tests {
     }
 
     #[test]
-    fn bad_names_say_what_is_wrong() {
+    fn invalid_names_report_the_cause() {
         let cases = [
-            ("", "no name"),
+            ("", "name is empty"),
             ("docker://busybox", "write 'busybox'"),
             ("Busybox", "lower case: 'busybox'"),
             ("busy box", "' '"),
-            ("busybox:", "no tag"),
-            ("busybox:a b", "cannot be a tag"),
-            ("a//b", "'/' too many"),
-            ("a/", "'/' too many"),
+            ("busybox:", "':' is empty"),
+            ("busybox:a b", "invalid tag"),
+            ("a//b", "extra '/'"),
+            ("a/", "extra '/'"),
             ("-a", "'-a'"),
             ("a..b/c:1", "'a..b'"),
-            ("h.com:0/x", "'0' is not a port"),
-            ("h.com:99999/x", "not a port"),
-            ("h.com:5000/", "no name"),
+            ("h.com:0/x", "invalid registry port '0'"),
+            ("h.com:99999/x", "invalid registry port"),
+            ("h.com:5000/", "name is empty"),
             ("x@sha256:12", "not a digest"),
             ("x@latest", "not a digest"),
             ("x@md5:12", "not a digest"),
-            (&DIGEST[7..], "the id of an image"),
+            (&DIGEST[7..], "an image ID"),
             (&"x".repeat(256), "longer than 255"),
             ("größe", "'ö'"),
         ];
         for (text, cause) in cases {
-            let error = text.parse::<Name>().expect_err(text);
+            let error = text.parse::<Name>().expect_err(text).to_string();
             assert!(error.contains(cause), "{text:?}: {error}");
         }
     }
 
     #[test]
-    fn one_image_has_many_spellings() {
+    fn different_spellings_name_the_same_image() {
         let name = |text: &str| text.parse::<Name>().unwrap();
         for other in ["busybox:latest", "docker.io/busybox", "library/busybox"] {
             assert!(name("busybox").same(&name(other)), "{other}");
@@ -317,19 +316,19 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_text_is_read_or_refused(text in "\\PC*") {
+        fn parsing_never_panics(text in "\\PC*") {
             let _ = text.parse::<Name>();
         }
 
         #[test]
-        fn a_name_survives_being_written(
+        fn names_round_trip_through_display(
             registry in "([a-z]{1,5}\\.[a-z]{2}(:[1-9][0-9]{0,3})?/)?",
             repository in "[a-z0-9]{1,4}((\\.|_|__|-{1,3})[a-z0-9]{1,3}){0,2}(/[a-z]{1,4}){0,2}",
             tag in "(:[A-Za-z0-9_][A-Za-z0-9_.-]{0,9})?",
         ) {
             let text = format!("{registry}{repository}{tag}");
-            let name: Name = text.parse().map_err(TestCaseError::fail)?;
-            prop_assert_eq!(name.to_string().parse::<Name>(), Ok(name));
+            let name: Name = text.parse()?;
+            prop_assert_eq!(name.to_string().parse::<Name>()?, name);
         }
     }
 }

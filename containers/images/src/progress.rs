@@ -1,4 +1,4 @@
-//! How far a pull is, in a line that people read.
+//! Tracks and formats the progress of a pull.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 
@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 pub struct Progress {
     name: String,
     layers: usize,
-    /// Of all layers, as they are sent.
+    /// The compressed size of all missing layers.
     bytes: u64,
-    layers_there: AtomicUsize,
-    bytes_there: AtomicU64,
+    layers_done: AtomicUsize,
+    bytes_done: AtomicU64,
 }
 
 impl Progress {
@@ -18,26 +18,26 @@ impl Progress {
             name: name.to_owned(),
             layers,
             bytes,
-            layers_there: AtomicUsize::new(0),
-            bytes_there: AtomicU64::new(0),
+            layers_done: AtomicUsize::new(0),
+            bytes_done: AtomicU64::new(0),
         }
     }
 
     pub fn received(&self, bytes: u64) {
-        self.bytes_there.fetch_add(bytes, Relaxed);
+        self.bytes_done.fetch_add(bytes, Relaxed);
     }
 
     pub fn layer_done(&self) {
-        self.layers_there.fetch_add(1, Relaxed);
+        self.layers_done.fetch_add(1, Relaxed);
     }
 
-    /// The bytes that came from elsewhere.
+    /// The bytes received so far.
     pub fn bytes(&self) -> u64 {
-        self.bytes_there.load(Relaxed)
+        self.bytes_done.load(Relaxed)
     }
 
     pub fn line(&self) -> String {
-        let layer = (self.layers_there.load(Relaxed) + 1).min(self.layers);
+        let layer = (self.layers_done.load(Relaxed) + 1).min(self.layers);
         let amount = amount(self.bytes(), self.bytes);
         format!(
             "Pulling {}: layer {layer} of {}, {amount}",
@@ -47,14 +47,14 @@ impl Progress {
 }
 
 /// In the units of `docker pull`.
-fn amount(there: u64, all: u64) -> String {
+fn amount(done: u64, all: u64) -> String {
     let (unit, name) = if all < 1_000_000 {
         (1000, "kB")
     } else {
         (1_000_000, "MB")
     };
     let rounded = |bytes: u64| (bytes + unit / 2) / unit;
-    format!("{} of {} {name}", rounded(there), rounded(all))
+    format!("{} of {} {name}", rounded(done), rounded(all))
 }
 
 #[cfg(test)]
@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_line_for_people() {
+    fn progress_line_shows_layer_and_bytes() {
         let progress = Progress::new("busybox:1", 5, 80_400_000);
         assert_eq!(
             progress.line(),

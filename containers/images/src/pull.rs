@@ -1,4 +1,4 @@
-//! One pull, from the name of an image to its layers on disk.
+//! Pulls one image, from its name to its unpacked layers.
 
 use std::collections::HashMap;
 use std::io::{self, Read};
@@ -13,29 +13,30 @@ use tokio::sync::mpsc;
 
 use crate::archive::Archive;
 use crate::compression::unpacked;
-use crate::folder;
+use crate::error::PullError;
+use crate::local;
 use crate::logins::{Login, Logins};
 use crate::manifest::{self, Document};
 use crate::name::Name;
 use crate::progress::Progress;
 use crate::registry::endpoint::Endpoint;
-use crate::registry::{Registry, Waiting};
+use crate::registry::{Registry, Timeouts};
 use crate::source::{DefaultRegistry, Source};
 use crate::store::{Lease, Record, Store};
 use crate::{Settings, digest, tls};
 
-/// As many layers at a time as `docker pull` takes.
-const LAYERS_AT_ONCE: usize = 3;
-/// Pieces of a layer between its connection and its unpacking: about 1 MiB.
+/// The number of concurrent layer downloads, as in `docker pull`.
+const CONCURRENT_LAYERS: usize = 3;
+/// The number of chunks, about 1 MiB in total, buffered between download and unpacking.
 const PIECES: usize = 16;
-/// An index may name others.
+/// Maximum nesting of indexes.
 const MAX_DEPTH: usize = 5;
 
 #[derive(Debug)]
 pub struct Puller {
     pub settings: Settings,
     pub store: Arc<Store>,
-    /// Two images with a new layer in common unpack it once.
+    /// One lock per layer, so that concurrent pulls unpack a shared layer once.
     unpacking: Mutex<HashMap<Digest, Weak<tokio::sync::Mutex<()>>>>,
 }
 
@@ -46,15 +47,15 @@ struct Found {
     origin: Origin,
 }
 
-/// The layers with their place, the lowest first.
+/// The source of the layers, which are listed lowest first.
 enum Origin {
     Registry(Box<Registry>, Vec<Descriptor>),
-    /// With the names and the sizes of files.
+    /// The layers are given by file name and size.
     Archive(Arc<Archive>, Vec<(String, u64)>),
 }
 
 impl Origin {
-    /// How much there is to fetch of each layer.
+    /// The download size of each layer.
     fn sizes(&self) -> Vec<u64> {
         match self {
             Self::Registry(_, layers) => layers.iter().map(Descriptor::size).collect(),
@@ -72,27 +73,27 @@ impl Puller {
         }
     }
 
-    /// `begun` is told how to follow the progress.
+    /// Pulls an image. `begun` receives its origin and a handle to follow the progress.
     pub async fn pull(
         &self,
         key: &str,
         name: &Name,
         pull_secret: Option<&[u8]>,
         begun: impl FnOnce(&str, Arc<Progress>),
-    ) -> Result<(Record, Vec<Lease>), String> {
+    ) -> Result<(Record, Vec<Lease>), PullError> {
         let found = match &self.settings.registry {
-            Source::Registry(default) => self.ask(name, default, pull_secret).await?,
-            Source::Path(root) => self.look(root, name).await?,
+            Source::Registry(default) => self.find_in_registry(name, default, pull_secret).await?,
+            Source::Path(root) => self.find_locally(root, name).await?,
         };
         let sizes = found.origin.sizes();
         let config = manifest::config(&found.config, sizes.len())?;
         let layers = config.rootfs.diff_ids;
-        let there = layers.iter().map(|digest| self.store.layer(digest));
-        let there: Vec<Option<Lease>> = there.collect();
+        let stored = layers.iter().map(|digest| self.store.layer(digest));
+        let stored: Vec<Option<Lease>> = stored.collect();
         let new = sizes
             .iter()
-            .zip(&there)
-            .filter(|(_, there)| there.is_none());
+            .zip(&stored)
+            .filter(|(_, stored)| stored.is_none());
         let bytes = new.map(|(size, _)| size).sum();
         let progress = Arc::new(Progress::new(&name.to_string(), layers.len(), bytes));
         let from = match &found.origin {
@@ -100,22 +101,26 @@ impl Puller {
             Origin::Archive(..) => "an archive",
         };
         begun(from, Arc::clone(&progress));
-        let wanted = layers.iter().zip(there).enumerate();
-        let pulls = wanted.map(|(number, (digest, there))| {
+        let all = layers.iter().zip(stored).enumerate();
+        let pulls = all.map(|(number, (digest, stored))| {
             let (origin, progress, count) = (&found.origin, &progress, layers.len());
             async move {
-                let lease = match there {
+                let lease = match stored {
                     Some(lease) => Ok(lease),
                     None => self.layer(origin, number, digest, progress).await,
                 };
                 progress.layer_done();
-                lease.map_err(|cause| format!("layer {} of {count}: {cause}", number + 1))
+                lease.map_err(|error| PullError::Layer {
+                    number: number + 1,
+                    count,
+                    source: Box::new(error),
+                })
             }
         });
-        // As a list: the compiler cannot follow the lifetimes of an iterator here.
+        // The compiler cannot infer the lifetimes of a lazy iterator here.
         let pulls: Vec<_> = pulls.collect();
         let leases = stream::iter(pulls)
-            .buffered(LAYERS_AT_ONCE)
+            .buffered(CONCURRENT_LAYERS)
             .try_collect()
             .await?;
         let record = Record {
@@ -125,26 +130,27 @@ impl Puller {
             config: config.config.unwrap_or_default(),
         };
         let kept = self.store.keep(record.clone());
-        kept.map_err(|error| self.told(&error))?;
+        kept.map_err(|error| self.store_error(error))?;
         Ok((record, leases))
     }
 
     /// Finds an image in a registry.
-    async fn ask(
+    async fn find_in_registry(
         &self,
         name: &Name,
         default: &DefaultRegistry,
         pull_secret: Option<&[u8]>,
-    ) -> Result<Found, String> {
+    ) -> Result<Found, PullError> {
         let settings = &self.settings;
-        let endpoint = Endpoint::of(name, default, &settings.insecure_registries);
+        let mut endpoint = Endpoint::of(name, default, &settings.insecure_registries);
+        endpoint.match_resolved(&settings.insecure_registries).await;
         let tls = tls::config(&settings.ca_files, &endpoint)?;
         let login = self.login(&endpoint, pull_secret).await?;
-        let waiting = Waiting {
+        let timeouts = Timeouts {
             stall_timeout: settings.stall_timeout,
             retry_delay: settings.retry_delay,
         };
-        let registry = Registry::connect(endpoint, tls, login, waiting).await?;
+        let registry = Registry::connect(endpoint, tls, login, timeouts).await?;
         let mut reference = name.reference().to_owned();
         let mut known = name.digest.clone();
         for _ in 0..MAX_DEPTH {
@@ -169,26 +175,23 @@ impl Puller {
             reference = entry.to_string();
             known = Some(entry);
         }
-        Err(format!(
-            "its index names others, more than {MAX_DEPTH} deep"
-        ))
+        Err(PullError::IndexTooDeep(MAX_DEPTH))
     }
 
-    /// The pull secret comes first, then the configuration of this agent. That one is read anew:
-    /// some logins last for hours only.
+    /// The pull secret takes precedence over the agent's configuration. That is read for every
+    /// pull, because some logins expire within hours.
     async fn login(
         &self,
         endpoint: &Endpoint,
         pull_secret: Option<&[u8]>,
-    ) -> Result<Option<Login>, String> {
+    ) -> Result<Option<Login>, PullError> {
         let (registry, repository) = (&endpoint.registry, &endpoint.repository);
-        let patience = self.settings.stall_timeout;
+        let timeout = self.settings.stall_timeout;
         if let Some(secret) = pull_secret {
-            let wrong =
-                |cause| format!("the pull secret is not a configuration of Docker: {cause}");
-            let text = std::str::from_utf8(secret).map_err(|error| wrong(error.to_string()))?;
-            let logins = Logins::parse(text).map_err(wrong)?;
-            if let Some(login) = logins.find(registry, repository, false, patience).await? {
+            let text =
+                std::str::from_utf8(secret).map_err(|error| PullError::PullSecret(error.into()))?;
+            let logins = Logins::parse(text).map_err(PullError::PullSecret)?;
+            if let Some(login) = logins.find(registry, repository, false, timeout).await? {
                 return Ok(Some(login));
             }
         }
@@ -196,22 +199,23 @@ impl Puller {
             return Ok(None);
         };
         read_config(config)?
-            .find(registry, repository, true, patience)
+            .find(registry, repository, true, timeout)
             .await
     }
 
-    /// Finds an image on this machine.
-    async fn look(&self, root: &Path, name: &Name) -> Result<Found, String> {
+    /// Finds an image in a local directory or archive.
+    async fn find_locally(&self, root: &Path, name: &Name) -> Result<Found, PullError> {
         let (root, name) = (root.to_owned(), name.clone());
         let scratch = self.store.path().to_owned();
         let found = blocking(move || {
-            let (archive, contents) = folder::find(&root, &name, &scratch)?;
+            let (archive, contents) = local::find(&root, &name, &scratch)?;
             let layers = contents.layers.into_iter().map(|name| {
                 let content = archive.content(&name);
-                let (_, size) = content.map_err(|error| format!("the layer '{name}': {error}"))?;
+                let (_, size) = content
+                    .map_err(|error| PullError::read(format!("the layer '{name}'"), error))?;
                 Ok((name, size))
             });
-            let layers = layers.collect::<Result<_, String>>()?;
+            let layers = layers.collect::<Result<_, PullError>>()?;
             Ok(Found {
                 digest: contents.digest,
                 config: contents.config,
@@ -221,16 +225,16 @@ impl Puller {
         found.await
     }
 
-    /// Brings a layer that was not there when the pull began.
+    /// Fetches and unpacks a layer that was missing when the pull began.
     async fn layer(
         &self,
         origin: &Origin,
         number: usize,
         digest: &Digest,
         progress: &Progress,
-    ) -> Result<Lease, String> {
-        let turn = self.turn(digest);
-        let _turn = turn.lock().await;
+    ) -> Result<Lease, PullError> {
+        let lock = self.layer_lock(digest);
+        let _lock = lock.lock().await;
         if let Some(lease) = self.store.layer(digest) {
             return Ok(lease);
         }
@@ -245,7 +249,7 @@ impl Puller {
                 });
                 let downloading = registry.blob(&layers[number], pieces, progress);
                 let (downloaded, added) = tokio::join!(downloading, unpacking);
-                // If it failed, that is why the other did.
+                // A download error comes first, because it also makes unpacking fail.
                 downloaded?;
                 added?
             }
@@ -262,51 +266,51 @@ impl Puller {
                 added
             }
         };
-        added.map_err(|error| self.told(&error))
+        added.map_err(|error| self.store_error(error))
     }
 
-    /// Whoever holds it unpacks the layer, and the others find it there.
-    fn turn(&self, digest: &Digest) -> Arc<tokio::sync::Mutex<()>> {
+    /// The lock of a layer. Its holder unpacks the layer, and the waiters then find it in the
+    /// store.
+    fn layer_lock(&self, digest: &Digest) -> Arc<tokio::sync::Mutex<()>> {
         let unpacking = self.unpacking.lock();
         let mut unpacking = unpacking.unwrap_or_else(PoisonError::into_inner);
-        if let Some(turn) = unpacking.get(digest).and_then(Weak::upgrade) {
-            return turn;
+        if let Some(lock) = unpacking.get(digest).and_then(Weak::upgrade) {
+            return lock;
         }
-        unpacking.retain(|_, turn| turn.strong_count() > 0);
-        let turn = Arc::default();
-        unpacking.insert(digest.clone(), Arc::downgrade(&turn));
-        turn
+        unpacking.retain(|_, lock| lock.strong_count() > 0);
+        let lock = Arc::default();
+        unpacking.insert(digest.clone(), Arc::downgrade(&lock));
+        lock
     }
 
-    fn told(&self, error: &io::Error) -> String {
-        match error.kind() {
-            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => format!(
-                "no room is left on the disk of '{}' ({error})",
-                self.store.path().display()
-            ),
-            _ => error.to_string(),
+    fn store_error(&self, source: io::Error) -> PullError {
+        match source.kind() {
+            io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => PullError::DiskFull {
+                path: self.store.path().into(),
+                source,
+            },
+            _ => source.into(),
         }
     }
 }
 
-/// Reads a configuration of Docker: a path, or the text itself.
-pub fn read_config(config: &str) -> Result<Logins, String> {
-    let text = source::read(config)
-        .map_err(|error| format!("cannot read the configuration of Docker: {error}"))?;
-    Logins::parse(&text).map_err(|cause| {
-        let shown = source::shown(config);
-        format!("the configuration of Docker in '{shown}' is wrong: {cause}")
+/// Reads a Docker configuration from a path or from inline JSON.
+pub fn read_config(config: &str) -> Result<Logins, PullError> {
+    let text =
+        source::read(config).map_err(|error| PullError::read("the Docker configuration", error))?;
+    Logins::parse(&text).map_err(|error| PullError::Config {
+        origin: source::shown(config),
+        source: error,
     })
 }
 
 async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, String> + Send + 'static,
-) -> Result<T, String> {
-    let done = tokio::task::spawn_blocking(work).await;
-    done.unwrap_or_else(|error| Err(error.to_string()))
+    work: impl FnOnce() -> Result<T, PullError> + Send + 'static,
+) -> Result<T, PullError> {
+    tokio::task::spawn_blocking(work).await?
 }
 
-/// A layer as it comes, for the thread that unpacks it.
+/// Adapts downloaded chunks to `Read`, for the thread that unpacks them.
 struct Pieces {
     taken: mpsc::Receiver<Bytes>,
     piece: Bytes,
@@ -315,7 +319,7 @@ struct Pieces {
 impl Read for Pieces {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.piece.is_empty() {
-            // At the end, and when the download was given up: the digest tells them apart.
+            // The channel also closes after a failed download, which the digest check then detects.
             let Some(piece) = self.taken.blocking_recv() else {
                 return Ok(0);
             };

@@ -1,10 +1,10 @@
-//! A repository of a registry, over the HTTP API of Docker and OCI.
+//! A client for one repository of a registry, using the OCI distribution API.
 //!
-//! Reading order: [`endpoint`](endpoint), `authorization`, `patience`.
+//! Reading order: [`endpoint`](endpoint), `authorization`, `retry`.
 
 mod authorization;
 pub mod endpoint;
-mod patience;
+mod retry;
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -18,27 +18,30 @@ use serde_json::Value;
 use tokio::sync::mpsc;
 
 use crate::digest::{self, Hasher};
+use crate::error::{PullError, RegistryError};
 use crate::logins::Login;
 use crate::manifest::{MAX_BYTES, MEDIA_TYPES};
 use crate::progress::Progress;
-use endpoint::Endpoint;
-use patience::{Failure, Patience, Tries, failed, retry_after};
+use endpoint::{Endpoint, Plaintext};
+use retry::{Failure, Retries, StallTimer, failed, retry_after};
 
-/// Of an address that does not answer; a host may have others.
+/// Timeout for connecting to a registry.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+/// Timeout for the request that detects HTTPS, like Docker's timeout for a TLS handshake.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_REDIRECTS: usize = 10;
-/// Of an error or a token.
+/// Maximum size of an error or token response.
 const MAX_ANSWER: u64 = 1 << 20;
-/// A connection that breaks after so much was worth it.
+/// A connection that delivers this many bytes resets the retry count.
 const PROGRESS: u64 = 1 << 20;
 const DIGEST: &str = "docker-content-digest";
 
-/// How long to wait for a registry.
+/// The timeouts of registry requests.
 #[derive(Debug, Clone, Copy)]
-pub struct Waiting {
-    /// For the next piece of anything.
+pub struct Timeouts {
+    /// Maximum time without progress.
     pub stall_timeout: Duration,
-    /// Before the second try; it doubles.
+    /// The delay before the first retry. It doubles with each retry.
     pub retry_delay: Duration,
 }
 
@@ -49,30 +52,30 @@ pub struct Registry {
     address: String,
     endpoint: Endpoint,
     login: Option<Login>,
-    waiting: Waiting,
-    /// What the registry wants to see, once it has asked for a login.
+    timeouts: Timeouts,
+    /// The `Authorization` header, once the registry has asked for one.
     authorization: Mutex<Option<HeaderValue>>,
 }
 
 impl Registry {
-    /// Finds out how the registry is reached.
+    /// Creates a client, and detects whether the registry uses HTTPS or HTTP.
     pub async fn connect(
         endpoint: Endpoint,
         tls: rustls::ClientConfig,
         login: Option<Login>,
-        waiting: Waiting,
-    ) -> Result<Self, String> {
+        timeouts: Timeouts,
+    ) -> Result<Self, PullError> {
         let mut client = Client::builder()
             .tls_backend_preconfigured(tls)
             .connect_timeout(CONNECT_TIMEOUT)
             .redirect(Policy::limited(MAX_REDIRECTS))
             .user_agent(concat!("caprock/", env!("CARGO_PKG_VERSION")));
         if endpoint.is_local() {
-            // A proxy would look for it on its own machine.
+            // A proxy would connect to its own loopback address.
             client = client.no_proxy();
         }
-        let client = client.build().map_err(|error| failed(&error).to_string())?;
-        let shown = match &login {
+        let client = client.build().map_err(RegistryError::Request)?;
+        let header = match &login {
             Some(Login::RegistryToken(token)) => Some(authorization::bearer(token)?),
             _ => None,
         };
@@ -81,42 +84,58 @@ impl Registry {
             address: format!("https://{}", endpoint.server),
             endpoint,
             login,
-            waiting,
-            authorization: Mutex::new(shown),
+            timeouts,
+            authorization: Mutex::new(header),
         };
-        if registry.endpoint.plain_http && registry.speaks_plainly().await? {
+        if registry.needs_plaintext().await? {
             registry.address = format!("http://{}", registry.endpoint.server);
         }
         Ok(registry)
     }
 
-    /// Where it is, for people.
+    /// The registry's URL, for messages.
     pub fn address(&self) -> &str {
         &self.address
     }
 
-    /// Whether it answers without encryption. Servers with encryption say 400 then, or nothing.
-    async fn speaks_plainly(&self) -> Result<bool, String> {
-        let url = format!("http://{}/v2/", self.endpoint.server);
-        let mut patience = Patience::new(self.waiting.stall_timeout);
-        let answer = patience.wait(self.client.get(url).send()).await;
-        let answer = answer.map_err(|failure| failure.to_string())?;
+    /// As in Docker, an insecure registry is tried with HTTPS first, and with HTTP only if that
+    /// fails. A registry that is configured with `http://` is tried with HTTP first.
+    async fn needs_plaintext(&self) -> Result<bool, RegistryError> {
+        let probe = |scheme: &str| {
+            self.client
+                .get(format!("{scheme}://{}/v2/", self.endpoint.server))
+        };
+        match self.endpoint.plaintext {
+            Plaintext::Never => return Ok(false),
+            Plaintext::Preferred => {}
+            Plaintext::Fallback => {
+                let timeout = PROBE_TIMEOUT.min(self.timeouts.stall_timeout);
+                let answer = probe("https").timeout(timeout).send().await;
+                // With status 404, the HTTPS port belongs to another service.
+                if answer.is_ok_and(|answer| answer.status() != StatusCode::NOT_FOUND) {
+                    return Ok(false);
+                }
+            }
+        }
+        let mut timer = StallTimer::new(self.timeouts.stall_timeout);
+        let answer = timer.wait(probe("http").send()).await?;
+        // An HTTPS server rejects plaintext with status 400, or closes the connection.
         Ok(answer.is_ok_and(|answer| answer.status() != StatusCode::BAD_REQUEST))
     }
 
-    /// The manifest or index under a tag or a digest.
-    pub async fn manifest(&self, reference: &str) -> Result<Vec<u8>, String> {
+    /// Fetches the manifest or index with a tag or a digest.
+    pub async fn manifest(&self, reference: &str) -> Result<Vec<u8>, PullError> {
         let path = format!("manifests/{reference}");
-        let (bytes, told) = self.small(&path, MAX_BYTES).await?;
-        let told = told.and_then(|told| told.to_str().ok()?.parse::<Digest>().ok());
-        if let Some(told) = told {
-            digest::check(&bytes, &told)?;
+        let (bytes, reported) = self.small(&path, MAX_BYTES).await?;
+        let reported = reported.and_then(|reported| reported.to_str().ok()?.parse::<Digest>().ok());
+        if let Some(reported) = reported {
+            digest::check(&bytes, &reported)?;
         }
         Ok(bytes)
     }
 
-    /// A configuration.
-    pub async fn small_blob(&self, digest: &Digest) -> Result<Vec<u8>, String> {
+    /// Fetches a small blob, such as an image configuration.
+    pub async fn small_blob(&self, digest: &Digest) -> Result<Vec<u8>, PullError> {
         let (bytes, _) = self.small(&format!("blobs/{digest}"), MAX_BYTES).await?;
         Ok(bytes)
     }
@@ -125,8 +144,8 @@ impl Registry {
         &self,
         path: &str,
         limit: u64,
-    ) -> Result<(Vec<u8>, Option<HeaderValue>), String> {
-        let mut tries = Tries::new(self.waiting.retry_delay);
+    ) -> Result<(Vec<u8>, Option<HeaderValue>), PullError> {
+        let mut retries = Retries::new(self.timeouts.retry_delay);
         loop {
             let answer = async {
                 let response = self.get(path, 0).await?;
@@ -135,19 +154,19 @@ impl Registry {
             };
             match answer.await {
                 Ok(answer) => return Ok(answer),
-                Err(failure) => tries.again(failure).await?,
+                Err(failure) => retries.again(failure).await?,
             }
         }
     }
 
-    /// Hands on the content of a layer, and goes on where a connection broke. Ends early, without
-    /// an error, when nobody takes the pieces any more.
+    /// Streams a layer into a channel, and resumes after a broken connection. Returns early,
+    /// without an error, if the receiver is dropped.
     pub async fn blob(
         &self,
         blob: &Descriptor,
         pieces: mpsc::Sender<Bytes>,
         progress: &Progress,
-    ) -> Result<(), String> {
+    ) -> Result<(), PullError> {
         let mut download = Download {
             size: blob.size(),
             received: 0,
@@ -156,7 +175,7 @@ impl Registry {
             progress,
         };
         let path = format!("blobs/{}", blob.digest());
-        let mut tries = Tries::new(self.waiting.retry_delay);
+        let mut retries = Retries::new(self.timeouts.retry_delay);
         while download.received < download.size {
             let before = download.received;
             match self.part(&path, &mut download).await {
@@ -164,28 +183,24 @@ impl Registry {
                 Ok(false) => return Ok(()),
                 Err(failure) => {
                     if download.received - before >= PROGRESS {
-                        tries = Tries::new(self.waiting.retry_delay);
+                        retries = Retries::new(self.timeouts.retry_delay);
                     }
-                    tries.again(failure).await?;
+                    retries.again(failure).await?;
                 }
             }
         }
         download.hasher.check(blob.digest())
     }
 
-    /// What one connection brings of a layer. False: nobody wants more.
+    /// Downloads as much as one connection delivers. Returns false if the receiver is dropped.
     async fn part(&self, path: &str, download: &mut Download<'_>) -> Result<bool, Failure> {
         let mut response = self.get(path, download.received).await?;
-        // A server that begins anew sends again what is there already.
+        // A server that ignores the range repeats the bytes already received.
         let partial = response.status() == StatusCode::PARTIAL_CONTENT;
         let mut known = if partial { 0 } else { download.received };
-        let mut patience = Patience::new(self.waiting.stall_timeout);
-        while let Some(mut piece) = patience
-            .wait(response.chunk())
-            .await?
-            .map_err(|e| failed(&e))?
-        {
-            patience.received(piece.len());
+        let mut timer = StallTimer::new(self.timeouts.stall_timeout);
+        while let Some(mut piece) = timer.wait(response.chunk()).await?.map_err(failed)? {
+            timer.received(piece.len());
             let skipped = known.min(piece.len() as u64);
             known -= skipped;
             let piece = piece.split_off(usize::try_from(skipped).unwrap_or(piece.len()));
@@ -195,8 +210,10 @@ impl Registry {
         }
         if download.received < download.size {
             let (received, size) = (download.received, download.size);
-            let text = format!("the connection ended after {received} of {size} bytes");
-            return Err(Failure::Passing(text));
+            return Err(Failure::Temporary(RegistryError::Truncated {
+                received,
+                size,
+            }));
         }
         Ok(true)
     }
@@ -212,78 +229,73 @@ impl Registry {
             if let Some(authorization) = self.authorization() {
                 request = request.header(AUTHORIZATION, authorization);
             }
-            let mut patience = Patience::new(self.waiting.stall_timeout);
-            let response = patience.wait(request.send()).await?;
-            let response = response.map_err(|error| failed(&error))?;
+            let mut timer = StallTimer::new(self.timeouts.stall_timeout);
+            let response = timer.wait(request.send()).await?;
+            let response = response.map_err(failed)?;
             match response.status() {
                 status if status.is_success() => return Ok(response),
-                // Tokens last for minutes only, large layers take longer.
+                // A token can expire while a large layer is downloading.
                 StatusCode::UNAUTHORIZED if !asked => {
                     asked = true;
-                    let shown = self.authorize(&response).await?;
-                    *self.lock() = Some(shown);
+                    let header = self.authorize(&response).await?;
+                    *self.lock() = Some(header);
                 }
                 _ => return Err(self.refusal(response).await),
             }
         }
     }
 
-    /// What an answer means that is no success.
+    /// Converts an unsuccessful response to a failure.
     async fn refusal(&self, response: Response) -> Failure {
         let status = response.status();
         let delay = retry_after(response.headers());
         let body = self.body(response, MAX_ANSWER).await.unwrap_or_default();
-        let said = said(&body);
-        let passing = status.is_server_error()
+        let details = error_details(&body);
+        let is_temporary = status.is_server_error()
             || matches!(
                 status,
                 StatusCode::TOO_MANY_REQUESTS | StatusCode::REQUEST_TIMEOUT
             );
-        let Endpoint {
-            registry,
-            repository,
-            ..
-        } = &self.endpoint;
-        let text = match status {
-            StatusCode::NOT_FOUND => format!("{registry} has no such image{said}"),
+        let registry = self.endpoint.registry.clone();
+        let repository = self.endpoint.repository.clone();
+        let error = match status {
+            StatusCode::NOT_FOUND => RegistryError::NotFound { registry, details },
             StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => match &self.login {
-                Some(login) => format!(
-                    "{registry} does not let {} read '{repository}', if there is such an \
-                     image{said}",
-                    login.user()
-                ),
-                None => format!(
-                    "{registry} has no public image '{repository}'{said}; for others it needs a \
-                     login, from the agent's Docker configuration or a pull secret"
-                ),
+                Some(login) => RegistryError::Denied {
+                    registry,
+                    repository,
+                    user: login.user(),
+                    details,
+                },
+                None => RegistryError::NotPublic {
+                    registry,
+                    repository,
+                    details,
+                },
             },
-            StatusCode::TOO_MANY_REQUESTS => {
-                format!("{registry} takes no more requests for now{said}")
-            }
-            _ => format!("{registry} answered {status}{said}"),
+            StatusCode::TOO_MANY_REQUESTS => RegistryError::RateLimited { registry, details },
+            _ => RegistryError::Status {
+                server: registry,
+                status,
+                details,
+            },
         };
-        if passing {
-            Failure::Passing(text).after(delay)
+        if is_temporary {
+            Failure::Temporary(error).after(delay)
         } else {
-            Failure::Final(text)
+            Failure::Final(error)
         }
     }
 
-    /// A body that fits into memory.
+    /// Reads a response body of limited size.
     async fn body(&self, mut response: Response, limit: u64) -> Result<Vec<u8>, Failure> {
         let mut body = Vec::new();
-        let mut patience = Patience::new(self.waiting.stall_timeout);
-        while let Some(piece) = patience
-            .wait(response.chunk())
-            .await?
-            .map_err(|e| failed(&e))?
-        {
-            patience.received(piece.len());
+        let mut timer = StallTimer::new(self.timeouts.stall_timeout);
+        while let Some(piece) = timer.wait(response.chunk()).await?.map_err(failed)? {
+            timer.received(piece.len());
             body.extend_from_slice(&piece);
             if body.len() as u64 > limit {
-                let limit = limit >> 20;
-                let text = format!("the answer of the registry is larger than {limit} MiB");
-                return Err(Failure::Final(text));
+                return Err(RegistryError::ResponseTooLarge(limit).into());
             }
         }
         Ok(body)
@@ -299,7 +311,7 @@ impl Registry {
     }
 }
 
-/// A layer on its way.
+/// The state of a layer download.
 struct Download<'a> {
     size: u64,
     received: u64,
@@ -312,11 +324,7 @@ impl Download<'_> {
     async fn take(&mut self, piece: Bytes) -> Result<bool, Failure> {
         self.received += piece.len() as u64;
         if self.received > self.size {
-            let text = format!(
-                "it has more than the {} bytes that it should have",
-                self.size
-            );
-            return Err(Failure::Final(text));
+            return Err(RegistryError::Oversized(self.size).into());
         }
         self.hasher.update(&piece);
         self.progress.received(piece.len() as u64);
@@ -324,16 +332,16 @@ impl Download<'_> {
     }
 }
 
-/// The errors that a registry tells, as the end of a sentence.
-fn said(body: &[u8]) -> String {
+/// The error messages in a response body, formatted as the end of a sentence.
+fn error_details(body: &[u8]) -> String {
     let answer: Value = serde_json::from_slice(body).unwrap_or_default();
     let errors = answer["errors"].as_array().cloned().unwrap_or_default();
-    let told = errors.iter().filter_map(|error| {
+    let messages = errors.iter().filter_map(|error| {
         let message = error["message"].as_str().filter(|text| !text.is_empty());
         message.or_else(|| error["code"].as_str())
     });
-    match told.collect::<Vec<_>>().join(", ") {
-        told if told.is_empty() => String::new(),
-        told => format!(" ({told})"),
+    match messages.collect::<Vec<_>>().join(", ") {
+        text if text.is_empty() => String::new(),
+        text => format!(" ({text})"),
     }
 }

@@ -1,23 +1,25 @@
-//! What a task says about its image.
+//! The image that a task requests.
 
 use caprock_proto::mesos::v1::image::Type;
 use caprock_proto::mesos::v1::{self, secret};
 
+use crate::error::RequestError;
+
 /// An image that a container needs.
 #[derive(Clone, PartialEq, Eq, Default)]
-pub struct Wanted {
-    /// As for `docker pull`.
+pub struct Request {
+    /// A name in the syntax of `docker pull`.
     pub name: String,
-    /// A configuration of Docker with a login, for this image alone.
+    /// A Docker configuration with a login that applies only to this image.
     pub pull_secret: Option<Vec<u8>>,
-    /// Ask the registry, even if the image is there: its tag may mean another one by now.
+    /// Checks the registry even if the image is stored, because its tag may have moved.
     pub force_pull: bool,
 }
 
-impl std::fmt::Debug for Wanted {
+impl std::fmt::Debug for Request {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let secret = self.pull_secret.as_ref().map(|_| "...");
-        f.debug_struct("Wanted")
+        f.debug_struct("Request")
             .field("name", &self.name)
             .field("pull_secret", &secret)
             .field("force_pull", &self.force_pull)
@@ -25,7 +27,7 @@ impl std::fmt::Debug for Wanted {
     }
 }
 
-impl Wanted {
+impl Request {
     pub fn new(name: impl Into<String>) -> Self {
         Self {
             name: name.into(),
@@ -34,18 +36,17 @@ impl Wanted {
     }
 }
 
-impl TryFrom<&v1::Image> for Wanted {
-    type Error = String;
+impl TryFrom<&v1::Image> for Request {
+    type Error = RequestError;
 
-    fn try_from(image: &v1::Image) -> Result<Self, String> {
+    fn try_from(image: &v1::Image) -> Result<Self, RequestError> {
         if image.r#type() == Type::Appc {
-            return Err("images of the type APPC are not supported: use type DOCKER".to_owned());
+            return Err(RequestError::Appc);
         }
         let docker = image.docker.as_ref();
-        let docker = docker.ok_or("an image of the type DOCKER has to have 'docker'")?;
+        let docker = docker.ok_or(RequestError::MissingDocker)?;
         if docker.credential.is_some() {
-            let text = "'credential' of an image was never used: put the login into 'config'";
-            return Err(text.to_owned());
+            return Err(RequestError::Credential);
         }
         let pull_secret = match &docker.config {
             None => None,
@@ -59,16 +60,12 @@ impl TryFrom<&v1::Image> for Wanted {
     }
 }
 
-fn value(secret: &v1::Secret) -> Result<Vec<u8>, String> {
+fn value(secret: &v1::Secret) -> Result<Vec<u8>, RequestError> {
     if secret.r#type() == secret::Type::Reference {
-        return Err(
-            "a pull secret of the type REFERENCE cannot be resolved here: use type VALUE, with \
-             the text of a Docker configuration"
-                .to_owned(),
-        );
+        return Err(RequestError::SecretReference);
     }
     let value = secret.value.as_ref();
-    let value = value.ok_or("a pull secret of the type VALUE has to have 'value'")?;
+    let value = value.ok_or(RequestError::MissingSecretValue)?;
     Ok(value.data.to_vec())
 }
 
@@ -76,29 +73,29 @@ fn value(secret: &v1::Secret) -> Result<Vec<u8>, String> {
 mod tests {
     use super::*;
 
-    fn wanted(json: &str) -> Result<Wanted, String> {
+    fn request(json: &str) -> Result<Request, RequestError> {
         let media = caprock_proto::MediaType::Json;
         let image: v1::Image = caprock_proto::decode(media, json.to_owned()).unwrap();
-        Wanted::try_from(&image)
+        Request::try_from(&image)
     }
 
     #[test]
-    fn images_of_mesos() {
-        let plain = wanted(r#"{"type": "DOCKER", "docker": {"name": "a/b:1"}}"#);
-        assert_eq!(plain, Ok(Wanted::new("a/b:1")));
+    fn mesos_image_is_converted_to_a_request() {
+        let plain = request(r#"{"type": "DOCKER", "docker": {"name": "a/b:1"}}"#);
+        assert_eq!(plain, Ok(Request::new("a/b:1")));
         let secret = r#"{"type": "VALUE", "value": {"data": "e30="}}"#;
         let docker = format!(r#"{{"name": "x", "config": {secret}}}"#);
         let json = format!(r#"{{"type": "DOCKER", "cached": false, "docker": {docker}}}"#);
-        let expected = Wanted {
+        let expected = Request {
             name: "x".into(),
             pull_secret: Some(b"{}".to_vec()),
             force_pull: true,
         };
-        assert_eq!(wanted(&json), Ok(expected));
+        assert_eq!(request(&json), Ok(expected));
     }
 
     #[test]
-    fn what_cannot_be_done_is_named() {
+    fn unsupported_fields_are_named_in_the_error() {
         let reference = r#"{"type": "REFERENCE", "reference": {"name": "s"}}"#;
         let reference =
             format!(r#"{{"type": "DOCKER", "docker": {{"name": "x", "config": {reference}}}}}"#);
@@ -110,7 +107,7 @@ mod tests {
             (&reference, "REFERENCE"),
             (credential, "'credential'"),
         ] {
-            let error = wanted(json).expect_err(json);
+            let error = request(json).expect_err(json).to_string();
             assert!(error.contains(cause), "{error}");
         }
     }

@@ -1,5 +1,5 @@
-//! Pulls that several may wait for. One goes on when nobody waits any more: a task that has taken
-//! too long to start is tried again, and finds what was there so far.
+//! Lets concurrent requests share a pull. A pull continues without waiters, so that a task that
+//! timed out finds the image when it is retried.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -9,37 +9,38 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
 use crate::Image;
+use crate::error::PullError;
 use crate::metrics::Counters;
 use crate::name::Name;
 use crate::progress::Progress;
 use crate::pull::Puller;
 
-/// Between two lines about the same pull.
+/// The interval between progress lines.
 const INTERVAL: Duration = Duration::from_secs(5);
 
-/// All that are under way.
+/// The pulls in flight.
 #[derive(Debug, Clone, Default)]
 pub struct Pulls(Arc<Mutex<HashMap<Task, Pull>>>);
 
-/// Who may share a pull: the same image, by its name in the store, with the same login.
+/// Requests share a pull if they have the same image key and the same login.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Task {
     pub key: String,
     pub pull_secret: Option<Vec<u8>>,
 }
 
-/// A pull, for somebody who waits.
+/// A handle for waiting on a pull.
 #[derive(Debug, Clone)]
 pub struct Pull(watch::Receiver<Step>);
 
 #[derive(Debug, Clone)]
 enum Step {
     Line(String),
-    Done(Result<Box<Image>, String>),
+    Done(Result<Box<Image>, Arc<PullError>>),
 }
 
 impl Pulls {
-    /// The pull of this image that is under way, or a new one.
+    /// Joins the pull of this image that is in flight, or starts one.
     pub fn join(
         &self,
         task: Task,
@@ -71,7 +72,7 @@ impl Pulls {
     }
 }
 
-/// Takes a pull from the list when it is over, however it ends.
+/// Removes a pull from the map when it ends, even after a panic.
 struct Listed {
     pulls: Pulls,
     task: Task,
@@ -89,7 +90,7 @@ async fn run(
     puller: &Arc<Puller>,
     counters: &Counters,
     steps: &watch::Sender<Step>,
-) -> Result<Box<Image>, String> {
+) -> Result<Box<Image>, Arc<PullError>> {
     let began = Instant::now();
     let progress = OnceLock::new();
     let begun = |from: &str, its: Arc<Progress>| {
@@ -105,19 +106,19 @@ async fn run(
     counters.pulled(pulled.is_ok(), bytes, began.elapsed());
     let (record, leases) = pulled?;
     let seconds = began.elapsed().as_secs_f64();
-    tracing::info!("pulled the image {name} in {seconds:.1} s");
+    tracing::info!(image = %name, seconds, "pulled image");
     let store = Arc::clone(&puller.store);
     tokio::task::spawn_blocking(move || {
         if let Err(error) = store.settle() {
-            tracing::warn!("images may have to be pulled again: {error}");
+            tracing::warn!(%error, "cannot sync image layers; a reboot will discard them");
         }
     });
     Ok(Box::new(Image::new(&puller.store, record, leases)))
 }
 
 impl Pull {
-    /// The image, or why there is none.
-    pub async fn wait(&self, progress: impl Fn(&str)) -> Result<Image, String> {
+    /// Waits for the pull's result.
+    pub async fn wait(&self, progress: impl Fn(&str)) -> Result<Image, Arc<PullError>> {
         let mut steps = self.0.clone();
         loop {
             let step = steps.borrow_and_update().clone();
@@ -126,7 +127,7 @@ impl Pull {
                 Step::Done(image) => return image.map(|image| *image),
             }
             if steps.changed().await.is_err() {
-                return Err("the pull has crashed; see the log of the agent".to_owned());
+                return Err(Arc::new(PullError::Crashed));
             }
         }
     }

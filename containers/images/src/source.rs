@@ -1,26 +1,27 @@
-//! Where images come from: `--docker-registry`.
+//! The source of images: `--docker-registry`.
 
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
+use crate::error::SourceError;
+
 use crate::name::{self, DOCKER_HUB};
 
-/// A registry for names that have none, or a place on this machine that all images come from.
+/// The registry for names without one, or a local path that provides all images.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Source {
     Registry(DefaultRegistry),
-    /// A folder of OCI layouts and archives as `docker save` and `skopeo` write them, or one
-    /// such archive.
+    /// An OCI layout or archive from `docker save` or `skopeo`, or a directory of them.
     Path(PathBuf),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DefaultRegistry {
-    /// Host and perhaps port.
+    /// The host and optional port.
     pub host: String,
-    /// Asked for with `http://`: it may be used without encryption.
+    /// Whether it was given with `http://`, which allows plaintext.
     pub plain_http: bool,
-    /// What stands before the names of all repositories, for instance that of a mirror.
+    /// A prefix for all repository names, as some mirrors need.
     pub prefix: String,
 }
 
@@ -35,9 +36,9 @@ impl Default for Source {
 }
 
 impl FromStr for Source {
-    type Err = String;
+    type Err = SourceError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, SourceError> {
         let text = text.trim();
         let path = text.strip_prefix("file://").unwrap_or(text);
         if Path::new(path).is_absolute() {
@@ -47,22 +48,17 @@ impl FromStr for Source {
         let plain_http = match scheme.to_ascii_lowercase().as_str() {
             "https" => false,
             "http" => true,
-            "hdfs" => {
-                return Err(format!(
-                    "'{text}': images are not read from HDFS; copy them into a folder on this \
-                     machine, or push them to a registry"
-                ));
-            }
-            _ => return Err(format!("'{text}' is neither http:// nor https://")),
+            "hdfs" => return Err(SourceError::Hdfs(text.into())),
+            _ => return Err(SourceError::Scheme(text.into())),
         };
         let (host, path) = address.split_once('/').unwrap_or((address, ""));
-        // The API's own path, which people copy from other configuration.
+        // Users often include the API path.
         let path = path.trim_matches('/');
         let prefix = match path {
             "v1" | "v2" => "",
             path => path.strip_prefix("v2/").unwrap_or(path),
         };
-        // A name in that registry has to be a right one.
+        // Validate the host and the prefix as part of an image name.
         let example = if prefix.is_empty() { "x" } else { prefix };
         let with_port = if host.contains(['.', ':']) {
             host.to_owned()
@@ -71,14 +67,12 @@ impl FromStr for Source {
         };
         format!("{with_port}/{example}")
             .parse::<name::Name>()
-            .map_err(|cause| {
-                format!(
-                    "'{text}' is neither a registry, for instance https://registry-1.docker.io, \
-                     nor an absolute path: {cause}"
-                )
+            .map_err(|source| SourceError::Invalid {
+                value: text.into(),
+                source,
             })?;
         Ok(Self::Registry(DefaultRegistry {
-            host: name::usual(host),
+            host: name::normalize_registry(host),
             plain_http,
             prefix: prefix.to_owned(),
         }))
@@ -98,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn registries_and_paths() {
+    fn registries_and_paths_are_parsed() {
         let cases = [
             ("https://registry-1.docker.io", Source::default()),
             ("docker.io", Source::default()),
@@ -111,19 +105,19 @@ mod tests {
             ("file:///srv/x.tar", Source::Path("/srv/x.tar".into())),
         ];
         for (text, expected) in cases {
-            assert_eq!(text.parse(), Ok(expected), "{text}");
+            assert_eq!(text.parse::<Source>().unwrap(), expected, "{text}");
         }
     }
 
     #[test]
-    fn what_is_neither_is_refused() {
+    fn invalid_sources_are_rejected() {
         for (text, cause) in [
             ("hdfs://h:8020/images", "HDFS"),
             ("ftp://h/x", "neither"),
             ("images/docker save", "' '"),
             ("", "absolute path"),
         ] {
-            let error = text.parse::<Source>().expect_err(text);
+            let error = text.parse::<Source>().expect_err(text).to_string();
             assert!(error.contains(cause), "{text}: {error}");
         }
     }

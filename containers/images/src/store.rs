@@ -2,16 +2,15 @@
 //!
 //! ```text
 //! layers/0123…       the content of a layer, unpacked
-//! layers/0123….json  what is known about it; a layer without this file is not whole
-//! images/4567….json  a name, with the layers and the configuration that it stood for
-//! lock               held by the process that uses the folder
+//! layers/0123….json  its metadata; a layer without this file is incomplete
+//! images/4567….json  a name, with the layers and the configuration that it resolved to
+//! lock               held by the process that uses the directory
 //! ```
 //!
-//! A layer appears by a rename when all of it is there, and disappears by one. It stays as long as
-//! somebody holds a [`Lease`] on it.
+//! A layer is added and removed by an atomic rename. It is kept while a [`Lease`] on it exists.
 //!
-//! Nobody waits for the disk, which may be busy with what tasks write: until all of a layer is on
-//! it, the layer counts in this boot of the machine only. So a power cut leaves no half layers.
+//! A pull does not wait for a sync, because tasks may keep the disk busy. Until it is synced, a
+//! layer is valid only in the current boot, so a power failure leaves no partial layers.
 
 mod collect;
 
@@ -35,13 +34,11 @@ use crate::unpack::unpack;
 
 pub use collect::Collected;
 
-/// Of a layer's digest, for the name of its folder: overlayfs takes up to 4096 bytes of options,
-/// and images have up to 127 layers.
+/// The length of the digest prefix that names a layer's directory. Overlayfs accepts 4096 bytes of
+/// options, and an image has up to 127 layers.
 const ID_LENGTH: usize = 28;
-/// Folders that are being filled or deleted. They are no layers.
+/// The prefix of directories that are being filled or deleted.
 const HIDDEN: &str = ".";
-/// Another one each time that the machine starts.
-const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
 #[derive(Debug)]
 pub struct Store {
@@ -49,12 +46,12 @@ pub struct Store {
     images: PathBuf,
     superuser: bool,
     state: Mutex<State>,
-    /// Held by the one who collects.
+    /// Held during garbage collection.
     collecting: Mutex<()>,
-    /// Held by the one who waits for the disk.
+    /// Held while layers are synced.
     settling: Mutex<()>,
     boot: String,
-    /// Makes the names of folders that are being filled different.
+    /// A counter that makes temporary names unique.
     fresh: AtomicU64,
     _lock: File,
 }
@@ -63,36 +60,36 @@ pub struct Store {
 struct State {
     layers: HashMap<String, Layer>,
     images: BTreeMap<String, Kept>,
-    /// Layers whose lease has ended since a collection began to ask who uses what.
+    /// The layers whose lease has ended since the current collection started.
     released: Option<HashSet<String>>,
 }
 
 #[derive(Debug)]
 struct Layer {
-    facts: Facts,
-    /// Whether its folder is there: somebody may have deleted it by hand.
-    whole: bool,
+    metadata: Metadata,
+    /// False if the directory was deleted by hand.
+    is_complete: bool,
     leases: usize,
 }
 
 impl Layer {
-    fn new(facts: Facts) -> Self {
+    fn new(metadata: Metadata) -> Self {
         Self {
-            facts,
-            whole: true,
+            metadata,
+            is_complete: true,
             leases: 0,
         }
     }
 }
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
-struct Facts {
-    /// Of the plain tar file.
+struct Metadata {
+    /// The digest of the uncompressed layer.
     digest: String,
     bytes: u64,
     #[serde(default)]
     hides_all: bool,
-    /// The boot of the machine in which it was written, until all of it is on disk.
+    /// The boot ID at the time of writing, until the layer is synced.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     boot: Option<String>,
 }
@@ -103,13 +100,13 @@ struct Kept {
     used: SystemTime,
 }
 
-/// What a name stood for when it was pulled.
+/// The image that a name resolved to when it was pulled.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Record {
     pub name: String,
-    /// Of the manifest, or of the configuration if the image came without one.
+    /// The digest of the manifest, or of the configuration if there is no manifest.
     pub digest: String,
-    /// Digests of the plain tar files, the lowest first.
+    /// Digests of the uncompressed layers, lowest first.
     pub layers: Vec<Digest>,
     #[serde(default)]
     pub config: Config,
@@ -134,7 +131,7 @@ impl Drop for Lease {
     }
 }
 
-/// How much there is.
+/// The size of the store.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Usage {
     pub images: usize,
@@ -143,10 +140,10 @@ pub struct Usage {
 }
 
 impl Store {
-    /// Opens the folder or makes it, and clears away what an interrupted pull has left.
+    /// Opens or creates the store, and removes the leftovers of interrupted pulls.
     pub fn open(dir: &Path, superuser: bool) -> io::Result<Arc<Self>> {
         let store = Self::load(dir, superuser).map_err(|error| {
-            let text = format!("cannot keep images in '{}': {error}", dir.display());
+            let text = format!("cannot store images in '{}': {error}", dir.display());
             io::Error::new(error.kind(), text)
         })?;
         Ok(Arc::new(store))
@@ -154,38 +151,46 @@ impl Store {
 
     fn load(dir: &Path, superuser: bool) -> io::Result<Self> {
         let (layers, images) = (dir.join("layers"), dir.join("images"));
-        for folder in [dir, &layers, &images] {
-            // Programs with the rights of root are in there, for containers only.
+        for directory in [dir, &layers, &images] {
+            // Layers contain setuid binaries, which users of the host must not reach.
             let mut builder = DirBuilder::new();
-            builder.recursive(true).mode(0o700).create(folder)?;
+            builder.recursive(true).mode(0o700).create(directory)?;
         }
         let lock = File::create(dir.join("lock"))?;
         match rustix::fs::flock(&lock, FlockOperation::NonBlockingLockExclusive) {
             Err(Errno::WOULDBLOCK) => {
-                return Err(io::Error::other("another process uses that folder"));
+                return Err(io::Error::other("another process is using that directory"));
             }
             locked => locked?,
         }
-        let boot = fs::read_to_string(BOOT_ID)?.trim().to_owned();
-        let lasts = |facts: &Facts| facts.boot.as_ref().is_none_or(|written| *written == boot);
+        let boot = procfs::sys::kernel::random::boot_id()
+            .map_err(io::Error::other)?
+            .trim()
+            .to_owned();
+        let lasts = |metadata: &Metadata| {
+            metadata
+                .boot
+                .as_ref()
+                .is_none_or(|written| *written == boot)
+        };
         let mut state = State::default();
         for entry in fs::read_dir(&layers)? {
             let path = entry?.path();
             let name = path.file_name().unwrap_or_default().to_string_lossy();
-            let facts = read_json(&path.with_extension("json")).filter(lasts);
-            match facts {
-                Some(facts) if !name.starts_with(HIDDEN) && path.with_extension("").is_dir() => {
-                    // The file with the facts comes by, too.
+            let metadata = read_json(&path.with_extension("json")).filter(lasts);
+            match metadata {
+                Some(metadata) if !name.starts_with(HIDDEN) && path.with_extension("").is_dir() => {
+                    // This matches both the layer's directory and its metadata file.
                     let id = name.trim_end_matches(".json").to_owned();
-                    state.layers.insert(id, Layer::new(facts));
+                    state.layers.insert(id, Layer::new(metadata));
                 }
                 _ => remove(&path)?,
             }
         }
         for entry in fs::read_dir(&images)? {
             let path = entry?.path();
-            let whole = path.extension().is_some_and(|end| end == "json");
-            match read_json::<Record>(&path).filter(|_| whole) {
+            let is_complete = path.extension().is_some_and(|end| end == "json");
+            match read_json::<Record>(&path).filter(|_| is_complete) {
                 Some(record) => {
                     let used = path.metadata()?.modified()?;
                     let kept = Kept { record, used };
@@ -207,7 +212,7 @@ impl Store {
         })
     }
 
-    /// The image that was pulled under this name, if all of it is still there.
+    /// Looks up an image by name, if all its layers are still stored.
     pub fn image(self: &Arc<Self>, name: &str) -> Option<(Record, Vec<Lease>)> {
         let record = self.state().images.get(name)?.record.clone();
         let leases = record.layers.iter().map(|digest| self.layer(digest));
@@ -216,21 +221,21 @@ impl Store {
         if let Some(kept) = self.state().images.get_mut(name) {
             kept.used = now;
         }
-        // For the next process. Without it the image only seems older.
+        // The modification time preserves the last use across restarts.
         let touched = File::open(self.image_file(name)).and_then(|file| file.set_modified(now));
         if let Err(error) = touched {
-            tracing::warn!("cannot note that the image '{name}' is used: {error}");
+            tracing::warn!(image = name, %error, "cannot record the last use of an image");
         }
         Some((record, leases))
     }
 
-    /// Remembers what a name stands for.
+    /// Stores the record of an image.
     pub fn keep(&self, record: Record) -> io::Result<()> {
         let path = self.image_file(&record.name);
         let fresh = path.with_extension(self.fresh());
         let written = write_json(&fresh, &record).and_then(|()| fs::rename(&fresh, &path));
         if written.is_err() {
-            // Nothing of it may stay on a full disk.
+            // Do not leave a partial file on a full disk.
             let _ = fs::remove_file(&fresh);
         }
         written?;
@@ -240,14 +245,14 @@ impl Store {
         Ok(())
     }
 
-    /// A layer that is there already.
+    /// Leases a layer, if it is stored.
     pub fn layer(self: &Arc<Self>, digest: &Digest) -> Option<Lease> {
         let id = id(digest);
-        // Within the lock: others delete it and bring it again.
+        // Check under the lock, because another thread may delete or restore the layer.
         let mut state = self.state();
         let layer = state.layers.get_mut(&id)?;
-        layer.whole &= self.layers.join(&id).is_dir();
-        if !layer.whole {
+        layer.is_complete &= self.layers.join(&id).is_dir();
+        if !layer.is_complete {
             return None;
         }
         layer.leases += 1;
@@ -256,10 +261,10 @@ impl Store {
         Some(Lease { store, id })
     }
 
-    /// Unpacks a layer. It counts as whole once all of it is on disk and its digest is right.
+    /// Unpacks a layer, verifies its digest, and adds it to the store.
     pub fn add(self: &Arc<Self>, digest: &Digest, input: impl Read) -> io::Result<Lease> {
         let fresh = Fresh(self.layers.join(self.fresh()));
-        let fresh_facts = fresh.0.with_extension("json");
+        let fresh_metadata = fresh.0.with_extension("json");
         fs::create_dir(&fresh.0)?;
         fs::set_permissions(&fresh.0, Permissions::from_mode(0o755))?;
         let mut input = Hashed {
@@ -268,34 +273,34 @@ impl Store {
         };
         let unpacked = unpack(&mut input, &fresh.0, self.superuser)?;
         input.hasher.check(digest).map_err(io::Error::other)?;
-        let facts = Facts {
+        let metadata = Metadata {
             digest: digest.to_string(),
             bytes: unpacked.bytes,
             hides_all: unpacked.hides_all,
             boot: Some(self.boot.clone()),
         };
-        write_json(&fresh_facts, &facts)?;
+        write_json(&fresh_metadata, &metadata)?;
         let id = id(digest);
         let path = self.layers.join(&id);
         let mut state = self.state();
-        // Else another pull was as quick.
-        if !state.layers.get(&id).is_some_and(|layer| layer.whole) {
-            fs::rename(&fresh_facts, path.with_extension("json"))?;
+        // A concurrent pull may have added the layer first.
+        if !state.layers.get(&id).is_some_and(|layer| layer.is_complete) {
+            fs::rename(&fresh_metadata, path.with_extension("json"))?;
             fs::rename(&fresh.0, &path)?;
         }
         let layer = state.layers.entry(id.clone());
-        let layer = layer.or_insert_with(|| Layer::new(facts));
-        layer.whole = true;
+        let layer = layer.or_insert_with(|| Layer::new(metadata));
+        layer.is_complete = true;
         layer.leases += 1;
         drop(state);
         let store = Arc::clone(self);
         Ok(Lease { store, id })
     }
 
-    /// Waits until all layers are on disk, and notes that.
+    /// Syncs all new layers and marks them as durable.
     pub fn settle(&self) -> io::Result<()> {
         let _alone = self.settling.lock();
-        let new = |layer: &Layer| layer.whole && layer.facts.boot.is_some();
+        let new = |layer: &Layer| layer.is_complete && layer.metadata.boot.is_some();
         let ids = |state: &State| -> Vec<String> {
             let layers = state.layers.iter().filter(|(_, layer)| new(layer));
             layers.map(|(id, _)| id.clone()).collect()
@@ -304,27 +309,28 @@ impl Store {
         if written.is_empty() {
             return Ok(());
         }
-        // One call for any number of files.
+        // One `syncfs` is much faster than syncing each file.
         rustix::fs::syncfs(File::open(&self.layers)?)?;
         let mut state = self.state();
         for id in written {
             let Some(layer) = state.layers.get_mut(&id).filter(|layer| new(layer)) else {
                 continue;
             };
-            layer.facts.boot = None;
+            layer.metadata.boot = None;
             let (fresh, path) = (self.layers.join(self.fresh()), self.layers.join(id));
-            write_json(&fresh, &layer.facts)?;
+            write_json(&fresh, &layer.metadata)?;
             fs::rename(fresh, path.with_extension("json"))?;
         }
         Ok(())
     }
 
-    /// The folders of an image's layers, the lowest first, without those that nothing is seen of.
-    pub fn folders(&self, leases: &[Lease]) -> Vec<PathBuf> {
+    /// The directories of an image's layers, lowest first, without those that are completely
+    /// hidden.
+    pub fn dirs(&self, leases: &[Lease]) -> Vec<PathBuf> {
         let state = self.state();
         let hides_all = |lease: &Lease| {
             let layer = state.layers.get(&lease.id);
-            layer.is_some_and(|layer| layer.facts.hides_all)
+            layer.is_some_and(|layer| layer.metadata.hides_all)
         };
         let lowest = leases.iter().rposition(hides_all).unwrap_or(0);
         let seen = leases[lowest..].iter();
@@ -333,15 +339,15 @@ impl Store {
 
     pub fn usage(&self) -> Usage {
         let state = self.state();
-        let whole = || state.layers.values().filter(|layer| layer.whole);
+        let is_complete = || state.layers.values().filter(|layer| layer.is_complete);
         Usage {
             images: state.images.len(),
-            layers: whole().count(),
-            bytes: whole().map(|layer| layer.facts.bytes).sum(),
+            layers: is_complete().count(),
+            bytes: is_complete().map(|layer| layer.metadata.bytes).sum(),
         }
     }
 
-    /// Where the layers are: what fills its disk fills that of the images.
+    /// The directory of the layers.
     pub fn path(&self) -> &Path {
         &self.layers
     }
@@ -366,24 +372,24 @@ fn id(digest: &Digest) -> String {
     digest.digest().chars().take(ID_LENGTH).collect()
 }
 
-/// A folder that is being filled, with the file beside it. What was not renamed is deleted.
+/// A temporary layer directory and its metadata file, which are deleted unless they were renamed.
 struct Fresh(PathBuf);
 
 impl Drop for Fresh {
     fn drop(&mut self) {
         for path in [&self.0, &self.0.with_extension("json")] {
             if let Err(error) = remove(path) {
-                tracing::warn!("cannot delete {}: {error}", path.display());
+                tracing::warn!(path = %path.display(), %error, "cannot delete a temporary layer");
             }
         }
     }
 }
 
-/// Deletes a file or a tree, if it is there.
+/// Deletes a file or a directory tree, if it exists.
 fn remove(path: &Path) -> io::Result<()> {
     let removed = match fs::remove_dir_all(path) {
         Err(error) if error.kind() == io::ErrorKind::NotADirectory => fs::remove_file(path),
-        // Ordinary users may not change folders whose modes forbid it, their own ones included.
+        // A non-root agent must first make its read-only directories writable.
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
             make_writable(path)?;
             fs::remove_dir_all(path)
@@ -396,9 +402,9 @@ fn remove(path: &Path) -> io::Result<()> {
     }
 }
 
-fn make_writable(folder: &Path) -> io::Result<()> {
-    fs::set_permissions(folder, Permissions::from_mode(0o700))?;
-    for entry in fs::read_dir(folder)? {
+fn make_writable(directory: &Path) -> io::Result<()> {
+    fs::set_permissions(directory, Permissions::from_mode(0o700))?;
+    for entry in fs::read_dir(directory)? {
         let entry = entry?;
         if entry.file_type()?.is_dir() {
             make_writable(&entry.path())?;
@@ -407,7 +413,7 @@ fn make_writable(folder: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// None for a file that is missing, cut or not ours: then what it describes is not whole.
+/// Returns `None` for a file that is missing, truncated or invalid.
 fn read_json<T: for<'a> Deserialize<'a>>(path: &Path) -> Option<T> {
     serde_json::from_slice(&fs::read(path).ok()?).ok()
 }
@@ -416,7 +422,7 @@ fn write_json(path: &Path, value: &impl Serialize) -> io::Result<()> {
     fs::write(path, serde_json::to_vec(value)?)
 }
 
-/// Takes the digest of what is read.
+/// Hashes the bytes that are read.
 struct Hashed<R> {
     input: R,
     hasher: Hasher,
@@ -430,7 +436,7 @@ impl<R: Read> Read for Hashed<R> {
     }
 }
 
-/// The id of the layer that is unpacked in this folder.
-fn id_of(folder: &Path) -> Option<&str> {
-    folder.file_name().and_then(OsStr::to_str)
+/// The id of the layer that is unpacked in this directory.
+fn id_of(directory: &Path) -> Option<&str> {
+    directory.file_name().and_then(OsStr::to_str)
 }

@@ -1,5 +1,5 @@
-//! For tests: images that are made on the spot, and a registry on loopback that has them. It can
-//! ask for a password or for tokens, and answer wrongly when told to.
+//! Test support: images that are built in memory, and a loopback registry that serves them. It can
+//! require passwords or tokens, and inject faults.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -23,7 +23,7 @@ const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 const INDEX: &str = "application/vnd.oci.image.index.v1+json";
 const TOKEN: &str = "a-token-of-the-test";
 
-/// An image that is being made.
+/// An image under construction.
 #[derive(Debug, Clone)]
 pub struct TestImage {
     layers: Vec<Layer>,
@@ -38,7 +38,7 @@ struct Layer {
     packed: Vec<u8>,
 }
 
-/// How a layer is sent.
+/// The compression of a layer.
 #[derive(Debug, Clone, Copy)]
 pub enum Packing {
     Plain,
@@ -56,16 +56,16 @@ impl Default for TestImage {
 }
 
 impl TestImage {
-    /// Busybox with all its commands, `root` and `nobody`, and a shell to begin with.
+    /// Busybox with all its applets, the users `root` and `nobody`, and a shell as its command.
     pub fn busybox() -> Self {
         let program = fs::read(BUSYBOX)
             .unwrap_or_else(|error| panic!("{BUSYBOX}, of the package busybox-static: {error}"));
         let names = std::process::Command::new(BUSYBOX).arg("--list").output();
         let names = String::from_utf8(names.expect("busybox runs").stdout).expect("names");
         let mut files = Files::default()
-            .folder("bin", 0o755)
-            .folder("tmp", 0o1777)
-            .folder("etc", 0o755)
+            .dir("bin", 0o755)
+            .dir("tmp", 0o1777)
+            .dir("etc", 0o755)
             .file(
                 "etc/passwd",
                 b"root:x:0:0::/:/bin/sh\nnobody:x:65534:65534::/:/bin/sh\n",
@@ -148,9 +148,9 @@ impl TestImage {
         manifest.to_string().into_bytes()
     }
 
-    /// Writes it as a layout of OCI, under a name or a tag.
-    pub fn write_layout(&self, folder: &Path, name: &str) {
-        let blobs = folder.join("blobs/sha256");
+    /// Writes the image as an OCI layout, under a name or a tag.
+    pub fn write_layout(&self, dir: &Path, name: &str) {
+        let blobs = dir.join("blobs/sha256");
         fs::create_dir_all(&blobs).expect("a folder");
         let manifest = self.manifest();
         let config = self.config_file();
@@ -166,8 +166,8 @@ impl TestImage {
             "annotations": {"org.opencontainers.image.ref.name": name},
         }]});
         let layout = json!({"imageLayoutVersion": "1.0.0"});
-        fs::write(folder.join("index.json"), index.to_string()).expect("a file");
-        fs::write(folder.join("oci-layout"), layout.to_string()).expect("a file");
+        fs::write(dir.join("index.json"), index.to_string()).expect("a file");
+        fs::write(dir.join("oci-layout"), layout.to_string()).expect("a file");
     }
 }
 
@@ -198,7 +198,7 @@ impl Files {
         self.add(EntryType::Regular, path, 0o755, content)
     }
 
-    pub fn folder(self, path: &str, mode: u32) -> Self {
+    pub fn dir(self, path: &str, mode: u32) -> Self {
         self.add(EntryType::Directory, path, mode, b"")
     }
 
@@ -225,23 +225,23 @@ fn header(kind: EntryType, mode: u32, size: u64) -> Header {
     header
 }
 
-/// Whom the registry serves.
+/// The registry's authentication.
 #[derive(Debug, Clone, Default)]
 pub enum Access {
     #[default]
     Everybody,
-    /// Who shows this user and password.
+    /// Requires this user name and password.
     Password(String, String),
-    /// Who has a token. The registry gives one for this user and password, or for this identity
-    /// token; without them to everybody.
+    /// Requires a token. It is issued for this password or identity token, or to anyone if both are
+    /// `None`.
     Token(Option<(String, String)>, Option<String>),
 }
 
-/// What a client wants.
+/// A client's request.
 #[derive(Debug, Clone)]
 pub struct Request {
     pub method: String,
-    /// With its query.
+    /// The path, including the query.
     pub path: String,
     /// The names are in lower case.
     pub headers: BTreeMap<String, String>,
@@ -256,14 +256,14 @@ pub struct Answer {
     pub then: Then,
 }
 
-/// How an answer ends.
+/// How a response ends.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Then {
     #[default]
     Whole,
     /// The connection breaks after so many bytes of the body.
     Break(usize),
-    /// Nothing more comes after so many bytes.
+    /// The response stalls after this many bytes.
     Stall(usize),
 }
 
@@ -279,7 +279,7 @@ pub struct TestRegistry {
 struct Shared {
     access: Access,
     address: String,
-    /// By the path that is asked for, with their media types.
+    /// Contents and media types by request path.
     contents: Mutex<BTreeMap<String, (String, Vec<u8>)>>,
     hook: Mutex<Option<Hook>>,
     requests: Mutex<Vec<Request>>,
@@ -311,12 +311,12 @@ impl TestRegistry {
         Self { address, shared }
     }
 
-    /// `127.0.0.1:PORT`: what the names of its images begin with.
+    /// `127.0.0.1:PORT`, the prefix of its image names.
     pub fn address(&self) -> String {
         self.address.to_string()
     }
 
-    /// Gives an image a name, `REPOSITORY:TAG`, and returns what a task calls it.
+    /// Stores an image as `REPOSITORY:TAG`, and returns its full name.
     pub fn push(&self, name: &str, image: &TestImage) -> String {
         let (repository, tag) = name.split_once(':').unwrap_or((name, "latest"));
         let (manifest, config) = (image.manifest(), image.config_file());
@@ -368,7 +368,7 @@ impl TestRegistry {
         contents.insert(format!("/v2/{path}"), content);
     }
 
-    /// Changes answers from now on.
+    /// Alters all later responses.
     pub fn change(&self, hook: impl Fn(&Request, Answer) -> Answer + Send + Sync + 'static) {
         *self.shared.hook.lock().expect("no panic") = Some(Arc::new(hook));
     }
@@ -389,12 +389,12 @@ impl Shared {
             .expect("no panic")
             .push(request.clone());
         let mut answer = self.answer(&request);
-        // It may take its time while others are answered.
+        // The hook may block while other requests are served.
         let hook = self.hook.lock().expect("no panic").clone();
         if let Some(hook) = hook {
             answer = hook(&request, answer);
         }
-        // A client that has seen enough is no fault of ours.
+        // A client may disconnect early.
         let _ = write(connection, &answer);
     }
 
@@ -479,7 +479,7 @@ fn ok(media_type: &str, content: &[u8]) -> Answer {
     }
 }
 
-/// The end of a content, for a client that has its beginning.
+/// Serves a range request.
 fn part(request: &Request, mut answer: Answer) -> Answer {
     let range = request.headers.get("range");
     let from = range.and_then(|range| {
@@ -540,7 +540,7 @@ fn write(mut connection: &TcpStream, answer: &Answer) -> std::io::Result<()> {
         Then::Break(bytes) => connection.write_all(&answer.body[..bytes]),
         Then::Stall(bytes) => {
             connection.write_all(&answer.body[..bytes])?;
-            // Until the client has given up.
+            // Stall until the client disconnects.
             connection.set_read_timeout(Some(Duration::from_secs(60)))?;
             connection.read(&mut [0]).map(drop)
         }

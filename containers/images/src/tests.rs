@@ -1,4 +1,4 @@
-//! Images from registries and archives, against servers that behave, and such that do not.
+//! Pulls from archives, and from correct and faulty registries.
 
 mod archives;
 mod faults;
@@ -13,10 +13,10 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 use crate::testing::{Files, Packing, TestImage};
-use crate::{Image, Images, Settings, Wanted};
+use crate::{Image, Images, Request, Settings};
 
-/// Longer than any test that goes well takes on a busy machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Longer than any passing test takes on a busy machine.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Given {
     dir: TempDir,
@@ -31,7 +31,7 @@ impl Given {
     fn with(change: impl FnOnce(&mut Settings)) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let mut settings = Settings::new(dir.path());
-        settings.stall_timeout = PATIENCE;
+        settings.stall_timeout = TIMEOUT;
         settings.retry_delay = Duration::from_millis(1);
         change(&mut settings);
         let images = Images::open(settings).unwrap();
@@ -39,17 +39,17 @@ impl Given {
     }
 
     async fn pull(&self, name: &str) -> Result<Image, String> {
-        self.provide(&Wanted::new(name)).await
+        self.provide(&Request::new(name)).await
     }
 
-    async fn provide(&self, wanted: &Wanted) -> Result<Image, String> {
-        let provided = self.images.provide(wanted, |_| {});
-        let provided = tokio::time::timeout(PATIENCE * 2, provided).await;
+    async fn provide(&self, request: &Request) -> Result<Image, String> {
+        let provided = self.images.provide(request, |_| {});
+        let provided = tokio::time::timeout(TIMEOUT * 2, provided).await;
         let provided = provided.expect("an image, or an error");
         provided.map_err(|error| error.to_string())
     }
 
-    /// What there is in the folder of the layers.
+    /// The entries of the layer directory.
     fn left(&self) -> usize {
         std::fs::read_dir(self.dir.path().join("layers"))
             .unwrap()
@@ -62,12 +62,12 @@ impl Given {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         };
-        let gone = tokio::time::timeout(PATIENCE, gone).await;
+        let gone = tokio::time::timeout(TIMEOUT, gone).await;
         gone.expect("a pull that has failed leaves nothing behind");
     }
 }
 
-/// As the next process does: the last one may still wait for the disk.
+/// Reopens the store like a restarted agent. The previous instance may still be syncing.
 async fn open_again(dir: &Path) -> Images {
     let opened = async {
         loop {
@@ -78,8 +78,8 @@ async fn open_again(dir: &Path) -> Images {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    let opened = tokio::time::timeout(PATIENCE, opened).await;
-    opened.expect("the folder is given free")
+    let opened = tokio::time::timeout(TIMEOUT, opened).await;
+    opened.expect("the store is unlocked")
 }
 
 /// An image with one small file in each layer.
@@ -103,7 +103,7 @@ fn contents(image: &Image) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn people_can_follow_a_pull() {
+async fn pull_reports_progress() {
     let registry = crate::testing::TestRegistry::start(Default::default());
     let name = registry.push("a/b:1", &image(&["one", "two"]));
     let given = Given::new();
@@ -111,7 +111,7 @@ async fn people_can_follow_a_pull() {
     let progress = |line: &str| lines.lock().unwrap().push(line.to_owned());
     given
         .images
-        .provide(&Wanted::new(&name), progress)
+        .provide(&Request::new(&name), progress)
         .await
         .unwrap();
     let lines = lines.into_inner().unwrap();
@@ -121,13 +121,13 @@ async fn people_can_follow_a_pull() {
 }
 
 #[tokio::test]
-async fn what_is_measured() {
+async fn pulls_and_stored_images_are_counted() {
     let registry = crate::testing::TestRegistry::start(Default::default());
     let name = registry.push("x:1", &image(&["one", "two"]));
     let given = Given::new();
     given.pull(&name).await.unwrap();
     given.pull(&name).await.unwrap();
-    given.pull("127.0.0.1:1/x").await.unwrap_err();
+    given.pull("127.0.0.1:1/x").await.unwrap_err().to_string();
     let metrics = given.images.metrics();
     assert_eq!((metrics.pulls, metrics.failures), (2, 1));
     assert_eq!((metrics.images, metrics.layers), (1, 2));
@@ -138,7 +138,7 @@ async fn what_is_measured() {
 }
 
 #[test]
-fn wrong_settings_are_told_at_once() {
+fn invalid_settings_fail_at_startup() {
     let dir = tempfile::tempdir().unwrap();
     let wrong = |change: fn(&mut Settings)| {
         let mut settings = Settings::new(dir.path());
@@ -153,17 +153,19 @@ fn wrong_settings_are_told_at_once() {
         "{config}"
     );
     let ca = wrong(|settings| settings.ca_files.push("/etc/passwd".into()));
-    assert!(ca.contains("'/etc/passwd' has no certificate"), "{ca}");
-    let folder = wrong(|settings| settings.registry = "/is/not/there".parse().unwrap());
-    assert!(folder.contains("'/is/not/there'"), "{folder}");
+    assert!(
+        ca.contains("'/etc/passwd' contains no PEM certificate"),
+        "{ca}"
+    );
+    let directory = wrong(|settings| settings.registry = "/is/not/there".parse().unwrap());
+    assert!(directory.contains("'/is/not/there'"), "{directory}");
     let _first = Images::open(Settings::new(dir.path())).unwrap();
     assert!(wrong(|_| {}).contains("another process"));
 }
 
 #[tokio::test]
-async fn a_bad_name_is_told_with_its_cause() {
-    let error = Given::new().pull("Busybox").await.unwrap_err();
-    let expected =
-        "'Busybox' is not the name of an image: a repository is in lower case: 'busybox'";
+async fn invalid_name_is_reported_with_its_cause() {
+    let error = Given::new().pull("Busybox").await.unwrap_err().to_string();
+    let expected = "invalid image name 'Busybox': a repository name must be lower case: 'busybox'";
     assert_eq!(error, expected);
 }

@@ -1,5 +1,5 @@
-//! Whom to trust: the certificates of this machine (or of `SSL_CERT_FILE`), those that the
-//! operator names, and those that Docker has for a registry in `/etc/docker/certs.d`.
+//! TLS for registries. Trusts the system's CAs (or `SSL_CERT_FILE`), the operator's CA files, and
+//! Docker's certificates for the registry in `/etc/docker/certs.d`.
 
 mod verifier;
 
@@ -11,13 +11,15 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, RootCertStore};
 
+use crate::error::PullError;
+
 use crate::registry::endpoint::Endpoint;
 use verifier::{Unverified, Verifier};
 
-/// One folder for each registry, `HOST:PORT/*.crt`.
+/// Holds one directory per registry: `HOST:PORT/*.crt`.
 const DOCKER_CERTIFICATES: &str = "/etc/docker/certs.d";
 
-pub fn config(ca_files: &[PathBuf], endpoint: &Endpoint) -> Result<ClientConfig, String> {
+pub fn config(ca_files: &[PathBuf], endpoint: &Endpoint) -> Result<ClientConfig, PullError> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
     let of_docker = of_docker(&Path::new(DOCKER_CERTIFICATES).join(&endpoint.registry));
@@ -26,7 +28,10 @@ pub fn config(ca_files: &[PathBuf], endpoint: &Endpoint) -> Result<ClientConfig,
         for certificate in read(file)? {
             pinned.push(certificate.clone());
             let added = roots.add(certificate);
-            added.map_err(|error| format!("'{}': {error}", file.display()))?;
+            added.map_err(|error| PullError::Certificates {
+                path: file.clone(),
+                source: error.into(),
+            })?;
         }
     }
     let provider = Arc::new(rustls::crypto::ring::default_provider());
@@ -41,40 +46,34 @@ pub fn config(ca_files: &[PathBuf], endpoint: &Endpoint) -> Result<ClientConfig,
         unverified,
         algorithms: provider.signature_verification_algorithms,
     };
-    let config = ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()
-        .map_err(|error| error.to_string())?;
+    let config =
+        ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
     let config = config
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier));
     Ok(config.with_no_client_auth())
 }
 
-/// The certificates of a file in PEM.
-pub fn read(file: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
+/// Reads the certificates in a PEM file.
+pub fn read(file: &Path) -> Result<Vec<CertificateDer<'static>>, PullError> {
     let read = CertificateDer::pem_file_iter(file).and_then(Iterator::collect::<Result<Vec<_>, _>>);
-    let certificates = read.map_err(|error| {
-        format!(
-            "cannot read certificates from '{}': {error}",
-            file.display()
-        )
+    let certificates = read.map_err(|error| PullError::Certificates {
+        path: file.into(),
+        source: error.into(),
     })?;
     if certificates.is_empty() {
-        return Err(format!(
-            "'{}' has no certificate in PEM, which begins with -----BEGIN CERTIFICATE-----",
-            file.display()
-        ));
+        return Err(PullError::NoCertificate(file.into()));
     }
     Ok(certificates)
 }
 
-fn of_docker(folder: &Path) -> Vec<PathBuf> {
-    let paths = fs::read_dir(folder).and_then(|entries| {
+fn of_docker(dir: &Path) -> Vec<PathBuf> {
+    let paths = fs::read_dir(dir).and_then(|entries| {
         entries
             .map(|e| Ok(e?.path()))
             .collect::<io::Result<Vec<_>>>()
     });
-    // Most machines have no such folder.
+    // Most machines have no such directory.
     let paths = paths.unwrap_or_default().into_iter();
     paths
         .filter(|path| path.extension().is_some_and(|end| end == "crt"))

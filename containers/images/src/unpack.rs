@@ -1,5 +1,5 @@
-//! From the tar file of a layer to a folder, as overlayfs wants it: what the layer deletes is a
-//! device 0/0 there, and a folder that hides those below it has an attribute.
+//! Unpacks a layer's tar file into the format of overlayfs: a deleted file becomes a 0/0 character
+//! device, and an opaque directory gets an extended attribute.
 
 mod entries;
 mod root;
@@ -18,35 +18,34 @@ use rustix::io::Errno;
 use tar::EntryType;
 
 use entries::{Entries, Entry};
-use root::{Place, Root, is_folder};
+use root::{Place, Root, is_dir};
 
-/// What the name of an entry begins with that deletes something of the layers below.
+/// The name prefix of an entry that deletes a file of the lower layers.
 const WHITEOUT: &[u8] = b".wh.";
-/// The same of entries that are no such marks, but for the next one.
+/// The prefix of reserved names, which are ignored except for the opaque marker.
 const RESERVED: &[u8] = b".wh..wh.";
-/// The folder that has it hides all that the layers below have in it.
+/// Marks its directory as opaque, which hides the contents of the lower layers.
 const OPAQUE: &[u8] = b".wh..wh..opq";
 const BLOCK: u64 = 4096;
 
-/// What a layer brought.
+/// The result of unpacking a layer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Unpacked {
-    /// About what it takes on disk.
+    /// The approximate size on disk.
     pub bytes: u64,
-    /// It hides all layers below it.
+    /// Whether the layer hides all lower layers.
     pub hides_all: bool,
 }
 
-/// Unpacks a layer into an empty folder. `superuser`: with owners, devices and capabilities;
-/// else all belongs to the user of this process, for a namespace where that user is root.
+/// Unpacks a layer into an empty directory. With `superuser`, owners, devices and capabilities are
+/// preserved. Otherwise this process's user owns everything.
 ///
-/// # Errors
-/// They name the entry. The folder is to be deleted then.
-pub fn unpack(input: impl Read, folder: &Path, superuser: bool) -> io::Result<Unpacked> {
+/// Errors name the entry. The caller must then delete the directory.
+pub fn unpack(input: impl Read, dir: &Path, superuser: bool) -> io::Result<Unpacked> {
     let mut layer = Layer {
-        root: Root::open(folder)?,
+        root: Root::open(dir)?,
         superuser,
-        folders: BTreeMap::new(),
+        dirs: BTreeMap::new(),
         unpacked: Unpacked {
             bytes: BLOCK,
             hides_all: false,
@@ -58,7 +57,7 @@ pub fn unpack(input: impl Read, folder: &Path, superuser: bool) -> io::Result<Un
         added.map_err(|error| named(&entry.path, &error))?;
     }
     layer.finish()?;
-    // What fills the archive up belongs to its digest.
+    // The trailing padding is part of the digest.
     io::copy(&mut entries.into_inner(), &mut io::sink())?;
     Ok(layer.unpacked)
 }
@@ -70,9 +69,9 @@ fn named(path: &Path, error: &io::Error) -> io::Error {
 struct Layer {
     root: Root,
     superuser: bool,
-    /// Modes and times that folders get at the end: filling one changes the time, and the mode
-    /// may forbid it.
-    folders: BTreeMap<PathBuf, (Mode, Timestamps)>,
+    /// Directory modes and times, which are applied last, because adding entries changes the time
+    /// and the mode may forbid it.
+    dirs: BTreeMap<PathBuf, (Mode, Timestamps)>,
     unpacked: Unpacked,
 }
 
@@ -89,24 +88,24 @@ impl Layer {
             return Ok(());
         }
         if let Some(hidden) = name.strip_prefix(WHITEOUT) {
-            return self.delete(OsStr::from_bytes(hidden), place.folder);
+            return self.delete(OsStr::from_bytes(hidden), place.dir);
         }
         if entry.kind.is_dir() {
-            return self.folder(path, &place, entry);
+            return self.dir(path, &place, entry);
         }
         if path.as_os_str().is_empty() {
-            return Err(io::Error::other("the root of a layer has to be a folder"));
+            return Err(io::Error::other("the root of a layer must be a directory"));
         }
         if place.stat()?.is_some() {
             place.clear()?;
-            self.folders.retain(|folder, _| !folder.starts_with(&path));
+            self.dirs.retain(|dir, _| !dir.starts_with(&path));
         }
         match entry.kind {
             EntryType::Regular | EntryType::Continuous => {
                 self.file(&place, entry, entries.content())
             }
             EntryType::Symlink => {
-                rustix::fs::symlinkat(&entry.link, &place.folder, &place.name)?;
+                rustix::fs::symlinkat(&entry.link, &place.dir, &place.name)?;
                 self.own(&place, entry)?;
                 set_times(&place, entry)
             }
@@ -115,7 +114,7 @@ impl Layer {
             EntryType::Block => self.node(&place, entry, FileType::BlockDevice),
             EntryType::Fifo => self.node(&place, entry, FileType::Fifo),
             other => Err(io::Error::other(format!(
-                "an entry of the kind {:?} means nothing in a layer",
+                "entries of type {:?} are not supported in a layer",
                 char::from(other.as_byte())
             ))),
         }
@@ -128,35 +127,35 @@ impl Layer {
         let file = writer
             .into_inner()
             .map_err(io::IntoInnerError::into_error)?;
-        // In this order: a new owner takes away capabilities and the bits for set-user-id.
+        // The order matters, because changing the owner clears capabilities and setuid bits.
         self.own(place, entry)?;
         self.set_attributes(&file, entry)?;
         rustix::fs::fchmod(&file, mode(entry))?;
         Ok(rustix::fs::futimens(&file, &times(entry))?)
     }
 
-    fn folder(&mut self, path: PathBuf, place: &Place, entry: &Entry) -> io::Result<()> {
+    fn dir(&mut self, path: PathBuf, place: &Place, entry: &Entry) -> io::Result<()> {
         let before = place.stat()?;
-        if !before.as_ref().is_some_and(is_folder) {
+        if !before.as_ref().is_some_and(is_dir) {
             place.clear()?;
-            rustix::fs::mkdirat(&place.folder, &place.name, Mode::from_raw_mode(0o700))?;
+            rustix::fs::mkdirat(&place.dir, &place.name, Mode::from_raw_mode(0o700))?;
         }
-        let folder = place.open(OFlags::RDONLY | OFlags::DIRECTORY)?;
+        let dir = place.open(OFlags::RDONLY | OFlags::DIRECTORY)?;
         if before.as_ref().is_some_and(is_whiteout) {
-            self.set_opaque(&folder)?;
+            self.set_opaque(&dir)?;
         }
         self.own(place, entry)?;
-        self.set_attributes(&folder, entry)?;
+        self.set_attributes(&dir, entry)?;
         self.unpacked.bytes += BLOCK;
-        self.folders.insert(path, (mode(entry), times(entry)));
+        self.dirs.insert(path, (mode(entry), times(entry)));
         Ok(())
     }
 
-    /// A second name of a file in the same layer.
+    /// Creates a hard link to a file in the same layer.
     fn hard_link(&self, place: &Place, target: &Path) -> io::Result<()> {
         let target = root::below_root(target)?;
         let linked = self.root.place(&target).and_then(|target| {
-            let (from, to) = (&target.folder, &place.folder);
+            let (from, to) = (&target.dir, &place.dir);
             rustix::fs::linkat(from, &target.name, to, &place.name, AtFlags::empty())?;
             Ok(())
         });
@@ -168,68 +167,65 @@ impl Layer {
 
     fn node(&self, place: &Place, entry: &Entry, kind: FileType) -> io::Result<()> {
         if !self.superuser && kind != FileType::Fifo {
-            // Nobody could open it in the container of an ordinary user.
-            tracing::debug!("a layer's device {:?} is left out", entry.path);
+            // A rootless container could not open the device anyway.
+            tracing::debug!(path = ?entry.path, "skipping a device in a layer");
             return Ok(());
         }
         let device = rustix::fs::makedev(entry.device.0, entry.device.1);
         let device = if kind == FileType::Fifo { 0 } else { device };
         rustix::fs::mknodat(
-            &place.folder,
+            &place.dir,
             &place.name,
             kind,
             Mode::from_raw_mode(0o600),
             device,
         )?;
         self.own(place, entry)?;
-        rustix::fs::chmodat(&place.folder, &place.name, mode(entry), AtFlags::empty())?;
+        rustix::fs::chmodat(&place.dir, &place.name, mode(entry), AtFlags::empty())?;
         set_times(place, entry)
     }
 
-    /// Hides what the layers below have under this name.
-    fn delete(&self, name: &OsStr, folder: OwnedFd) -> io::Result<()> {
+    /// Hides a name of the lower layers.
+    fn delete(&self, name: &OsStr, dir: OwnedFd) -> io::Result<()> {
         if matches!(name.as_bytes(), b"" | b"." | b"..") {
-            return Err(io::Error::other("it deletes nothing that has a name"));
+            return Err(io::Error::other("the whiteout has no valid name"));
         }
-        // Within a folder that hides all of them the mark itself would be seen.
-        if self.is_opaque(&folder)? {
+        // In an opaque directory, the whiteout itself would be visible.
+        if self.is_opaque(&dir)? {
             return Ok(());
         }
         let place = Place {
-            folder,
+            dir,
             name: name.to_owned(),
         };
         match place.stat()? {
             None => make_whiteout(&place),
-            // The layer has made it anew.
-            Some(stat) if is_folder(&stat) => {
+            // This layer has recreated the file.
+            Some(stat) if is_dir(&stat) => {
                 self.set_opaque(&place.open(OFlags::RDONLY | OFlags::DIRECTORY)?)
             }
             Some(_) => Ok(()),
         }
     }
 
-    /// Marks the folder of this entry, and takes away the marks in it that came before.
+    /// Makes the entry's directory opaque, and removes the earlier whiteouts in it.
     fn hide_all_below(&mut self, path: &Path, mark: &Place) -> io::Result<()> {
-        // The attribute means nothing on the root of a layer.
-        if path
-            .parent()
-            .is_none_or(|folder| folder.as_os_str().is_empty())
-        {
+        // Overlayfs ignores the attribute on a layer's root.
+        if path.parent().is_none_or(|dir| dir.as_os_str().is_empty()) {
             self.unpacked.hides_all = true;
         }
-        self.set_opaque(&mark.folder)?;
-        for found in Dir::read_from(&mark.folder)? {
+        self.set_opaque(&mark.dir)?;
+        for found in Dir::read_from(&mark.dir)? {
             let name = OsStr::from_bytes(found?.file_name().to_bytes()).to_owned();
-            let stat = rustix::fs::statat(&mark.folder, &name, AtFlags::SYMLINK_NOFOLLOW)?;
+            let stat = rustix::fs::statat(&mark.dir, &name, AtFlags::SYMLINK_NOFOLLOW)?;
             if is_whiteout(&stat) {
-                rustix::fs::unlinkat(&mark.folder, &name, AtFlags::empty())?;
+                rustix::fs::unlinkat(&mark.dir, &name, AtFlags::empty())?;
             }
         }
         Ok(())
     }
 
-    /// Overlayfs reads the second attribute if an ordinary user mounts it.
+    /// An unprivileged overlay mount reads the `user.` attribute.
     fn opaque(&self) -> &'static str {
         if self.superuser {
             "trusted.overlay.opaque"
@@ -238,17 +234,17 @@ impl Layer {
         }
     }
 
-    fn set_opaque(&self, folder: &impl AsFd) -> io::Result<()> {
+    fn set_opaque(&self, dir: &impl AsFd) -> io::Result<()> {
         let name = self.opaque();
-        rustix::fs::fsetxattr(folder, name, b"y", XattrFlags::empty()).map_err(|error| {
+        rustix::fs::fsetxattr(dir, name, b"y", XattrFlags::empty()).map_err(|error| {
             let text = format!("cannot set the attribute {name}, which overlayfs needs: {error}");
             io::Error::new(error.kind(), text)
         })
     }
 
-    fn is_opaque(&self, folder: &impl AsFd) -> io::Result<bool> {
+    fn is_opaque(&self, dir: &impl AsFd) -> io::Result<bool> {
         let mut value = [0_u8; 1];
-        match rustix::fs::fgetxattr(folder, self.opaque(), &mut value) {
+        match rustix::fs::fgetxattr(dir, self.opaque(), &mut value) {
             Ok(_) => Ok(value == *b"y"),
             Err(Errno::NODATA | Errno::NOTSUP) => Ok(false),
             Err(error) => Err(error.into()),
@@ -261,7 +257,7 @@ impl Layer {
         }
         let (owner, group) = (Uid::from_raw(entry.owner), Gid::from_raw(entry.group));
         Ok(rustix::fs::chownat(
-            &place.folder,
+            &place.dir,
             &place.name,
             Some(owner),
             Some(group),
@@ -275,9 +271,9 @@ impl Layer {
                 continue;
             }
             match rustix::fs::fsetxattr(file, name, value, XattrFlags::empty()) {
-                // Access lists and the like on a file system without them.
+                // The file system may not support ACLs and similar attributes.
                 Err(Errno::NOTSUP) => {
-                    tracing::debug!("the attribute {name:?} of {:?} is left out", entry.path);
+                    tracing::debug!(?name, path = ?entry.path, "skipping an attribute");
                 }
                 set => set.map_err(|error| {
                     let text = format!("cannot set the attribute {}: {error}", name.display());
@@ -288,8 +284,7 @@ impl Layer {
         Ok(())
     }
 
-    /// Attributes belong to the content of a layer, but for those that tell overlayfs or the
-    /// security modules of this machine what to do.
+    /// Extended attributes are preserved, except those that control overlayfs or security modules.
     fn may_have(&self, name: &OsString) -> bool {
         let name = name.as_bytes();
         let of_overlayfs = name.starts_with(b"user.overlay.");
@@ -300,14 +295,14 @@ impl Layer {
         }
     }
 
-    /// Gives the folders their modes and times, the inner ones first.
+    /// Applies directory modes and times, innermost first.
     fn finish(&self) -> io::Result<()> {
-        for (path, (mode, times)) in self.folders.iter().rev() {
+        for (path, (mode, times)) in self.dirs.iter().rev() {
             let set = || -> io::Result<()> {
                 let place = self.root.place(path)?;
-                let folder = place.open(OFlags::RDONLY | OFlags::DIRECTORY)?;
-                rustix::fs::fchmod(&folder, *mode)?;
-                Ok(rustix::fs::futimens(&folder, times)?)
+                let dir = place.open(OFlags::RDONLY | OFlags::DIRECTORY)?;
+                rustix::fs::fchmod(&dir, *mode)?;
+                Ok(rustix::fs::futimens(&dir, times)?)
             };
             set().map_err(|error| named(path, &error))?;
         }
@@ -333,7 +328,7 @@ fn times(entry: &Entry) -> Timestamps {
 fn set_times(place: &Place, entry: &Entry) -> io::Result<()> {
     let flags = AtFlags::SYMLINK_NOFOLLOW;
     Ok(rustix::fs::utimensat(
-        &place.folder,
+        &place.dir,
         &place.name,
         &times(entry),
         flags,
@@ -343,7 +338,7 @@ fn set_times(place: &Place, entry: &Entry) -> io::Result<()> {
 fn make_whiteout(place: &Place) -> io::Result<()> {
     let kind = FileType::CharacterDevice;
     Ok(rustix::fs::mknodat(
-        &place.folder,
+        &place.dir,
         &place.name,
         kind,
         Mode::empty(),

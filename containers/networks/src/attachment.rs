@@ -1,5 +1,5 @@
-//! One network of one container: what its plugins are told, what they answered, and how all of it
-//! is undone. It is kept on disk, because the configuration may have changed until then.
+//! One container's membership in one network: the plugins' input and their result. It is stored on
+//! disk, because the configuration may change before the container is detached.
 
 use std::path::Path;
 
@@ -10,40 +10,41 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use crate::configuration::{Configuration, has_capability, type_of};
-use crate::plugin::{Order, Plugins};
+use crate::error::{ConfigError, Error};
+use crate::plugin::{Call, Plugins};
 use crate::ports::PortMapping;
 use crate::request::Joined;
 use crate::result::Outcome;
 
-/// What Mesos tells plugins stands below this name.
+/// The key in `args` under which Mesos passes data to plugins.
 const MESOS: &str = "org.apache.mesos";
 
-/// A network that a container is in, or is about to join.
+/// A network that a container has joined or is about to join.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Attachment {
     pub network: String,
     /// Name of the interface in the container.
     pub interface: String,
-    /// As the container's description has it, with the ports that are mapped.
+    /// The container's `NetworkInfo`, including its port mappings.
     info: Value,
     #[serde(default)]
     pub aliases: Vec<String>,
     #[serde(default)]
     version: Option<String>,
-    /// What each plugin is told, but for the result of the one before it.
+    /// The input of each plugin, without `prevResult`.
     pub plugins: Vec<Map<String, Value>>,
-    /// What the last one answered; none as long as they are at work.
+    /// The result of the last plugin, once all have succeeded.
     #[serde(default)]
     pub result: Option<Value>,
 }
 
 impl Attachment {
-    /// What is to be done for a container that joins a network.
+    /// Computes the plugins' input for a container that joins a network.
     pub fn plan(
         configuration: &Configuration,
         joined: &Joined,
         interface: String,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, ConfigError> {
         let info = info_of(joined);
         let plugins = configuration.plugins.iter();
         Ok(Self {
@@ -52,22 +53,22 @@ impl Attachment {
             aliases: joined.aliases.clone(),
             version: configuration.version.clone(),
             plugins: plugins
-                .map(|plugin| told(configuration, plugin, joined, &info))
+                .map(|plugin| plugin_input(configuration, plugin, joined, &info))
                 .collect::<Result<_, _>>()?,
             info,
             result: None,
         })
     }
 
-    /// Has the plugins add the container, one after the other.
+    /// Runs ADD on each plugin in order.
     pub async fn add(
         &mut self,
         plugins: &Plugins,
         container: &str,
         namespace: &Path,
         joined: &Joined,
-    ) -> Result<(), String> {
-        let order = Order {
+    ) -> Result<(), Error> {
+        let call = Call {
             command: "ADD",
             container,
             namespace: Some(namespace),
@@ -76,39 +77,39 @@ impl Attachment {
         let mut result = Value::Null;
         for plugin in &self.plugins {
             let input = with_result(plugin, Some(&result));
-            result = plugins.run(&type_of(plugin)?, order, &input).await?;
+            result = plugins.run(&type_of(plugin)?, call, &input).await?;
         }
         let outcome = Outcome::of(&result)?;
         self.result = Some(result);
         crate::firewall::allow_mapped_ports(self, plugins).await?;
-        keeps_promises(&outcome, joined)
+        check_addresses(&outcome, joined)
     }
 
-    /// Has the plugins remove the container, in reverse order. All are asked, even if one fails.
+    /// Runs DEL on each plugin in reverse order, and continues after a failure.
     pub async fn delete(
         &self,
         plugins: &Plugins,
         container: &str,
         namespace: Option<&Path>,
-    ) -> Result<(), String> {
-        let order = Order {
+    ) -> Result<(), Error> {
+        let call = Call {
             command: "DEL",
             container,
             namespace,
             interface: &self.interface,
         };
-        // Older plugins do not expect it.
+        // Plugins before version 0.4 do not expect `prevResult` in DEL.
         let result = self.result.as_ref().filter(|_| self.is_since(0, 4));
         let mut failures = Vec::new();
         for plugin in self.plugins.iter().rev() {
             let input = with_result(plugin, result);
-            if let Err(failure) = plugins.run(&type_of(plugin)?, order, &input).await {
+            if let Err(failure) = plugins.run(&type_of(plugin)?, call, &input).await {
                 failures.push(failure);
             }
         }
         match failures.is_empty() {
             true => Ok(()),
-            false => Err(failures.join("; ")),
+            false => Err(Error::Multiple(failures)),
         }
     }
 
@@ -122,13 +123,13 @@ impl Attachment {
         found >= (major, minor)
     }
 
-    /// What the container has got; nothing until it is there.
+    /// The parsed result, which is empty until ADD has succeeded.
     pub fn outcome(&self) -> Outcome {
         let outcome = self.result.as_ref().map(Outcome::of);
         outcome.and_then(Result::ok).unwrap_or_default()
     }
 
-    /// As the status of the container says it: what was asked for, with the addresses that it has.
+    /// The requested `NetworkInfo` with the assigned addresses, for status updates.
     pub fn status(&self) -> NetworkInfo {
         let info = NetworkInfo::from_json_value(&self.info).unwrap_or_default();
         let addresses = self.outcome().addresses.into_iter();
@@ -147,7 +148,7 @@ impl Attachment {
     }
 }
 
-/// The description under the network's own name, with all ports that are mapped.
+/// The `NetworkInfo` with the resolved network name and all port mappings.
 fn info_of(joined: &Joined) -> Value {
     let mapping = |mapping: &PortMapping| network_info::PortMapping {
         host_port: mapping.host_port.into(),
@@ -162,18 +163,18 @@ fn info_of(joined: &Joined) -> Value {
     serde_json::from_str(&info.to_json()).unwrap_or_default()
 }
 
-fn told(
+fn plugin_input(
     configuration: &Configuration,
     plugin: &Map<String, Value>,
     joined: &Joined,
     info: &Value,
-) -> Result<Map<String, Value>, String> {
-    let mut told = plugin.clone();
-    told.insert("name".into(), json!(configuration.name));
+) -> Result<Map<String, Value>, ConfigError> {
+    let mut input = plugin.clone();
+    input.insert("name".into(), json!(configuration.name));
     if let Some(version) = &configuration.version {
-        told.insert("cniVersion".into(), json!(version));
+        input.insert("cniVersion".into(), json!(version));
     }
-    told.remove("capabilities");
+    input.remove("capabilities");
     let mut runtime = Map::new();
     let known = [
         ("portMappings", mappings(&joined.ports)),
@@ -188,18 +189,22 @@ fn told(
         }
     }
     if !runtime.is_empty() {
-        told.insert("runtimeConfig".into(), Value::Object(runtime));
+        input.insert("runtimeConfig".into(), Value::Object(runtime));
     }
-    let args = told.entry("args").or_insert_with(|| json!({}));
-    let args = args.as_object_mut().ok_or("'args' is to be an object")?;
+    let args = input.entry("args").or_insert_with(|| json!({}));
+    let not_an_object = |key| ConfigError::WrongType {
+        key,
+        expected: "an object",
+    };
+    let args = args.as_object_mut().ok_or_else(|| not_an_object("args"))?;
     if args.contains_key(MESOS) {
-        return Err(format!(
-            "'{MESOS}' in 'args' is reserved for what the agent says"
-        ));
+        return Err(ConfigError::ReservedArgument(MESOS));
     }
     args.insert(MESOS.into(), json!({"network_info": info}));
     let cni = args.entry("cni").or_insert_with(|| json!({}));
-    let cni = cni.as_object_mut().ok_or("'args.cni' is to be an object")?;
+    let cni = cni
+        .as_object_mut()
+        .ok_or_else(|| not_an_object("args.cni"))?;
     if !joined.addresses.is_empty() {
         cni.insert("ips".into(), json!(joined.addresses));
     }
@@ -212,20 +217,20 @@ fn told(
     if cni.is_empty() {
         args.remove("cni");
     }
-    Ok(told)
+    Ok(input)
 }
 
 fn mappings(ports: &[PortMapping]) -> Value {
     let mapping = |mapping: &PortMapping| {
-        let mut told = json!({
+        let mut input = json!({
             "hostPort": mapping.host_port,
             "containerPort": mapping.container_port,
             "protocol": mapping.protocol.as_str(),
         });
         if let Some(address) = mapping.host_address {
-            told["hostIP"] = json!(address);
+            input["hostIP"] = json!(address);
         }
-        told
+        input
     };
     ports.iter().map(mapping).collect()
 }
@@ -238,20 +243,19 @@ pub(crate) fn with_result(plugin: &Map<String, Value>, result: Option<&Value>) -
     Value::Object(input)
 }
 
-/// Plugins may pass over what they do not know; who asked for it has to hear that.
-fn keeps_promises(outcome: &Outcome, joined: &Joined) -> Result<(), String> {
+/// Plugins may ignore a requested address, which must fail the launch.
+fn check_addresses(outcome: &Outcome, joined: &Joined) -> Result<(), Error> {
     let has = |address| outcome.addresses.contains(address);
     if let Some(missing) = joined.addresses.iter().find(|address| !has(address)) {
-        return Err(format!(
-            "the container did not get the address {missing} that it asks for, but {:?}: its \
-             plugins do not take addresses",
-            outcome.addresses
-        ));
+        return Err(Error::AddressIgnored {
+            requested: *missing,
+            assigned: outcome.addresses.clone(),
+        });
     }
     match &joined.mac_address {
-        Some(wanted) if !outcome.mac_addresses.contains(wanted) => Err(format!(
-            "the container did not get the MAC address {wanted} that it asks for"
-        )),
+        Some(mac) if !outcome.mac_addresses.contains(mac) => {
+            Err(Error::MacAddressIgnored(mac.clone()))
+        }
         _ => Ok(()),
     }
 }

@@ -1,18 +1,19 @@
-//! The network that is there without a configuration: one bridge of this machine, which all agents
-//! on it share. Its subnet is given, or is one that the machine does not know yet.
+//! The built-in network: one bridge that all agents on a host share. Its subnet is configured, or
+//! chosen so that it overlaps with no route.
 
-use std::fs;
-use std::io;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::path::PathBuf;
 
 use ipnet::Ipv4Net;
+use procfs::net::{RouteEntries, RouteEntry};
+use procfs::{FromRead, ProcResult};
 use serde_json::json;
 
 use crate::configuration::{Configuration, object, port_mapper};
+use crate::error::Error;
 use crate::request::BRIDGE;
 
-/// Subnets to choose from: private ones that other programs do not begin with.
+/// Candidate subnets: private ranges that other container engines do not use first.
 const SUBNETS: [&str; 8] = [
     "172.26.0.0/16",
     "172.27.0.0/16",
@@ -29,13 +30,11 @@ const SUBNETS: [&str; 8] = [
 pub struct Bridge {
     /// Name of its interface on the host.
     pub device: String,
-    /// None: one is chosen.
+    /// If `None`, a free subnet is chosen.
     pub subnet: Option<Ipv4Net>,
-    /// Where it is written down which address is whose. The same for all agents of a machine, and
-    /// empty after a reboot.
+    /// Directory of address leases. All agents on a host share it, and a reboot clears it.
     pub leases_dir: PathBuf,
-    /// Addresses that containers have to reach, such as those of masters: none of them may be in
-    /// the subnet.
+    /// Addresses that containers must reach, such as those of masters. The subnet excludes them.
     pub reachable: Vec<IpAddr>,
 }
 
@@ -50,7 +49,7 @@ impl Default for Bridge {
     }
 }
 
-/// Where packets to a subnet go.
+/// An entry of the routing table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Route {
     device: String,
@@ -58,15 +57,15 @@ struct Route {
 }
 
 impl Bridge {
-    /// Its configuration now. Rules of a firewall are added if there is a plugin for them: where
-    /// Docker runs, too, nothing else is forwarded.
+    /// Builds the CNI configuration. It includes the `firewall` plugin if that is installed,
+    /// because Docker sets the FORWARD policy to DROP.
     pub(crate) fn configuration(
         &self,
         name_servers: &[IpAddr],
         has_firewall: bool,
         maps_ports: bool,
-    ) -> Result<Configuration, String> {
-        let routes = routes().map_err(|error| format!("cannot read the routes: {error}"))?;
+    ) -> Result<Configuration, Error> {
+        let routes = routes().map_err(Error::Routes)?;
         let subnet = self.choose(&routes, name_servers)?;
         let mut plugins = vec![object(json!({
             "type": "bridge",
@@ -94,19 +93,21 @@ impl Bridge {
         })
     }
 
-    /// A bridge that is there keeps its subnet: containers live in it.
-    fn choose(&self, routes: &[Route], name_servers: &[IpAddr]) -> Result<Ipv4Net, String> {
+    /// An existing bridge keeps its subnet, because containers may be using it.
+    fn choose(&self, routes: &[Route], name_servers: &[IpAddr]) -> Result<Ipv4Net, Error> {
         let (own, others): (Vec<&Route>, Vec<&Route>) = routes
             .iter()
             .filter(|route| route.subnet.prefix_len() > 0)
             .partition(|route| route.device == self.device);
         if let Some(route) = own.first() {
             return match self.subnet {
-                Some(wanted) if wanted.trunc() != route.subnet => Err(format!(
-                    "the bridge {0} has the subnet {1}, not {wanted}. When no container uses it \
-                     any more, remove it with `ip link delete {0}`",
-                    self.device, route.subnet
-                )),
+                Some(configured) if configured.trunc() != route.subnet => {
+                    Err(Error::BridgeSubnet {
+                        device: self.device.clone(),
+                        actual: route.subnet,
+                        configured,
+                    })
+                }
                 _ => Ok(route.subnet),
             };
         }
@@ -114,14 +115,15 @@ impl Bridge {
             let overlaps = |other: &Ipv4Net| subnet.contains(other) || other.contains(subnet);
             others.iter().find(|route| overlaps(&route.subnet))
         };
-        if let Some(wanted) = self.subnet {
-            let wanted = wanted.trunc();
-            return match overlapping(&wanted) {
-                Some(route) => Err(format!(
-                    "the subnet {wanted} for containers overlaps with {} on {}: choose another",
-                    route.subnet, route.device
-                )),
-                None => Ok(wanted),
+        if let Some(subnet) = self.subnet {
+            let subnet = subnet.trunc();
+            return match overlapping(&subnet) {
+                Some(route) => Err(Error::SubnetOverlap {
+                    subnet,
+                    route: route.subnet,
+                    device: route.device.clone(),
+                }),
+                None => Ok(subnet),
             };
         }
         let has_known = |subnet: &Ipv4Net| {
@@ -131,35 +133,20 @@ impl Bridge {
         let mut subnets = SUBNETS.iter().filter_map(|subnet| subnet.parse().ok());
         subnets
             .find(|subnet| overlapping(subnet).is_none() && !has_known(subnet))
-            .ok_or_else(|| {
-                format!(
-                    "this machine has routes into all of {}: name a free subnet for containers",
-                    SUBNETS.join(", ")
-                )
-            })
+            .ok_or(Error::NoFreeSubnet(&SUBNETS))
     }
 }
 
-/// Those of the network namespace that this thread is in.
-fn routes() -> io::Result<Vec<Route>> {
-    fs::read_to_string("/proc/thread-self/net/route").map(|text| parse(&text))
+/// Reads the routes of this thread's network namespace.
+fn routes() -> ProcResult<Vec<Route>> {
+    let entries = RouteEntries::from_file("/proc/thread-self/net/route")?;
+    Ok(entries.0.into_iter().filter_map(route).collect())
 }
 
-fn parse(text: &str) -> Vec<Route> {
-    let lines = text.lines().skip(1);
-    lines.filter_map(route).collect()
-}
-
-/// `Iface Destination Gateway Flags RefCnt Use Metric Mask ...`, addresses as the memory has them.
-fn route(line: &str) -> Option<Route> {
-    let fields: Vec<&str> = line.split_whitespace().collect();
-    let address = |index: usize| {
-        let number = u32::from_str_radix(fields.get(index)?, 16).ok()?;
-        Some(Ipv4Addr::from(number.to_ne_bytes()))
-    };
+fn route(entry: RouteEntry) -> Option<Route> {
     Some(Route {
-        device: (*fields.first()?).to_string(),
-        subnet: Ipv4Net::with_netmask(address(1)?, address(7)?).ok()?,
+        subnet: Ipv4Net::with_netmask(entry.destination, entry.mask).ok()?,
+        device: entry.iface,
     })
 }
 
@@ -177,7 +164,7 @@ mod tests {
             .collect()
     }
 
-    fn chosen(bridge: &Bridge, routes: &[(&str, &str)]) -> Result<String, String> {
+    fn chosen(bridge: &Bridge, routes: &[(&str, &str)]) -> Result<String, Error> {
         let servers = ["172.29.0.2".parse().unwrap()];
         let subnet = bridge.choose(&routes_of(routes), &servers);
         subnet.map(|subnet| subnet.to_string())
@@ -190,18 +177,21 @@ mod tests {
             eth0\t00000000\t0100000A\t0003\t0\t0\t0\t00000000\t0\t0\t0\n\
             caprock0\t00001AAC\t00000000\t0001\t0\t0\t0\t0000FFFF\t0\t0\t0\n";
         let expected = [("eth0", "0.0.0.0/0"), ("caprock0", "172.26.0.0/16")];
-        assert_eq!(parse(text), routes_of(&expected));
+        let entries = RouteEntries::from_read(text.as_bytes()).unwrap().0;
+        let routes: Vec<Route> = entries.into_iter().filter_map(route).collect();
+        assert_eq!(routes, routes_of(&expected));
     }
 
     #[test]
-    fn the_subnet_is_nobody_elses() {
+    fn chosen_subnet_avoids_routes_masters_and_name_servers() {
         let bridge = Bridge {
             reachable: vec!["172.28.1.1".parse().unwrap()],
             ..Bridge::default()
         };
         let default = ("eth0", "0.0.0.0/0");
         assert_eq!(chosen(&bridge, &[default]).unwrap(), "172.26.0.0/16");
-        // One is within, the next around; then come a master and a name server.
+        // The first two candidates overlap with routes; the next two contain a master and a name
+        // server.
         let taken = [("a", "172.26.3.0/24"), ("b", "172.27.0.0/16")];
         assert_eq!(chosen(&bridge, &taken).unwrap(), "10.126.0.0/16");
         assert_eq!(
@@ -213,7 +203,12 @@ mod tests {
             ("b", "10.0.0.0/8"),
             ("c", "192.168.0.0/16"),
         ];
-        assert!(chosen(&bridge, &all).unwrap_err().contains("free subnet"));
+        assert!(
+            chosen(&bridge, &all)
+                .unwrap_err()
+                .to_string()
+                .contains("free subnet")
+        );
         assert_eq!(
             chosen(&bridge, &[("caprock0", "10.1.0.0/16")]).unwrap(),
             "10.1.0.0/16"
@@ -221,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn a_given_subnet_is_taken_or_refused() {
+    fn configured_subnet_is_used_unless_it_conflicts() {
         let bridge = Bridge {
             subnet: Some("10.9.0.1/24".parse().unwrap()),
             ..Bridge::default()
@@ -230,9 +225,13 @@ mod tests {
             chosen(&bridge, &[("eth0", "0.0.0.0/0")]).unwrap(),
             "10.9.0.0/24"
         );
-        let error = chosen(&bridge, &[("vpn", "10.0.0.0/8")]).unwrap_err();
+        let error = chosen(&bridge, &[("vpn", "10.0.0.0/8")])
+            .unwrap_err()
+            .to_string();
         assert!(error.contains("10.0.0.0/8 on vpn"), "{error}");
-        let error = chosen(&bridge, &[("caprock0", "10.1.0.0/16")]).unwrap_err();
+        let error = chosen(&bridge, &[("caprock0", "10.1.0.0/16")])
+            .unwrap_err()
+            .to_string();
         assert!(error.contains("ip link delete caprock0"), "{error}");
     }
 }

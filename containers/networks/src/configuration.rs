@@ -1,5 +1,4 @@
-//! Network configurations: the files in which operators say which plugins make a network. They are
-//! read for each container, so that a change counts from the next one on.
+//! CNI configuration files. They are read for every container, so a change needs no restart.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -7,53 +6,56 @@ use std::path::{Path, PathBuf};
 use caprock_process::source;
 use serde_json::{Map, Value, json};
 
-/// Port mapper of Mesos, which wraps the plugin that does the rest.
+use crate::error::{ConfigError, Error};
+
+/// Mesos' port mapper plugin, which wraps a delegate plugin.
 const MESOS_PORT_MAPPER: &str = "mesos-cni-port-mapper";
 
-/// A network, and how containers get into it.
+/// The configuration of one network.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct Configuration {
     pub name: String,
-    /// Version of the specification; none is 0.1 or 0.2.
+    /// The CNI version; `None` means 0.1 or 0.2.
     pub version: Option<String>,
-    /// In the order in which they add a container; never empty.
+    /// The plugins in the order of ADD. Never empty.
     pub plugins: Vec<Map<String, Value>>,
 }
 
-/// All networks of some folders, and why other files are none.
+/// The valid networks in the configuration directories, and the errors of all other files.
 #[derive(Debug, Default)]
 pub(crate) struct Found {
     pub networks: Vec<Configuration>,
-    pub problems: Vec<String>,
+    pub problems: Vec<Error>,
 }
 
 /// Reads all configurations.
-pub(crate) fn read(folders: &[PathBuf]) -> Found {
+pub(crate) fn read(dirs: &[PathBuf]) -> Found {
     let mut found = Found::default();
-    for folder in folders {
-        let entries = match fs::read_dir(folder) {
+    for directory in dirs {
+        let entries = match fs::read_dir(directory) {
             Ok(entries) => entries,
             Err(error) => {
                 found
                     .problems
-                    .push(format!("{}: {error}", folder.display()));
+                    .push(Error::io(format!("read {}", directory.display()), error));
                 continue;
             }
         };
         let mut paths: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
         paths.sort();
         for path in paths.iter().filter(|path| is_configuration(path)) {
-            let read = source::read_file(path).map_err(|error| error.to_string());
-            let parsed = read.and_then(|text| {
-                parse(&text).map_err(|error| format!("'{}': {error}", path.display()))
-            });
+            let invalid = |source| Error::ConfigFile {
+                path: path.clone(),
+                source,
+            };
+            let read = source::read_file(path)
+                .map_err(|error| Error::io("read a CNI configuration", error));
+            let parsed = read.and_then(|text| parse(&text).map_err(invalid));
             match parsed {
                 Ok(one) if found.networks.iter().any(|other| other.name == one.name) => {
-                    found.problems.push(format!(
-                        "'{}': there is another file for the network '{}'",
-                        path.display(),
-                        one.name
-                    ));
+                    found
+                        .problems
+                        .push(invalid(ConfigError::DuplicateNetwork(one.name)));
                 }
                 Ok(one) => found.networks.push(one),
                 Err(problem) => found.problems.push(problem),
@@ -63,7 +65,7 @@ pub(crate) fn read(folders: &[PathBuf]) -> Found {
     found
 }
 
-/// Mesos reads every file of the folder; copies that editors and packages leave are none.
+/// Mesos reads every file in the directory. This skips the backups that editors and packages leave.
 fn is_configuration(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let extension = path
@@ -78,15 +80,22 @@ fn is_configuration(path: &Path) -> bool {
     is_known && !name.starts_with(['.', '#']) && path.is_file()
 }
 
-/// Both forms, whatever the file is called: one plugin, or a list of them.
-pub(crate) fn parse(text: &str) -> Result<Configuration, String> {
-    let value: Value = serde_json::from_str(text).map_err(|error| format!("no JSON: {error}"))?;
-    let Value::Object(mut object) = value else {
-        return Err("not a JSON object".into());
+/// Parses a single plugin or a plugin list, regardless of the file's extension.
+pub(crate) fn parse(text: &str) -> Result<Configuration, ConfigError> {
+    let invalid_plugins = || ConfigError::WrongType {
+        key: "plugins",
+        expected: "a non-empty list of objects",
     };
-    let name = text_of(&object, "name")?.ok_or("'name' is missing")?;
+    let value: Value = serde_json::from_str(text)?;
+    let Value::Object(mut object) = value else {
+        return Err(ConfigError::NotAnObject);
+    };
+    let name = text_of(&object, "name")?.ok_or(ConfigError::Missing("name"))?;
     if name.trim().is_empty() || name.contains(['/', '\0']) {
-        return Err(format!("'{name}' is no name for a network"));
+        return Err(ConfigError::InvalidName {
+            kind: "network",
+            name,
+        });
     }
     let version = text_of(&object, "cniVersion")?;
     let plugins = match object.remove("plugins") {
@@ -99,13 +108,13 @@ pub(crate) fn parse(text: &str) -> Result<Configuration, String> {
             .into_iter()
             .map(|plugin| match plugin {
                 Value::Object(plugin) => Ok(plugin),
-                _ => Err("'plugins' is to be a list of objects".to_string()),
+                _ => Err(invalid_plugins()),
             })
             .collect::<Result<_, _>>()?,
-        Some(_) => return Err("'plugins' is to be a list".into()),
+        Some(_) => return Err(invalid_plugins()),
     };
     if plugins.is_empty() {
-        return Err("'plugins' is empty".into());
+        return Err(invalid_plugins());
     }
     for plugin in &plugins {
         type_of(plugin)?;
@@ -117,31 +126,37 @@ pub(crate) fn parse(text: &str) -> Result<Configuration, String> {
     })
 }
 
-/// The plugin's name, which is that of its program.
-pub(crate) fn type_of(plugin: &Map<String, Value>) -> Result<String, String> {
-    let name = text_of(plugin, "type")?.ok_or("'type', the name of the plugin, is missing")?;
+/// The plugin's type, which is the name of its binary.
+pub(crate) fn type_of(plugin: &Map<String, Value>) -> Result<String, ConfigError> {
+    let name = text_of(plugin, "type")?.ok_or(ConfigError::Missing("type"))?;
     if name.is_empty() || name.contains(['/', '\0']) || name.starts_with('.') {
-        return Err(format!("'{name}' is no name of a plugin"));
+        return Err(ConfigError::InvalidName {
+            kind: "plugin",
+            name,
+        });
     }
     Ok(name)
 }
 
-fn text_of(object: &Map<String, Value>, key: &str) -> Result<Option<String>, String> {
+fn text_of(object: &Map<String, Value>, key: &'static str) -> Result<Option<String>, ConfigError> {
     match object.get(key) {
         None | Some(Value::Null) => Ok(None),
         Some(Value::String(text)) => Ok(Some(text.clone())),
-        Some(_) => Err(format!("'{key}' is to be a text")),
+        Some(_) => Err(ConfigError::WrongType {
+            key,
+            expected: "a string",
+        }),
     }
 }
 
 impl Configuration {
-    /// Whether a plugin says that it takes what the agent knows about a container.
+    /// Whether any plugin declares the capability.
     pub fn can(&self, capability: &str) -> bool {
         let mut plugins = self.plugins.iter();
         plugins.any(|plugin| has_capability(plugin, capability))
     }
 
-    /// The programs that it needs: its plugins, and those that give them addresses.
+    /// The binaries that the network needs: its plugins and their IPAM plugins.
     pub fn programs(&self) -> Vec<String> {
         let mut programs = Vec::new();
         for plugin in &self.plugins {
@@ -155,8 +170,8 @@ impl Configuration {
         programs
     }
 
-    /// Takes the plugin that the port mapper of Mesos wraps in its place, where that is not
-    /// installed: `map_ports` does its work.
+    /// Replaces Mesos' port mapper with its delegate if it is not installed. [`Self::map_ports`]
+    /// then adds a substitute.
     pub fn unwrap_port_mapper(&mut self, is_installed: impl Fn(&str) -> bool) {
         for plugin in &mut self.plugins {
             let is_wrapper = type_of(plugin).is_ok_and(|name| name == MESOS_PORT_MAPPER);
@@ -169,7 +184,7 @@ impl Configuration {
         }
     }
 
-    /// Sees to it that host ports are mapped: a network that has no plugin for that gets one.
+    /// Adds `portmap` unless a plugin already maps ports.
     pub fn map_ports(&mut self) {
         if !self.can("portMappings") && !self.plugins.iter().any(maps_ports_of_mesos) {
             self.plugins.push(port_mapper());
@@ -182,14 +197,14 @@ pub(crate) fn has_capability(plugin: &Map<String, Value>, capability: &str) -> b
     capabilities.and_then(|all| all.get(capability)) == Some(&Value::Bool(true))
 }
 
-/// It reads the ports from what Mesos tells all plugins; others may wrap it.
+/// Mesos' port mapper reads the ports from `args`, and other plugins may wrap it.
 fn maps_ports_of_mesos(plugin: &Map<String, Value>) -> bool {
     let is_it = type_of(plugin).is_ok_and(|name| name == MESOS_PORT_MAPPER);
     let inner = plugin.get("delegate").and_then(Value::as_object);
     is_it || inner.is_some_and(maps_ports_of_mesos)
 }
 
-/// The plugin that maps ports of the host, also for those who call the host from itself.
+/// The `portmap` plugin, with SNAT so that mapped ports also work from the host itself.
 pub(crate) fn port_mapper() -> Map<String, Value> {
     object(json!({
         "type": "portmap",
@@ -212,7 +227,7 @@ mod tests {
     const BRIDGE: &str = r#"{"name":"a","cniVersion":"0.3.1","type":"bridge"}"#;
 
     #[test]
-    fn files_in_the_forms_and_names_that_operators_use() {
+    fn single_plugins_and_lists_are_read_under_common_file_names() {
         let dir = tempfile::tempdir().unwrap();
         let write = |name: &str, text: &str| fs::write(dir.path().join(name), text).unwrap();
         write("10-a.conf", BRIDGE);
@@ -232,13 +247,14 @@ mod tests {
         let names: Vec<&str> = found.networks.iter().map(|one| one.name.as_str()).collect();
         assert_eq!(names, ["a", "b", "c", "d"]);
         assert_eq!(found.problems.len(), 3, "{:?}", found.problems);
-        assert!(found.problems[0].contains("e.conf") && found.problems[0].contains("line 1"));
-        assert!(found.problems[1].contains("another file for the network 'a'"));
+        let problems: Vec<String> = found.problems.iter().map(Error::to_string).collect();
+        assert!(problems[0].contains("e.conf") && problems[0].contains("line 1"));
+        assert!(problems[1].contains("another file already defines the network 'a'"));
         assert_eq!(found.networks[0].version.as_deref(), Some("0.3.1"));
     }
 
     #[test]
-    fn what_is_no_configuration_says_why() {
+    fn invalid_configuration_reports_the_cause() {
         for (text, why) in [
             ("[]", "object"),
             (r#"{"type":"x"}"#, "'name'"),
@@ -247,15 +263,15 @@ mod tests {
             (r#"{"name":"a","type":"../x"}"#, "../x"),
             (r#"{"name":"a","plugins":[]}"#, "empty"),
             (r#"{"name":"a","plugins":[1]}"#, "objects"),
-            (r#"{"name":1,"type":"x"}"#, "'name' is to be a text"),
+            (r#"{"name":1,"type":"x"}"#, "'name' must be a string"),
         ] {
-            let error = parse(text).unwrap_err();
+            let error = parse(text).unwrap_err().to_string();
             assert!(error.contains(why), "{text}: {error}");
         }
     }
 
     #[test]
-    fn ports_are_mapped_by_whoever_can() {
+    fn portmap_is_added_only_if_no_plugin_maps_ports() {
         let types = |text: &str, is_installed: bool| -> Vec<String> {
             let mut configuration = parse(text).unwrap();
             configuration.unwrap_port_mapper(|_| is_installed);

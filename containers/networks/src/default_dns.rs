@@ -1,4 +1,4 @@
-//! `--default-container-dns`: name servers of networks whose plugins name none (Mesos:
+//! `--default-container-dns`: name servers for networks whose plugins return none (Mesos:
 //! `ContainerDNSInfo` in src/slave/flags.proto).
 
 use std::net::IpAddr;
@@ -6,10 +6,12 @@ use std::str::FromStr;
 
 use serde::Deserialize;
 
+use crate::error::ConfigError;
+
 use crate::request::BRIDGE;
 use crate::result::Outcome;
 
-/// Name servers by networks.
+/// The default DNS settings of each network.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DefaultDns {
     networks: Vec<Network>,
@@ -17,15 +19,15 @@ pub struct DefaultDns {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Network {
-    /// None: all that are not named.
+    /// `None` matches all networks that have no entry of their own.
     name: Option<String>,
     dns: Servers,
 }
 
-/// As it is written.
+/// The JSON form of the flag.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Written {
+struct Flag {
     #[serde(default)]
     mesos: Vec<Entry>,
     #[serde(default)]
@@ -53,20 +55,16 @@ struct Servers {
 }
 
 impl FromStr for DefaultDns {
-    type Err = String;
+    type Err = ConfigError;
 
-    fn from_str(json: &str) -> Result<Self, String> {
-        let written: Written = serde_json::from_str(json).map_err(|error| error.to_string())?;
-        let entries = written.mesos.into_iter().chain(written.docker);
+    fn from_str(json: &str) -> Result<Self, ConfigError> {
+        let flag: Flag = serde_json::from_str(json)?;
+        let entries = flag.mesos.into_iter().chain(flag.docker);
         let networks = entries.map(|entry| {
             let name = match entry.network_mode.as_str() {
                 "CNI" | "USER" => entry.network_name,
                 "BRIDGE" => Some(BRIDGE.into()),
-                mode => {
-                    return Err(format!(
-                        "the 'network_mode' is to be CNI, USER or BRIDGE, not '{mode}'"
-                    ));
-                }
+                mode => return Err(ConfigError::NetworkMode(mode.into())),
             };
             Ok(Network {
                 name,
@@ -80,14 +78,14 @@ impl FromStr for DefaultDns {
 }
 
 impl DefaultDns {
-    /// Fills in what the plugins of a network did not say.
+    /// Applies the defaults if the network's plugins returned no name server.
     pub(crate) fn complete(&self, network: &str, outcome: &mut Outcome) {
         if !outcome.name_servers.is_empty() {
             return;
         }
-        let named = |wanted: Option<&str>| {
+        let named = |name: Option<&str>| {
             let mut networks = self.networks.iter();
-            networks.find(|one| one.name.as_deref() == wanted)
+            networks.find(|one| one.name.as_deref() == name)
         };
         if let Some(found) = named(Some(network)).or_else(|| named(None)) {
             let dns = found.dns.clone();
@@ -103,7 +101,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn named_networks_come_before_all_others() {
+    fn named_entry_takes_precedence_over_the_fallback() {
         let dns: DefaultDns = r#"{
             "mesos": [
                 {"network_mode": "CNI", "dns": {"nameservers": ["10.0.0.1"], "domain": "lan"}},

@@ -1,5 +1,5 @@
-//! `/etc/hosts`, `/etc/resolv.conf` and `/etc/hostname` of a container. They are files of the host
-//! that the container sees, so that names of others can come and go while it runs.
+//! A container's `/etc/hosts`, `/etc/resolv.conf` and `/etc/hostname`. They are bind-mounted from
+//! the host, so that the agent can update aliases while the container runs.
 
 use std::fmt::Write as _;
 use std::fs::{self, File, OpenOptions};
@@ -9,20 +9,20 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use crate::options::{Dns, HOST_NAME_MAX_BYTES};
-use crate::request::Wanted;
+use crate::request::Request;
 use crate::result::Outcome;
 
 pub(crate) const HOSTS: &str = "hosts";
 pub(crate) const RESOLV_CONF: &str = "resolv.conf";
 pub(crate) const HOSTNAME: &str = "hostname";
 
-/// Between these lines stand the other containers of the network.
+/// These markers enclose the aliases of other containers.
 const NAMES_BEGIN: &str = "# Names of other containers, kept up to date by Caprock";
 const NAMES_END: &str = "# End of names of other containers";
-/// A container may write to its file; one that is longer than this is left alone.
+/// A container can write to its hosts file. A file of this size or more is not updated.
 const HOSTS_MAX_BYTES: u64 = 1 << 20;
 
-/// The files of the host that those of containers begin with.
+/// The host's files, on which those of containers are based.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Host {
     pub name: String,
@@ -31,8 +31,8 @@ pub(crate) struct Host {
 }
 
 impl Host {
-    /// Reads them. What is missing is empty, as on the host itself. Who is in a network of its own
-    /// does not reach a resolver on the host's loopback address: systemd says which ones that asks.
+    /// Reads the files; a missing one counts as empty. A container with its own network namespace
+    /// cannot reach a loopback resolver, so it gets systemd-resolved's upstream servers.
     pub fn read(is_shared: bool) -> Self {
         let text = |path: &str| fs::read_to_string(path).unwrap_or_default();
         let mut resolv_conf = text("/etc/resolv.conf");
@@ -50,7 +50,7 @@ impl Host {
         }
     }
 
-    /// Name servers that a container with a network of its own can ask.
+    /// The name servers that are reachable from another network namespace.
     pub fn name_servers(&self) -> Vec<IpAddr> {
         reachable_servers(&self.resolv_conf).collect()
     }
@@ -64,7 +64,7 @@ fn reachable_servers(resolv_conf: &str) -> impl Iterator<Item = IpAddr> {
         .filter(|server| !server.is_loopback())
 }
 
-/// The texts of the three files.
+/// The contents of the three files.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Files {
     pub hosts: String,
@@ -73,22 +73,22 @@ pub(crate) struct Files {
 }
 
 impl Files {
-    /// What they are for a container; `outcomes` is empty without networks of its own.
-    pub fn of(container: &str, wanted: &Wanted, outcomes: &[Outcome], host: &Host) -> Self {
-        let hostname = match &wanted.hostname {
+    /// Builds the files. `outcomes` is empty in the host network.
+    pub fn of(container: &str, request: &Request, outcomes: &[Outcome], host: &Host) -> Self {
+        let hostname = match &request.hostname {
             Some(name) => name.clone(),
-            None if !wanted.needs_namespace() => host.name.clone(),
+            None if !request.needs_namespace() => host.name.clone(),
             None => container.chars().take(HOST_NAME_MAX_BYTES - 1).collect(),
         };
         Self {
-            hosts: hosts(&hostname, wanted, outcomes, host),
-            resolv_conf: resolv_conf(wanted, outcomes, host),
+            hosts: hosts(&hostname, request, outcomes, host),
+            resolv_conf: resolv_conf(request, outcomes, host),
             hostname,
         }
     }
 
-    /// Writes them into a folder.
-    pub fn write(&self, folder: &Path) -> io::Result<()> {
+    /// Writes the files into a directory.
+    pub fn write(&self, directory: &Path) -> io::Result<()> {
         let hostname = format!("{}\n", self.hostname);
         let files = [
             (HOSTS, &self.hosts),
@@ -96,17 +96,17 @@ impl Files {
             (HOSTNAME, &hostname),
         ];
         for (name, text) in files {
-            fs::write(folder.join(name), text)?;
+            fs::write(directory.join(name), text)?;
             // Every user of the container must be able to read it, whatever the agent's umask is.
-            fs::set_permissions(folder.join(name), fs::Permissions::from_mode(0o644))?;
+            fs::set_permissions(directory.join(name), fs::Permissions::from_mode(0o644))?;
         }
         Ok(())
     }
 }
 
-fn hosts(hostname: &str, wanted: &Wanted, outcomes: &[Outcome], host: &Host) -> String {
+fn hosts(hostname: &str, request: &Request, outcomes: &[Outcome], host: &Host) -> String {
     let mut text = String::new();
-    let is_shared = !wanted.needs_namespace();
+    let is_shared = !request.needs_namespace();
     if is_shared {
         text.push_str(host.hosts.trim_end());
         text.push('\n');
@@ -116,7 +116,7 @@ fn hosts(hostname: &str, wanted: &Wanted, outcomes: &[Outcome], host: &Host) -> 
     let own = outcomes.iter().flat_map(|outcome| &outcome.addresses);
     let own: Vec<String> = own.map(IpAddr::to_string).collect();
     let loopback = ["127.0.1.1".to_string()];
-    // Programs look up their own name; on the host it is known already, unless it is another one.
+    // Programs resolve their own host name. The host's file already has the host's name.
     let addresses = match own.is_empty() {
         true if is_shared && hostname == host.name => &[][..],
         true => &loopback[..],
@@ -126,7 +126,7 @@ fn hosts(hostname: &str, wanted: &Wanted, outcomes: &[Outcome], host: &Host) -> 
         let _ = writeln!(text, "{address}\t{hostname}");
     }
     let gateway = outcomes.iter().find_map(|outcome| outcome.gateway);
-    for extra in &wanted.extra_hosts {
+    for extra in &request.extra_hosts {
         let address = extra.address.or(gateway);
         let address = address.map_or("127.0.0.1".to_string(), |address| address.to_string());
         let _ = writeln!(text, "{address}\t{}", extra.name);
@@ -134,13 +134,13 @@ fn hosts(hostname: &str, wanted: &Wanted, outcomes: &[Outcome], host: &Host) -> 
     text
 }
 
-/// Each kind of line is from who knows the container best: its options, its networks, the host.
-fn resolv_conf(wanted: &Wanted, outcomes: &[Outcome], host: &Host) -> String {
+/// For each kind of setting, container options override the networks, which override the host.
+fn resolv_conf(request: &Request, outcomes: &[Outcome], host: &Host) -> String {
     let Dns {
         servers,
         search,
         options,
-    } = &wanted.dns;
+    } = &request.dns;
     let of_networks = |field: fn(&Outcome) -> &Vec<String>| -> Vec<String> {
         outcomes.iter().flat_map(field).cloned().collect()
     };
@@ -161,13 +161,13 @@ fn resolv_conf(wanted: &Wanted, outcomes: &[Outcome], host: &Host) -> String {
         true => of_networks(|outcome| &outcome.options),
         false => options.clone(),
     };
-    let keeps_search = search.is_empty() && wanted.dns.search.is_empty();
+    let keeps_search = search.is_empty() && request.dns.search.is_empty();
     let mut text = String::new();
     for line in host.resolv_conf.lines() {
         let kept = match line.split_whitespace().next() {
             Some("nameserver") => {
                 servers.is_empty()
-                    && (!wanted.needs_namespace() || reachable_servers(line).next().is_some())
+                    && (!request.needs_namespace() || reachable_servers(line).next().is_some())
             }
             Some("search" | "domain") => keeps_search,
             Some("options") => options.is_empty(),
@@ -189,15 +189,14 @@ fn resolv_conf(wanted: &Wanted, outcomes: &[Outcome], host: &Host) -> String {
     text
 }
 
-/// Puts the names of other containers into a file of hosts that a container may be reading, in
-/// place: it would not see a new file.
+/// Updates the aliases in a hosts file in place, because a bind mount would not show a new file.
 pub(crate) fn write_names(hosts: &Path, names: &[(IpAddr, Vec<String>)]) -> io::Result<()> {
     let mut text = String::new();
     let read = File::open(hosts)?
         .take(HOSTS_MAX_BYTES)
         .read_to_string(&mut text)?;
     if u64::try_from(read).unwrap_or(u64::MAX) >= HOSTS_MAX_BYTES {
-        return Err(io::Error::other("the container has made it too long"));
+        return Err(io::Error::other("the file is larger than 1 MiB"));
     }
     let changed = with_names(&text, names);
     if changed == text {
@@ -242,10 +241,10 @@ mod tests {
         }
     }
 
-    fn joined() -> Wanted {
-        Wanted {
+    fn joined() -> Request {
+        Request {
             network: Network::Joined(vec![Joined::default()]),
-            ..Wanted::default()
+            ..Request::default()
         }
     }
 
@@ -258,32 +257,32 @@ mod tests {
     }
 
     #[test]
-    fn in_the_network_of_the_host_they_are_the_hosts() {
-        let mut wanted = Wanted::default();
-        let files = Files::of("c1", &wanted, &[], &host());
+    fn host_network_uses_the_files_of_the_host() {
+        let mut request = Request::default();
+        let files = Files::of("c1", &request, &[], &host());
         assert_eq!(files.hosts, host().hosts);
         assert_eq!(files.resolv_conf, host().resolv_conf);
         assert_eq!(files.hostname, "node1");
-        wanted.hostname = Some("web".into());
-        wanted.extra_hosts = vec![ExtraHost {
+        request.hostname = Some("web".into());
+        request.extra_hosts = vec![ExtraHost {
             name: "docker".into(),
             address: None,
         }];
-        let files = Files::of("c1", &wanted, &[], &host());
+        let files = Files::of("c1", &request, &[], &host());
         assert!(files.hosts.ends_with("127.0.1.1\tweb\n127.0.0.1\tdocker\n"));
     }
 
     #[test]
-    fn a_network_of_its_own_has_names_of_its_own() {
-        let mut wanted = joined();
-        wanted.extra_hosts = vec![ExtraHost {
+    fn private_network_gets_its_own_host_name_and_resolvers() {
+        let mut request = joined();
+        request.extra_hosts = vec![ExtraHost {
             name: "docker".into(),
             address: None,
         }];
-        let files = Files::of("c1", &wanted, &[outcome()], &host());
+        let files = Files::of("c1", &request, &[outcome()], &host());
         assert!(files.hosts.contains("10.1.0.2\tc1\n10.1.0.1\tdocker\n"));
         assert!(!files.hosts.contains("node1"));
-        // The host's own resolver is out of reach.
+        // The host's loopback resolver is unreachable.
         assert_eq!(
             files.resolv_conf,
             "# by hand\nnameserver 10.0.0.53\nsearch lan\n"
@@ -293,17 +292,17 @@ mod tests {
             search: vec!["cluster".into()],
             ..outcome()
         };
-        let files = Files::of("c1", &wanted, std::slice::from_ref(&network), &host());
+        let files = Files::of("c1", &request, std::slice::from_ref(&network), &host());
         assert_eq!(
             files.resolv_conf,
             "# by hand\nnameserver 10.1.0.53\nsearch cluster\n"
         );
-        wanted.dns = Dns {
+        request.dns = Dns {
             servers: vec!["10.9.9.9".parse().unwrap()],
             search: vec![".".into()],
             options: vec!["ndots:2".into()],
         };
-        let files = Files::of("c1", &wanted, &[network], &host());
+        let files = Files::of("c1", &request, &[network], &host());
         assert_eq!(
             files.resolv_conf,
             "# by hand\nnameserver 10.9.9.9\noptions ndots:2\n"
@@ -311,13 +310,13 @@ mod tests {
     }
 
     #[test]
-    fn names_come_and_go_and_the_rest_stays() {
+    fn updating_aliases_preserves_other_entries() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join(HOSTS);
         fs::write(&path, "127.0.0.1\tlocalhost\n").unwrap();
         let db = ("10.1.0.3".parse().unwrap(), vec!["db".into(), "sql".into()]);
         write_names(&path, std::slice::from_ref(&db)).unwrap();
-        // As an entry point does it.
+        // Entrypoint scripts append entries like this.
         let mut file = OpenOptions::new().append(true).open(&path).unwrap();
         file.write_all(b"10.0.0.7\tmine\n").unwrap();
         write_names(&path, &[db.clone(), db]).unwrap();

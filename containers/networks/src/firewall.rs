@@ -1,18 +1,21 @@
 //! The iptables rules that CNI plugins do not maintain: forwarding to mapped ports when the
 //! FORWARD policy is DROP, and restoring rules after a firewall reload has flushed them.
 
-use std::collections::BTreeSet;
-use std::net::Ipv4Addr;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::IpAddr;
 use std::path::Path;
 use std::process::{Output, Stdio};
 use std::time::Duration;
 
-use ipnet::Ipv4Net;
+use ipnet::IpNet;
 use serde_json::{Map, Value};
 use tokio::process::Command;
 
 use crate::attachment::{Attachment, with_result};
-use crate::plugin::{Order, Plugins, program_path};
+use crate::error::Error;
+use crate::plugin::{Call, Plugins, program_path};
 use crate::record::Record;
 use crate::{NAMESPACE, Networks, containers_in, namespace};
 
@@ -22,28 +25,58 @@ const FORWARD: &str = "CNI-FORWARD";
 
 type Plugin = Map<String, Value>;
 
-/// The rules of one attachment that can be restored.
-#[derive(Debug)]
+/// IPv4 and IPv6 have separate rule sets and tools.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Family {
+    V4,
+    V6,
+}
+
+impl Family {
+    fn of(address: IpAddr) -> Self {
+        if address.is_ipv4() {
+            Self::V4
+        } else {
+            Self::V6
+        }
+    }
+
+    fn program(self) -> &'static str {
+        match self {
+            Self::V4 => "iptables",
+            Self::V6 => "ip6tables",
+        }
+    }
+}
+
+/// The restorable rules of one attachment in one address family.
 struct Expected<'a> {
-    address: Ipv4Net,
+    address: IpNet,
     is_masqueraded: bool,
     portmap: Option<&'a Plugin>,
     firewall: Option<&'a Plugin>,
 }
 
 impl<'a> Expected<'a> {
-    /// None for a network without IPv4 or without iptables rules.
-    fn of(attachment: &'a Attachment) -> Option<Self> {
+    /// Returns one entry for each address family in which the attachment has iptables rules.
+    fn all(attachment: &'a Attachment) -> impl Iterator<Item = Self> {
+        [Family::V4, Family::V6]
+            .into_iter()
+            .filter_map(move |family| Self::of(attachment, family))
+    }
+
+    fn of(attachment: &'a Attachment, family: Family) -> Option<Self> {
         let ips = attachment.result.as_ref()?["ips"].as_array()?;
         let address = ips
             .iter()
-            .find_map(|ip| ip["address"].as_str()?.parse().ok())?;
+            .filter_map(|ip| ip["address"].as_str()?.parse::<IpNet>().ok())
+            .find(|address| Family::of(address.addr()) == family)?;
         let is_masqueraded = ["bridge", "ptp"].into_iter().any(|kind| {
             let plugin = plugin(attachment, kind);
             plugin.is_some_and(|plugin| plugin.get("ipMasq") == Some(&Value::Bool(true)))
         });
         let portmap = plugin(attachment, "portmap");
-        let portmap = portmap.filter(|plugin| plugin.contains_key("runtimeConfig"));
+        let portmap = portmap.filter(|plugin| maps_ports(plugin, family));
         let firewall = plugin(attachment, "firewall");
         (is_masqueraded || portmap.is_some() || firewall.is_some()).then_some(Self {
             address,
@@ -53,6 +86,10 @@ impl<'a> Expected<'a> {
         })
     }
 
+    fn family(&self) -> Family {
+        Family::of(self.address.addr())
+    }
+
     /// The `bridge` plugin cannot be run again, so one rule for the subnet replaces its rules.
     fn masquerade_rule(&self) -> String {
         let subnet = self.address.trunc();
@@ -60,12 +97,17 @@ impl<'a> Expected<'a> {
     }
 
     fn missing(&self, rules: &Rules) -> Missing {
-        let ip: Ipv4Addr = self.address.addr();
-        let has_masquerade = rules.nat.contains(&format!("-A POSTROUTING -s {ip}/32 "))
+        let (host, destination) = match self.address.addr() {
+            IpAddr::V4(ip) => (format!("{ip}/32"), ip.to_string()),
+            IpAddr::V6(ip) => (format!("{ip}/128"), format!("[{ip}]")),
+        };
+        let has_masquerade = rules.nat.contains(&format!("-A POSTROUTING -s {host} "))
             || rules.nat.contains(&self.masquerade_rule());
-        let has_ports = rules.nat.contains(&format!("--to-destination {ip}:"))
+        let has_ports = rules
+            .nat
+            .contains(&format!("--to-destination {destination}:"))
             && rules.nat.contains("-j CNI-HOSTPORT-DNAT");
-        let has_forwarding = rules.filter.contains(&format!("-s {ip}/32 -j ACCEPT"))
+        let has_forwarding = rules.filter.contains(&format!("-s {host} -j ACCEPT"))
             && rules.filter.contains(&format!("-j {FORWARD}"));
         Missing {
             masquerade: self.is_masqueraded && !has_masquerade,
@@ -90,12 +132,22 @@ struct Rules {
 }
 
 impl Rules {
-    async fn read(plugins: &Plugins) -> Result<Self, String> {
+    async fn read(plugins: &Plugins, family: Family) -> Result<Self, Error> {
         Ok(Self {
-            nat: stdout(&iptables(plugins, "-t nat -S").await?)?,
-            filter: stdout(&iptables(plugins, "-t filter -S").await?)?,
+            nat: iptables(plugins, family, "-t nat -S").await?,
+            filter: iptables(plugins, family, "-t filter -S").await?,
         })
     }
+}
+
+/// A mapping that is bound to a host address has rules only in the family of that address.
+fn maps_ports(portmap: &Plugin, family: Family) -> bool {
+    let config = portmap.get("runtimeConfig");
+    let mappings = config.and_then(|config| config["portMappings"].as_array());
+    mappings.into_iter().flatten().any(|mapping| {
+        let address = mapping["hostIP"].as_str().and_then(|ip| ip.parse().ok());
+        address.is_none_or(|address| Family::of(address) == family)
+    })
 }
 
 /// The plugin of a type, unless it is configured for another backend than iptables.
@@ -112,24 +164,24 @@ fn plugin<'a>(attachment: &'a Attachment, kind: &str) -> Option<&'a Plugin> {
 pub(crate) async fn allow_mapped_ports(
     attachment: &Attachment,
     plugins: &Plugins,
-) -> Result<(), String> {
-    let expected = Expected::of(attachment);
-    let Some(expected) = expected.filter(|found| found.portmap.and(found.firewall).is_some())
-    else {
-        return Ok(());
-    };
-    // Without an explicit backend, the plugin uses firewalld if that runs, and creates no chain.
-    let listed = iptables(plugins, &format!("-S {FORWARD}")).await?;
-    let subnet = expected.address.trunc();
-    let rule = format!("{FORWARD} -d {subnet} -m conntrack --ctstate DNAT -j ACCEPT");
-    if !listed.status.success() || stdout(&listed)?.contains(&rule) {
-        return Ok(());
+) -> Result<(), Error> {
+    for expected in Expected::all(attachment) {
+        if expected.portmap.and(expected.firewall).is_none() {
+            continue;
+        }
+        // Without an explicit backend, the plugin uses firewalld if it runs, and creates no chain.
+        let listed = run(plugins, expected.family(), &format!("-S {FORWARD}")).await?;
+        let subnet = expected.address.trunc();
+        let rule = format!("{FORWARD} -d {subnet} -m conntrack --ctstate DNAT -j ACCEPT");
+        if listed.status.success() && !String::from_utf8_lossy(&listed.stdout).contains(&rule) {
+            iptables(plugins, expected.family(), &format!("-A {rule}")).await?;
+        }
     }
-    stdout(&iptables(plugins, &format!("-A {rule}")).await?).map(drop)
+    Ok(())
 }
 
-async fn iptables(plugins: &Plugins, arguments: &str) -> Result<Output, String> {
-    let mut command = Command::new("iptables");
+async fn run(plugins: &Plugins, family: Family, arguments: &str) -> Result<Output, Error> {
+    let mut command = Command::new(family.program());
     command
         .env("PATH", program_path())
         .arg("--wait")
@@ -137,14 +189,18 @@ async fn iptables(plugins: &Plugins, arguments: &str) -> Result<Output, String> 
         .stdin(Stdio::null())
         .kill_on_drop(true);
     let output = tokio::time::timeout(plugins.timeout, command.output()).await;
-    let output = output.map_err(|_| format!("'iptables {arguments}' timed out"))?;
-    output.map_err(|error| format!("cannot run iptables: {error}"))
+    let output = output.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
+    output.map_err(|error| Error::io(format!("run '{} {arguments}'", family.program()), error))
 }
 
-fn stdout(output: &Output) -> Result<String, String> {
+/// Runs a command that must succeed, and returns its output.
+async fn iptables(plugins: &Plugins, family: Family, arguments: &str) -> Result<String, Error> {
+    let output = run(plugins, family, arguments).await?;
     if !output.status.success() {
-        let cause = String::from_utf8_lossy(&output.stderr);
-        return Err(format!("iptables failed: {}", cause.trim()));
+        return Err(Error::Iptables {
+            program: family.program(),
+            stderr: String::from_utf8_lossy(&output.stderr).trim().into(),
+        });
     }
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
@@ -163,27 +219,24 @@ impl Networks {
 
     /// Restores the missing rules of all containers. `foreign` collects the containers whose
     /// plugins succeed without writing iptables rules, which are skipped from then on.
-    pub async fn restore_firewall(&self, foreign: &mut BTreeSet<String>) -> Result<(), String> {
+    pub async fn restore_firewall(&self, foreign: &mut BTreeSet<String>) -> Result<(), Error> {
         let containers = containers_in(&self.shared.settings.state_dir);
-        let containers = containers.map_err(|error| error.to_string())?;
+        let containers =
+            containers.map_err(|error| Error::io("list attached containers", error))?;
         foreign.retain(|container| containers.contains(container));
-        let mut rules = None;
+        let mut rules = BTreeMap::new();
         for container in containers.difference(&foreign.clone()) {
-            let folder = self.folder(container)?;
-            let Some(record) = restorable(&folder) else {
+            let dir = self.dir(container)?;
+            let Some(record) = restorable(&dir) else {
                 continue;
             };
-            let current = match rules.take() {
-                Some(rules) => rules,
-                None => Rules::read(&self.shared.plugins).await?,
-            };
-            if is_complete(&record, &current) {
-                rules = Some(current);
+            if is_complete(&record, &self.shared.plugins, &mut rules).await? {
                 continue;
             }
-            let busy = self.alone_with(container).await;
-            let restored = restore(&folder, &self.shared.plugins).await;
-            self.done_with(container, busy);
+            rules.clear();
+            let busy = self.lock_container(container).await;
+            let restored = restore(&dir, &self.shared.plugins).await;
+            self.unlock_container(container, busy);
             match restored {
                 Ok(true) => {}
                 Ok(false) => drop(foreign.insert(container.clone())),
@@ -195,61 +248,78 @@ impl Networks {
 }
 
 /// The record of a container that is attached and has iptables rules.
-fn restorable(folder: &Path) -> Option<Record> {
-    let record = Record::read(folder).ok()??;
+fn restorable(dir: &Path) -> Option<Record> {
+    let record = Record::read(dir).ok()??;
     let has_rules = record
         .networks
         .iter()
-        .any(|one| Expected::of(one).is_some());
-    let is_attached = record.failures == 0 && namespace::is_one(&folder.join(NAMESPACE));
+        .any(|one| Expected::all(one).next().is_some());
+    let is_attached = record.failures == 0 && namespace::is_mounted(&dir.join(NAMESPACE));
     (has_rules && is_attached).then_some(record)
 }
 
-fn is_complete(record: &Record, rules: &Rules) -> bool {
-    let mut all = record.networks.iter().filter_map(Expected::of);
-    all.all(|expected| expected.missing(rules) == Missing::default())
+/// `cache` holds the rules that have been read, so that each family is listed at most once.
+async fn is_complete(
+    record: &Record,
+    plugins: &Plugins,
+    cache: &mut BTreeMap<Family, Rules>,
+) -> Result<bool, Error> {
+    for attachment in &record.networks {
+        for expected in Expected::all(attachment) {
+            let rules = match cache.entry(expected.family()) {
+                Entry::Occupied(entry) => entry.into_mut(),
+                Entry::Vacant(entry) => {
+                    entry.insert(Rules::read(plugins, expected.family()).await?)
+                }
+            };
+            if expected.missing(rules) != Missing::default() {
+                return Ok(false);
+            }
+        }
+    }
+    Ok(true)
 }
 
 /// Returns whether the rules are complete afterwards. Reads the record and the rules again,
 /// because the container may have been attached or detached since the check.
-async fn restore(folder: &Path, plugins: &Plugins) -> Result<bool, String> {
-    let Some(record) = restorable(folder) else {
+async fn restore(dir: &Path, plugins: &Plugins) -> Result<bool, Error> {
+    let Some(record) = restorable(dir) else {
         return Ok(true);
     };
-    let rules = Rules::read(plugins).await?;
-    let namespace = folder.join(NAMESPACE);
+    let namespace = dir.join(NAMESPACE);
     for attachment in &record.networks {
-        let Some(expected) = Expected::of(attachment) else {
-            continue;
-        };
-        let missing = expected.missing(&rules);
-        if missing == Missing::default() {
-            continue;
-        }
-        let (container, network) = (&record.id, &attachment.network);
-        tracing::warn!(%container, %network, "firewall rules are missing; restoring them");
-        if missing.masquerade {
-            let rule = format!("-t nat -A {}", expected.masquerade_rule());
-            stdout(&iptables(plugins, &rule).await?)?;
-        }
-        let rerun = [
-            ("portmap", expected.portmap.filter(|_| missing.ports)),
-            ("firewall", expected.firewall.filter(|_| missing.forwarding)),
-        ];
-        for (name, plugin) in rerun {
-            let Some(plugin) = plugin else {
+        for expected in Expected::all(attachment) {
+            // Running a plugin restores both families, so the rules are read again for each.
+            let rules = Rules::read(plugins, expected.family()).await?;
+            let missing = expected.missing(&rules);
+            if missing == Missing::default() {
                 continue;
-            };
-            let order = Order {
-                command: "ADD",
-                container,
-                namespace: Some(&namespace),
-                interface: &attachment.interface,
-            };
-            let input = with_result(plugin, attachment.result.as_ref());
-            plugins.run(name, order, &input).await?;
+            }
+            let (container, network) = (&record.id, &attachment.network);
+            tracing::warn!(%container, %network, "firewall rules are missing; restoring them");
+            if missing.masquerade {
+                let rule = format!("-t nat -A {}", expected.masquerade_rule());
+                iptables(plugins, expected.family(), &rule).await?;
+            }
+            let rerun = [
+                ("portmap", expected.portmap.filter(|_| missing.ports)),
+                ("firewall", expected.firewall.filter(|_| missing.forwarding)),
+            ];
+            for (name, plugin) in rerun {
+                let Some(plugin) = plugin else {
+                    continue;
+                };
+                let call = Call {
+                    command: "ADD",
+                    container,
+                    namespace: Some(&namespace),
+                    interface: &attachment.interface,
+                };
+                let input = with_result(plugin, attachment.result.as_ref());
+                plugins.run(name, call, &input).await?;
+            }
         }
         allow_mapped_ports(attachment, plugins).await?;
     }
-    Ok(is_complete(&record, &Rules::read(plugins).await?))
+    is_complete(&record, plugins, &mut BTreeMap::new()).await
 }

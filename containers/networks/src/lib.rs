@@ -1,23 +1,24 @@
-//! Networks of containers: a namespace for each, with interfaces, addresses and mapped ports that
-//! the CNI plugins of the system make. It starts no container and knows no runtime.
+//! Container networking: creates a network namespace for each container, and runs CNI plugins to
+//! add interfaces, addresses and port mappings. This crate does not start containers.
 //!
 //! ```text
 //!  ContainerInfo ─ request (with options, ports) ┐
-//!  files of operators ─ configuration ─┐         ▼
+//!  CNI config files ─── configuration ─┐         ▼
 //!  BRIDGE ─ bridge ────────────────────┴─► attachment ─► plugin ─► result
 //!                                                │ kept in record
 //!  child process ─ namespace ◄───────────────────┘
 //!                                          etc, names ─► /etc/hosts, /etc/resolv.conf
 //! ```
 //!
-//! The namespace and all that is in it are there before the container's first process, and go after
-//! its last one. What was done is on disk before it is done: after a crash or a reboot
-//! [`Networks::collect`] undoes it with the configuration of then.
+//! The namespace is set up before the container's first process starts, and removed after its last
+//! one exits. Each step is recorded on disk first, so that [`Networks::collect`] can undo it with
+//! the original configuration after a crash or a reboot.
 
 mod attachment;
 mod bridge;
 mod configuration;
 mod default_dns;
+mod error;
 mod etc;
 mod firewall;
 mod names;
@@ -45,6 +46,7 @@ use attachment::Attachment;
 pub use bridge::Bridge;
 use configuration::{Configuration, Found};
 pub use default_dns::DefaultDns;
+pub use error::{ConfigError, Error, PluginError, RequestError};
 use etc::{Files, Host};
 pub use ipnet::Ipv4Net;
 use names::Names;
@@ -53,40 +55,40 @@ use plugin::Plugins;
 pub use ports::{PortMapping, Protocol};
 use record::{Record, id_for_plugins};
 use request::DEFAULT;
-pub use request::{BRIDGE, Joined, Network, Wanted};
+pub use request::{BRIDGE, Joined, Network, Request};
 
-/// Folders in which packages install plugins.
+/// Directories in which packages install CNI plugins.
 pub const PLUGIN_DIRS: [&str; 3] = ["/usr/lib/cni", "/opt/cni/bin", "/usr/libexec/cni"];
 
-/// A container that plugins do not remove after so many attempts is given up.
+/// Maximum number of attempts to detach a container.
 const REMOVALS_MAX: u32 = 3;
-/// Containers that are removed at the same time after a reboot.
-const REMOVALS_AT_ONCE: usize = 8;
-/// The file of the namespace.
+/// Number of containers that are detached concurrently after a reboot.
+const CONCURRENT_REMOVALS: usize = 8;
+/// The name of the file on which the namespace is mounted.
 const NAMESPACE: &str = "ns";
 
-/// What is the same for all containers.
+/// Settings that apply to all containers.
 #[derive(Debug, Clone)]
 pub struct Settings {
     /// `--network-cni-config-dir`
     pub config_dirs: Vec<PathBuf>,
-    /// `--network-cni-plugins-dir`; else [`PLUGIN_DIRS`].
+    /// `--network-cni-plugins-dir`, or [`PLUGIN_DIRS`] by default.
     pub plugin_dirs: Vec<PathBuf>,
-    /// Where a container's namespace and its files are; has to outlive a reboot.
+    /// Directory for each container's namespace and files. It must survive a reboot.
     pub state_dir: PathBuf,
-    /// The program, with its first arguments, that calls [`namespace::make`] with its last one.
+    /// A command that calls [`namespace::make`] with the path that is appended to it.
     pub namespace_command: Vec<OsString>,
     pub bridge: Bridge,
     /// `--default-container-dns`
     pub default_dns: DefaultDns,
-    /// Longest time that a plugin may take.
+    /// Timeout for one plugin order.
     pub plugin_timeout: Duration,
-    /// Until plugins that failed to remove a container are asked again.
+    /// Delay before a failed detach is retried.
     pub retry_delay: Duration,
 }
 
 impl Settings {
-    /// Without networks of an operator.
+    /// Default settings, with only the built-in bridge network.
     pub fn new(state_dir: PathBuf, namespace_command: Vec<OsString>) -> Self {
         Self {
             config_dirs: Vec::new(),
@@ -101,16 +103,16 @@ impl Settings {
     }
 }
 
-/// What a container has got.
+/// The network resources of an attached container.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Attached {
-    /// The file of its network namespace; none: it is in that of the host.
+    /// The network namespace file, or `None` in the host network.
     pub namespace: Option<PathBuf>,
-    /// With its addresses, for the status; empty in the network of the host.
+    /// The networks and addresses for status updates. Empty in the host network.
     pub networks: Vec<NetworkInfo>,
     pub hostname: String,
-    /// Files of the host, each with the place where the container is to see it. They change while
-    /// it runs: mount them, do not copy them.
+    /// Host files and their paths in the container. They must be mounted, not copied, because they
+    /// change while the container runs.
     pub files: [(PathBuf, &'static str); 3],
 }
 
@@ -124,23 +126,23 @@ impl Attached {
         !self.networks.is_empty() && fs::read_to_string(&self.files[1].0).is_ok_and(has_none)
     }
 
-    fn of(folder: &Path, record: &Record) -> io::Result<Self> {
-        let namespace = folder.join(NAMESPACE);
-        let hostname = fs::read_to_string(folder.join(etc::HOSTNAME))?;
+    fn of(dir: &Path, record: &Record) -> io::Result<Self> {
+        let namespace = dir.join(NAMESPACE);
+        let hostname = fs::read_to_string(dir.join(etc::HOSTNAME))?;
         Ok(Self {
-            namespace: namespace::is_one(&namespace).then_some(namespace),
+            namespace: namespace::is_mounted(&namespace).then_some(namespace),
             networks: record.networks.iter().map(Attachment::status).collect(),
             hostname: hostname.trim_end().to_string(),
             files: [
-                (folder.join(etc::HOSTS), "/etc/hosts"),
-                (folder.join(etc::RESOLV_CONF), "/etc/resolv.conf"),
-                (folder.join(etc::HOSTNAME), "/etc/hostname"),
+                (dir.join(etc::HOSTS), "/etc/hosts"),
+                (dir.join(etc::RESOLV_CONF), "/etc/resolv.conf"),
+                (dir.join(etc::HOSTNAME), "/etc/hostname"),
             ],
         })
     }
 }
 
-/// The networks of all containers of an agent; a handle.
+/// A handle to the networks of all containers of an agent.
 #[derive(Debug, Clone)]
 pub struct Networks {
     shared: Arc<Shared>,
@@ -150,13 +152,13 @@ pub struct Networks {
 struct Shared {
     settings: Settings,
     plugins: Plugins,
-    /// Containers whose networks are about to change: one change at a time.
+    /// One lock per container, which serializes changes to its networks.
     busy: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
     names: Mutex<Names>,
 }
 
 impl Networks {
-    /// Makes the folder, which only root can enter, and reads what is in it.
+    /// Creates the state directory, accessible only to its owner, and loads its records.
     pub fn open(mut settings: Settings) -> io::Result<Self> {
         let mut builder = fs::DirBuilder::new();
         builder.recursive(true).mode(0o700);
@@ -170,7 +172,7 @@ impl Networks {
             }
         }
         let plugins = Plugins {
-            folders: settings.plugin_dirs.clone(),
+            dirs: settings.plugin_dirs.clone(),
             timeout: settings.plugin_timeout,
         };
         Ok(Self {
@@ -183,91 +185,91 @@ impl Networks {
         })
     }
 
-    /// What keeps containers from getting networks, each with its cure: for the log, once.
-    pub fn problems(&self) -> Vec<String> {
+    /// Lists the problems that will prevent containers from joining networks, to log at
+    /// startup.
+    pub fn problems(&self) -> Vec<Error> {
         if !rustix::process::geteuid().is_root() {
-            return vec![NOT_ROOT.into()];
+            return vec![Error::NotRoot];
         }
         let mut problems = configuration::read(&self.shared.settings.config_dirs).problems;
         problems.extend(self.missing(&["bridge", "host-local", "portmap"]).err());
-        problems.extend(no_iptables());
+        problems.extend(require_iptables().err());
         problems
     }
 
-    /// Puts a container into the networks that it wants, before it has a process. It ends only with
-    /// its work done or undone, even if nobody waits for it any more.
-    pub async fn attach(&self, container: &str, wanted: &Wanted) -> Result<Attached, String> {
-        let busy = self.alone_with(container).await;
-        let (this, container, wanted) = (self.clone(), container.to_string(), wanted.clone());
+    /// Attaches a container to its networks before it starts. The operation completes or rolls back
+    /// even if the returned future is dropped.
+    pub async fn attach(&self, container: &str, request: &Request) -> Result<Attached, Error> {
+        let busy = self.lock_container(container).await;
+        let (this, container, request) = (self.clone(), container.to_string(), request.clone());
         let attached = tokio::spawn(async move {
-            let attached = this.attach_now(&container, &wanted).await;
-            this.done_with(&container, busy);
+            let attached = this.attach_now(&container, &request).await;
+            this.unlock_container(&container, busy);
             attached
         });
-        attached.await.map_err(|error| error.to_string())?
+        attached.await?
     }
 
-    /// What a container has got before, perhaps from an agent that went down; a task of a pod has
-    /// what the pod has.
+    /// Looks up an earlier attachment, including one made before an agent restart.
     pub fn attached(&self, container: &str) -> Option<Attached> {
-        let folder = self.folder(container).ok()?;
-        let record = Record::read(&folder).ok()??;
-        Attached::of(&folder, &record).ok()
+        let dir = self.dir(container).ok()?;
+        let record = Record::read(&dir).ok()??;
+        Attached::of(&dir, &record).ok()
     }
 
-    /// Undoes [`Self::attach`] when the last process of the container has gone. What plugins fail
-    /// to undo is tried again later.
+    /// Undoes [`Self::attach`] after the container's last process has exited. A failure is retried
+    /// in the background.
     pub async fn detach(&self, container: &str) {
-        let busy = self.alone_with(container).await;
+        let busy = self.lock_container(container).await;
         let (this, container) = (self.clone(), container.to_string());
         let detached = tokio::spawn(async move {
             let detached = this.detach_now(&container).await;
-            this.done_with(&container, busy);
+            this.unlock_container(&container, busy);
             if let Err(error) = detached {
-                tracing::warn!(%container, "cannot remove it from its networks: {error}");
+                tracing::warn!(%container, %error, "cannot detach container; will retry");
                 tokio::spawn(async move { this.detach_later(&container).await });
             }
         });
-        // Joining fails only if the runtime is going down.
+        // Joining fails only during shutdown.
         let _ = detached.await;
     }
 
     async fn detach_later(&self, container: &str) {
         loop {
             tokio::time::sleep(self.shared.settings.retry_delay).await;
-            let busy = self.alone_with(container).await;
+            let busy = self.lock_container(container).await;
             let detached = match self.has_failed(container) {
                 true => self.detach_now(container).await,
                 false => Ok(()),
             };
-            self.done_with(container, busy);
+            self.unlock_container(container, busy);
             match detached {
                 Ok(()) => return,
                 Err(error) => {
-                    tracing::warn!(%container, "still cannot remove it from its networks: {error}");
+                    tracing::warn!(%container, %error, "retry of a container's detach failed");
                 }
             }
         }
     }
 
-    /// Whether plugins failed to remove it, and nobody has done so since.
+    /// Whether a failed detach is still pending.
     fn has_failed(&self, container: &str) -> bool {
-        let folder = self.folder(container).ok();
-        let record = folder.and_then(|folder| Record::read(&folder).ok()?);
+        let dir = self.dir(container).ok();
+        let record = dir.and_then(|dir| Record::read(&dir).ok()?);
         record.is_some_and(|record| record.failures > 0)
     }
 
-    /// Undoes what is left of all containers but those that are alive, when an agent starts.
+    /// Detaches all containers except those in `alive`. Called when the agent starts.
     pub async fn collect(&self, alive: &BTreeSet<String>) {
         let found = match containers_in(&self.shared.settings.state_dir) {
             Ok(found) => found,
             Err(error) => {
-                tracing::warn!("cannot look for networks of containers that are gone: {error}");
+                tracing::warn!(%error, "cannot list leftover container networks");
                 return;
             }
         };
         let dead: Vec<String> = found.difference(alive).cloned().collect();
-        for some in dead.chunks(REMOVALS_AT_ONCE) {
+        for some in dead.chunks(CONCURRENT_REMOVALS) {
             let mut removals = tokio::task::JoinSet::new();
             for container in some {
                 let (this, container) = (self.clone(), container.clone());
@@ -277,37 +279,37 @@ impl Networks {
         }
     }
 
-    async fn attach_now(&self, container: &str, wanted: &Wanted) -> Result<Attached, String> {
-        if wanted.needs_namespace() && !rustix::process::geteuid().is_root() {
-            return Err(NOT_ROOT.into());
+    async fn attach_now(&self, container: &str, request: &Request) -> Result<Attached, Error> {
+        if request.needs_namespace() && !rustix::process::geteuid().is_root() {
+            return Err(Error::NotRoot);
         }
-        let folder = self.folder(container)?;
-        // Of an attempt that did not come to its end.
+        let dir = self.dir(container)?;
+        // Clean up after an interrupted attempt.
         self.detach_now(container).await?;
-        let (this, mut wanted) = (self.clone(), wanted.clone());
+        let (this, mut request) = (self.clone(), request.clone());
         let plan = move || {
-            let host = Host::read(!wanted.needs_namespace());
-            let networks = this.plan(&mut wanted, &host)?;
-            Ok::<_, String>((wanted, host, networks))
+            let host = Host::read(!request.needs_namespace());
+            let networks = this.plan(&mut request, &host)?;
+            Ok::<_, Error>((request, host, networks))
         };
-        let (wanted, host, networks) = blocking(plan).await??;
+        let (request, host, networks) = blocking(plan).await??;
         let record = Record {
             id: id_for_plugins(container),
             networks,
             failures: 0,
         };
-        let attached = self.join(container, &folder, record, &wanted, &host).await;
+        let attached = self.join(container, &dir, record, &request, &host).await;
         if attached.is_err()
             && let Err(error) = self.detach_now(container).await
         {
-            tracing::warn!(%container, "cannot undo what was done of its networks: {error}");
+            tracing::warn!(%container, %error, "cannot roll back a failed network attachment");
         }
         attached
     }
 
-    /// What is to be done for each network, or which one there is not.
-    fn plan(&self, wanted: &mut Wanted, host: &Host) -> Result<Vec<Attachment>, String> {
-        let Network::Joined(all) = &mut wanted.network else {
+    /// Resolves each requested network to the input of its plugins.
+    fn plan(&self, request: &mut Request, host: &Host) -> Result<Vec<Attachment>, Error> {
+        let Network::Joined(all) = &mut request.network else {
             return Ok(Vec::new());
         };
         let found = configuration::read(&self.shared.settings.config_dirs);
@@ -319,18 +321,15 @@ impl Networks {
         }
         let mut ports = all.iter().flat_map(|joined| &joined.ports);
         if let Some(open) = ports.find(|mapping| mapping.host_port == 0) {
-            return Err(format!(
-                "no port of the host was chosen for port {} of the container",
-                open.container_port
-            ));
+            return Err(RequestError::NoFreePort(open.container_port).into());
         }
         let mut plans = Vec::new();
         for (index, joined) in all.iter().enumerate() {
-            let failed = |why: String| format!("the network '{}': {why}", joined.name);
+            let failed = |error: Error| error.in_network(&joined.name);
             let configuration = self.configuration(joined, &found, host);
             let configuration = configuration.map_err(failed)?;
             let plan = Attachment::plan(&configuration, joined, format!("eth{index}"));
-            plans.push(plan.map_err(failed)?);
+            plans.push(plan.map_err(|error| failed(error.into()))?);
         }
         Ok(plans)
     }
@@ -340,9 +339,8 @@ impl Networks {
         joined: &Joined,
         found: &Found,
         host: &Host,
-    ) -> Result<Configuration, String> {
+    ) -> Result<Configuration, Error> {
         let settings = &self.shared.settings;
-        let known: Vec<&str> = found.networks.iter().map(|one| one.name.as_str()).collect();
         let is_installed = |name: &str| self.shared.plugins.find(name).is_some();
         let named = found.networks.iter().find(|one| one.name == joined.name);
         let configuration = match named {
@@ -355,9 +353,7 @@ impl Networks {
                 configuration
             }
             None if joined.name == BRIDGE => {
-                if let Some(problem) = no_iptables() {
-                    return Err(problem);
-                }
+                require_iptables()?;
                 let firewall = is_installed("firewall");
                 let maps_ports = !joined.ports.is_empty();
                 let servers = host.name_servers();
@@ -365,7 +361,7 @@ impl Networks {
                     .bridge
                     .configuration(&servers, firewall, maps_ports)?
             }
-            None => return Err(unknown(&settings.config_dirs, &known, &found.problems)),
+            None => return Err(unknown_network(&settings.config_dirs, found)),
         };
         let needed = configuration.programs();
         let needed: Vec<&str> = needed.iter().map(String::as_str).collect();
@@ -374,48 +370,47 @@ impl Networks {
     }
 
     /// Fails if a plugin is not installed.
-    fn missing(&self, needed: &[&str]) -> Result<(), String> {
+    fn missing(&self, needed: &[&str]) -> Result<(), Error> {
         let plugins = &self.shared.plugins;
         let missing = needed.iter().filter(|name| plugins.find(name).is_none());
         let missing: Vec<&str> = missing.copied().collect();
         if missing.is_empty() {
             return Ok(());
         }
-        Err(format!(
-            "the CNI plugins {} are not in {}: install the package containernetworking-plugins, or \
-             name their folder with --network-cni-plugins-dir",
-            missing.join(", "),
-            plugins.search_path()
-        ))
+        Err(Error::MissingPlugins {
+            plugins: missing.into_iter().map(String::from).collect(),
+            search_path: plugins.search_path(),
+        })
     }
 
     async fn join(
         &self,
         container: &str,
-        folder: &Path,
+        dir: &Path,
         mut record: Record,
-        wanted: &Wanted,
+        request: &Request,
         host: &Host,
-    ) -> Result<Attached, String> {
-        let failed = |error: io::Error| format!("cannot write to {}: {error}", folder.display());
-        fs::create_dir_all(folder).map_err(failed)?;
+    ) -> Result<Attached, Error> {
+        let failed = |error: io::Error| Error::io(format!("write to {}", dir.display()), error);
+        fs::create_dir_all(dir).map_err(failed)?;
         let written = {
-            let (record, folder) = (record.clone(), folder.to_path_buf());
-            // Who shares the host's network leaves nothing behind that a reboot would not clear.
+            let (record, dir) = (record.clone(), dir.to_path_buf());
+            // A container in the host network leaves nothing that survives a reboot.
             let is_synced = !record.networks.is_empty();
-            blocking(move || record.write(&folder, is_synced))
+            blocking(move || record.write(&dir, is_synced))
         };
-        if wanted.needs_namespace() {
-            let file = folder.join(NAMESPACE);
+        if request.needs_namespace() {
+            let file = dir.join(NAMESPACE);
             let command = &self.shared.settings.namespace_command;
-            let (written, made) = tokio::join!(written, namespace::ask_child(command, &file));
+            let (written, made) = tokio::join!(written, namespace::create_in_child(command, &file));
             written?.map_err(failed)?;
             made?;
-            if let Network::Joined(all) = &wanted.network {
+            if let Network::Joined(all) = &request.network {
                 for (attachment, joined) in record.networks.iter_mut().zip(all) {
                     let added = attachment.add(&self.shared.plugins, &record.id, &file, joined);
-                    added.await.map_err(|why| {
-                        format!("Failed to join the network '{}': {why}", joined.name)
+                    added.await.map_err(|error| Error::Join {
+                        network: joined.name.clone(),
+                        source: Box::new(error),
                     })?;
                 }
             }
@@ -429,70 +424,68 @@ impl Networks {
             outcome
         });
         let outcomes: Vec<_> = outcomes.collect();
-        let files = Files::of(container, wanted, &outcomes, host);
+        let files = Files::of(container, request, &outcomes, host);
         let (this, container) = (self.clone(), container.to_string());
-        let folder = folder.to_path_buf();
+        let dir = dir.to_path_buf();
         let finish = move || {
-            record.write(&folder, false)?;
-            files.write(&folder)?;
+            record.write(&dir, false)?;
+            files.write(&dir)?;
             let mut names = this.names();
             names.insert(&container, &record.networks);
             names.introduce(&container, &this.shared.settings.state_dir);
-            Attached::of(&folder, &record)
+            Attached::of(&dir, &record)
         };
         blocking(finish).await?.map_err(failed)
     }
 
-    async fn detach_now(&self, container: &str) -> Result<(), String> {
-        let folder = self.folder(container)?;
-        if !folder.exists() {
+    async fn detach_now(&self, container: &str) -> Result<(), Error> {
+        let dir = self.dir(container)?;
+        if !dir.exists() {
             return Ok(());
         }
         self.names()
             .remove(container, &self.shared.settings.state_dir);
-        let record = Record::read(&folder).unwrap_or_else(|error| {
-            // It is on disk before a plugin runs: there was none.
-            tracing::warn!(%container, "cannot read which networks it had: {error}");
+        let record = Record::read(&dir).unwrap_or_else(|error| {
+            // The record is written before any plugin runs, so there is nothing to undo.
+            tracing::warn!(%container, %error, "cannot read a container's network record");
             None
         });
-        let file = folder.join(NAMESPACE);
+        let file = dir.join(NAMESPACE);
         let mut record = record.unwrap_or_default();
         let mut failures = Vec::new();
         for attachment in record.networks.iter().rev() {
-            // The namespace goes last: with it plugins remove more than without.
-            let namespace = namespace::is_one(&file).then_some(file.as_path());
+            // The namespace is released last, because plugins need it to remove all their rules.
+            let namespace = namespace::is_mounted(&file).then_some(file.as_path());
             let deleted = attachment.delete(&self.shared.plugins, &record.id, namespace);
-            if let Err(why) = deleted.await {
-                failures.push(format!("the network '{}': {why}", attachment.network));
+            if let Err(error) = deleted.await {
+                failures.push(error.in_network(&attachment.network));
             }
         }
-        let failed = |error: io::Error| format!("cannot clear {}: {error}", folder.display());
+        let failed = |error: io::Error| Error::io(format!("clean up {}", dir.display()), error);
         if !failures.is_empty() {
             record.failures += 1;
-            let failures = failures.join("; ");
+            let failures = Error::Multiple(failures);
             if record.failures < REMOVALS_MAX {
-                record.write(&folder, false).map_err(failed)?;
+                record.write(&dir, false).map_err(failed)?;
                 return Err(failures);
             }
-            tracing::error!(
-                %container,
-                "given up after {REMOVALS_MAX} attempts; an address or rules of iptables may be \
-                 left: {failures}"
+            tracing::error!(%container, attempts = REMOVALS_MAX, error = %failures,
+                            "cannot detach container; an address or iptables rules may leak"
             );
         }
         namespace::release(&file).map_err(failed)?;
-        fs::remove_dir_all(&folder).map_err(failed)
+        fs::remove_dir_all(&dir).map_err(failed)
     }
 
-    fn folder(&self, container: &str) -> Result<PathBuf, String> {
+    fn dir(&self, container: &str) -> Result<PathBuf, Error> {
         if container.is_empty() || container.starts_with('.') || container.contains(['/', '\0']) {
-            return Err(format!("'{container}' is no name of a container"));
+            return Err(Error::InvalidContainerId(container.into()));
         }
         Ok(self.shared.settings.state_dir.join(container))
     }
 
-    /// Waits until nobody else changes the networks of this container.
-    async fn alone_with(&self, container: &str) -> OwnedMutexGuard<()> {
+    /// Takes the container's lock.
+    async fn lock_container(&self, container: &str) -> OwnedMutexGuard<()> {
         let lock = {
             let mut busy = self.busy();
             Arc::clone(busy.entry(container.to_string()).or_default())
@@ -500,10 +493,10 @@ impl Networks {
         lock.lock_owned().await
     }
 
-    fn done_with(&self, container: &str, guard: OwnedMutexGuard<()>) {
+    fn unlock_container(&self, container: &str, guard: OwnedMutexGuard<()>) {
         let mut busy = self.busy();
         drop(guard);
-        // Those who wait for it have it, too.
+        // Waiters hold a reference too.
         if busy
             .get(container)
             .is_some_and(|lock| Arc::strong_count(lock) == 1)
@@ -512,7 +505,7 @@ impl Networks {
         }
     }
 
-    // A panic elsewhere leaves both maps whole: every change of them is one call.
+    // Poisoning is harmless, because each change to these maps is a single call.
     fn busy(&self) -> MutexGuard<'_, BTreeMap<String, Arc<tokio::sync::Mutex<()>>>> {
         let busy = self.shared.busy.lock();
         busy.unwrap_or_else(PoisonError::into_inner)
@@ -524,37 +517,23 @@ impl Networks {
     }
 }
 
-const NOT_ROOT: &str = "containers have only the network of the host: others need an agent that \
-                        runs as root";
-
-fn no_iptables() -> Option<String> {
+fn require_iptables() -> Result<(), Error> {
     let path = plugin::program_path();
-    let mut folders = path.split(':').map(Path::new);
-    let is_there = folders.any(|folder| folder.join("iptables").is_file());
-    (!is_there).then(|| {
-        "the network of Docker's BRIDGE needs the program iptables: install the package iptables"
-            .into()
-    })
+    let mut dirs = path.split(':').map(Path::new);
+    let is_installed = dirs.any(|dir| dir.join("iptables").is_file());
+    is_installed.then_some(()).ok_or(Error::NoIptables)
 }
 
-fn unknown(folders: &[PathBuf], known: &[&str], problems: &[String]) -> String {
-    if folders.is_empty() {
-        return "this agent has no such network: --network-cni-config-dir names the folder of \
-                their configurations"
-            .into();
+fn unknown_network(dirs: &[PathBuf], found: &Found) -> Error {
+    if dirs.is_empty() {
+        return Error::NoConfigDir;
     }
-    let folders: Vec<String> = folders
-        .iter()
-        .map(|folder| folder.display().to_string())
-        .collect();
-    let mut text = format!("there is no configuration for it in {}", folders.join(", "));
-    if !known.is_empty() {
-        text += &format!(", only for {}", known.join(", "));
+    let searched: Vec<_> = dirs.iter().map(|path| path.to_string_lossy()).collect();
+    Error::UnknownNetwork {
+        searched: searched.join(", "),
+        known: found.networks.iter().map(|one| one.name.clone()).collect(),
+        problems: found.problems.iter().map(Error::to_string).collect(),
     }
-    if !problems.is_empty() {
-        text += &format!(" (not readable: {})", problems.join("; "));
-    }
-    text
 }
 
 fn containers_in(state_dir: &Path) -> io::Result<BTreeSet<String>> {
@@ -565,10 +544,9 @@ fn containers_in(state_dir: &Path) -> io::Result<BTreeSet<String>> {
     Ok(found)
 }
 
-/// Work on files, which may make a thread wait.
+/// Runs file I/O on a blocking thread.
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, String> {
-    let done = tokio::task::spawn_blocking(work).await;
-    done.map_err(|error| error.to_string())
+) -> Result<T, Error> {
+    Ok(tokio::task::spawn_blocking(work).await?)
 }

@@ -1,5 +1,5 @@
-//! Aliases: containers of a network find each other by them, as they do in Docker's networks. They
-//! stand in each other's `/etc/hosts`, so that this works with all plugins.
+//! Network aliases, as in Docker. They are written to each container's `/etc/hosts`, which works
+//! with any plugin.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -8,7 +8,7 @@ use std::path::Path;
 use crate::attachment::Attachment;
 use crate::etc;
 
-/// What is known about each container that is in a network.
+/// The addresses and aliases of all attached containers.
 #[derive(Debug, Default)]
 pub(crate) struct Names {
     containers: BTreeMap<String, Vec<Member>>,
@@ -23,7 +23,7 @@ struct Member {
 }
 
 impl Names {
-    /// A container has joined its networks. Files are not touched.
+    /// Records a container's networks without updating any file.
     pub fn insert(&mut self, container: &str, networks: &[Attachment]) {
         let member = |attachment: &Attachment| Member {
             network: attachment.network.clone(),
@@ -34,23 +34,23 @@ impl Names {
         self.containers.insert(container.to_string(), members);
     }
 
-    /// The container has come: it learns the names of the others, and they learn its own.
+    /// Writes the hosts file of a new container, and adds its aliases to those of its peers.
     pub fn introduce(&self, container: &str, state_dir: &Path) {
         let Some(members) = self.containers.get(container) else {
             return;
         };
         self.write(container, state_dir);
-        self.tell_others(container, members, state_dir);
+        self.update_peers(container, members, state_dir);
     }
 
-    /// The container has gone.
+    /// Removes a container's aliases from the hosts files of its peers.
     pub fn remove(&mut self, container: &str, state_dir: &Path) {
         if let Some(members) = self.containers.remove(container) {
-            self.tell_others(container, &members, state_dir);
+            self.update_peers(container, &members, state_dir);
         }
     }
 
-    fn tell_others(&self, container: &str, members: &[Member], state_dir: &Path) {
+    fn update_peers(&self, container: &str, members: &[Member], state_dir: &Path) {
         let named = members.iter().filter(|member| !member.aliases.is_empty());
         let networks: Vec<&str> = named.map(|member| member.network.as_str()).collect();
         let shares = |others: &[Member]| {
@@ -67,11 +67,11 @@ impl Names {
     fn write(&self, container: &str, state_dir: &Path) {
         let hosts = state_dir.join(container).join(etc::HOSTS);
         if let Err(error) = etc::write_names(&hosts, &self.seen_by(container)) {
-            tracing::warn!(%container, "its /etc/hosts lacks names of other containers: {error}");
+            tracing::warn!(%container, %error, "cannot update aliases in a container's /etc/hosts");
         }
     }
 
-    /// The names in the networks of a container, its own included.
+    /// The aliases in a container's networks, including its own.
     fn seen_by(&self, container: &str) -> Vec<(IpAddr, Vec<String>)> {
         let own = self.containers.get(container).into_iter().flatten();
         let networks: Vec<&str> = own.map(|member| member.network.as_str()).collect();

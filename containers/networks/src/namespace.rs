@@ -1,6 +1,5 @@
-//! Network namespaces as files: a namespace lives as long as it is mounted somewhere, also without
-//! a process. It is made by a child process of one thread, because `unshare` is for the thread that
-//! calls it.
+//! Network namespaces that are mounted on files, so that they exist without a process. A child
+//! process creates them, because `unshare` would move the calling thread.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -14,26 +13,27 @@ use rustix::net::{AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType};
 use rustix::thread::UnshareFlags;
 use tokio::process::Command;
 
-/// Type of the file system that namespaces are files of, from `linux/magic.h`.
+use crate::error::Error;
+
+/// The file system type of namespace files, from `linux/magic.h`.
 const NSFS_MAGIC: i64 = 0x6e73_6673;
 
-/// What the child process does: makes a network namespace whose loopback interface is up, and
-/// mounts it on a file, which is made. The thread that calls this stays in the new namespace.
-pub fn make(file: &Path) -> Result<(), String> {
-    let failed = |what: &str, error: io::Error| format!("cannot {what}: {error}");
-    File::create(file).map_err(|error| failed(&format!("create {}", file.display()), error))?;
+/// Runs in the child process: creates a network namespace with its loopback interface up, and
+/// mounts it on a new file. The calling thread stays in the new namespace.
+pub fn make(file: &Path) -> Result<(), Error> {
+    File::create(file).map_err(|error| Error::io(format!("create {}", file.display()), error))?;
     #[expect(
         deprecated,
         reason = "it is unsafe for file descriptors, not for networks"
     )]
     rustix::thread::unshare(UnshareFlags::NEWNET)
-        .map_err(|error| failed("make a network namespace", error.into()))?;
-    raise_loopback().map_err(|error| failed("raise the loopback interface", error))?;
+        .map_err(|error| Error::io("create a network namespace", error))?;
+    raise_loopback().map_err(|error| Error::io("bring up the loopback interface", error))?;
     mount_bind("/proc/thread-self/ns/net", file)
-        .map_err(|error| failed(&format!("mount on {}", file.display()), error.into()))
+        .map_err(|error| Error::io(format!("mount on {}", file.display()), error))
 }
 
-/// Sets `lo`, which is the first interface of every namespace, to "up" by a netlink message:
+/// Brings up `lo`, the first interface of every namespace, with a netlink message that consists of
 /// `struct nlmsghdr` and `struct ifinfomsg`.
 fn raise_loopback() -> io::Result<()> {
     const LENGTH: u32 = 32;
@@ -47,7 +47,7 @@ fn raise_loopback() -> io::Result<()> {
     message.extend(RTM_NEWLINK.to_ne_bytes());
     message.extend(NLM_F_REQUEST_ACK.to_ne_bytes());
     message.extend(SEQUENCE.to_ne_bytes());
-    // Sender: the kernel knows. Family and type of the interface: any.
+    // The sender, address family and device type are left unspecified.
     message.extend([0; 8]);
     message.extend(LOOPBACK.to_ne_bytes());
     // The flags, and which of them change.
@@ -63,21 +63,23 @@ fn raise_loopback() -> io::Result<()> {
     rustix::net::send(&socket, &message, SendFlags::empty())?;
     let mut answer = [0_u8; 1024];
     let (length, _) = rustix::net::recv(&socket, &mut answer[..], RecvFlags::empty())?;
-    // Behind the header stands an errno, negative, or 0.
+    // The header is followed by 0 or a negative errno.
     match answer[..length].get(16..20).map(<[u8; 4]>::try_from) {
         Some(Ok(code)) => match i32::from_ne_bytes(code) {
             0 => Ok(()),
             code => Err(io::Error::from_raw_os_error(-code)),
         },
-        _ => Err(io::Error::other("the answer of the kernel is too short")),
+        _ => Err(io::Error::other("the netlink reply is too short")),
     }
 }
 
-/// Has a child process make one; `command` is the program with the arguments before the file.
-pub(crate) async fn ask_child(command: &[OsString], file: &Path) -> Result<(), String> {
-    let failed = |why: &str| format!("Failed to make a network namespace: {why}");
+/// Creates a namespace by running `command` with `file` as its last argument.
+pub(crate) async fn create_in_child(command: &[OsString], file: &Path) -> Result<(), Error> {
+    let failed = |output: &str| Error::Namespace {
+        output: output.into(),
+    };
     let Some((program, arguments)) = command.split_first() else {
-        return Err(failed("there is no command for it"));
+        return Err(failed("no command is configured"));
     };
     let child = Command::new(program)
         .args(arguments)
@@ -86,8 +88,10 @@ pub(crate) async fn ask_child(command: &[OsString], file: &Path) -> Result<(), S
         .stdout(Stdio::null())
         .kill_on_drop(true)
         .output();
-    let output = child.await.map_err(|error| failed(&error.to_string()))?;
-    if output.status.success() && is_one(file) {
+    let output = child
+        .await
+        .map_err(|error| Error::io("create a network namespace", error))?;
+    if output.status.success() && is_mounted(file) {
         return Ok(());
     }
     match String::from_utf8_lossy(&output.stderr).trim() {
@@ -96,14 +100,14 @@ pub(crate) async fn ask_child(command: &[OsString], file: &Path) -> Result<(), S
     }
 }
 
-/// Whether a namespace is mounted on the file: after a reboot there is none.
-pub(crate) fn is_one(file: &Path) -> bool {
+/// Whether a namespace is mounted on the file. After a reboot, none is.
+pub(crate) fn is_mounted(file: &Path) -> bool {
     statfs(file).is_ok_and(|found| found.f_type == NSFS_MAGIC)
 }
 
-/// Gives a namespace up. Without processes it ends with that, and so do the interfaces in it.
+/// Unmounts a namespace. Without processes, the kernel then destroys it and its interfaces.
 pub(crate) fn release(file: &Path) -> io::Result<()> {
-    while is_one(file) {
+    while is_mounted(file) {
         unmount(file, UnmountFlags::DETACH)?;
     }
     match fs::remove_file(file) {

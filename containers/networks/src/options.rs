@@ -1,12 +1,14 @@
-//! The options of `docker run` that are about networks, from `DockerInfo.parameters`.
+//! The network options of `docker run`, from `DockerInfo.parameters`.
 
 use std::net::IpAddr;
 
 use caprock_proto::mesos::v1::Parameter;
 
+use crate::error::RequestError;
+
 use crate::ports::{self, PortMapping};
 
-/// What the options say.
+/// The parsed options.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Options {
     /// `network`: the names in order.
@@ -20,11 +22,11 @@ pub(crate) struct Options {
     pub extra_hosts: Vec<ExtraHost>,
 }
 
-/// What is to stand in `/etc/resolv.conf`, as far as somebody said so.
+/// Overrides for `/etc/resolv.conf`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Dns {
     pub servers: Vec<IpAddr>,
-    /// Domains to search; a single `.` stands for none.
+    /// Search domains. A single `.` means none.
     pub search: Vec<String>,
     pub options: Vec<String>,
 }
@@ -33,7 +35,7 @@ pub struct Dns {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExtraHost {
     pub name: String,
-    /// None: the host that the container runs on.
+    /// `None` means the host that the container runs on.
     pub address: Option<IpAddr>,
 }
 
@@ -49,12 +51,12 @@ enum Name {
     DnsSearch,
     DnsOption,
     AddHost,
-    /// Says something about the image, and changes nothing.
+    /// Informational only, as in Docker.
     Expose,
     Refused(&'static str),
 }
 
-/// Which option is meant: people write `--net-alias`, `net_alias` and `netAlias`.
+/// Looks up an option in any spelling: `--net-alias`, `net_alias` or `netAlias`.
 fn option(key: &str) -> Option<Name> {
     let key = key.trim().trim_start_matches('-');
     let letters = key.chars().filter(|letter| !matches!(letter, '-' | '_'));
@@ -78,32 +80,35 @@ fn option(key: &str) -> Option<Name> {
             Name::Refused("name each port with 'publish' or in 'port_mappings' instead")
         }
         "link" => Name::Refused("give the other container a 'net-alias' instead"),
-        "linklocalip" => Name::Refused("addresses are given by 'ip'"),
+        "linklocalip" => Name::Refused("use 'ip' instead"),
         _ => return None,
     };
     Some(name)
 }
 
 impl Options {
-    /// Reads those that are about networks, and leaves the others to others.
-    pub fn of(parameters: &[Parameter]) -> Result<Self, String> {
+    /// Parses the network options and ignores all others.
+    pub fn of(parameters: &[Parameter]) -> Result<Self, RequestError> {
         let mut options = Self::default();
         for Parameter { key, value } in parameters {
-            // As it stands on a command line.
+            // The key may hold `name=value`, as on a command line.
             let pair = key.split_once('=').filter(|_| value.is_empty());
             let (key, value) = pair.unwrap_or((key, value));
             if let Some(name) = option(key) {
                 options
                     .add(name, value.trim())
-                    .map_err(|why| format!("docker parameter '{key}': {why}"))?;
+                    .map_err(|error| RequestError::Parameter {
+                        key: key.into(),
+                        source: Box::new(error),
+                    })?;
             }
         }
         Ok(options)
     }
 
-    fn add(&mut self, name: Name, value: &str) -> Result<(), String> {
+    fn add(&mut self, name: Name, value: &str) -> Result<(), RequestError> {
         if value.is_empty() && !matches!(name, Name::Refused(_)) {
-            return Err("it has no value".into());
+            return Err(RequestError::MissingValue);
         }
         match name {
             Name::Network => self.add_network(value)?,
@@ -117,13 +122,13 @@ impl Options {
             Name::DnsOption => self.dns.options.push(word(value)?),
             Name::AddHost => self.extra_hosts.push(extra_host(value)?),
             Name::Expose => {}
-            Name::Refused(cure) => return Err(format!("it is not supported: {cure}")),
+            Name::Refused(advice) => return Err(RequestError::Unsupported { advice }),
         }
         Ok(())
     }
 
-    /// A name, or `name=NET,alias=A,ip=ADDRESS,...` as newer versions of Docker take it.
-    fn add_network(&mut self, value: &str) -> Result<(), String> {
+    /// Parses a name, or Docker's long form `name=NET,alias=A,ip=ADDRESS,...`.
+    fn add_network(&mut self, value: &str) -> Result<(), RequestError> {
         if !value.contains('=') {
             self.networks.push(value.to_string());
             return Ok(());
@@ -138,7 +143,12 @@ impl Options {
                 "alias" => Name::Alias,
                 "ip" | "ip6" => Name::Address,
                 "mac-address" => Name::MacAddress,
-                _ => return Err(format!("'{key}' is not supported")),
+                _ => {
+                    return Err(RequestError::invalid(
+                        key,
+                        "name, alias, ip, ip6 or mac-address",
+                    ));
+                }
             };
             self.add(name, value.trim())?;
         }
@@ -146,49 +156,51 @@ impl Options {
     }
 }
 
-fn address(text: &str) -> Result<IpAddr, String> {
-    text.parse()
-        .map_err(|_| format!("'{text}' is no IP address"))
+pub(crate) fn address(text: &str) -> Result<IpAddr, RequestError> {
+    text.parse().map_err(|source| RequestError::InvalidAddress {
+        value: text.into(),
+        source,
+    })
 }
 
-fn mac_address(text: &str) -> Result<String, String> {
+fn mac_address(text: &str) -> Result<String, RequestError> {
     let text = text.replace('-', ":").to_ascii_lowercase();
     let parts: Vec<&str> = text.split(':').collect();
     let is_byte = |part: &&str| part.len() == 2 && u8::from_str_radix(part, 16).is_ok();
     if parts.len() == 6 && parts.iter().all(is_byte) {
         return Ok(text);
     }
-    Err(format!("'{text}' is no MAC address"))
+    Err(RequestError::invalid(&text, "a MAC address"))
 }
 
-/// Longest name that Linux gives to a machine.
+/// The maximum length of a Linux host name.
 pub(crate) const HOST_NAME_MAX_BYTES: usize = 64;
 
-/// A name that can stand in `/etc/hosts`.
-pub(crate) fn host_name(text: &str) -> Result<String, String> {
+/// Validates a name for `/etc/hosts`.
+pub(crate) fn host_name(text: &str) -> Result<String, RequestError> {
     let text = word(text)?;
     if text.len() > HOST_NAME_MAX_BYTES || text.contains(['/', '#']) {
-        return Err(format!(
-            "'{text}' is no host name: it has at most {HOST_NAME_MAX_BYTES} bytes, and neither \
-             '/' nor '#'"
+        return Err(RequestError::invalid(
+            &text,
+            "a host name of at most 64 bytes, without '/' or '#'",
         ));
     }
     Ok(text)
 }
 
-/// One word of a file that is read by lines.
-fn word(text: &str) -> Result<String, String> {
+/// Validates a single word for a line-oriented file.
+fn word(text: &str) -> Result<String, RequestError> {
     let text = text.trim();
     if text.is_empty() || text.contains(|c: char| c.is_whitespace() || c.is_control()) {
-        return Err(format!("{text:?} is to be one word"));
+        return Err(RequestError::invalid(text, "one word"));
     }
     Ok(text.to_string())
 }
 
 /// `name:address` or `name=address`.
-fn extra_host(text: &str) -> Result<ExtraHost, String> {
+fn extra_host(text: &str) -> Result<ExtraHost, RequestError> {
     let Some((name, address_text)) = text.split_once(['=', ':']) else {
-        return Err(format!("'{text}' is to be NAME:ADDRESS"));
+        return Err(RequestError::invalid(text, "NAME:ADDRESS"));
     };
     Ok(ExtraHost {
         name: host_name(name)?,
@@ -203,7 +215,7 @@ fn extra_host(text: &str) -> Result<ExtraHost, String> {
 mod tests {
     use super::*;
 
-    fn options(pairs: &[(&str, &str)]) -> Result<Options, String> {
+    fn options(pairs: &[(&str, &str)]) -> Result<Options, RequestError> {
         let parameters: Vec<Parameter> = pairs
             .iter()
             .map(|(key, value)| Parameter {
@@ -215,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn options_in_the_spellings_of_people() {
+    fn options_are_accepted_in_common_spellings() {
         let read = options(&[
             ("--net", "weave"),
             ("network", "name=second,alias=other,ip=10.1.0.9"),
@@ -247,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named() {
+    fn invalid_option_is_named_in_the_error() {
         for (key, value) in [
             ("dns", "resolver"),
             ("hostname", "two words"),
@@ -258,7 +270,7 @@ mod tests {
             ("P", ""),
             ("network", "name=a,driver-opt=b"),
         ] {
-            let error = options(&[(key, value)]).unwrap_err();
+            let error = options(&[(key, value)]).unwrap_err().to_string();
             assert!(error.contains(&format!("parameter '{key}'")), "{error}");
         }
     }

@@ -1,6 +1,5 @@
-//! Programs that do the work in the end, by the Container Network Interface: the order in their
-//! environment, the configuration on standard input, a result or an error as JSON on standard
-//! output.
+//! Runs CNI plugins. A plugin gets its command in the environment and its configuration on stdin,
+//! and prints a result or an error as JSON.
 
 use std::env;
 use std::io;
@@ -14,27 +13,29 @@ use serde_json::Value;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, Command};
 
-/// Most that is read of what a plugin prints.
+use crate::error::{Error, PluginError};
+
+/// Maximum size of a plugin's output.
 const OUTPUT_MAX_BYTES: u64 = 1 << 20;
-/// Most of it that is shown in an error.
+/// Maximum length of the output that an error quotes.
 const SHOWN_MAX_CHARS: usize = 300;
-/// Where `iptables` and `ip` are, which plugins call, even if the agent's own `PATH` has no such.
+/// Plugins run `iptables` and `ip`, which may be missing from the agent's `PATH`.
 const SYSTEM_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-/// Where plugins are, and how long they may take.
+/// The plugin directories and the timeout for a call.
 #[derive(Debug, Clone)]
 pub(crate) struct Plugins {
-    pub folders: Vec<PathBuf>,
+    pub dirs: Vec<PathBuf>,
     pub timeout: Duration,
 }
 
-/// What a plugin is asked for.
+/// The parameters of a plugin order.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Order<'a> {
+pub(crate) struct Call<'a> {
     /// `ADD` or `DEL`
     pub command: &'static str,
     pub container: &'a str,
-    /// None: it is gone already.
+    /// `None` if the namespace no longer exists.
     pub namespace: Option<&'a Path>,
     pub interface: &'a str,
 }
@@ -46,78 +47,80 @@ struct Output {
 }
 
 impl Plugins {
-    /// The program of a plugin.
+    /// Finds a plugin's binary.
     pub fn find(&self, name: &str) -> Option<PathBuf> {
-        let paths = self.folders.iter().map(|folder| folder.join(name));
+        let paths = self.dirs.iter().map(|dir| dir.join(name));
         paths
             .filter(|path| path.is_file())
             .find(|path| access(path, Access::EXEC_OK).is_ok())
     }
 
-    /// The folders as operators write them.
+    /// The plugin directories, separated by colons.
     pub fn search_path(&self) -> String {
-        let folders: Vec<String> = self
-            .folders
+        let dirs: Vec<String> = self
+            .dirs
             .iter()
-            .map(|folder| folder.display().to_string())
+            .map(|dir| dir.display().to_string())
             .collect();
-        folders.join(":")
+        dirs.join(":")
     }
 
-    /// Runs a plugin to its end; what it prints is its result.
+    /// Runs a plugin and returns its result.
     pub async fn run(
         &self,
         name: &str,
-        order: Order<'_>,
+        call: Call<'_>,
         configuration: &Value,
-    ) -> Result<Value, String> {
-        let failed = |why: &str| format!("CNI plugin '{name}': {why}");
-        let program = self
-            .find(name)
-            .ok_or_else(|| failed(&format!("it is not in {}", self.search_path())))?;
+    ) -> Result<Value, Error> {
+        let failed = |source| Error::Plugin {
+            name: name.into(),
+            source,
+        };
+        let program = self.find(name).ok_or_else(|| {
+            failed(PluginError::NotFound {
+                search_path: self.search_path(),
+            })
+        })?;
         let mut command = Command::new(program);
         command
             .env_clear()
-            .env("CNI_COMMAND", order.command)
-            .env("CNI_CONTAINERID", order.container)
-            .env("CNI_IFNAME", order.interface)
+            .env("CNI_COMMAND", call.command)
+            .env("CNI_CONTAINERID", call.container)
+            .env("CNI_IFNAME", call.interface)
             .env("CNI_PATH", self.search_path())
             .env("PATH", program_path())
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
-            // So that what it starts can be ended with it.
+            // A process group lets a timeout kill the plugin's children too.
             .process_group(0)
             .kill_on_drop(true);
-        if let Some(namespace) = order.namespace {
+        if let Some(namespace) = call.namespace {
             command.env("CNI_NETNS", namespace);
         }
-        let mut child = command
-            .spawn()
-            .map_err(|error| failed(&error.to_string()))?;
+        let mut child = command.spawn().map_err(|error| failed(error.into()))?;
         let group = child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
         let input = configuration.to_string();
-        let talk = talk(&mut child, input.as_bytes());
-        let output = match tokio::time::timeout(self.timeout, talk).await {
-            Ok(output) => output.map_err(|error| failed(&error.to_string()))?,
+        let communicate = communicate(&mut child, input.as_bytes());
+        let output = match tokio::time::timeout(self.timeout, communicate).await {
+            Ok(output) => output.map_err(|error| failed(error.into()))?,
             Err(_) => {
                 if let Some(group) = group {
-                    // It may have ended in this moment.
+                    // The plugin may have just exited.
                     let _ = kill_process_group(group, Signal::KILL);
                 }
-                let seconds = self.timeout.as_secs_f64();
-                return Err(failed(&format!("it did not end within {seconds} seconds")));
+                return Err(failed(PluginError::Timeout(self.timeout)));
             }
         };
-        result_of(&output, order.command).map_err(|why| failed(&why))
+        result_of(&output, call.command).map_err(failed)
     }
 }
 
-async fn talk(child: &mut Child, input: &[u8]) -> io::Result<Output> {
+async fn communicate(child: &mut Child, input: &[u8]) -> io::Result<Output> {
     let (stdin, stdout, stderr) = (child.stdin.take(), child.stdout.take(), child.stderr.take());
     let write = async move {
         if let Some(mut stdin) = stdin {
-            // One that reads nothing says by its result whether that was right.
+            // A plugin need not read its input; its result shows whether it succeeded.
             let _ = stdin.write_all(input).await;
         }
     };
@@ -130,7 +133,7 @@ async fn talk(child: &mut Child, input: &[u8]) -> io::Result<Output> {
     })
 }
 
-/// Reads up to the limit. Who goes on writing gets a broken pipe.
+/// Reads up to the limit. A plugin that writes more gets a broken pipe.
 async fn read(source: Option<impl AsyncRead + Unpin>) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     if let Some(source) = source {
@@ -142,17 +145,16 @@ async fn read(source: Option<impl AsyncRead + Unpin>) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-fn result_of(output: &Output, command: &str) -> Result<Value, String> {
+fn result_of(output: &Output, command: &str) -> Result<Value, PluginError> {
     let printed = serde_json::from_slice::<Value>(&output.stdout);
     if output.status.success() {
         return match printed {
             Ok(result @ Value::Object(_)) => Ok(result),
-            // Nothing is to be printed then.
+            // DEL has no result.
             _ if command == "DEL" => Ok(Value::Null),
-            _ => Err(format!(
-                "it printed no result, but {}",
-                shown(&output.stdout)
-            )),
+            _ => Err(PluginError::NoResult {
+                output: excerpt(&output.stdout),
+            }),
         };
     }
     let text = |key: &str| {
@@ -160,21 +162,24 @@ fn result_of(output: &Output, command: &str) -> Result<Value, String> {
         printed.get(key)?.as_str().filter(|text| !text.is_empty())
     };
     match (text("msg"), text("details")) {
-        (Some(message), Some(details)) => Err(format!("{message}: {details}")),
-        (Some(message), None) => Err(message.to_string()),
+        (Some(message), Some(details)) => Err(PluginError::Reported {
+            message: format!("{message}: {details}"),
+        }),
+        (Some(message), None) => Err(PluginError::Reported {
+            message: message.into(),
+        }),
         _ => {
-            let said = [&output.stderr, &output.stdout];
-            let said = said.into_iter().find(|bytes| !bytes.is_empty());
-            Err(format!(
-                "{}, with {}",
-                output.status,
-                shown(said.map_or(&[][..], |said| said))
-            ))
+            let printed = [&output.stderr, &output.stdout];
+            let printed = printed.into_iter().find(|bytes| !bytes.is_empty());
+            Err(PluginError::Exited {
+                status: output.status,
+                output: excerpt(printed.map_or(&[][..], |printed| printed)),
+            })
         }
     }
 }
 
-fn shown(bytes: &[u8]) -> String {
+fn excerpt(bytes: &[u8]) -> String {
     let text = String::from_utf8_lossy(bytes);
     match text.trim() {
         "" => "no output".into(),
@@ -185,7 +190,7 @@ fn shown(bytes: &[u8]) -> String {
     }
 }
 
-/// The agent's own `PATH`, and then where the tools of a system are.
+/// The agent's `PATH`, followed by the standard system directories.
 pub(crate) fn program_path() -> String {
     match env::var("PATH") {
         Ok(path) if !path.is_empty() => format!("{path}:{SYSTEM_PATH}"),

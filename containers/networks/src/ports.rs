@@ -1,22 +1,24 @@
-//! Ports of the host that lead into a container, and the spellings of `docker run --publish`.
+//! Port mappings, and the syntax of `docker run --publish`.
 
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
 
-/// A port of the host that leads to one of the container.
+use crate::error::RequestError;
+
+/// A mapping from a host port to a container port.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PortMapping {
-    /// The only address of the host that has the port; none: all have it.
+    /// The host address to listen on, or `None` for all.
     pub host_address: Option<IpAddr>,
-    /// 0 until one of the offered ports is taken.
+    /// 0 until one of the task's ports is assigned.
     pub host_port: u16,
     pub container_port: u16,
     pub protocol: Protocol,
 }
 
-/// What a port speaks.
+/// The transport protocol of a mapping.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Protocol {
@@ -26,7 +28,7 @@ pub enum Protocol {
 }
 
 impl Protocol {
-    /// As plugins and Mesos write it.
+    /// The name that CNI and Mesos use.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Tcp => "tcp",
@@ -36,16 +38,19 @@ impl Protocol {
     }
 }
 
-/// The mappings of a field `port_mappings`: more than one for `tcp,udp`.
+/// Converts an entry of `port_mappings`. The protocol `tcp,udp` yields two mappings.
 pub(crate) fn described(
     host_port: u32,
     container_port: u32,
     protocol: &str,
-) -> Result<Vec<PortMapping>, String> {
+) -> Result<Vec<PortMapping>, RequestError> {
     let host_port = port(host_port, "host_port")?;
     let container_port = port(container_port, "container_port")?;
     if container_port == 0 {
-        return Err("'container_port' is 0".into());
+        return Err(RequestError::InvalidPort {
+            field: "container_port",
+            port: 0,
+        });
     }
     let mapping = |protocol| PortMapping {
         host_address: None,
@@ -56,16 +61,18 @@ pub(crate) fn described(
     Ok(protocols(protocol)?.into_iter().map(mapping).collect())
 }
 
-fn port(number: u32, field: &str) -> Result<u16, String> {
-    u16::try_from(number).map_err(|_| format!("'{field}' is {number}, but ports end at 65535"))
+fn port(number: u32, field: &'static str) -> Result<u16, RequestError> {
+    u16::try_from(number).map_err(|_| RequestError::InvalidPort {
+        field,
+        port: number,
+    })
 }
 
 /// `[[address:]host port:]container port[/protocol]`; both ports may be ranges.
-pub(crate) fn published(text: &str) -> Result<Vec<PortMapping>, String> {
-    let failed = |why: &str| {
-        format!(
-            "'publish={text}' {why}; it is to be [[ADDRESS:]HOST_PORT:]CONTAINER_PORT[/PROTOCOL]"
-        )
+pub(crate) fn published(text: &str) -> Result<Vec<PortMapping>, RequestError> {
+    let failed = |problem| RequestError::InvalidPublish {
+        value: text.into(),
+        problem,
     };
     let (ports, protocol) = text.trim().split_once('/').unwrap_or((text.trim(), ""));
     let (before, container) = match ports.rsplit_once(':') {
@@ -73,7 +80,7 @@ pub(crate) fn published(text: &str) -> Result<Vec<PortMapping>, String> {
         None => ("", ports),
     };
     let (address, host) = match before.rsplit_once(':') {
-        // What stands in brackets is an address as a whole.
+        // Brackets enclose an IPv6 address.
         Some(_) if before.ends_with(']') => (before, ""),
         Some((address, host)) => (address, host),
         None => ("", before),
@@ -84,19 +91,19 @@ pub(crate) fn published(text: &str) -> Result<Vec<PortMapping>, String> {
     };
     let host_address = address
         .transpose()
-        .map_err(|_| failed("has no valid address"))?
+        .map_err(|_| failed("invalid address"))?
         .filter(|address| !address.is_unspecified());
-    let container = range(container).ok_or_else(|| failed("has no valid container port"))?;
+    let container = range(container).ok_or_else(|| failed("invalid container port"))?;
     let host: Vec<u16> = match host {
         "" | "0" => vec![0; container.len()],
         host => range(host)
-            .ok_or_else(|| failed("has no valid host port"))?
+            .ok_or_else(|| failed("invalid host port"))?
             .collect(),
     };
     if host.len() != container.len() {
-        return Err(failed("has not as many host ports as container ports"));
+        return Err(failed("the port ranges differ in length"));
     }
-    let protocols = protocols(protocol).map_err(|why| failed(&format!("is refused: {why}")))?;
+    let protocols = protocols(protocol)?;
     let mut mappings = Vec::new();
     for (host_port, container_port) in host.into_iter().zip(container) {
         mappings.extend(protocols.iter().map(|protocol| PortMapping {
@@ -115,39 +122,31 @@ fn range(text: &str) -> Option<RangeInclusive<u16>> {
     (first > 0 && first <= last).then_some(first..=last)
 }
 
-fn protocols(text: &str) -> Result<Vec<Protocol>, String> {
+fn protocols(text: &str) -> Result<Vec<Protocol>, RequestError> {
     let mut found = Vec::new();
     for name in text.split(',') {
         found.push(match name.trim().to_ascii_lowercase().as_str() {
             "" | "tcp" => Protocol::Tcp,
             "udp" => Protocol::Udp,
             "sctp" => Protocol::Sctp,
-            _ => {
-                return Err(format!(
-                    "'{name}' is none of the protocols tcp, udp and sctp"
-                ));
-            }
+            _ => return Err(RequestError::invalid(name, "the protocol tcp, udp or sctp")),
         });
     }
     Ok(found)
 }
 
-/// Checks that the host ports are among those that the task was offered, and takes one of them for
-/// each that is 0 (Mesos refuses both in the words of src/docker/docker.cpp).
+/// Checks that the host ports are among the task's ports, and assigns a free one to each mapping
+/// whose host port is 0 (Mesos: src/docker/docker.cpp).
 pub(crate) fn take_offered(
     mappings: &mut [PortMapping],
     offered: &[RangeInclusive<u64>],
-) -> Result<(), String> {
+) -> Result<(), RequestError> {
     let is_offered = |port: u16| offered.iter().any(|range| range.contains(&port.into()));
     if let Some(mapping) = mappings
         .iter()
         .find(|mapping| mapping.host_port != 0 && !is_offered(mapping.host_port))
     {
-        return Err(format!(
-            "Port [{}] not included in resources: a host port has to be one of the 'ports' that \
-             the task takes from its offer",
-            mapping.host_port
-        ));
+        return Err(RequestError::PortNotOffered(mapping.host_port));
     }
     for index in 0..mappings.len() {
         if mappings[index].host_port != 0 {
@@ -158,13 +157,8 @@ pub(crate) fn take_offered(
             .iter()
             .flat_map(|range| range.clone().map_while(|port| u16::try_from(port).ok()));
         let free = ports.find(|port| *port != 0 && !is_taken(port));
-        mappings[index].host_port = free.ok_or_else(|| {
-            format!(
-                "there is no host port for port {} of the container: the task takes too few \
-                 'ports' from its offer",
-                mappings[index].container_port
-            )
-        })?;
+        mappings[index].host_port =
+            free.ok_or(RequestError::NoFreePort(mappings[index].container_port))?;
     }
     Ok(())
 }
@@ -173,7 +167,7 @@ pub(crate) fn take_offered(
 mod tests {
     use super::*;
 
-    fn shown(text: &str) -> Result<Vec<String>, String> {
+    fn excerpt(text: &str) -> Result<Vec<String>, RequestError> {
         let shown = |mapping: &PortMapping| {
             let address = mapping.host_address.map(|address| format!("{address} "));
             format!(
@@ -188,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn spellings_of_publish() {
+    fn publish_accepts_docker_syntax() {
         for (text, expected) in [
             ("80", &["0>80/tcp"][..]),
             ("8080:80", &["8080>80/tcp"]),
@@ -200,12 +194,12 @@ mod tests {
             ("[::1]:8080:80", &["::1 8080>80/tcp"]),
             ("9000-9001:80-81", &["9000>80/tcp", "9001>81/tcp"]),
         ] {
-            assert_eq!(shown(text).unwrap(), expected, "{text}");
+            assert_eq!(excerpt(text).unwrap(), expected, "{text}");
         }
         for text in [
             "", "a", "0", "80:", "1-2:3", "70000:80", "host:1:2", "1:2/http", "3-1:1-3",
         ] {
-            let error = shown(text).unwrap_err();
+            let error = excerpt(text).unwrap_err().to_string();
             assert!(error.contains(&format!("'publish={text}'")), "{error}");
         }
     }
@@ -217,10 +211,14 @@ mod tests {
         take_offered(&mut mappings, &[31001..=31002, 31005..=31005]).unwrap();
         let ports: Vec<u16> = mappings.iter().map(|mapping| mapping.host_port).collect();
         assert_eq!(ports, [31001, 31002, 31005]);
-        let error = take_offered(&mut mappings, &[31001..=31002]).unwrap_err();
+        let error = take_offered(&mut mappings, &[31001..=31002])
+            .unwrap_err()
+            .to_string();
         assert!(error.starts_with("Port [31005] not included"), "{error}");
         let mut none_left = published("80-81").unwrap();
-        let error = take_offered(&mut none_left, &[31001..=31001]).unwrap_err();
+        let error = take_offered(&mut none_left, &[31001..=31001])
+            .unwrap_err()
+            .to_string();
         assert!(error.contains("port 81 of the container"), "{error}");
     }
 }

@@ -1,5 +1,5 @@
-//! What is kept on disk about the networks of a container, so that they can be left after a crash,
-//! a reboot or a change of the configuration.
+//! The on-disk record of a container's networks, which allows detaching it after a crash, a reboot
+//! or a configuration change.
 
 use std::collections::hash_map::DefaultHasher;
 use std::fs::{self, File};
@@ -17,43 +17,42 @@ const FILE: &str = "record.json";
 /// The networks of one container.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Record {
-    /// How plugins know the container.
+    /// The container ID that plugins see.
     pub id: String,
     #[serde(default)]
     pub networks: Vec<Attachment>,
-    /// How often plugins failed to remove the container.
+    /// The number of failed attempts to detach the container.
     #[serde(default)]
     pub failures: u32,
 }
 
 impl Record {
-    /// None if there is none. One that cannot be read was not written to its end.
-    pub fn read(folder: &Path) -> io::Result<Option<Self>> {
-        match fs::read(folder.join(FILE)) {
+    /// Returns `None` if there is no record. An unreadable record was only partly written.
+    pub fn read(dir: &Path) -> io::Result<Option<Self>> {
+        match fs::read(dir.join(FILE)) {
             Ok(bytes) => Ok(Some(serde_json::from_slice(&bytes)?)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(error),
         }
     }
 
-    /// Writes it as a whole or not at all; `is_synced` if a failure of power must not undo that.
-    pub fn write(&self, folder: &Path, is_synced: bool) -> io::Result<()> {
-        let next = folder.join(format!("{FILE}.next"));
+    /// Replaces the record atomically. With `is_synced`, it also survives a power failure.
+    pub fn write(&self, dir: &Path, is_synced: bool) -> io::Result<()> {
+        let next = dir.join(format!("{FILE}.next"));
         let mut file = File::create(&next)?;
         file.write_all(&serde_json::to_vec(self)?)?;
         if is_synced {
             file.sync_all()?;
         }
-        fs::rename(next, folder.join(FILE))?;
+        fs::rename(next, dir.join(FILE))?;
         if is_synced {
-            File::open(folder)?.sync_all()?;
+            File::open(dir)?.sync_all()?;
         }
         Ok(())
     }
 }
 
-/// The name of a container for plugins, which take fewer names than Mesos does, and put them into
-/// texts of limited length.
+/// Derives the ID for plugins, which accept fewer characters and shorter IDs than Mesos.
 pub(crate) fn id_for_plugins(container: &str) -> String {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"_-".contains(&byte);
     let begins_well = container.starts_with(|c: char| c.is_ascii_alphanumeric());
@@ -72,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn plugins_get_names_that_they_take() {
+    fn container_ids_are_made_valid_for_plugins() {
         let uuid = "9f4c8f0e-6a67-4f0a-8a6c-8a7f3c7b2d10";
         assert_eq!(id_for_plugins(uuid), uuid);
         let long = "a".repeat(242);

@@ -1,5 +1,5 @@
-//! Which networks a container is to be in, from its description. Each field and each option of
-//! Docker that is about networks is done, or refused by its name.
+//! Determines a container's networks from its `ContainerInfo`. Every network field and Docker
+//! option is either applied or rejected by name.
 
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
@@ -8,53 +8,54 @@ use caprock_proto::mesos::v1::container_info::docker_info::Network as DockerNetw
 use caprock_proto::mesos::v1::container_info::{DockerInfo, Type};
 use caprock_proto::mesos::v1::{ContainerInfo, NetworkInfo};
 
-use crate::options::{Dns, ExtraHost, Options, host_name};
+use crate::error::RequestError;
+use crate::options::{self, Dns, ExtraHost, Options, host_name};
 use crate::ports::{self, PortMapping};
 
-/// The name of the network that this crate makes itself: what Docker calls BRIDGE.
+/// The name of the built-in network, which Docker calls BRIDGE.
 pub const BRIDGE: &str = "bridge";
-/// Another name that Docker and frameworks have for it, unless an operator has given it away.
+/// An alias for the built-in network, unless a configured network has this name.
 pub(crate) const DEFAULT: &str = "default";
 
-/// What a container wants of the network.
+/// The network settings that a container requests.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub struct Wanted {
+pub struct Request {
     pub network: Network,
     pub hostname: Option<String>,
     pub dns: Dns,
     pub extra_hosts: Vec<ExtraHost>,
 }
 
-/// Where a container is.
+/// A container's network mode.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub enum Network {
-    /// In the network of the host, as all that ask for nothing.
+    /// The host's network namespace.
     #[default]
     Host,
-    /// In one of its own that leads nowhere.
+    /// A private namespace with only a loopback interface.
     None,
-    /// In one of its own with an interface for each of these, in this order.
+    /// A private namespace with one interface for each network, in this order.
     Joined(Vec<Joined>),
 }
 
 /// A network that a container joins.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Joined {
-    /// As in its configuration, or [`BRIDGE`].
+    /// The name in the CNI configuration, or [`BRIDGE`].
     pub name: String,
-    /// As it was asked for, with labels and groups.
+    /// The request as the framework sent it, with labels and groups.
     pub info: NetworkInfo,
     pub ports: Vec<PortMapping>,
-    /// Those that the container is to get; none: any.
+    /// Static addresses. If empty, the plugin chooses.
     pub addresses: Vec<IpAddr>,
-    /// Names under which the other containers of the network find it.
+    /// Names by which other containers in the network can reach this one.
     pub aliases: Vec<String>,
     pub mac_address: Option<String>,
 }
 
-impl Wanted {
-    /// What a description says.
-    pub fn of(info: &ContainerInfo) -> Result<Self, String> {
+impl Request {
+    /// Parses and validates the network settings of a container.
+    pub fn of(info: &ContainerInfo) -> Result<Self, RequestError> {
         let docker = info
             .docker
             .as_ref()
@@ -65,7 +66,7 @@ impl Wanted {
             "" => options.hostname.take(),
             name => {
                 let valid = host_name(name);
-                Some(valid.map_err(|why| format!("'ContainerInfo.hostname': {why}"))?)
+                Some(valid.map_err(|error| error.in_field("ContainerInfo.hostname"))?)
             }
         };
         let network = match docker {
@@ -80,14 +81,14 @@ impl Wanted {
         })
     }
 
-    /// Whether it gets a network namespace, and so a root of its own.
+    /// Whether the container needs a network namespace, and therefore an OCI runtime.
     pub fn needs_namespace(&self) -> bool {
         self.network != Network::Host
     }
 
-    /// Checks that mapped ports of the host are among the `ports` that the task takes from its
-    /// offer, and chooses one of them for each mapping that leaves it open.
-    pub fn take_ports(&mut self, offered: &[RangeInclusive<u64>]) -> Result<(), String> {
+    /// Checks that mapped host ports are among the task's `ports`, and assigns one of them to each
+    /// mapping that has none.
+    pub fn take_ports(&mut self, offered: &[RangeInclusive<u64>]) -> Result<(), RequestError> {
         let Network::Joined(joined) = &mut self.network else {
             return Ok(());
         };
@@ -105,8 +106,8 @@ impl Wanted {
     }
 }
 
-/// Mesos: networks without a name are that of the host.
-fn of_mesos(infos: &[NetworkInfo]) -> Result<Network, String> {
+/// In Mesos, a `NetworkInfo` without a name means the host network.
+fn of_mesos(infos: &[NetworkInfo]) -> Result<Network, RequestError> {
     let mut joined = Vec::new();
     for info in infos {
         let one = Joined::of(info)?;
@@ -119,10 +120,7 @@ fn of_mesos(infos: &[NetworkInfo]) -> Result<Network, String> {
             (!info.groups.is_empty(), "groups"),
         ];
         if let Some((_, field)) = asked.iter().find(|(is_asked, _)| *is_asked) {
-            return Err(format!(
-                "'NetworkInfo.{field}' needs a network other than the host's: 'NetworkInfo.name' \
-                 is missing"
-            ));
+            return Err(RequestError::FieldNeedsNetwork(field));
         }
         on_host(&one.ports, "NetworkInfo.port_mappings")?;
     }
@@ -133,7 +131,7 @@ fn of_docker(
     docker: &DockerInfo,
     infos: &[NetworkInfo],
     options: &mut Options,
-) -> Result<Network, String> {
+) -> Result<Network, RequestError> {
     let mut ports = Vec::new();
     for mapping in &docker.port_mappings {
         let described = ports::described(
@@ -141,7 +139,7 @@ fn of_docker(
             mapping.container_port,
             mapping.protocol(),
         );
-        ports.extend(described.map_err(|why| format!("'DockerInfo.port_mappings': {why}"))?);
+        ports.extend(described.map_err(|error| error.in_field("DockerInfo.port_mappings"))?);
     }
     ports.append(&mut options.ports);
     let infos: Vec<Joined> = infos.iter().map(Joined::of).collect::<Result<_, _>>()?;
@@ -155,18 +153,19 @@ fn of_docker(
                 (options.mac_address.is_some(), "mac-address"),
             ];
             if let Some((_, key)) = asked.iter().find(|(is_asked, _)| *is_asked) {
-                return Err(format!(
-                    "docker parameter '{key}' needs the network BRIDGE or USER, not HOST or NONE"
-                ));
+                return Err(RequestError::ParameterNeedsNetwork(key));
             }
             if other == Network::None && !ports.is_empty() {
-                return Err(not_mapped("DockerInfo.port_mappings", "NONE"));
+                return Err(RequestError::PortsNeedNetwork {
+                    field: "DockerInfo.port_mappings",
+                    network: "NONE",
+                });
             }
             on_host(&ports, "DockerInfo.port_mappings")?;
             return Ok(other);
         }
     };
-    // `docker run` means the first network with options that name none.
+    // As in `docker run`, options that name no network apply to the first one.
     if let Some(first) = joined.first_mut() {
         first.ports.append(&mut ports);
         first.addresses.append(&mut options.addresses);
@@ -178,12 +177,12 @@ fn of_docker(
     joined_once(joined)
 }
 
-/// The networks without what options add to them. The option `network` wins over the field.
+/// Selects the networks. The option `network` overrides `DockerInfo.network`.
 fn networks_of_docker(
     docker: &DockerInfo,
     infos: &[Joined],
     named: &[String],
-) -> Result<Network, String> {
+) -> Result<Network, RequestError> {
     let names: Vec<&str> = if !named.is_empty() {
         named.iter().map(String::as_str).collect()
     } else {
@@ -198,12 +197,7 @@ fn networks_of_docker(
         }
     };
     match names[..] {
-        [] => {
-            return Err(
-                "'DockerInfo.network' is USER, but no 'ContainerInfo.network_infos' has a name"
-                    .into(),
-            );
-        }
+        [] => return Err(RequestError::UnnamedUserNetwork),
         ["host"] => return Ok(Network::Host),
         ["none"] => return Ok(Network::None),
         _ => {}
@@ -211,15 +205,12 @@ fn networks_of_docker(
     let mut joined = Vec::new();
     for name in names {
         if ["host", "none"].contains(&name) {
-            return Err(format!("the network '{name}' excludes all others"));
+            return Err(RequestError::ExclusiveNetwork(name.into()));
         }
         if name.starts_with("container:") {
-            return Err(format!(
-                "docker parameter 'network': '{name}' is not supported: tasks of one pod share \
-                 their network"
-            ));
+            return Err(RequestError::ContainerNetwork(name.into()));
         }
-        // A framework may name another network than it asks for: the name says nothing then.
+        // If no `NetworkInfo` has this name, the first one applies to the first network.
         let info = infos.iter().find(|one| one.name == name);
         let info = info.or(infos.first().filter(|_| joined.is_empty()));
         let info = info.cloned().unwrap_or_default();
@@ -232,7 +223,7 @@ fn networks_of_docker(
 }
 
 impl Joined {
-    fn of(info: &NetworkInfo) -> Result<Self, String> {
+    fn of(info: &NetworkInfo) -> Result<Self, RequestError> {
         let mut ports = Vec::new();
         for mapping in &info.port_mappings {
             let described = ports::described(
@@ -240,7 +231,7 @@ impl Joined {
                 mapping.container_port,
                 mapping.protocol(),
             );
-            ports.extend(described.map_err(|why| format!("'NetworkInfo.port_mappings': {why}"))?);
+            ports.extend(described.map_err(|error| error.in_field("NetworkInfo.port_mappings"))?);
         }
         let mut addresses = Vec::new();
         for text in info
@@ -248,12 +239,8 @@ impl Joined {
             .iter()
             .filter_map(|ip| ip.ip_address.as_deref())
         {
-            let address = text.trim().parse();
-            addresses.push(
-                address.map_err(|_| {
-                    format!("'NetworkInfo.ip_addresses': '{text}' is no IP address")
-                })?,
-            );
+            let address = options::address(text.trim());
+            addresses.push(address.map_err(|error| error.in_field("NetworkInfo.ip_addresses"))?);
         }
         Ok(Self {
             name: info.name().trim().to_string(),
@@ -265,32 +252,25 @@ impl Joined {
     }
 }
 
-/// In the network of the host a port is what it is.
-fn on_host(ports: &[PortMapping], field: &str) -> Result<(), String> {
+/// In the host network, a port can only be mapped to itself.
+fn on_host(ports: &[PortMapping], field: &'static str) -> Result<(), RequestError> {
     let is_changed = |mapping: &PortMapping| mapping.host_port != mapping.container_port;
     if ports.iter().any(is_changed) {
-        return Err(not_mapped(field, "HOST"));
+        return Err(RequestError::PortsNeedNetwork {
+            field,
+            network: "HOST",
+        });
     }
     Ok(())
 }
 
-fn not_mapped(field: &str, network: &str) -> String {
-    format!(
-        "'{field}': Port mappings are only supported for bridge and user-defined networks, not \
-         for {network}"
-    )
-}
-
-fn joined_once(mut joined: Vec<Joined>) -> Result<Network, String> {
+fn joined_once(mut joined: Vec<Joined>) -> Result<Network, RequestError> {
     if joined.is_empty() {
         return Ok(Network::Host);
     }
     for (index, one) in joined.iter().enumerate() {
         if joined[..index].iter().any(|other| other.name == one.name) {
-            return Err(format!(
-                "the network '{}' is named more than once",
-                one.name
-            ));
+            return Err(RequestError::DuplicateNetwork(one.name.clone()));
         }
     }
     let mut taken: Vec<PortMapping> = Vec::new();
@@ -303,10 +283,7 @@ fn joined_once(mut joined: Vec<Joined>) -> Result<Network, String> {
                     == (mapping.host_address, mapping.host_port, mapping.protocol)
             };
             if taken.iter().any(|other| is_same(&other)) {
-                return Err(format!(
-                    "port {} of the host is mapped more than once",
-                    mapping.host_port
-                ));
+                return Err(RequestError::DuplicatePort(mapping.host_port));
             }
             taken.push(*mapping);
         }
@@ -320,11 +297,15 @@ mod tests {
 
     use super::*;
 
-    fn wanted(json: &str) -> Result<Wanted, String> {
-        Wanted::of(&ContainerInfo::from_json(json.as_bytes()).unwrap())
+    fn request(json: &str) -> Result<Request, RequestError> {
+        Request::of(&ContainerInfo::from_json(json.as_bytes()).unwrap())
     }
 
-    fn docker(network: &str, parameters: &[(&str, &str)], rest: &str) -> Result<Wanted, String> {
+    fn docker(
+        network: &str,
+        parameters: &[(&str, &str)],
+        rest: &str,
+    ) -> Result<Request, RequestError> {
         let parameters: Vec<String> = parameters
             .iter()
             .map(|(key, value)| format!(r#"{{"key":"{key}","value":"{value}"}}"#))
@@ -332,11 +313,11 @@ mod tests {
         let parameters = parameters.join(",");
         let docker =
             format!(r#"{{"image":"a","network":"{network}","parameters":[{parameters}]{rest}}}"#);
-        wanted(&format!(r#"{{"type":"DOCKER","docker":{docker}}}"#))
+        request(&format!(r#"{{"type":"DOCKER","docker":{docker}}}"#))
     }
 
-    fn joined(wanted: Result<Wanted, String>) -> Vec<Joined> {
-        match wanted.unwrap().network {
+    fn joined(request: Result<Request, RequestError>) -> Vec<Joined> {
+        match request.unwrap().network {
             Network::Joined(joined) => joined,
             other => panic!("{other:?}"),
         }
@@ -345,7 +326,7 @@ mod tests {
     const MAPPED: &str = r#","port_mappings":[{"host_port":31000,"container_port":80}]"#;
 
     #[test]
-    fn what_docker_calls_its_networks() {
+    fn docker_network_modes_select_networks() {
         assert_eq!(docker("HOST", &[], "").unwrap().network, Network::Host);
         assert_eq!(docker("NONE", &[], "").unwrap().network, Network::None);
         let bridged = joined(docker("BRIDGE", &[("net-alias", "db")], MAPPED));
@@ -359,7 +340,7 @@ mod tests {
         ));
         assert_eq!(named[0].name, "weave");
         assert_eq!(named[0].addresses.len(), 1);
-        // As frameworks write it that know only one way to name a network.
+        // Some frameworks name the network only in this way.
         for (network, name, expected) in [
             ("USER", "weave", Some("weave")),
             ("USER", "default", Some(DEFAULT)),
@@ -372,7 +353,7 @@ mod tests {
             let json = format!(
                 r#"{{"type":"DOCKER","docker":{docker},"network_infos":[{{"name":"{name}"}}]}}"#
             );
-            let found = match wanted(&json).unwrap().network {
+            let found = match request(&json).unwrap().network {
                 Network::Joined(joined) => Some(joined[0].name.clone()),
                 _ => None,
             };
@@ -381,12 +362,12 @@ mod tests {
     }
 
     #[test]
-    fn mesos_names_networks() {
+    fn mesos_network_infos_select_networks() {
         let json = r#"{"type":"MESOS","hostname":"web","network_infos":[
             {"name":"a","ip_addresses":[{"ip_address":"10.0.0.9"}],
              "port_mappings":[{"host_port":31000,"container_port":80,"protocol":"UDP"}]},
             {"name":"b"},{}]}"#;
-        let both = joined(wanted(json));
+        let both = joined(request(json));
         assert_eq!(
             both.iter().map(|one| &one.name).collect::<Vec<_>>(),
             ["a", "b"]
@@ -394,15 +375,15 @@ mod tests {
         assert_eq!(both[0].ports[0].protocol, ports::Protocol::Udp);
         assert_eq!(both[0].addresses, ["10.0.0.9".parse::<IpAddr>().unwrap()]);
         let plain = r#"{"type":"MESOS","network_infos":[{"name":"","ip_addresses":[{}]}]}"#;
-        assert_eq!(wanted(plain).unwrap(), Wanted::default());
+        assert_eq!(request(plain).unwrap(), Request::default());
         let same_port = r#"{"type":"MESOS","network_infos":[{"port_mappings":[
             {"host_port":31000,"container_port":31000}]}]}"#;
-        assert!(!wanted(same_port).unwrap().needs_namespace());
+        assert!(!request(same_port).unwrap().needs_namespace());
     }
 
     #[test]
-    fn what_cannot_be_done_is_named() {
-        let mesos = |infos: &str| wanted(&format!(r#"{{"type":"MESOS",{infos}}}"#));
+    fn unsupported_setting_is_named_in_the_error() {
+        let mesos = |infos: &str| request(&format!(r#"{{"type":"MESOS",{infos}}}"#));
         for (refused, named) in [
             (docker("HOST", &[], MAPPED), "port_mappings"),
             (docker("NONE", &[], MAPPED), "port_mappings"),
@@ -431,22 +412,22 @@ mod tests {
                 "port_mappings",
             ),
         ] {
-            let error = refused.unwrap_err();
+            let error = refused.unwrap_err().to_string();
             assert!(error.contains(named), "{error}");
         }
     }
 
     #[test]
     fn ports_are_taken_from_the_offer() {
-        let mut wanted = docker("BRIDGE", &[("publish", "81")], MAPPED).unwrap();
-        wanted.take_ports(&[31000..=31001]).unwrap();
-        let ports = &joined(Ok(wanted.clone()))[0].ports;
+        let mut request = docker("BRIDGE", &[("publish", "81")], MAPPED).unwrap();
+        request.take_ports(&[31000..=31001]).unwrap();
+        let ports = &joined(Ok(request.clone()))[0].ports;
         let mut found: Vec<_> = ports
             .iter()
             .map(|mapping| (mapping.container_port, mapping.host_port))
             .collect();
         found.sort_unstable();
         assert_eq!(found, [(80, 31000), (81, 31001)]);
-        assert!(wanted.take_ports(&[31001..=31002]).is_err());
+        assert!(request.take_ports(&[31001..=31002]).is_err());
     }
 }

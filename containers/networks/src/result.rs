@@ -1,16 +1,17 @@
-//! What a plugin says that it has done, in the forms of all versions of the specification: `ip4`
-//! and `ip6` until 0.2, `ips` since 0.3.
+//! Parses plugin results of all CNI versions: `ip4` and `ip6` up to 0.2, and `ips` since 0.3.
 
 use std::net::IpAddr;
 
 use serde_json::Value;
 
-/// What a container has got from a network.
+use crate::error::Error;
+
+/// The addresses and DNS settings that a network assigned to a container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Outcome {
     pub addresses: Vec<IpAddr>,
     pub gateway: Option<IpAddr>,
-    /// Of the interfaces that are in the container.
+    /// The MAC addresses of the interfaces inside the container.
     pub mac_addresses: Vec<String>,
     pub name_servers: Vec<IpAddr>,
     pub search: Vec<String>,
@@ -18,8 +19,8 @@ pub(crate) struct Outcome {
 }
 
 impl Outcome {
-    /// Reads a result. What is not there is not known.
-    pub fn of(result: &Value) -> Result<Self, String> {
+    /// Parses a result. All fields are optional.
+    pub fn of(result: &Value) -> Result<Self, Error> {
         let mut outcome = Self::default();
         let old = [("ip4", "ip"), ("ip6", "ip")].map(|(key, field)| (&result[key], field));
         let new = items(&result["ips"]).map(|ip| (ip, "address"));
@@ -62,13 +63,16 @@ fn texts(value: &Value) -> impl Iterator<Item = String> {
     items(value).filter_map(|item| item.as_str().map(str::to_string))
 }
 
-/// With or without the length of the network's prefix.
-fn address(text: &str) -> Result<IpAddr, String> {
+/// Parses an address with an optional prefix length.
+fn address(text: &str) -> Result<IpAddr, Error> {
     let address = text.split('/').next().unwrap_or_default();
     address
         .trim()
         .parse()
-        .map_err(|_| format!("the plugin gave '{text}' as an address"))
+        .map_err(|source| Error::InvalidResult {
+            value: text.into(),
+            source,
+        })
 }
 
 #[cfg(test)]
@@ -78,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn results_of_all_versions() {
+    fn results_of_all_cni_versions_are_parsed() {
         let dns = json!({"nameservers": ["10.0.0.53"], "domain": "a.b", "search": ["c"]});
         let old = json!({
             "cniVersion": "0.2.0",
@@ -104,7 +108,9 @@ mod tests {
         };
         assert_eq!(old, without_interfaces);
         assert_eq!(Outcome::of(&json!({})).unwrap(), Outcome::default());
-        let error = Outcome::of(&json!({"ips": [{"address": "here"}]})).unwrap_err();
+        let error = Outcome::of(&json!({"ips": [{"address": "here"}]}))
+            .unwrap_err()
+            .to_string();
         assert!(error.contains("'here'"), "{error}");
     }
 }

@@ -1,9 +1,10 @@
-//! Which parts of root's power a container has.
+//! Computes a container's Linux capabilities.
 
 use caprock_proto::mesos::v1::{CapabilityInfo, LinuxInfo};
 use oci_spec::runtime::{Capabilities, Capability, LinuxCapabilities};
 
 use crate::describe::Defaults;
+use crate::error::{DescribeError, ValueError};
 
 /// In the order of the kernel's bits.
 const ALL: [Capability; 41] = [
@@ -50,7 +51,7 @@ const ALL: [Capability; 41] = [
     Capability::CheckpointRestore,
 ];
 
-/// What Docker gives to containers that ask for nothing: mask `a80425fb`.
+/// Docker's default set, mask `a80425fb`.
 const DOCKER: [Capability; 14] = [
     Capability::Chown,
     Capability::DacOverride,
@@ -68,7 +69,7 @@ const DOCKER: [Capability; 14] = [
     Capability::Setfcap,
 ];
 
-/// The capabilities of a mask as `/proc/PID/status` has it.
+/// Converts a bit mask, as in `/proc/PID/status`.
 pub fn of_mask(mask: u64) -> Capabilities {
     let bits = ALL.iter().enumerate();
     bits.filter(|(bit, _)| mask >> bit & 1 == 1)
@@ -76,20 +77,20 @@ pub fn of_mask(mask: u64) -> Capabilities {
         .collect()
 }
 
-/// `--cap-add` and `--cap-drop` in the order that Docker goes by: `ALL` first, then the names.
+/// `--cap-add` and `--cap-drop`. Docker applies `ALL` first, then the names.
 #[derive(Debug, Default)]
 pub struct Changes {
     pub added: Vec<String>,
     pub dropped: Vec<String>,
 }
 
-/// What a container has, and which of it was asked for by name: that must not be missing.
+/// The capability sets, and the explicitly requested capabilities, which must be available.
 pub type Granted = (LinuxCapabilities, Capabilities);
 
-/// As Docker does it: nothing is inherited by programs of ordinary users.
-pub fn docker(changes: &Changes, privileged: bool) -> Result<Granted, String> {
+/// Follows Docker: processes of non-root users inherit no capabilities.
+pub fn docker(changes: &Changes, privileged: bool) -> Result<Granted, ValueError> {
     let is_all = |name: &String| name.trim().eq_ignore_ascii_case("ALL");
-    let named = |names: &[String]| -> Result<Capabilities, String> {
+    let named = |names: &[String]| -> Result<Capabilities, ValueError> {
         let names = names.iter().filter(|name| !is_all(name));
         names.map(|name| parse(name)).collect()
     };
@@ -109,22 +110,22 @@ pub fn docker(changes: &Changes, privileged: bool) -> Result<Granted, String> {
     Ok((sets(granted, &Capabilities::new()), added))
 }
 
-/// As Mesos' isolator `linux/capabilities` does it: an ordinary user has the effective ones, too.
-/// A container that does not say anything has what Docker gives.
-pub fn mesos(info: Option<&LinuxInfo>, defaults: &Defaults) -> Result<Granted, String> {
-    let flag = |names: &Option<Vec<String>>| -> Result<Option<Capabilities>, String> {
+/// Follows Mesos' `linux/capabilities` isolator: non-root users get the effective capabilities too.
+/// A container that requests none gets Docker's default set.
+pub fn mesos(info: Option<&LinuxInfo>, defaults: &Defaults) -> Result<Granted, DescribeError> {
+    let flag = |names: &Option<Vec<String>>| -> Result<Option<Capabilities>, ValueError> {
         let names = names.as_ref();
         names
             .map(|names| names.iter().map(|name| parse(name)).collect())
             .transpose()
     };
-    let given = |info: Option<&CapabilityInfo>| -> Result<Option<Capabilities>, String> {
+    let given = |info: Option<&CapabilityInfo>| -> Result<Option<Capabilities>, ValueError> {
         let info = info.map(|info| info.capabilities().map(|one| parse(one.as_str_name())));
         info.map(Iterator::collect).transpose()
     };
     let allowed = flag(&defaults.bounding_capabilities)?;
     let asked = info.and_then(|info| {
-        // The older name of the same field.
+        // `capability_info` is the deprecated name of the field.
         let older = info.capability_info.as_ref();
         info.effective_capabilities.as_ref().or(older)
     });
@@ -154,12 +155,14 @@ pub fn mesos(info: Option<&LinuxInfo>, defaults: &Defaults) -> Result<Granted, S
     Ok((granted, named))
 }
 
-fn within(field: &str, asked: &Capabilities, allowed: &Capabilities) -> Result<(), String> {
+fn within(
+    field: &'static str,
+    asked: &Capabilities,
+    allowed: &Capabilities,
+) -> Result<(), DescribeError> {
     match asked.iter().find(|one| !allowed.contains(one)) {
         None => Ok(()),
-        Some(one) => Err(format!(
-            "'LinuxInfo.{field}': {one} is not among the bounding capabilities"
-        )),
+        Some(&capability) => Err(DescribeError::CapabilityNotAllowed { field, capability }),
     }
 }
 
@@ -173,16 +176,16 @@ fn sets(all: Capabilities, inherited: &Capabilities) -> LinuxCapabilities {
     sets
 }
 
-/// `NET_ADMIN`, `CAP_NET_ADMIN`, `net_admin`
-fn parse(name: &str) -> Result<Capability, String> {
+/// Parses `NET_ADMIN`, `CAP_NET_ADMIN` or `net_admin`.
+fn parse(name: &str) -> Result<Capability, ValueError> {
     let upper = name.trim().to_ascii_uppercase().replace('-', "_");
     let short = upper.strip_prefix("CAP_").unwrap_or(&upper);
     short
         .parse()
-        .map_err(|_| format!("there is no capability '{}'", name.trim()))
+        .map_err(|_| ValueError::unknown("capability", name.trim()))
 }
 
-/// The same sets without what the machine does not have.
+/// Removes the capabilities that are not available on this host.
 pub fn limited(sets: &LinuxCapabilities, available: &Capabilities) -> LinuxCapabilities {
     let keep = |set: &Option<Capabilities>| -> Option<Capabilities> {
         set.as_ref().map(|set| set & available)
@@ -209,7 +212,7 @@ mod tests {
         bits.fold(0, |mask, (bit, _)| mask | 1 << bit)
     }
 
-    fn changed(added: &[&str], dropped: &[&str]) -> Result<u64, String> {
+    fn changed(added: &[&str], dropped: &[&str]) -> Result<u64, ValueError> {
         let owned = |names: &[&str]| names.iter().map(ToString::to_string).collect();
         let changes = Changes {
             added: owned(added),
@@ -219,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn docker_gives_fourteen() {
+    fn docker_defaults_can_be_added_to_and_dropped() {
         assert_eq!(changed(&[], &[]), Ok(0xa804_25fb));
         assert_eq!(of_mask(0xa804_25fb), DOCKER.into());
         assert_eq!(changed(&["net_admin"], &["CAP_CHOWN"]), Ok(0xa804_35fa));
@@ -228,17 +231,17 @@ mod tests {
             changed(&["ALL"], &["sys-admin"]),
             Ok((1 << 41) - 1 - (1 << 21))
         );
-        let error = changed(&["FLY"], &[]).unwrap_err();
-        assert_eq!(error, "there is no capability 'FLY'");
+        let error = changed(&["FLY"], &[]).unwrap_err().to_string();
+        assert_eq!(error, "unknown capability 'FLY'");
     }
 
     #[test]
-    fn mesos_names_two_sets() {
+    fn mesos_sets_effective_and_bounding_capabilities() {
         let of = |json: &str, defaults: &Defaults| {
             let info = LinuxInfo::from_json(json.as_bytes()).unwrap();
             let (sets, named) = mesos(Some(&info), defaults)?;
             let of_sets = [sets.effective(), sets.bounding(), sets.ambient()];
-            Ok::<_, String>((of_sets.map(mask), named.len()))
+            Ok::<_, DescribeError>((of_sets.map(mask), named.len()))
         };
         let none = Defaults::default();
         assert_eq!(of("{}", &none), Ok(([0xa804_25fb, 0xa804_25fb, 0], 0)));
@@ -255,7 +258,7 @@ mod tests {
         assert_eq!(of(effective, &operator), Ok(([32, 33, 32], 1)));
         for field in ["effective_capabilities", "bounding_capabilities"] {
             let json = format!(r#"{{"{field}":{{"capabilities":["SYS_TIME"]}}}}"#);
-            let error = of(&json, &operator).unwrap_err();
+            let error = of(&json, &operator).unwrap_err().to_string();
             assert!(
                 error.contains("SYS_TIME") && error.contains(field),
                 "{error}"

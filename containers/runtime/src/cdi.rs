@@ -82,10 +82,10 @@ enum Stage {
 
 /// A spec file or directory that cannot be used.
 #[derive(Debug, thiserror::Error)]
-#[error("cannot read the CDI spec {}: {cause}", path.display())]
+#[error("cannot read the CDI spec {}: {source}", path.display())]
 pub struct SpecError {
     path: PathBuf,
-    cause: String,
+    source: Box<dyn std::error::Error + Send + Sync>,
 }
 
 impl Spec {
@@ -96,7 +96,7 @@ impl Spec {
         for directory in directories {
             let paths = spec_files(directory).map_err(|error| SpecError {
                 path: directory.clone(),
-                cause: error.to_string(),
+                source: error.into(),
             })?;
             for path in paths {
                 match Self::read(&path) {
@@ -110,14 +110,16 @@ impl Spec {
     }
 
     fn read(path: &Path) -> Result<Self, SpecError> {
-        let failed = |cause: String| SpecError {
+        fn parse(path: &Path) -> Result<Spec, Box<dyn std::error::Error + Send + Sync>> {
+            // JSON is a subset of YAML.
+            Ok(serde_saphyr::from_str(
+                &caprock_process::source::read_file(path)?,
+            )?)
+        }
+        parse(path).map_err(|source| SpecError {
             path: path.to_path_buf(),
-            cause,
-        };
-        let text = fs::read_to_string(path).map_err(|error| failed(error.to_string()))?;
-        // JSON is a subset of YAML.
-        let text = text.trim_start_matches('\u{feff}');
-        serde_saphyr::from_str(text).map_err(|error| failed(error.to_string()))
+            source,
+        })
     }
 
     /// One name for each GPU. Vendors list a GPU by index, by UUID and as part of `all`.

@@ -1,21 +1,19 @@
-//! Which program runs: rules of Mesos and of Docker for a command and for what the image says.
+//! Combines a task's command with the image's entrypoint and cmd, by the rules of Mesos and Docker.
 
 use caprock_proto::mesos::v1::CommandInfo;
 use oci_spec::image::Config;
 
-const NO_VALUE: &str = "Shell specified but no command value provided: set 'shell' to false to run \
-                        what the image says";
+use crate::error::DescribeError;
 
-/// `type: MESOS` (Mesos: docs/container-image.md): with a value, the image says nothing.
-pub fn mesos(command: &CommandInfo, image: Option<&Config>) -> Result<Vec<String>, String> {
+/// `type: MESOS` (Mesos: docs/container-image.md). A command value overrides the image.
+pub fn mesos(command: &CommandInfo, image: Option<&Config>) -> Result<Vec<String>, DescribeError> {
     let value = value_of(command);
     if command.shell() {
-        let value = value.ok_or(NO_VALUE)?;
+        let value = value.ok_or(DescribeError::MissingShellCommand)?;
         return Ok(vec!["/bin/sh".into(), "-c".into(), value]);
     }
     if let Some(value) = value {
-        // The first argument is the name that the program is told, and an image has no other than
-        // its path.
+        // The first argument is `argv[0]`, which an OCI runtime cannot set separately.
         let arguments = command.arguments.iter().skip(1).cloned();
         return Ok(std::iter::once(value).chain(arguments).collect());
     }
@@ -31,17 +29,17 @@ pub fn mesos(command: &CommandInfo, image: Option<&Config>) -> Result<Vec<String
     not_empty(program)
 }
 
-/// `type: DOCKER`: what Mesos passes to `docker run`. An `entrypoint` that was given replaces the
-/// image's, and the image's command with it.
+/// `type: DOCKER`, as Mesos calls `docker run`. An `entrypoint` option replaces both the image's
+/// entrypoint and its cmd.
 pub fn docker(
     command: &CommandInfo,
     image: &Config,
     entrypoint: Option<&str>,
-) -> Result<Vec<String>, String> {
+) -> Result<Vec<String>, DescribeError> {
     let value = value_of(command);
     if command.shell() {
         let shell = entrypoint.filter(|word| !word.is_empty());
-        let value = value.ok_or(NO_VALUE)?;
+        let value = value.ok_or(DescribeError::MissingShellCommand)?;
         return Ok(vec![shell.unwrap_or("/bin/sh").into(), "-c".into(), value]);
     }
     let (mut first, mut cmd) = words_of(image);
@@ -57,7 +55,7 @@ pub fn docker(
 }
 
 fn value_of(command: &CommandInfo) -> Option<String> {
-    // An empty one says nothing: many clients always send the field.
+    // Many clients always send the field, so an empty value counts as absent.
     command.value.clone().filter(|value| !value.is_empty())
 }
 
@@ -66,12 +64,10 @@ fn words_of(image: &Config) -> (Vec<String>, Vec<String>) {
     (words(image.entrypoint()), words(image.cmd()))
 }
 
-fn not_empty(program: Vec<String>) -> Result<Vec<String>, String> {
+fn not_empty(program: Vec<String>) -> Result<Vec<String>, DescribeError> {
     match program.first() {
         Some(first) if !first.is_empty() => Ok(program),
-        _ => {
-            Err("there is nothing to run: neither the command nor the image names a program".into())
-        }
+        _ => Err(DescribeError::MissingCommand),
     }
 }
 
@@ -95,10 +91,10 @@ mod tests {
         CommandInfo::from_json(json.as_bytes()).unwrap()
     }
 
-    /// Rows of Mesos' table: the command, then what runs with no words in the image, with a command
-    /// (`c0 c1`), with an entrypoint (`e0 e1`), and with both. `-` is an error.
+    /// Each row has the command, then the result for an image with nothing, a cmd (`c0 c1`), an
+    /// entrypoint (`e0 e1`), and both. `-` means an error.
     #[test]
-    fn mesos_table() {
+    fn mesos_commands_follow_the_documented_table() {
         let images = [
             image(&[], &[]),
             image(&[], &["c0", "c1"]),
@@ -147,7 +143,9 @@ mod tests {
             let args = docker(&command(json), &image, entrypoint).unwrap();
             assert_eq!(args.join(" "), expected, "{json}");
         }
-        let error = docker(&command("{}"), &image, None).unwrap_err();
+        let error = docker(&command("{}"), &image, None)
+            .unwrap_err()
+            .to_string();
         assert!(error.contains("'shell' to false"), "{error}");
     }
 }

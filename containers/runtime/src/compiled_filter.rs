@@ -1,6 +1,5 @@
-//! Compiled filters of system calls. crun compiles the filter of each container, which takes
-//! longer than all else that it does, but also takes one that is compiled already. Most containers
-//! have the same.
+//! A cache of compiled seccomp filters. Compiling the filter is the slowest part of crun's work,
+//! and most containers use the same one.
 
 use std::fs::{self, DirBuilder};
 use std::io;
@@ -14,14 +13,14 @@ use sha2::{Digest, Sha256};
 
 use crate::runtime::Runtime;
 
-/// With which a bundle names a compiled filter to crun.
+/// The annotation that passes a compiled filter to crun.
 const ANNOTATION: &str = "run.oci.seccomp_bpf_data";
-/// What crun leaves among the state of a container.
+/// The compiled filter in crun's state directory.
 const COMPILED: &str = "seccomp.bpf";
-/// In the folder of a bundle whose filter is not known yet: where to keep it.
-const WANTED: &str = "filter";
+/// A file in the bundle that names the cache entry to fill after a miss.
+const PENDING: &str = "filter";
 
-/// Gives a container the compiled filter, if there is one.
+/// Adds the cached filter to the spec, if there is one.
 pub fn reuse(runtime: &Runtime, spec: &mut Spec, bundle: &Path) -> io::Result<()> {
     let seccomp = spec
         .linux()
@@ -30,7 +29,7 @@ pub fn reuse(runtime: &Runtime, spec: &mut Spec, bundle: &Path) -> io::Result<()
     let Some(seccomp) = seccomp.filter(|_| runtime.is_crun()) else {
         return Ok(());
     };
-    // Another crun, or another kernel, may compile it in another way.
+    // The result depends on the versions of crun and the kernel.
     let program = fs::metadata(&runtime.program)?;
     let kernel = rustix::system::uname();
     let mut hash = Sha256::new();
@@ -38,7 +37,7 @@ pub fn reuse(runtime: &Runtime, spec: &mut Spec, bundle: &Path) -> io::Result<()
     hash.update(program.mtime().to_le_bytes());
     hash.update(program.size().to_le_bytes());
     hash.update(kernel.release().to_bytes());
-    let path = folder(runtime).join(format!("{:x}", hash.finalize()));
+    let path = dir(runtime).join(format!("{:x}", hash.finalize()));
     match fs::read(&path) {
         Ok(compiled) => {
             let mut annotations = spec.annotations().clone().unwrap_or_default();
@@ -47,36 +46,33 @@ pub fn reuse(runtime: &Runtime, spec: &mut Spec, bundle: &Path) -> io::Result<()
             Ok(())
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            fs::write(bundle.join(WANTED), path.as_os_str().as_encoded_bytes())
+            fs::write(bundle.join(PENDING), path.as_os_str().as_encoded_bytes())
         }
         Err(error) => Err(error),
     }
 }
 
-/// Keeps the filter of a container that was made, if it was a new one.
+/// Caches the filter of a newly created container after a miss.
 pub fn keep(runtime: &Runtime, id: &str, bundle: &Path) -> io::Result<()> {
-    let Ok(path) = fs::read_to_string(bundle.join(WANTED)) else {
+    let Ok(path) = fs::read_to_string(bundle.join(PENDING)) else {
         return Ok(());
     };
     let path = PathBuf::from(path);
     let compiled = match fs::read(runtime.state_dir.join(id).join(COMPILED)) {
-        // The container may be over already.
+        // The container may have exited already.
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         other => other?,
     };
-    // Who could write there could take the filter away from all later containers.
+    // Write access would allow disabling the filter of all later containers.
     let mut builder = DirBuilder::new();
-    builder
-        .recursive(true)
-        .mode(0o700)
-        .create(folder(runtime))?;
+    builder.recursive(true).mode(0o700).create(dir(runtime))?;
     let temporary = path.with_extension(id);
     fs::write(&temporary, compiled)?;
     fs::rename(&temporary, &path)
 }
 
-/// Gone after a reboot, like the state of the containers.
-fn folder(runtime: &Runtime) -> PathBuf {
+/// A reboot clears this directory, together with the containers' state.
+fn dir(runtime: &Runtime) -> PathBuf {
     runtime.state_dir.with_file_name("filters")
 }
 
@@ -88,18 +84,18 @@ mod tests {
 
     #[test]
     fn a_filter_is_compiled_once() {
-        let folder = tempfile::tempdir().unwrap();
-        let program = folder.path().join("crun");
+        let dir = tempfile::tempdir().unwrap();
+        let program = dir.path().join("crun");
         fs::write(&program, "").unwrap();
         let runtime = Runtime {
             program,
-            state_dir: folder.path().join("containers"),
+            state_dir: dir.path().join("containers"),
         };
         let linux = LinuxBuilder::default().seccomp(LinuxSeccomp::default());
         let spec = SpecBuilder::default().linux(linux.build().unwrap());
         let mut spec = spec.build().unwrap();
         let mut bundle = |name: &str| {
-            let bundle = folder.path().join(name);
+            let bundle = dir.path().join(name);
             let state = runtime.state_dir.join(name);
             fs::create_dir(&bundle).unwrap();
             fs::create_dir_all(&state).unwrap();

@@ -1,4 +1,4 @@
-//! Terminals are handed over on sockets: by runtimes, and by who keeps the one of a container.
+//! Passes terminal file descriptors over Unix sockets, as OCI runtimes do.
 
 use std::fs::{self, File};
 use std::io::{self, IoSlice, IoSliceMut};
@@ -15,26 +15,26 @@ use rustix::termios::{Winsize, tcsetwinsize};
 
 use crate::container::WindowSize;
 
-/// Its name in the folder of the bundle.
+/// The name of the socket in the bundle directory.
 pub const SOCKET: &str = "console.sock";
 
-/// Listens in a folder whose path may be longer than those of sockets can be.
-pub fn listen(folder: &Path) -> io::Result<UnixListener> {
-    match fs::remove_file(folder.join(SOCKET)) {
+/// Listens in a directory, even if its path exceeds the length limit for sockets.
+pub fn listen(dir: &Path) -> io::Result<UnixListener> {
+    match fs::remove_file(dir.join(SOCKET)) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
-    let folder = File::open(folder)?;
-    UnixListener::bind(format!("/proc/self/fd/{}/{SOCKET}", folder.as_raw_fd()))
+    let dir = File::open(dir)?;
+    UnixListener::bind(format!("/proc/self/fd/{}/{SOCKET}", dir.as_raw_fd()))
 }
 
-/// Connects to who listens in a folder.
-pub fn connect(folder: &Path) -> io::Result<UnixStream> {
-    let folder = File::open(folder)?;
-    UnixStream::connect(format!("/proc/self/fd/{}/{SOCKET}", folder.as_raw_fd()))
+/// Connects to the socket in a directory.
+pub fn connect(dir: &Path) -> io::Result<UnixStream> {
+    let dir = File::open(dir)?;
+    UnixStream::connect(format!("/proc/self/fd/{}/{SOCKET}", dir.as_raw_fd()))
 }
 
-/// Hands a terminal over, as runtimes do.
+/// Sends a terminal's file descriptor.
 pub fn send(stream: &UnixStream, terminal: BorrowedFd<'_>) -> io::Result<()> {
     let files = [terminal];
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
@@ -45,7 +45,7 @@ pub fn send(stream: &UnixStream, terminal: BorrowedFd<'_>) -> io::Result<()> {
     Ok(())
 }
 
-/// Takes the terminal out of a connection. The runtime has sent it by the time that it ends.
+/// Receives a terminal's file descriptor. A runtime sends it before it exits.
 pub fn receive(stream: &UnixStream) -> io::Result<OwnedFd> {
     let mut name = [0; 4096];
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
@@ -59,7 +59,7 @@ pub fn receive(stream: &UnixStream) -> io::Result<OwnedFd> {
     terminal.ok_or_else(|| io::Error::other("the runtime sent no terminal"))
 }
 
-/// Tells a terminal how large the window is.
+/// Sets a terminal's window size.
 pub fn resize(terminal: impl AsFd, size: WindowSize) -> io::Result<()> {
     let size = Winsize {
         ws_row: size.rows,
@@ -77,13 +77,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_goes_from_one_to_the_other() {
-        let folder = tempfile::tempdir().unwrap();
-        let listener = listen(folder.path()).unwrap();
-        // Again, as after a crash.
+    fn file_descriptor_is_passed_over_the_socket() {
+        let dir = tempfile::tempdir().unwrap();
+        let listener = listen(dir.path()).unwrap();
+        // Listening again must work, as after a crash.
         drop(listener);
-        let listener = listen(folder.path()).unwrap();
-        let client = connect(folder.path()).unwrap();
+        let listener = listen(dir.path()).unwrap();
+        let client = connect(dir.path()).unwrap();
         let (mut reader, writer) = io::pipe().unwrap();
         send(&listener.accept().unwrap().0, writer.as_fd()).unwrap();
         drop(writer);

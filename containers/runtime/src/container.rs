@@ -1,5 +1,5 @@
-//! What a container is, after all rules of Mesos and Docker: plain data, which the agent writes
-//! and the launcher reads.
+//! The resolved description of a container: plain data that the agent writes and the launcher
+//! reads.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -11,29 +11,29 @@ use serde::{Deserialize, Serialize};
 
 use crate::cdi::Hook;
 
-/// The description of one container. What only the machine knows (users of the image, numbers of
-/// devices, files) is still named here, and is looked up when the container is prepared.
+/// The description of one container. Users, devices and files are given by name, and are looked up
+/// when the bundle is prepared.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Container {
     /// The program and its arguments.
     pub args: Vec<String>,
-    /// Each name once.
+    /// Names are unique.
     pub environment: Vec<(String, String)>,
-    /// As the container sees it.
+    /// A path inside the container.
     pub working_dir: PathBuf,
     pub user: User,
-    /// Groups by name or number, beside those of the user.
+    /// Supplementary groups, by name or number.
     #[serde(default)]
     pub extra_groups: Vec<String>,
-    /// None: the one of the host, or of the network.
+    /// If `None`, the container keeps the host's name.
     pub hostname: Option<String>,
-    /// Its standard input, output and error are a terminal of this size.
+    /// If set, the standard streams are a terminal of this size.
     pub terminal: Option<WindowSize>,
-    /// In this order, after those of the system (`/proc`, `/dev`, ...).
+    /// Mounted in this order, after the system mounts such as `/proc` and `/dev`.
     pub mounts: Vec<Mount>,
     pub namespaces: Namespaces,
     pub capabilities: LinuxCapabilities,
-    /// Those that somebody asked for by name: the machine must have them. Others may be missing.
+    /// Explicitly requested capabilities. The launch fails if the host cannot grant one of them.
     #[serde(default)]
     pub required_capabilities: Capabilities,
     pub no_new_privileges: bool,
@@ -41,39 +41,39 @@ pub struct Container {
     pub apparmor_profile: Option<String>,
     pub selinux_label: Option<String>,
     pub devices: Vec<Device>,
-    /// Rules beside those of the devices above.
+    /// Additional device cgroup rules.
     #[serde(default)]
     pub device_rules: Vec<LinuxDeviceCgroup>,
-    /// All devices of the host, `/proc` and `/sys` without masks.
+    /// Grants all host devices, and unmasks `/proc` and `/sys`.
     #[serde(default)]
     pub privileged: bool,
     #[serde(default)]
     pub unmasked: bool,
     #[serde(default)]
     pub read_only_root: bool,
-    /// Of `/dev/shm`; 0: there is none.
+    /// The size of `/dev/shm`; 0 omits the mount.
     pub shm_size_bytes: u64,
-    /// A folder of the host that is `/dev/shm` instead.
+    /// A host directory to mount at `/dev/shm` instead.
     #[serde(default)]
     pub shm: Option<PathBuf>,
     pub rlimits: Vec<PosixRlimit>,
     pub sysctls: BTreeMap<String, String>,
     pub oom_score_adj: Option<i32>,
     pub labels: BTreeMap<String, String>,
-    /// How much it may swap, where that is counted.
+    /// The swap limit, which only cgroup v2 applies.
     #[serde(default)]
     pub swap_bytes: Option<u64>,
-    /// Limits beside those of the task's resources, which the agent sets.
+    /// Limits in addition to those that the agent derives from the task's resources.
     pub resources: LinuxResources,
-    /// The control group of its processes: `/<root>/<container>/run`, or `/<root>/<container>` if
-    /// it begins there. None: it has none of its own.
+    /// The cgroup of its processes: `/<root>/<container>/run`, or `/<root>/<container>` if it
+    /// starts there. `None` without cgroups.
     pub cgroup: Option<PathBuf>,
-    /// What asks the program to end; none is SIGTERM.
+    /// The signal that stops the container; SIGTERM by default.
     pub stop_signal: Option<i32>,
-    /// The program runs below a small init that reaps its children and passes signals on.
+    /// Runs the command under an init that reaps children and forwards signals.
     #[serde(default)]
     pub init: bool,
-    /// NVIDIA's hook gives it the GPUs that its environment names.
+    /// Uses NVIDIA's hook to add the GPUs that the environment names.
     #[serde(default)]
     pub gpus: bool,
     /// Hooks that CDI devices need.
@@ -84,7 +84,7 @@ pub struct Container {
     pub image_volumes: Vec<PathBuf>,
     #[serde(default)]
     pub log: LogOptions,
-    /// Another program than the agent's to run this container with.
+    /// An OCI runtime that overrides the agent's.
     pub runtime: Option<PathBuf>,
 }
 
@@ -113,16 +113,16 @@ pub enum Ownership {
     Recursive,
 }
 
-/// Who the program runs as.
+/// The user that the command runs as.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum User {
-    /// Numbers that were looked up on the host.
+    /// IDs that were resolved on the host.
     Account(Account),
-    /// `user[:group]`, names or numbers, looked up in the files of the image.
+    /// `user[:group]`, by name or number, to be resolved in the image.
     Named(String),
 }
 
-/// Numbers of a user.
+/// The numeric IDs of a user.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Account {
     pub uid: u32,
@@ -138,7 +138,7 @@ pub struct WindowSize {
     pub columns: u16,
 }
 
-/// Something of the host that the container sees.
+/// A mount in the container.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mount {
     /// Absolute path on the host; empty for a `tmpfs`.
@@ -146,17 +146,17 @@ pub struct Mount {
     /// Absolute path in the container. A relative one is below the sandbox.
     pub target: PathBuf,
     pub read_only: bool,
-    /// Of the file system, and `rshared`, `rslave`, `nosuid`, ... as mount(8) has them.
+    /// Options in the syntax of mount(8), such as `rshared` or `nosuid`.
     #[serde(default)]
     pub options: Vec<String>,
     /// `None` binds the source.
     #[serde(default)]
     pub file_system: Option<String>,
-    /// The source is made if it is missing, with what the image has at the target.
+    /// A missing source is created as a copy of the image's contents at the target.
     #[serde(default)]
     pub begins_as_image: bool,
-    /// In the place of a source: the unpacked layers of an image, lowest first. What is written
-    /// there goes with the container.
+    /// The unpacked layers of an image, lowest first, to mount instead of a source. Writes are
+    /// discarded with the container.
     #[serde(default)]
     pub layers: Vec<PathBuf>,
     #[serde(default)]
@@ -170,7 +170,7 @@ impl Mount {
 }
 
 impl Container {
-    /// Whether it has limits beside those of the task's resources.
+    /// Whether the container has limits in addition to those of the task's resources.
     pub fn has_more_limits(&self) -> bool {
         self.resources != LinuxResources::default()
     }
@@ -186,7 +186,7 @@ impl Container {
         }
     }
 
-    /// What its programs find as the limit of their memory. The agent holds them to it.
+    /// Makes the memory limit, which the agent enforces, visible inside the container.
     pub fn show_memory_limit(&mut self, bytes: Option<u64>) {
         let limit = bytes.and_then(|bytes| i64::try_from(bytes).ok());
         if let Some(limit) = limit {
@@ -197,7 +197,7 @@ impl Container {
     }
 }
 
-/// What the container has for itself.
+/// The namespaces of a container.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Namespaces {
     pub pid: Namespace,
@@ -210,11 +210,11 @@ pub struct Namespaces {
 /// One namespace.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Namespace {
-    /// A new one.
+    /// A new namespace.
     Private,
-    /// That of the launcher.
+    /// The launcher's namespace.
     Host,
-    /// The one that this file stands for: `/run/netns/x`, `/proc/PID/ns/ipc`.
+    /// The namespace of a file, such as `/run/netns/x` or `/proc/PID/ns/ipc`.
     At(PathBuf),
 }
 
@@ -228,11 +228,11 @@ pub enum Seccomp {
     Profile(PathBuf),
 }
 
-/// A device of the host, or a folder of them.
+/// A host device, or a directory of devices.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Device {
     pub source: PathBuf,
     pub target: PathBuf,
-    /// `r`, `w` and `m` (make nodes of it).
+    /// Any of `r`, `w` and `m` (mknod).
     pub access: String,
 }

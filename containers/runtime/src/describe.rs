@@ -1,4 +1,4 @@
-//! The rules of Mesos and Docker: which container a description means.
+//! Translates a Mesos container description into a [`Container`], by the rules of Mesos and Docker.
 
 use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
@@ -18,12 +18,13 @@ use crate::container::{
     Account, Container, Device, LogOptions, Mount, Namespace, Namespaces, Ownership, Seccomp, User,
     WindowSize,
 };
+use crate::error::DescribeError;
 use crate::{capabilities, command, docker};
 
 #[cfg(test)]
 mod tests;
 
-/// What a container gets where nothing sets `PATH`.
+/// The default `PATH`.
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 /// As in Docker, any user may bind low ports and send pings in the container's own network.
@@ -32,47 +33,47 @@ const NETWORK_SYSCTLS: [(&str, &str); 2] = [
     ("net.ipv4.ping_group_range", "0 2147483647"),
 ];
 
-/// What somebody wants.
+/// The container that a framework requests.
 #[derive(Debug, Clone, Copy)]
-pub struct Wanted<'a> {
+pub struct Request<'a> {
     pub info: &'a ContainerInfo,
     pub command: &'a CommandInfo,
-    /// The configuration of the image; none without an image: then `/` of the host is its root.
+    /// The image's configuration. Without an image, the container uses the host's root.
     pub image: Option<&'a Config>,
 }
 
-/// What the agent has found out or made before.
+/// The values that the agent has resolved or created for the container.
 #[derive(Debug, Clone, Default)]
 pub struct Resolved {
-    /// Folder of the host that the container sees as its sandbox.
+    /// The host directory of the sandbox.
     pub sandbox: PathBuf,
-    /// The agent's variables and then the command's; a later one wins. Without a `PATH` that nobody
-    /// asked for: the image's is to win over that, and without any there is a default.
+    /// The agent's variables, followed by the command's, which override them. It must not contain a
+    /// default `PATH`, which would override the image's.
     pub environment: Vec<(String, String)>,
-    /// The user of a container that is not Docker's. None: who the agent is.
+    /// The user of a `MESOS` container. `None` means the agent's user.
     pub account: Option<Account>,
-    /// The file of its network namespace; none: the host's network.
+    /// The network namespace file, or `None` in the host network.
     pub network_namespace: Option<PathBuf>,
-    /// Name of a container in a network of its own that has none.
+    /// The default host name.
     pub hostname: Option<String>,
-    /// `ContainerInfo.volumes`, persistent ones, those of [`crate::docker::volumes`], and files of
-    /// the network such as `/etc/hosts`: without them, those of the host.
+    /// All volumes, including those of [`crate::docker::volumes`], and network files such as
+    /// `/etc/hosts`, which default to the host's.
     pub mounts: Vec<Mount>,
-    /// Devices that the task's resources or the agent's flags give it.
+    /// Devices from the task's resources or the agent's flags.
     pub devices: Vec<Device>,
-    /// `/<root>/<container>/run`; none without control groups.
+    /// `/<root>/<container>/run`, or `None` without cgroups.
     pub cgroup: Option<PathBuf>,
-    /// Files of namespaces that it may share: those of the pod that it is nested in. None: the
-    /// agent's.
+    /// The parent's namespace files, for a container that shares them. `None` means the agent's
+    /// namespace.
     pub pid_namespace: Option<PathBuf>,
     pub ipc_namespace: Option<PathBuf>,
-    /// The folder of the host that is `/dev/shm` in that IPC namespace.
+    /// The host directory that serves as `/dev/shm` in that IPC namespace.
     pub shm: Option<PathBuf>,
-    /// Hard limit of memory, for `memory-swap`, which counts both.
+    /// The hard memory limit, which `memory-swap` includes.
     pub memory_bytes: Option<u64>,
 }
 
-/// What containers get that do not ask for something else: flags of the agent.
+/// Defaults and restrictions from the agent's flags.
 #[derive(Debug, Clone)]
 pub struct Defaults {
     /// `--sandbox-directory`
@@ -108,40 +109,40 @@ impl Default for Defaults {
     }
 }
 
-/// The container that is wanted, or which field or docker parameter cannot be done, and why.
+/// Resolves a request. An error names the field or Docker parameter that cannot be applied.
 pub fn describe(
-    wanted: Wanted<'_>,
+    request: Request<'_>,
     resolved: Resolved,
     defaults: &Defaults,
-) -> Result<Container, String> {
-    let docker = match (wanted.info.r#type(), &wanted.info.docker) {
+) -> Result<Container, DescribeError> {
+    let docker = match (request.info.r#type(), &request.info.docker) {
         (Type::Mesos, _) => None,
         (Type::Docker, Some(docker)) => Some(docker),
-        (Type::Docker, None) => return Err("'ContainerInfo.docker' is missing".into()),
+        (Type::Docker, None) => return Err(DescribeError::MissingDockerInfo),
     };
-    let linux = wanted.info.linux_info.as_ref();
+    let linux = request.info.linux_info.as_ref();
     let memory_bytes = resolved.memory_bytes;
     let shared = Shared::of(&resolved);
-    let mut container = basis(wanted, resolved, defaults)?;
+    let mut container = base(request, resolved, defaults)?;
     if let Some(docker) = docker {
-        of_docker(wanted, docker, memory_bytes, &mut container)?;
+        of_docker(request, docker, memory_bytes, &mut container)?;
     } else {
-        container.args = command::mesos(wanted.command, wanted.image)?;
+        container.args = command::mesos(request.command, request.image)?;
         let granted = capabilities::mesos(linux, defaults)?;
         (container.capabilities, container.required_capabilities) = granted;
     }
     if container.privileged {
         if !defaults.may_be_privileged {
-            return Err("privileged containers are not allowed on this agent".into());
+            return Err(DescribeError::PrivilegedForbidden);
         }
         container.unmasked = true;
         if container.seccomp == Seccomp::Default {
             container.seccomp = Seccomp::Unconfined;
         }
     }
-    shared.give(&mut container, defaults)?;
+    shared.join(&mut container, defaults)?;
     check_sysctls(&container)?;
-    if wanted.image.is_some() && container.namespaces.network != Namespace::Host {
+    if request.image.is_some() && container.namespaces.network != Namespace::Host {
         for (name, value) in NETWORK_SYSCTLS {
             let mut given = container.sysctls.keys();
             if !given.any(|given| given.replace('/', ".") == name) {
@@ -154,12 +155,16 @@ pub fn describe(
     Ok(container)
 }
 
-/// What both types have in common, before any option of Docker.
-fn basis(wanted: Wanted<'_>, resolved: Resolved, defaults: &Defaults) -> Result<Container, String> {
-    let info = wanted.info;
+/// Builds the parts that both container types share, before Docker options are applied.
+fn base(
+    request: Request<'_>,
+    resolved: Resolved,
+    defaults: &Defaults,
+) -> Result<Container, DescribeError> {
+    let info = request.info;
     let linux = info.linux_info.as_ref();
-    // Without an image it stays where it is on the host.
-    let (inside, sandbox) = match wanted.image {
+    // Without an image, the sandbox keeps its host path.
+    let (inside, sandbox) = match request.image {
         Some(_) => (defaults.sandbox_directory.clone(), true),
         None => (resolved.sandbox.clone(), false),
     };
@@ -174,16 +179,16 @@ fn basis(wanted: Wanted<'_>, resolved: Resolved, defaults: &Defaults) -> Result<
         target: inside.join(&mount.target),
         ..mount
     });
-    let image = wanted.image;
+    let image = request.image;
     let working_dir = image.and_then(|image| image.working_dir().as_deref());
-    let working_dir = working_dir.filter(|folder| !folder.is_empty());
+    let working_dir = working_dir.filter(|dir| !dir.is_empty());
     let stop_signal = image.and_then(|image| image.stop_signal().as_deref());
     let stop_signal = stop_signal.filter(|name| !name.is_empty());
     let hostname = Some(info.hostname()).filter(|name| !name.is_empty());
     Ok(Container {
         args: Vec::new(),
         environment: environment(image, resolved.environment, &resolved.sandbox, &inside),
-        working_dir: working_dir.map_or(inside.clone(), |folder| Path::new("/").join(folder)),
+        working_dir: working_dir.map_or(inside.clone(), |dir| Path::new("/").join(dir)),
         user: User::Account(resolved.account.unwrap_or_default()),
         extra_groups: Vec::new(),
         hostname: hostname.map(str::to_string).or(resolved.hostname),
@@ -197,7 +202,7 @@ fn basis(wanted: Wanted<'_>, resolved: Resolved, defaults: &Defaults) -> Result<
             ipc: match linux.map(LinuxInfo::ipc_mode) {
                 Some(IpcMode::Private) => Namespace::Private,
                 Some(IpcMode::ShareParent) => Namespace::Host,
-                // Tasks of a pod share what they have.
+                // The tasks of a pod share its IPC namespace by default.
                 _ if resolved.ipc_namespace.is_some() => Namespace::Host,
                 _ => Namespace::Private,
             },
@@ -238,16 +243,14 @@ fn basis(wanted: Wanted<'_>, resolved: Resolved, defaults: &Defaults) -> Result<
 }
 
 fn of_docker(
-    wanted: Wanted<'_>,
+    request: Request<'_>,
     docker: &DockerInfo,
     memory_bytes: Option<u64>,
     container: &mut Container,
-) -> Result<(), String> {
-    let image = wanted
-        .image
-        .ok_or("a container of the type DOCKER needs an image")?;
-    // As Docker: the image says who it runs as and where, and else it is root in '/'. Mesos passes
-    // no capabilities of `linux_info` on to Docker, and frameworks fill them with other things.
+) -> Result<(), DescribeError> {
+    let image = request.image.ok_or(DescribeError::MissingImage)?;
+    // As in Docker, the image sets the user and the working directory, which default to root and
+    // '/'. Mesos does not pass the capabilities in `linux_info` to Docker, so they are ignored.
     container.user = User::Named(image.user().clone().unwrap_or_default());
     if image.working_dir().as_ref().is_none_or(String::is_empty) {
         container.working_dir = "/".into();
@@ -256,18 +259,15 @@ fn of_docker(
     for volume in docker::volumes(docker)? {
         let target = Path::new(&volume.container_path);
         if !container.mounts.iter().any(|mount| mount.target == target) {
-            let target = target.display();
-            return Err(format!(
-                "the volume at '{target}' was asked for, but not mounted"
-            ));
+            return Err(DescribeError::VolumeNotMounted(target.into()));
         }
     }
     let parameters = docker::parameters(docker)?;
     let applied = docker::Applied::new(&parameters, container, memory_bytes)?;
-    container.args = command::docker(wanted.command, image, applied.entrypoint.as_deref())?;
+    container.args = command::docker(request.command, image, applied.entrypoint.as_deref())?;
     let granted = capabilities::docker(&applied.capabilities, container.privileged);
     (container.capabilities, container.required_capabilities) =
-        granted.map_err(|why| format!("docker parameters 'cap-add', 'cap-drop': {why}"))?;
+        granted.map_err(DescribeError::CapabilityOption)?;
     Ok(())
 }
 
@@ -280,7 +280,7 @@ fn image_volumes(image: Option<&Config>) -> Vec<PathBuf> {
     paths
 }
 
-/// Variables of the image, and on top of them the others.
+/// The image's variables, overridden by the given ones.
 fn environment(
     image: Option<&Config>,
     given: Vec<(String, String)>,
@@ -320,20 +320,17 @@ fn complete_environment(container: &mut Container, is_docker: bool) {
     }
 }
 
-/// A mount comes after those that its target is in. What a link in a target leads to is the
-/// runtime's to find out: it does not leave the container.
-fn arrange_mounts(container: &mut Container) -> Result<(), String> {
+/// Validates the mounts and sorts parents first. The runtime resolves symbolic links in a target
+/// within the container.
+fn arrange_mounts(container: &mut Container) -> Result<(), DescribeError> {
     let mounts = &mut container.mounts;
     for mount in mounts.iter() {
-        let target = mount.target.display();
         let mut parts = mount.target.components();
         if parts.any(|part| part == Component::ParentDir) {
-            return Err(format!(
-                "the target '{target}' of a volume is not to have '..' in it"
-            ));
+            return Err(DescribeError::TargetWithParent(mount.target.clone()));
         }
         if mount.target == Path::new("/") {
-            return Err("nothing can be mounted on '/'".into());
+            return Err(DescribeError::TargetIsRoot);
         }
     }
     mounts.sort_by_key(|mount| mount.target.components().count());
@@ -342,12 +339,7 @@ fn arrange_mounts(container: &mut Container) -> Result<(), String> {
         before.iter().any(|other| other.target == mount.target)
     });
     match twice {
-        Some((_, mount)) => {
-            let target = mount.target.display();
-            Err(format!(
-                "more than one volume is to be mounted at '{target}'"
-            ))
-        }
+        Some((_, mount)) => Err(DescribeError::DuplicateTarget(mount.target.clone())),
         None => Ok(()),
     }
 }
@@ -363,45 +355,42 @@ impl From<&TtyInfo> for WindowSize {
     }
 }
 
-fn seccomp_of(linux: Option<&LinuxInfo>, defaults: &Defaults) -> Result<Seccomp, String> {
+fn seccomp_of(linux: Option<&LinuxInfo>, defaults: &Defaults) -> Result<Seccomp, DescribeError> {
     let asked = linux.and_then(|linux| linux.seccomp.as_ref());
     let is_unconfined = asked.is_some_and(SeccompInfo::unconfined);
     let named = asked.and_then(|asked| asked.profile_name.as_ref());
     let name = match (is_unconfined, named.or(defaults.seccomp_profile.as_ref())) {
         (true, _) if named.is_some() => {
-            return Err("'SeccompInfo' has a profile and is 'unconfined'".into());
+            return Err(DescribeError::SeccompConflict);
         }
         (true, _) => return Ok(Seccomp::Unconfined),
         (false, None) => return Ok(Seccomp::Default),
         (false, Some(name)) => Path::new(name),
     };
-    let Some(folder) = &defaults.seccomp_dir else {
-        return Err("'SeccompInfo.profile_name' needs an agent with --seccomp-config-dir".into());
+    let Some(dir) = &defaults.seccomp_dir else {
+        return Err(DescribeError::NoSeccompDir);
     };
     let is_inside = name
         .components()
         .all(|part| matches!(part, Component::Normal(_)));
     if !is_inside || name.as_os_str().is_empty() {
-        let name = name.display();
-        return Err(format!(
-            "'SeccompInfo.profile_name': '{name}' is not a file in --seccomp-config-dir"
-        ));
+        return Err(DescribeError::SeccompProfileName(name.into()));
     }
-    Ok(Seccomp::Profile(folder.join(name)))
+    Ok(Seccomp::Profile(dir.join(name)))
 }
 
-/// In MB, as other memory of Mesos.
-fn shm_size_of(linux: Option<&LinuxInfo>, defaults: &Defaults) -> Result<u64, String> {
+/// `LinuxInfo.shm_size` is in megabytes.
+fn shm_size_of(linux: Option<&LinuxInfo>, defaults: &Defaults) -> Result<u64, DescribeError> {
     let Some(megabytes) = linux.and_then(|linux| linux.shm_size) else {
         return Ok(defaults.shm_size_bytes);
     };
     if linux.is_some_and(|linux| linux.ipc_mode() == IpcMode::ShareParent) {
-        return Err("'LinuxInfo.shm_size' needs the 'ipc_mode' PRIVATE".into());
+        return Err(DescribeError::SharedShmSize);
     }
     Ok(u64::from(megabytes) << 20)
 }
 
-fn rlimits_of(info: Option<&RLimitInfo>) -> Result<Vec<PosixRlimit>, String> {
+fn rlimits_of(info: Option<&RLimitInfo>) -> Result<Vec<PosixRlimit>, DescribeError> {
     let limits = info.into_iter().flat_map(|info| &info.rlimits);
     let limits = limits.map(|limit| {
         let name = limit.r#type().as_str_name();
@@ -409,21 +398,13 @@ fn rlimits_of(info: Option<&RLimitInfo>) -> Result<Vec<PosixRlimit>, String> {
             .strip_prefix("RLMT_")
             .map(|kind| format!("RLIMIT_{kind}").parse());
         let Some(Ok(kind)) = kind else {
-            return Err("'RLimitInfo.RLimit.type' is unknown".into());
+            return Err(DescribeError::UnknownRlimit);
         };
         let (soft, hard) = match (limit.soft, limit.hard) {
             (Some(soft), Some(hard)) if soft <= hard => (soft, hard),
             (None, None) => (u64::MAX, u64::MAX),
-            (Some(_), Some(_)) => {
-                return Err(format!(
-                    "the soft limit of {name} is higher than the hard one"
-                ));
-            }
-            _ => {
-                return Err(format!(
-                    "{name} needs both limits, 'soft' and 'hard', or none"
-                ));
-            }
+            (Some(_), Some(_)) => return Err(DescribeError::RlimitSoftAboveHard(name)),
+            _ => return Err(DescribeError::IncompleteRlimit(name)),
         };
         Ok(rlimit(kind, soft, hard))
     });
@@ -438,7 +419,7 @@ pub(crate) fn rlimit(kind: PosixRlimitType, soft: u64, hard: u64) -> PosixRlimit
     limit.build().expect("all parts are there")
 }
 
-/// What a container gets that shares namespaces.
+/// The namespaces that a container joins if it shares with its parent.
 #[derive(Debug)]
 struct Shared {
     pid: Namespace,
@@ -459,18 +440,18 @@ impl Shared {
         }
     }
 
-    /// Puts the shared ones where the description says so, if the agent's may be.
-    fn give(self, container: &mut Container, defaults: &Defaults) -> Result<(), String> {
+    /// Joins the shared namespaces, unless they are the agent's and its flags forbid that.
+    fn join(self, container: &mut Container, defaults: &Defaults) -> Result<(), DescribeError> {
         let namespaces = &mut container.namespaces;
         if namespaces.pid == Namespace::Host {
             if self.pid == Namespace::Host && !defaults.may_share_pid {
-                return Err("sharing the PID namespace of this agent is not allowed".into());
+                return Err(DescribeError::SharingForbidden("PID"));
             }
             namespaces.pid = self.pid;
         }
         if namespaces.ipc == Namespace::Host {
             if self.ipc == Namespace::Host && !defaults.may_share_ipc {
-                return Err("sharing the IPC namespace of this agent is not allowed".into());
+                return Err(DescribeError::SharingForbidden("IPC"));
             }
             namespaces.ipc = self.ipc;
             container.shm = self.shm;
@@ -479,8 +460,8 @@ impl Shared {
     }
 }
 
-/// A setting that is not the container's own would be one of the host.
-fn check_sysctls(container: &Container) -> Result<(), String> {
+/// Rejects sysctls that would change the host.
+fn check_sysctls(container: &Container) -> Result<(), DescribeError> {
     let namespaces = &container.namespaces;
     for name in container.sysctls.keys() {
         let name = name.replace('/', ".");
@@ -495,12 +476,13 @@ fn check_sysctls(container: &Container) -> Result<(), String> {
         } else if name == "kernel.domainname" {
             (&namespaces.uts, "UTS namespace")
         } else {
-            return Err(format!("the sysctl '{name}' is one of the whole machine"));
+            return Err(DescribeError::HostSysctl(name));
         };
         if *namespace == Namespace::Host {
-            return Err(format!(
-                "the sysctl '{name}' needs a container with its own {what}"
-            ));
+            return Err(DescribeError::SysctlNeedsNamespace {
+                name,
+                namespace: what,
+            });
         }
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! Devices that a container can use: the harmless ones, and those that it is given.
+//! The devices that a container can use: the standard ones, and those that it requests.
 
 use std::fs;
 use std::os::unix::fs::{FileTypeExt, MetadataExt};
@@ -8,10 +8,11 @@ use oci_spec::runtime::{LinuxDevice, LinuxDeviceCgroup, LinuxDeviceType};
 use rustix::fs::{major, minor};
 
 use crate::container::Device;
+use crate::error::Error;
 
-/// What each container may open: null, zero, full, random, urandom, tty, console, ptmx and the
-/// terminals behind it. Runtimes make these nodes by themselves.
-const HARMLESS: [(i64, Option<i64>); 9] = [
+/// Every container can open null, zero, full, random, urandom, tty, console, ptmx and
+/// pseudo-terminals. The runtime creates these nodes.
+const STANDARD: [(i64, Option<i64>); 9] = [
     (1, Some(3)),
     (1, Some(5)),
     (1, Some(7)),
@@ -23,40 +24,48 @@ const HARMLESS: [(i64, Option<i64>); 9] = [
     (136, None),
 ];
 
-/// Folders of `/dev` that are not about devices of the host.
-const NOT_OF_HOST: [&str; 5] = ["pts", "shm", "fd", "mqueue", "console"];
+/// Entries of `/dev` that are specific to each container.
+const PER_CONTAINER: [&str; 5] = ["pts", "shm", "fd", "mqueue", "console"];
 
-/// A device of the host, and what may be done with it.
+/// A host device and the access that is allowed to it.
 #[derive(Debug, Clone)]
 pub struct Found {
     pub node: LinuxDevice,
     pub access: String,
 }
 
-/// Looks up the numbers of devices. A folder stands for all devices in it.
-pub fn find(devices: &[Device]) -> Result<Vec<Found>, String> {
+/// Looks up device numbers. A directory stands for all devices in it.
+pub fn find(devices: &[Device]) -> Result<Vec<Found>, Error> {
     let mut found = Vec::new();
     for device in devices {
         let before = found.len();
-        let failed = |why: &str| format!("the device '{}': {why}", device.source.display());
-        look(&device.source, &device.target, &device.access, &mut found)
-            .map_err(|error| failed(&error.to_string()))?;
+        collect(&device.source, &device.target, &device.access, &mut found).map_err(|error| {
+            Error::io(
+                format!("read the device '{}'", device.source.display()),
+                error,
+            )
+        })?;
         if found.len() == before {
-            return Err(failed("it is neither a device nor a folder of devices"));
+            return Err(Error::NotADevice(device.source.clone()));
         }
     }
     Ok(found)
 }
 
 /// All devices of the host, for privileged containers.
-pub fn all() -> Result<Vec<Found>, String> {
+pub fn all() -> Result<Vec<Found>, Error> {
     let mut found = Vec::new();
     let dev = Path::new("/dev");
-    look(dev, dev, "rwm", &mut found).map_err(|error| format!("cannot read /dev: {error}"))?;
+    collect(dev, dev, "rwm", &mut found).map_err(|error| Error::io("read /dev", error))?;
     Ok(found)
 }
 
-fn look(source: &Path, target: &Path, access: &str, found: &mut Vec<Found>) -> std::io::Result<()> {
+fn collect(
+    source: &Path,
+    target: &Path,
+    access: &str,
+    found: &mut Vec<Found>,
+) -> std::io::Result<()> {
     let metadata = fs::metadata(source)?;
     if metadata.is_dir() {
         for entry in fs::read_dir(source)? {
@@ -66,11 +75,11 @@ fn look(source: &Path, target: &Path, access: &str, found: &mut Vec<Found>) -> s
             let is_foreign = source == Path::new("/dev")
                 && name
                     .to_str()
-                    .is_some_and(|name| NOT_OF_HOST.contains(&name));
+                    .is_some_and(|name| PER_CONTAINER.contains(&name));
             if is_link || is_foreign {
                 continue;
             }
-            look(&source.join(&name), &target.join(&name), access, found)?;
+            collect(&source.join(&name), &target.join(&name), access, found)?;
         }
         return Ok(());
     }
@@ -97,7 +106,7 @@ fn look(source: &Path, target: &Path, access: &str, found: &mut Vec<Found>) -> s
     Ok(())
 }
 
-/// The rules of the control group, in order. Without the first one crun allows everything.
+/// The device cgroup rules, in order. Without the initial deny rule, crun allows every device.
 pub fn rules(
     found: &[Found],
     more: &[LinuxDeviceCgroup],
@@ -117,10 +126,10 @@ pub fn rules(
     }
     let mut rules = vec![rule(false, None, None, None, "rwm")];
     let (character, block) = (Some(LinuxDeviceType::C), Some(LinuxDeviceType::B));
-    // A node can be made of any device, and is of no use without the right to open it.
+    // Creating any node is safe, because opening it needs another rule.
     rules.extend([character, block].map(|kind| rule(true, kind, None, None, "m")));
-    let harmless = HARMLESS.iter();
-    rules.extend(harmless.map(|(major, minor)| rule(true, character, Some(*major), *minor, "rwm")));
+    let standard = STANDARD.iter();
+    rules.extend(standard.map(|(major, minor)| rule(true, character, Some(*major), *minor, "rwm")));
     rules.extend(found.iter().map(|device| {
         let node = &device.node;
         let (major, minor) = (Some(node.major()), Some(node.minor()));
@@ -143,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn devices_have_numbers() {
+    fn device_numbers_are_looked_up() {
         let found = find(&[device("/dev/null", "/dev/nothing")]).unwrap();
         let node = &found[0].node;
         assert_eq!(
@@ -151,11 +160,11 @@ mod tests {
             (1, 3, LinuxDeviceType::C)
         );
         assert_eq!(node.path(), Path::new("/dev/nothing"));
-        let folder = find(&[device("/dev", "/dev")]).unwrap();
+        let dir = find(&[device("/dev", "/dev")]).unwrap();
         let zero = Path::new("/dev/zero");
-        assert!(folder.iter().any(|one| one.node.path() == zero));
+        assert!(dir.iter().any(|one| one.node.path() == zero));
         for bad in ["/etc/passwd", "/dev/no-such-device"] {
-            let error = find(&[device(bad, bad)]).unwrap_err();
+            let error = find(&[device(bad, bad)]).unwrap_err().to_string();
             assert!(error.contains(bad), "{error}");
         }
     }

@@ -1,4 +1,4 @@
-//! `DockerInfo.parameters`: the options of `docker run`, in the spellings that people use.
+//! Parses `DockerInfo.parameters`, the options of `docker run`.
 
 mod apply;
 pub mod options;
@@ -14,41 +14,35 @@ pub use values::bytes;
 pub(crate) use values::signal;
 use volumes::Mounted;
 
-/// An option that was given, under the name that Docker's manual has for it.
+use crate::error::{DescribeError, ValueError};
+
+/// A given option, under its canonical name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Parameter {
-    /// Without dashes in front: `cap-add`.
+    /// The name without leading dashes, such as `cap-add`.
     pub name: &'static str,
     pub value: String,
 }
 
-impl Parameter {
-    fn failed(&self, why: &str) -> String {
-        format!("docker parameter '{}': {why}", self.name)
-    }
-}
-
-/// All parameters of a container, or which one is unknown or refused, and why.
-pub fn parameters(docker: &DockerInfo) -> Result<Vec<Parameter>, String> {
+/// Parses all parameters, and rejects unknown and unsupported ones by name.
+pub fn parameters(docker: &DockerInfo) -> Result<Vec<Parameter>, DescribeError> {
     let given = docker.parameters.iter().map(|parameter| {
         let (mut key, mut value) = (parameter.key.as_str(), parameter.value.as_str());
-        // As it stands on a command line.
+        // The key may hold `name=value`, as on a command line.
         if let Some((before, after)) = key.split_once('=').filter(|_| value.is_empty()) {
             (key, value) = (before, after);
         }
         let Some(known) = options::find(key) else {
-            return Err(format!(
-                "docker parameter '{key}': `docker run` has no such option"
-            ));
+            return Err(ValueError::UnknownOption.in_parameter(key));
         };
         let found = Parameter {
             name: known.name,
             value: value.into(),
         };
         match known.handling {
-            Handling::Refused(why) => Err(found.failed(&format!("not supported: {why}"))),
-            Handling::OnlyOff(why) if values::is_on(value) != Ok(false) => {
-                Err(found.failed(&format!("not supported: {why}")))
+            Handling::OnlyOff(_) if values::is_on(value) == Ok(false) => Ok(found),
+            Handling::Refused(advice) | Handling::OnlyOff(advice) => {
+                Err(ValueError::Unsupported { advice }.in_parameter(found.name))
             }
             _ => Ok(found),
         }
@@ -56,9 +50,9 @@ pub fn parameters(docker: &DockerInfo) -> Result<Vec<Parameter>, String> {
     given.collect()
 }
 
-/// The parameters `volume` and `mount` as Mesos describes volumes. Resolve them with those of
-/// `ContainerInfo.volumes`, and give all of them as `Resolved::mounts`.
-pub fn volumes(docker: &DockerInfo) -> Result<Vec<Volume>, String> {
+/// Converts the parameters `volume` and `mount` to Mesos volumes. The agent resolves them together
+/// with `ContainerInfo.volumes`, and passes the result as `Resolved::mounts`.
+pub fn volumes(docker: &DockerInfo) -> Result<Vec<Volume>, DescribeError> {
     let parameters = parameters(docker)?;
     let named = parameters.iter().rfind(|one| one.name == "volume-driver");
     let driver = named.map(|one| one.value.trim());
@@ -68,13 +62,13 @@ pub fn volumes(docker: &DockerInfo) -> Result<Vec<Volume>, String> {
             "volume" => volumes::volume(&one.value, driver),
             "mount" => match volumes::mount(&one.value, driver) {
                 Ok(Mounted::Volume(volume)) => Ok(*volume),
-                // It needs nothing of the agent.
+                // A tmpfs has no source to resolve.
                 Ok(Mounted::Tmpfs(_)) => return None,
-                Err(why) => Err(why),
+                Err(error) => Err(error),
             },
             _ => return None,
         };
-        Some(volume.map_err(|why| one.failed(&why)))
+        Some(volume.map_err(|error| error.in_parameter(one.name)))
     });
     volumes.collect()
 }

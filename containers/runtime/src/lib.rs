@@ -1,8 +1,8 @@
-//! From Mesos' description of a container to an OCI bundle, and the runtimes that run it.
+//! Converts a Mesos container description to an OCI bundle, and runs it with crun or runc.
 //!
 //! ```text
 //!  agent     ContainerInfo, CommandInfo, image config, Resolved
-//!               │ describe (pure: every field and docker parameter is done or refused by its name)
+//!               │ describe (pure: every field and docker parameter is applied or rejected by name)
 //!               ▼
 //!            Container ── serialized with Bundle ──► launcher (one thread, a subreaper)
 //!                                                       │ prepare   mounts, users, config.json
@@ -25,10 +25,11 @@ pub mod container;
 pub mod describe;
 mod devices;
 pub mod docker;
+mod error;
 mod image_volumes;
 mod machine;
+mod mounts;
 mod new_volume;
-mod own_mounts;
 mod ownership;
 mod programs;
 mod propagation;
@@ -39,6 +40,7 @@ mod users;
 
 pub use bundle::{Bundle, Root};
 pub use container::{Account, Container, LogOptions, Mount, Ownership, WindowSize};
-pub use describe::{Defaults, Resolved, Wanted, describe};
-pub use own_mounts::leave_those_of_others;
+pub use describe::{Defaults, Request, Resolved, describe};
+pub use error::{DescribeError, Error, ValueError};
+pub use mounts::unshare_mounts;
 pub use runtime::{Created, ExecRequest, Runtime};

@@ -1,6 +1,7 @@
-//! What only the machine and the mounted image know about a container.
+//! Resolves the parts of a container that depend on the host and on the mounted image.
 
 use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use oci_spec::runtime::{Capabilities, PosixRlimit, PosixRlimitType};
@@ -8,21 +9,22 @@ use rustix::process::{Resource, getrlimit, setrlimit};
 
 use crate::bundle::Root;
 use crate::container::{Container, Mount, Seccomp, User};
+use crate::error::Error;
 use crate::spec::Found;
 use crate::users::Users;
 use crate::{capabilities, devices, programs, seccomp};
 
-/// Looks everything up, and refuses what the machine cannot do.
+/// Looks up users, devices and helper binaries, and rejects what the host cannot provide.
 pub fn look_up(
     container: &Container,
     kind: &Root,
     root: PathBuf,
     bundle: &Path,
-) -> Result<Found, String> {
+) -> Result<Found, Error> {
     if *kind == Root::Host {
         check_targets(container)?;
     }
-    let users = Users::read(&root).map_err(|error| format!("the users of the image: {error}"))?;
+    let users = Users::read(&root).map_err(|error| Error::io("read the image's users", error))?;
     let mut account = match &container.user {
         User::Account(account) => account.clone(),
         User::Named(name) => users.account(name)?,
@@ -33,7 +35,7 @@ pub fn look_up(
     let available = available_capabilities()?;
     let missing = container.required_capabilities.difference(&available);
     if let Some(missing) = missing.into_iter().next() {
-        return Err(format!("this machine has no capability {missing} to give"));
+        return Err(Error::MissingCapability(*missing));
     }
     check_security_modules(container)?;
     container.rlimits.iter().try_for_each(allow)?;
@@ -67,14 +69,16 @@ pub fn look_up(
         init: optional(
             container.init,
             &["docker-init", "tini-static", "catatonit"],
-            "the docker parameter 'init' needs the package 'tini'",
+            "init",
+            "the package 'tini'",
         )?,
         gpu_hook: optional(
             container.gpus,
             &["nvidia-container-runtime-hook"],
-            "the docker parameter 'gpus' needs NVIDIA's container toolkit",
+            "gpus",
+            "NVIDIA's container toolkit",
         )?,
-        can_protect_all: seccomp::version(&release) >= (5, 12),
+        has_recursive_read_only: seccomp::version(&release) >= (5, 12),
         single_files: container
             .mounts
             .iter()
@@ -88,18 +92,23 @@ pub fn look_up(
     })
 }
 
-/// Finds a program of the host that a container asks for.
-fn optional(is_wanted: bool, names: &[&str], missing: &str) -> Result<Option<PathBuf>, String> {
-    if !is_wanted {
+/// Finds the host binary that a Docker parameter needs, if the parameter is used.
+fn optional(
+    is_used: bool,
+    names: &[&str],
+    parameter: &'static str,
+    package: &'static str,
+) -> Result<Option<PathBuf>, Error> {
+    if !is_used {
         return Ok(None);
     }
     programs::find(names)
         .map(Some)
-        .ok_or_else(|| format!("{missing}, which this agent does not have"))
+        .ok_or(Error::MissingPackage { parameter, package })
 }
 
-/// Runtimes make the targets of mounts that are missing, and here that would be on the host.
-fn check_targets(container: &Container) -> Result<(), String> {
+/// Without an image, the runtime would create missing mount points on the host.
+fn check_targets(container: &Container) -> Result<(), Error> {
     // The working directory is the sandbox, where mount points may be created.
     let is_missing = |mount: &&Mount| {
         !mount.target.exists() && !mount.target.starts_with(&container.working_dir)
@@ -107,50 +116,43 @@ fn check_targets(container: &Container) -> Result<(), String> {
     let missing = container.mounts.iter().find(is_missing);
     match missing {
         None => Ok(()),
-        Some(mount) => Err(format!(
-            "the container has the root of the host, and there is no '{}' for its volume: make \
-             it, use a path below the sandbox, or an image",
-            mount.target.display()
-        )),
+        Some(mount) => Err(Error::MissingTarget(mount.target.clone())),
     }
 }
 
-/// What this process may give away.
-fn available_capabilities() -> Result<Capabilities, String> {
-    let failed = |why: &str| format!("the capabilities of the agent: {why}");
-    let status = fs::read_to_string("/proc/self/status");
-    let status = status.map_err(|error| failed(&error.to_string()))?;
-    let mask = |name: &str| {
-        let line = status.lines().find_map(|line| line.strip_prefix(name));
-        let mask = line.and_then(|text| u64::from_str_radix(text.trim(), 16).ok());
-        mask.ok_or_else(|| failed("/proc/self/status does not tell"))
-    };
-    Ok(capabilities::of_mask(mask("CapPrm:")? & mask("CapBnd:")?))
+/// The capabilities that this process can grant.
+fn available_capabilities() -> Result<Capabilities, Error> {
+    let status = procfs::process::Process::myself().and_then(|process| process.status());
+    let status = status
+        .map_err(|error| Error::io("read the agent's capabilities", io::Error::other(error)))?;
+    Ok(capabilities::of_mask(
+        status.capprm & status.capbnd.unwrap_or(u64::MAX),
+    ))
 }
 
-fn check_security_modules(container: &Container) -> Result<(), String> {
+fn check_security_modules(container: &Container) -> Result<(), Error> {
     let profile = container.apparmor_profile.as_deref();
     let needs_apparmor = profile.is_some_and(|name| !["", "unconfined"].contains(&name));
     if needs_apparmor && !Path::new("/sys/kernel/security/apparmor").exists() {
-        return Err("'security-opt': this machine has no AppArmor".into());
+        return Err(Error::NoSecurityModule("AppArmor"));
     }
     if container.selinux_label.is_some() && !Path::new("/sys/fs/selinux/enforce").exists() {
-        return Err("'security-opt': this machine has no SELinux".into());
+        return Err(Error::NoSecurityModule("SELinux"));
     }
     Ok(())
 }
 
-/// Limits of swap are known to version 2 only; version 1 counts memory and swap in one.
+/// Only cgroup v2 has a separate swap limit.
 fn is_unified(container: &Container) -> bool {
     let is_unified = Path::new("/sys/fs/cgroup/cgroup.controllers").exists();
     if container.swap_bytes.is_some() && !is_unified {
-        eprintln!("caprock launch: 'memory-swap' is not counted with cgroup v1");
+        eprintln!("caprock launch: 'memory-swap' is ignored with cgroup v1");
     }
     is_unified
 }
 
-/// The files in `/etc` that are about the network and not about the image, as the host has them.
-fn files(container: &Container, kind: &Root, bundle: &Path) -> Result<Vec<Mount>, String> {
+/// Copies the host's network files in `/etc`, unless the container has its own.
+fn files(container: &Container, kind: &Root, bundle: &Path) -> Result<Vec<Mount>, Error> {
     if *kind == Root::Host {
         return Ok(Vec::new());
     }
@@ -162,12 +164,12 @@ fn files(container: &Container, kind: &Root, bundle: &Path) -> Result<Vec<Mount>
         }
         let text = match (&container.hostname, name) {
             (Some(own), "hostname") => format!("{own}\n"),
-            // A host without the file has nothing to tell.
+            // A file that the host lacks stays empty.
             _ => fs::read_to_string(&target).unwrap_or_default(),
         };
         let source = bundle.join(name);
         fs::write(&source, text)
-            .map_err(|error| format!("Failed to write {}: {error}", source.display()))?;
+            .map_err(|error| Error::io(format!("write {}", source.display()), error))?;
         files.push(Mount {
             source,
             target,
@@ -177,24 +179,26 @@ fn files(container: &Container, kind: &Root, bundle: &Path) -> Result<Vec<Mount>
     Ok(files)
 }
 
-/// Makes sure that the container may have a limit: it cannot be above this process's own.
-fn allow(limit: &PosixRlimit) -> Result<(), String> {
+/// Raises this process's hard limit if needed, because the container's cannot exceed it.
+fn allow(limit: &PosixRlimit) -> Result<(), Error> {
     let resource = resource_of(limit.typ());
-    let wanted = Some(limit.hard()).filter(|hard| *hard != u64::MAX);
+    let requested = Some(limit.hard()).filter(|hard| *hard != u64::MAX);
     let mut own = getrlimit(resource);
-    let is_enough = match (wanted, own.maximum) {
+    let is_enough = match (requested, own.maximum) {
         (_, None) => true,
         (None, Some(_)) => false,
-        (Some(wanted), Some(allowed)) => wanted <= allowed,
+        (Some(requested), Some(allowed)) => requested <= allowed,
     };
     if is_enough {
         return Ok(());
     }
-    let (before, name) = (own.maximum.unwrap_or(u64::MAX), limit.typ());
-    own.maximum = wanted;
-    setrlimit(resource, own).map_err(|error| {
-        let wanted = wanted.map_or("unlimited".into(), |wanted| wanted.to_string());
-        format!("{name}: {wanted} is above the hard limit of the agent, {before}: {error}")
+    let allowed = own.maximum.unwrap_or(u64::MAX);
+    own.maximum = requested;
+    setrlimit(resource, own).map_err(|error| Error::Rlimit {
+        kind: limit.typ(),
+        requested: requested.map_or("unlimited".into(), |requested| requested.to_string()),
+        allowed,
+        source: error.into(),
     })
 }
 

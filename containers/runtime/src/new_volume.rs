@@ -1,5 +1,5 @@
-//! Volumes that begin with their first container: as in Docker, they get what its image has at
-//! their place, with the owners that its programs expect.
+//! Initializes new volumes. As in Docker, a new volume gets the image's contents at its target,
+//! with their owners.
 
 use std::fs::{self, File};
 use std::io;
@@ -12,65 +12,69 @@ use rustix::fs::{Mode, OFlags, ResolveFlags, openat2};
 use rustix::io::Errno;
 
 use crate::container::{Mount, User};
+use crate::error::Error;
 
-/// Makes those that are missing. `image` is the root of a container that has one, as the host sees
-/// it.
-pub fn make_missing(mounts: &[Mount], user: &User, image: Option<&Path>) -> Result<(), String> {
+/// Creates the missing volumes. `image` is the host path of the container's root filesystem, if it
+/// has an image.
+pub fn make_missing(mounts: &[Mount], user: &User, image: Option<&Path>) -> Result<(), Error> {
     let new = mounts.iter().filter(|mount| mount.begins_as_image);
     for mount in new.filter(|mount| !mount.source.exists()) {
         make(mount, user, image).map_err(|error| {
             let (source, target) = (mount.source.display(), mount.target.display());
-            format!("Failed to begin the volume {source} for '{target}': {error}")
+            Error::io(
+                format!("initialize the volume {source} for '{target}'"),
+                error,
+            )
         })?;
     }
     Ok(())
 }
 
 fn make(mount: &Mount, user: &User, image: Option<&Path>) -> io::Result<()> {
-    // It appears as a whole: another container may want the same one now.
+    // The volume is renamed into place, because another container may be creating it too.
     let name = mount
         .source
         .file_name()
         .unwrap_or_default()
         .to_string_lossy();
-    let aside = format!(".{name}.{}", std::process::id());
-    let aside = mount.source.with_file_name(aside);
-    remove(&aside)?;
-    fs::create_dir_all(&aside)?;
-    let folder = image.map(|root| folder_in(root, &mount.target));
-    match folder.transpose()?.flatten() {
-        Some(folder) => copy(&folder, &aside)?,
+    let staging = format!(".{name}.{}", std::process::id());
+    let staging = mount.source.with_file_name(staging);
+    remove(&staging)?;
+    fs::create_dir_all(&staging)?;
+    let directory = image.map(|root| dir_in(root, &mount.target));
+    match directory.transpose()?.flatten() {
+        Some(directory) => copy(&directory, &staging)?,
         None => {
             if let User::Account(account) = user {
-                chown(&aside, Some(account.uid), Some(account.gid))?;
+                chown(&staging, Some(account.uid), Some(account.gid))?;
             }
         }
     }
     match rustix::fs::renameat_with(
         rustix::fs::CWD,
-        &aside,
+        &staging,
         rustix::fs::CWD,
         &mount.source,
         rustix::fs::RenameFlags::NOREPLACE,
     ) {
-        Err(Errno::EXIST) => remove(&aside),
+        Err(Errno::EXIST) => remove(&staging),
         other => Ok(other?),
     }
 }
 
-/// A folder of the container, whose links lead nowhere else.
-fn folder_in(root: &Path, path: &Path) -> io::Result<Option<File>> {
+/// Opens a directory in the container, resolving symbolic links within its root.
+fn dir_in(root: &Path, path: &Path) -> io::Result<Option<File>> {
     let root = File::open(root)?;
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;
     let resolve = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
     match openat2(&root, path, flags, Mode::empty(), resolve) {
-        Ok(folder) => Ok(Some(folder.into())),
+        Ok(directory) => Ok(Some(directory.into())),
         Err(Errno::NOENT | Errno::NOTDIR) => Ok(None),
         Err(error) => Err(error.into()),
     }
 }
 
-/// With owners, links, attributes and devices, which is what `cp` knows best.
+/// `cp` preserves owners, links, extended attributes and device nodes.
 fn copy(from: &File, to: &Path) -> io::Result<()> {
     let from = format!("/proc/{}/fd/{}/.", std::process::id(), from.as_raw_fd());
     let output = Command::new("cp")
@@ -84,12 +88,12 @@ fn copy(from: &File, to: &Path) -> io::Result<()> {
     if output.status.success() {
         return Ok(());
     }
-    let said = String::from_utf8_lossy(&output.stderr);
-    Err(io::Error::other(format!("cp: {}", said.trim())))
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    Err(io::Error::other(format!("cp: {}", stderr.trim())))
 }
 
-fn remove(folder: &Path) -> io::Result<()> {
-    match fs::remove_dir_all(folder) {
+fn remove(directory: &Path) -> io::Result<()> {
+    match fs::remove_dir_all(directory) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         other => other,
     }
@@ -102,7 +106,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_new_volume_has_what_the_image_has_and_keeps_what_is_written() {
+    fn new_volume_is_initialized_from_the_image_only_once() {
         let dir = tempfile::tempdir().unwrap();
         let root = dir.path().join("root");
         fs::create_dir_all(root.join("srv/data/inner")).unwrap();

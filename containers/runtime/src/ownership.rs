@@ -12,9 +12,10 @@ use rustix::fs::{
 };
 
 use crate::container::{Account, Mount, Ownership};
+use crate::error::Error;
 
 /// Changes nothing for root, which can use the files as they are.
-pub fn apply(mounts: &[Mount], account: &Account) -> Result<(), String> {
+pub fn apply(mounts: &[Mount], account: &Account) -> Result<(), Error> {
     if account.uid == 0 {
         return Ok(());
     }
@@ -30,7 +31,7 @@ pub fn apply(mounts: &[Mount], account: &Account) -> Result<(), String> {
         };
         changed.map_err(|error| {
             let (source, uid) = (source.display(), account.uid);
-            format!("Failed to change the owner of {source} to user {uid}: {error}")
+            Error::io(format!("change the owner of {source} to user {uid}"), error)
         })?;
     }
     Ok(())

@@ -1,10 +1,10 @@
-//! Programs of the machine: runtimes, and what containers borrow.
+//! Finds binaries on the host: runtimes, hooks and init programs.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-/// Where programs are that a service may not have in its `PATH`.
-const FOLDERS: [&str; 7] = [
+/// Standard directories, which a service's `PATH` may lack.
+const DIRS: [&str; 7] = [
     "/usr/local/sbin",
     "/usr/local/bin",
     "/usr/sbin",
@@ -14,15 +14,15 @@ const FOLDERS: [&str; 7] = [
     "/usr/libexec/podman",
 ];
 
-/// The first of these programs that there is, by name or by absolute path.
+/// Returns the first of these binaries that is installed. Each is a name or an absolute path.
 pub fn find(names: &[&str]) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let folders: Vec<PathBuf> = std::env::split_paths(&path)
-        .filter(|folder| folder.is_absolute())
-        .chain(FOLDERS.map(PathBuf::from))
+    let dirs: Vec<PathBuf> = std::env::split_paths(&path)
+        .filter(|dir| dir.is_absolute())
+        .chain(DIRS.map(PathBuf::from))
         .collect();
     names.iter().find_map(|name| {
-        let places = folders.iter().map(|folder| folder.join(name));
+        let places = dirs.iter().map(|dir| dir.join(name));
         places.into_iter().find(|place| is_program(place))
     })
 }

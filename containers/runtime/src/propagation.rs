@@ -4,13 +4,17 @@
 
 use std::fs;
 use std::io;
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::path::Path;
 
-use rustix::fs::CWD;
+use procfs::FromBufRead;
+use procfs::process::{MountInfos, MountOptFields};
+
+use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 use rustix::mount::{MoveMountFlags, OpenTreeFlags, move_mount, open_tree};
 
 use crate::container::Mount;
+use crate::error::Error;
 
 /// Detached clones, each with the index of its mount.
 #[derive(Debug)]
@@ -18,18 +22,18 @@ pub struct SharedMounts(Vec<(usize, OwnedFd)>);
 
 impl SharedMounts {
     /// Must be called in the host's mount namespace.
-    pub fn clone_from_host(mounts: &[Mount]) -> Result<Self, String> {
+    pub fn clone_from_host(mounts: &[Mount]) -> Result<Self, Error> {
         let mounts = mounts.iter().enumerate();
         let shared = mounts.filter(|(_, mount)| mount.has_option("rshared"));
         let clones = shared.map(|(index, mount)| {
-            let clone = clone_shared(&mount.source).map_err(|error| failed(mount, &error))?;
+            let clone = clone_shared(&mount.source).map_err(|error| failed(mount, error))?;
             Ok((index, clone))
         });
-        clones.collect::<Result<_, String>>().map(Self)
+        clones.collect::<Result<_, Error>>().map(Self)
     }
 
     /// Mounts the clones in the bundle and makes them the sources of their volumes.
-    pub fn attach(self, bundle: &Path, mounts: &mut [Mount]) -> Result<(), String> {
+    pub fn attach(self, bundle: &Path, mounts: &mut [Mount]) -> Result<(), Error> {
         for (index, clone) in self.0 {
             let mount = &mut mounts[index];
             let source = bundle.join(format!("shared-{index}"));
@@ -40,7 +44,7 @@ impl SharedMounts {
             let flags = MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH;
             created
                 .and_then(|()| Ok(move_mount(&clone, "", CWD, &source, flags)?))
-                .map_err(|error| failed(mount, &error))?;
+                .map_err(|error| failed(mount, error))?;
             mount.source = source;
         }
         Ok(())
@@ -49,13 +53,15 @@ impl SharedMounts {
 
 fn clone_shared(source: &Path) -> io::Result<OwnedFd> {
     let original = open_tree(CWD, source, OpenTreeFlags::OPEN_TREE_CLOEXEC)?;
-    let info = fs::read_to_string(format!("/proc/thread-self/fdinfo/{}", original.as_raw_fd()))?;
-    let id = info.lines().find_map(|line| line.strip_prefix("mnt_id:"));
-    let mountinfo = fs::read("/proc/thread-self/mountinfo")?;
-    let is_shared = String::from_utf8_lossy(&mountinfo).lines().any(|line| {
-        let mut fields = line.split(' ');
-        fields.next() == id.map(str::trim) && fields.any(|field| field.starts_with("shared:"))
-    });
+    let id = statx(&original, "", AtFlags::EMPTY_PATH, StatxFlags::MNT_ID)?.stx_mnt_id;
+    // Mount points need not be UTF-8.
+    let text = String::from_utf8_lossy(&fs::read("/proc/thread-self/mountinfo")?).into_owned();
+    let mounts = MountInfos::from_buf_read(text.as_bytes()).map_err(io::Error::other)?;
+    let mount = mounts
+        .iter()
+        .find(|mount| u64::try_from(mount.mnt_id) == Ok(id));
+    let mut fields = mount.into_iter().flat_map(|mount| &mount.opt_fields);
+    let is_shared = fields.any(|field| matches!(field, MountOptFields::Shared(_)));
     if !is_shared {
         return Err(io::Error::other(
             "it is not on a shared mount; run 'mount --make-shared' on its mount point",
@@ -67,7 +73,10 @@ fn clone_shared(source: &Path) -> io::Result<OwnedFd> {
     Ok(open_tree(CWD, source, flags)?)
 }
 
-fn failed(mount: &Mount, error: &io::Error) -> String {
+fn failed(mount: &Mount, error: io::Error) -> Error {
     let source = mount.source.display();
-    format!("Failed to mount {source} with bidirectional propagation: {error}")
+    Error::io(
+        format!("mount {source} with bidirectional propagation"),
+        error,
+    )
 }

@@ -1,4 +1,4 @@
-//! OCI runtimes as programs: crun and runc.
+//! Finds and calls the OCI runtimes crun and runc.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -10,34 +10,32 @@ use std::process::{Command, ExitStatus, Stdio};
 use serde::{Deserialize, Serialize};
 
 use crate::container::{Account, WindowSize};
+use crate::error::Error;
 use crate::programs;
 
-/// The first one starts containers in half the time.
-const USUAL: [&str; 2] = ["crun", "runc"];
+/// crun is preferred, because it starts containers in half the time.
+const DEFAULTS: [&str; 2] = ["crun", "runc"];
 
-/// A program that runs bundles, and where it keeps its state.
+/// An OCI runtime and its state directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Runtime {
     pub program: PathBuf,
-    /// `--root`; a folder that is gone after a reboot is best.
+    /// The runtime's `--root`, ideally in a directory that a reboot clears.
     pub state_dir: PathBuf,
 }
 
 impl Runtime {
-    /// The program that is named, by path or by name; else crun, else runc.
-    pub fn find(named: Option<&Path>, state_dir: PathBuf) -> Result<Self, String> {
+    /// Finds the named runtime, or by default crun, then runc.
+    pub fn find(named: Option<&Path>, state_dir: PathBuf) -> Result<Self, Error> {
         let program = match named {
-            None => programs::find(&USUAL).ok_or(
-                "containers need crun or runc, and neither is installed: 'apt install crun'",
-            )?,
-            Some(name) => named_program(name)
-                .ok_or_else(|| format!("there is no runtime '{}' here", name.display()))?,
+            None => programs::find(&DEFAULTS).ok_or(Error::NoRuntime)?,
+            Some(name) => named_program(name).ok_or_else(|| Error::UnknownRuntime(name.into()))?,
         };
         Ok(Self { program, state_dir })
     }
 
-    /// Whether containers can begin in the control group of whoever calls it.
-    pub fn can_leave_groups_alone(&self) -> bool {
+    /// Whether the runtime can start a container in its caller's cgroup.
+    pub fn can_skip_cgroups(&self) -> bool {
         self.is_crun()
     }
 
@@ -46,23 +44,21 @@ impl Runtime {
         name.to_string_lossy().contains("crun")
     }
 
-    /// Runs a command whose errors go to a file: what it starts may keep its output open for ever.
+    /// Runs a runtime command. Errors are read from a log file, because the container keeps the
+    /// runtime's output open.
     pub(crate) fn run(
         &self,
         log: &Path,
         flags: &[&str],
         arguments: &[&OsStr],
-        folder: &Path,
+        dir: &Path,
         input: Stdio,
-    ) -> Result<(), String> {
+    ) -> Result<(), Error> {
         let what = arguments.first().copied().unwrap_or_default().display();
-        let failed = |why: &str| {
-            let program = self.program.display();
-            format!("{program} {what} failed: {why}")
-        };
+        let failed = |error| Error::io(format!("run {} {what}", self.program.display()), error);
         match fs::remove_file(log) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                return Err(failed(&error.to_string()));
+                return Err(failed(error));
             }
             _ => {}
         }
@@ -74,31 +70,35 @@ impl Runtime {
             .args(["--log-format", "json"])
             .args(flags)
             .args(arguments)
-            .current_dir(folder)
+            .current_dir(dir)
             .stdin(input)
             .status();
-        let status = status.map_err(|error| failed(&error.to_string()))?;
+        let status = status.map_err(failed)?;
         if status.success() {
             return Ok(());
         }
         let text = fs::read_to_string(log).unwrap_or_default();
-        Err(failed(&cause(&text, status)))
+        Err(Error::Runtime {
+            program: self.program.clone(),
+            command: what.to_string(),
+            message: cause(&text, status),
+        })
     }
 }
 
-/// By path, by name, or as Docker's configuration calls it.
+/// Resolves a path, a binary name, or a runtime name from Docker's configuration.
 fn named_program(name: &Path) -> Option<PathBuf> {
     let text = name.to_str()?;
-    let usual = match text {
+    let binary = match text {
         "io.containerd.runc.v1" | "io.containerd.runc.v2" => "runc",
         "nvidia" => "nvidia-container-runtime",
         "kata" => "kata-runtime",
         other => other,
     };
-    programs::find(&[usual])
+    programs::find(&[binary])
 }
 
-/// The last error of a log with a JSON object a line.
+/// The last error in a log of JSON lines.
 fn cause(log: &str, status: ExitStatus) -> String {
     #[derive(Deserialize)]
     struct Line {
@@ -117,31 +117,32 @@ fn cause(log: &str, status: ExitStatus) -> String {
     }
 }
 
-/// A container whose program does not run yet.
+/// A container that is created but not started.
 #[derive(Debug)]
 pub struct Created {
-    /// As the host sees it.
+    /// The PID in the host's namespace.
     pub pid: u32,
-    /// The other end of its terminal, if it has one.
+    /// The master side of its terminal, if it has one.
     pub terminal: Option<OwnedFd>,
 }
 
-/// Another program for a container that runs.
+/// A command to run in a running container.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExecRequest {
     /// The program and its arguments.
     pub args: Vec<String>,
-    /// On top of the container's.
+    /// Variables that are added to the container's.
     pub environment: Vec<(String, String)>,
-    /// None: the container's.
+    /// Defaults to the container's.
     pub working_dir: Option<PathBuf>,
-    /// None: the container's.
+    /// Defaults to the container's.
     pub account: Option<Account>,
-    /// It gets a terminal of this size, and who listens in the folder gets the other end: see
-    /// [`crate::console`].
+    /// If set, the command gets a terminal, whose master side is sent to the socket in the
+    /// request's directory: see [`crate::console`].
     pub terminal: Option<WindowSize>,
-    /// A folder for this request alone.
-    pub folder: PathBuf,
+    /// A directory for this request's files.
+    #[serde(rename = "folder")]
+    pub dir: PathBuf,
 }
 
 #[cfg(test)]
@@ -151,7 +152,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_cause_is_in_the_log() {
+    fn error_is_taken_from_the_runtime_log() {
         let log = r#"{"level":"warning","msg":"old"}
             {"msg":"no such file","level":"error","time":"now"}
             {"level":"debug","msg":"bye"}"#;
@@ -161,11 +162,11 @@ mod tests {
     }
 
     #[test]
-    fn runtimes_by_name_and_path() {
+    fn runtimes_are_found_by_name_or_path() {
         let find = |name: &str| Runtime::find(Some(Path::new(name)), "/run/x".into());
         assert_eq!(find("/bin/sh").unwrap().program, Path::new("/bin/sh"));
         assert!(find("sh").unwrap().program.is_absolute());
-        let error = find("no-such-runtime").unwrap_err();
+        let error = find("no-such-runtime").unwrap_err().to_string();
         assert!(error.contains("'no-such-runtime'"), "{error}");
     }
 }

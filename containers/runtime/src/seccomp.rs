@@ -1,4 +1,4 @@
-//! Which system calls a container may make: profiles in Docker's format, and its default one.
+//! Seccomp profiles in Docker's format, and the default profile.
 
 mod default_profile;
 
@@ -10,7 +10,9 @@ use oci_spec::runtime::{
 };
 use serde::Deserialize;
 
-/// A profile before it is known for which machine and which capabilities.
+use crate::error::Error;
+
+/// A profile whose conditions have not been evaluated yet.
 #[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Profile {
@@ -40,7 +42,7 @@ struct ArchMap {
 struct Rule {
     #[serde(default)]
     names: Vec<String>,
-    /// The form of old profiles.
+    /// Old profiles have one name per rule.
     #[serde(default)]
     name: Option<String>,
     action: LinuxSeccompAction,
@@ -54,26 +56,26 @@ struct Rule {
     excludes: Option<Condition>,
 }
 
-/// When a rule counts.
+/// A condition under which a rule applies.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Condition {
     #[serde(default)]
     caps: Option<Vec<String>>,
-    /// In the words of Go: `amd64`.
+    /// Go's architecture names, such as `amd64`.
     #[serde(default)]
     arches: Option<Vec<String>>,
     #[serde(default)]
     min_kernel: Option<String>,
 }
 
-/// What the profile is applied to.
+/// The container and host for which a profile is resolved.
 #[derive(Debug, Clone)]
 pub struct Target<'a> {
     pub capabilities: &'a Capabilities,
-    /// As `uname -r` has it.
+    /// The output of `uname -r`.
     pub kernel: &'a str,
-    /// As Rust has it: `x86_64`.
+    /// Rust's architecture name, such as `x86_64`.
     pub arch: &'a str,
 }
 
@@ -82,15 +84,16 @@ pub fn default_profile(target: &Target<'_>) -> LinuxSeccomp {
     default_profile::profile(target).resolved(target)
 }
 
-/// The profile in a file, in Docker's format or as in `config.json`.
-pub fn read(path: &Path, target: &Target<'_>) -> Result<LinuxSeccomp, String> {
-    let failed = |error: String| format!("the seccomp profile {}: {error}", path.display());
-    let text = std::fs::read_to_string(path).map_err(|error| failed(error.to_string()))?;
-    // Files that were saved on Windows begin with a mark.
-    let text = text.trim_start_matches('\u{feff}');
-    let profile: Profile = serde_json::from_str(text).map_err(|error| failed(error.to_string()))?;
+/// Reads a profile in Docker's format or in that of `config.json`.
+pub fn read(path: &Path, target: &Target<'_>) -> Result<LinuxSeccomp, Error> {
+    let text = caprock_process::source::read_file(path)
+        .map_err(|error| Error::io("read a seccomp profile", error))?;
+    let profile: Profile = serde_json::from_str(&text).map_err(|source| Error::SeccompSyntax {
+        path: path.into(),
+        source,
+    })?;
     if profile.architectures.is_some() && profile.arch_map.is_some() {
-        return Err(failed("has both 'architectures' and 'archMap'".into()));
+        return Err(Error::SeccompArchitectures(path.into()));
     }
     Ok(profile.resolved(target))
 }
@@ -107,7 +110,9 @@ impl Profile {
             std::iter::once(map.architecture).chain(others).collect()
         });
         let rules = self.syscalls.into_iter().flatten();
-        let rules = rules.filter(|rule| rule.counts(target)).map(Rule::resolved);
+        let rules = rules
+            .filter(|rule| rule.applies(target))
+            .map(Rule::resolved);
         let mut seccomp = LinuxSeccomp::default();
         seccomp
             .set_default_action(self.default_action)
@@ -120,7 +125,7 @@ impl Profile {
 }
 
 impl Rule {
-    fn counts(&self, target: &Target<'_>) -> bool {
+    fn applies(&self, target: &Target<'_>) -> bool {
         let included = self
             .includes
             .as_ref()
@@ -144,7 +149,8 @@ impl Rule {
 }
 
 impl Condition {
-    /// All capabilities that are named, one of the architectures, and the kernel.
+    /// Whether the target has all the capabilities, one of the architectures, and the kernel
+    /// version.
     fn all_hold(&self, target: &Target<'_>) -> bool {
         let caps = self.caps.iter().flatten();
         let arches = self.arches.as_ref().filter(|arches| !arches.is_empty());
@@ -174,7 +180,7 @@ fn has(target: &Target<'_>, name: &str) -> bool {
         .is_ok_and(|one| target.capabilities.contains(&one))
 }
 
-/// Major and minor of `6.1.0-18-amd64`.
+/// The major and minor version of a release such as `6.1.0-18-amd64`.
 pub fn version(release: &str) -> (u32, u32) {
     let mut numbers = release
         .split(|letter: char| !letter.is_ascii_digit())
@@ -218,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn the_default_goes_by_capabilities() {
+    fn default_profile_depends_on_capabilities() {
         let docker = of_mask(0xa804_25fb);
         let all = of_mask(u64::MAX);
         let of = |capabilities, arch| {
@@ -257,9 +263,9 @@ mod tests {
     }
 
     #[test]
-    fn files_as_people_have_them() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("profile.json");
+    fn profiles_are_read_in_docker_and_oci_formats() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("profile.json");
         let capabilities = of_mask(1);
         let target = Target {
             capabilities: &capabilities,
@@ -278,7 +284,7 @@ mod tests {
         assert_eq!(names, [true, true, false, true]);
         assert_eq!(profile.architectures().as_ref().unwrap().len(), 2);
         std::fs::write(&path, r#"{"syscalls":[]}"#).unwrap();
-        let error = read(&path, &target).unwrap_err();
+        let error = read(&path, &target).unwrap_err().to_string();
         assert!(
             error.contains("profile.json") && error.contains("defaultAction"),
             "{error}"

@@ -1,4 +1,4 @@
-//! From a container to the `config.json` that runtimes read.
+//! Converts a container description to the runtime's `config.json`.
 
 use std::path::{Path, PathBuf};
 
@@ -12,10 +12,10 @@ use crate::{capabilities, devices};
 
 const VERSION: &str = "1.0.2";
 
-/// Where the small init is, inside.
+/// The path of the init binary inside the container.
 pub const INIT: &str = "/sbin/docker-init";
 
-/// What Docker hides of `/proc` and `/sys`, as it tells about the host.
+/// Paths that Docker masks, because they expose host information.
 const MASKED: [&str; 12] = [
     "/proc/acpi",
     "/proc/asound",
@@ -30,7 +30,7 @@ const MASKED: [&str; 12] = [
     "/sys/devices/virtual/powercap",
     "/sys/firmware",
 ];
-/// What would change the host.
+/// Paths through which a container could change the host.
 const READ_ONLY: [&str; 5] = [
     "/proc/bus",
     "/proc/fs",
@@ -39,34 +39,33 @@ const READ_ONLY: [&str; 5] = [
     "/proc/sysrq-trigger",
 ];
 
-/// What the machine and the image say about a container.
+/// The parts of a container that were resolved on the host and in the image.
 #[derive(Debug, Clone, Default)]
 pub struct Found {
-    /// Its root, mounted.
+    /// The mounted root filesystem.
     pub root: PathBuf,
-    /// Whether that is the root of the host.
+    /// Whether that is the host's root.
     pub is_host: bool,
     pub account: Account,
     pub devices: Vec<devices::Found>,
-    /// The capabilities that there are to give.
+    /// The capabilities that the host can grant.
     pub capabilities: Capabilities,
     pub seccomp: Option<LinuxSeccomp>,
     /// Files like `/etc/hosts`.
     pub files: Vec<Mount>,
-    /// A small init on the host.
+    /// The host path of the init binary.
     pub init: Option<PathBuf>,
     pub gpu_hook: Option<PathBuf>,
-    /// Whether what is mounted below a read-only mount is so, too (Linux 5.12).
-    pub can_protect_all: bool,
-    /// Sources of mounts that are no folders, so that nothing can be below them. crun refuses to
-    /// protect all of a file.
+    /// Whether the kernel supports recursive read-only mounts (Linux 5.12).
+    pub has_recursive_read_only: bool,
+    /// Mount sources that are not directories. crun refuses to mount them recursively read-only.
     pub single_files: Vec<PathBuf>,
-    /// Whether control groups are those of version 2 alone.
+    /// Whether the host uses only cgroup v2.
     pub is_unified: bool,
 }
 
 impl Container {
-    /// The whole description for the runtime.
+    /// Builds the OCI runtime specification.
     pub fn to_spec(&self, found: &Found) -> Spec {
         let mut root = Root::default();
         root.set_path(found.root.clone())
@@ -187,12 +186,12 @@ impl Container {
         let given: Vec<&Mount> = found.files.iter().chain(&self.mounts).collect();
         let is_free =
             |mount: &SpecMount| given.iter().all(|one| one.target != *mount.destination());
-        let mut all = self.of_system(found);
+        let mut all = self.system_mounts(found);
         all.retain(is_free);
         let given = given.into_iter();
         all.extend(given.map(|mount| {
             let is_file = found.single_files.contains(&mount.source);
-            bound(mount, found.can_protect_all && !is_file)
+            bound(mount, found.has_recursive_read_only && !is_file)
         }));
         if let Some(init) = &found.init {
             let init = Mount {
@@ -206,8 +205,8 @@ impl Container {
         all
     }
 
-    /// What every program expects, as Docker mounts it.
-    fn of_system(&self, found: &Found) -> Vec<SpecMount> {
+    /// The standard mounts, with Docker's options.
+    fn system_mounts(&self, found: &Found) -> Vec<SpecMount> {
         let safe = ["nosuid", "noexec", "nodev"];
         let access = if self.privileged { "rw" } else { "ro" };
         let mut all = vec![
@@ -237,9 +236,9 @@ impl Container {
                 &[&safe[..], &["relatime", access]].concat(),
             ),
         ];
-        if let Some(folder) = &self.shm {
+        if let Some(dir) = &self.shm {
             let shared = Mount {
-                source: folder.clone(),
+                source: dir.clone(),
                 target: "/dev/shm".into(),
                 ..Mount::default()
             };
@@ -252,8 +251,8 @@ impl Container {
         all
     }
 
-    /// `/proc` and `/sys` show what is in a namespace. Where the host's are there already, with the
-    /// same namespace, they cannot be mounted once more.
+    /// Mounts `/proc` or `/sys`. A container with the host's root and the host's namespace gets a
+    /// bind mount, because a second mount would fail.
     fn kernel_mount(&self, found: &Found, path: &str, kind: &str, options: &[&str]) -> SpecMount {
         let shown = match kind {
             "proc" => &self.namespaces.pid,
@@ -268,11 +267,11 @@ impl Container {
             read_only: options.contains(&"ro"),
             ..Mount::default()
         };
-        bound(&of_host, found.can_protect_all)
+        bound(&of_host, found.has_recursive_read_only)
     }
 }
 
-/// None where it is not known.
+/// Returns `None` if the size is unknown.
 pub fn console_size(size: WindowSize) -> Option<oci_spec::runtime::Box> {
     let console = BoxBuilder::default().height(size.rows).width(size.columns);
     let console = console.build().expect("all parts are there");
@@ -289,7 +288,7 @@ fn of_kind(target: &str, kind: &str, options: &[&str]) -> SpecMount {
     mount
 }
 
-fn bound(mount: &Mount, can_protect_all: bool) -> SpecMount {
+fn bound(mount: &Mount, has_recursive_read_only: bool) -> SpecMount {
     let mut options = mount.options.clone();
     let is_bound = mount.file_system.is_none();
     if is_bound {
@@ -300,11 +299,13 @@ fn bound(mount: &Mount, can_protect_all: bool) -> SpecMount {
             options.push("rprivate".into());
         }
     }
-    options.push(match (mount.read_only, is_bound && can_protect_all) {
-        (true, true) => "rro".into(),
-        (true, false) => "ro".into(),
-        (false, _) => "rw".into(),
-    });
+    options.push(
+        match (mount.read_only, is_bound && has_recursive_read_only) {
+            (true, true) => "rro".into(),
+            (true, false) => "ro".into(),
+            (false, _) => "rw".into(),
+        },
+    );
     let kind = mount.file_system.as_deref().unwrap_or("bind");
     let has_source = !mount.source.as_os_str().is_empty();
     let source = if has_source {
@@ -320,7 +321,7 @@ fn bound(mount: &Mount, can_protect_all: bool) -> SpecMount {
     spec
 }
 
-/// The hook mounts the driver and makes the devices, before the program runs.
+/// The hook mounts the driver and creates the device nodes before the command starts.
 fn gpu_hooks(program: &Path) -> Hooks {
     let mut hook = Hook::default();
     let name = program.file_name().unwrap_or_default().to_string_lossy();
@@ -337,12 +338,12 @@ mod tests {
     use caprock_proto::mesos::v1::{CommandInfo, ContainerInfo};
 
     use super::*;
-    use crate::describe::{Defaults, Resolved, Wanted, describe};
+    use crate::describe::{Defaults, Request, Resolved, describe};
 
     fn spec(parameters: &str, found: &Found) -> Spec {
         let info =
             format!(r#"{{"type":"DOCKER","docker":{{"image":"a","parameters":[{parameters}]}}}}"#);
-        let wanted = Wanted {
+        let request = Request {
             info: &ContainerInfo::from_json(info.as_bytes()).unwrap(),
             command: &CommandInfo::from_json(br#"{"value":"ls"}"#).unwrap(),
             image: Some(&serde_json::from_str("{}").unwrap()),
@@ -352,12 +353,12 @@ mod tests {
             memory_bytes: Some(1 << 20),
             ..Resolved::default()
         };
-        let container = describe(wanted, resolved, &Defaults::default()).unwrap();
+        let container = describe(request, resolved, &Defaults::default()).unwrap();
         container.to_spec(found)
     }
 
     #[test]
-    fn what_the_machine_lends() {
+    fn host_init_and_gpu_hook_are_added() {
         let found = Found {
             init: Some("/usr/bin/tini-static".into()),
             gpu_hook: Some("/usr/bin/nvidia-container-runtime-hook".into()),
@@ -385,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn a_volume_takes_the_place_of_what_is_usual() {
+    fn volume_replaces_a_standard_mount() {
         let tmpfs = r#"{"key":"tmpfs","value":"/dev/shm:size=1m"}"#;
         let spec = spec(tmpfs, &Found::default());
         let mounts = spec.mounts().as_ref().unwrap().iter();

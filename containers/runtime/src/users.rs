@@ -1,4 +1,4 @@
-//! Users and groups of an image: its own `/etc/passwd` and `/etc/group`, as Docker reads them.
+//! Resolves users and groups in an image's `/etc/passwd` and `/etc/group`, as Docker does.
 
 use std::io::Read;
 use std::path::Path;
@@ -6,13 +6,14 @@ use std::path::Path;
 use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, openat, openat2};
 
 use crate::container::Account;
+use crate::error::Error;
 
-/// More than any image has; what is behind it is not looked at.
+/// Anything beyond this size is ignored.
 const FILE_MAX_BYTES: u64 = 4 << 20;
-/// Docker's limit: half of the numbers that Linux has.
+/// Docker's limit for user and group IDs.
 const ID_MAX: u32 = i32::MAX as u32;
 
-/// The texts of the two files.
+/// The contents of the two files.
 #[derive(Debug, Clone, Default)]
 pub struct Users {
     pub passwd: String,
@@ -20,7 +21,7 @@ pub struct Users {
 }
 
 impl Users {
-    /// From the files below a root; those that are missing are empty. Links do not lead out of it.
+    /// Reads the files, resolving symbolic links within the root. A missing file counts as empty.
     pub fn read(root: &Path) -> std::io::Result<Self> {
         let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC;
         let root = openat(CWD, root, flags, Mode::empty())?;
@@ -46,21 +47,21 @@ impl Users {
         })
     }
 
-    /// `user[:group]`, names or numbers; nothing is root.
-    pub fn account(&self, wanted: &str) -> Result<Account, String> {
-        let (user, group) = match wanted.trim().split_once(':') {
+    /// Resolves `user[:group]`, by name or number. An empty user means root.
+    pub fn account(&self, query: &str) -> Result<Account, Error> {
+        let (user, group) = match query.trim().split_once(':') {
             Some((user, group)) => (
                 user.trim(),
                 Some(group.trim()).filter(|one| !one.is_empty()),
             ),
-            None => (wanted.trim(), None),
+            None => (query.trim(), None),
         };
         let user = if user.is_empty() { "0" } else { user };
         let (name, uid, gid) = match (self.user(user), id(user)) {
             (Some((name, uid, gid)), _) => (Some(name), uid, gid),
             (None, Some(uid)) => (None, uid, 0),
             (None, None) => {
-                return Err(format!("the image has no user '{user}' in /etc/passwd"));
+                return Err(Error::UnknownUser(user.into()));
             }
         };
         if let Some(group) = group {
@@ -81,17 +82,17 @@ impl Users {
         Ok(Account { uid, gid, groups })
     }
 
-    /// The number of a group, by name or number.
-    pub fn group(&self, wanted: &str) -> Result<u32, String> {
-        let named = self.groups().find(|(name, ..)| *name == wanted);
+    /// Resolves a group by name or number.
+    pub fn group(&self, query: &str) -> Result<u32, Error> {
+        let named = self.groups().find(|(name, ..)| *name == query);
         named
             .map(|(_, gid, _)| gid)
-            .or_else(|| id(wanted))
-            .ok_or_else(|| format!("the image has no group '{wanted}' in /etc/group"))
+            .or_else(|| id(query))
+            .ok_or_else(|| Error::UnknownGroup(query.into()))
     }
 
-    /// By name, else by number.
-    fn user(&self, wanted: &str) -> Option<(&str, u32, u32)> {
+    /// Looks up a user by name, then by number.
+    fn user(&self, query: &str) -> Option<(&str, u32, u32)> {
         let users = || {
             self.passwd.lines().filter_map(|line| {
                 let mut fields = line.split(':');
@@ -100,10 +101,10 @@ impl Users {
                 Some((name, uid, id(fields.next()?)?))
             })
         };
-        let by_name = users().find(|(name, ..)| *name == wanted);
+        let by_name = users().find(|(name, ..)| *name == query);
         by_name.or_else(|| {
-            let wanted = id(wanted)?;
-            users().find(|(_, uid, _)| *uid == wanted)
+            let query = id(query)?;
+            users().find(|(_, uid, _)| *uid == query)
         })
     }
 
@@ -126,14 +127,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_numbers_and_groups() {
+    fn users_and_groups_resolve_by_name_or_number() {
         let users = Users {
             passwd: "root:x:0:0:root:/root:/bin/sh\r\nbroken\nweb:x:33:34::/:\n7:x:70:71::/:\n"
                 .into(),
             group: "root:x:0:\nweb:x:34:\naudio:x:29:web,x\nten:x:10:other\n".into(),
         };
-        let of = |wanted: &str| {
-            let account = users.account(wanted)?;
+        let of = |query: &str| {
+            let account = users.account(query).map_err(|error| error.to_string())?;
             Ok::<_, String>((account.uid, account.gid, account.groups))
         };
         assert_eq!(of(""), Ok((0, 0, vec![0])));
@@ -155,7 +156,7 @@ mod tests {
                 .contains("'staff' in /etc/group")
         );
         assert!(of("4294967295").is_err());
-        assert_eq!(users.group("audio"), Ok(29));
+        assert_eq!(users.group("audio").unwrap(), 29);
     }
 
     #[test]
@@ -168,7 +169,7 @@ mod tests {
         std::os::unix::fs::symlink("../../../../../etc/group", root.path().join("etc/group"))
             .unwrap();
         let users = Users::read(root.path());
-        // The second link leads to itself here, and to the host's file anywhere else.
+        // Inside the image the second link is a loop; outside, it would lead to the host's file.
         assert!(users.is_err());
         std::fs::remove_file(root.path().join("etc/group")).unwrap();
         let users = Users::read(root.path()).unwrap();

@@ -24,7 +24,7 @@ fn docker(parameters: &[(&str, &str)]) -> String {
 }
 
 #[test]
-fn the_end_is_told_as_it_was() {
+fn exit_status_is_reported_exactly() {
     with_each_runtime(|machine| {
         let ended = machine.container(MESOS, "exit 7").wait();
         assert_eq!(ended, Ended::Code(7));
@@ -36,24 +36,36 @@ fn the_end_is_told_as_it_was() {
 }
 
 #[test]
-fn what_cannot_start_says_why() {
+fn failed_start_reports_the_cause() {
     with_each_runtime(|machine| {
         let info = docker(&[("entrypoint", "/bin/absent")]);
-        let error = machine.try_container(&info, "", |_| {}).unwrap_err();
+        let error = machine
+            .try_container(&info, "", |_| {})
+            .unwrap_err()
+            .to_string();
         assert!(error.contains("value"), "{error}");
-        let error = machine.try_container(&info, "x", |_| {}).unwrap_err();
+        let error = machine
+            .try_container(&info, "x", |_| {})
+            .unwrap_err()
+            .to_string();
         assert!(error.contains("/bin/absent"), "{error}");
         let info = docker(&[("user", "mallory")]);
-        let error = machine.try_container(&info, "x", |_| {}).unwrap_err();
+        let error = machine
+            .try_container(&info, "x", |_| {})
+            .unwrap_err()
+            .to_string();
         assert!(error.contains("no user 'mallory'"), "{error}");
         let info = docker(&[("ulimit", "nofile=9999999999")]);
-        let error = machine.try_container(&info, "x", |_| {}).unwrap_err();
+        let error = machine
+            .try_container(&info, "x", |_| {})
+            .unwrap_err()
+            .to_string();
         assert!(error.contains("RLIMIT_NOFILE"), "{error}");
     });
 }
 
 #[test]
-fn no_power_over_the_host() {
+fn default_container_cannot_change_the_host() {
     with_each_runtime(|machine| {
         for info in [MESOS, &docker(&[])] {
             let script = "grep -E 'CapEff|Seccomp:' /proc/self/status
@@ -80,7 +92,7 @@ fn no_power_over_the_host() {
 }
 
 #[test]
-fn privileges_that_are_asked_for() {
+fn requested_privileges_are_granted() {
     with_each_runtime(|machine| {
         let info = docker(&[("privileged", "")]);
         let output = machine.output(&info, "mount -t tmpfs none /tmp && ls /dev && echo well");
@@ -101,7 +113,7 @@ fn privileges_that_are_asked_for() {
 }
 
 #[test]
-fn options_of_docker() {
+fn docker_options_take_effect() {
     with_each_runtime(|machine| {
         let info = docker(&[
             ("user", "web"),
@@ -142,21 +154,21 @@ fn a_small_init_passes_signals_on() {
         let script = "touch $MESOS_SANDBOX/ready; exec sleep 600";
         let running = machine.container(&docker(&[("init", "")]), script);
         running.wait_for("ready");
-        // Without it the first process would not end by this.
+        // Without an init, PID 1 would ignore this signal.
         kill_process(running.pid, Signal::TERM).unwrap();
         assert_eq!(running.wait(), Ended::Code(143));
     });
 }
 
 #[test]
-fn many_layers_and_volumes() {
+fn many_layers_and_volumes_are_mounted() {
     with_each_runtime(|machine| {
         (0..60).for_each(|_| machine.add_layer());
-        let folder = machine.path().join("volume");
-        fs::create_dir(&folder).unwrap();
-        fs::write(folder.join("file"), "kept").unwrap();
+        let dir = machine.path().join("volume");
+        fs::create_dir(&dir).unwrap();
+        fs::write(dir.join("file"), "kept").unwrap();
         let mount = |target: &str, read_only| Mount {
-            source: folder.clone(),
+            source: dir.clone(),
             target: target.into(),
             read_only,
             ..Mount::default()
@@ -174,7 +186,7 @@ fn many_layers_and_volumes() {
         let script = format!("exec > out; {script}");
         let running = machine.try_container(MESOS, &script, |resolved| {
             let file = Mount {
-                source: folder.join("file"),
+                source: dir.join("file"),
                 ..mount("/some/where/file", true)
             };
             resolved.mounts = vec![mount("/data", true), mount("inner", false), file];
@@ -186,8 +198,8 @@ fn many_layers_and_volumes() {
         assert_eq!(running.wait(), Ended::Code(0));
         let output = fs::read_to_string(sandbox.join("out")).unwrap();
         assert_eq!(output, "6020keptkeptkeptkept\nown\n2060closed\n");
-        assert!(folder.join("other").exists());
-        // What was written to the root is not in the image.
+        assert!(dir.join("other").exists());
+        // Writes to the root filesystem do not change the image.
         let script = "touch /written";
         machine.container(MESOS, script).wait();
         assert!(!machine.layers[0].join("written").exists());
@@ -195,7 +207,7 @@ fn many_layers_and_volumes() {
 }
 
 #[test]
-fn the_root_of_the_host() {
+fn container_without_an_image_uses_the_hosts_root() {
     with_each_runtime(|machine| {
         let info = r#"{"type":"MESOS","hostname":"web"}"#;
         let script = "hostname; pwd; test -e /etc/debian_version && ls /dev; echo $$";
@@ -216,23 +228,23 @@ fn the_root_of_the_host() {
                 ..Mount::default()
             }];
         });
-        let error = absent.unwrap_err();
+        let error = absent.unwrap_err().to_string();
         assert!(error.contains("/no-such-folder"), "{error}");
         assert!(!std::path::Path::new("/no-such-folder").exists());
-        // Runtimes arrange a '/dev' of their own, which is not to be that of the host.
+        // The runtime's changes to '/dev' must not reach the host.
         assert!(!fs::symlink_metadata("/dev/ptmx").unwrap().is_symlink());
     });
 }
 
 #[test]
-fn another_program_in_the_container() {
+fn exec_runs_a_command_in_the_container() {
     with_each_runtime(|machine| {
         let running = machine.container(MESOS, "echo here > /tmp/mine; touch ready; sleep 600");
         running.wait_for("ready");
         let request = |script: &str| ExecRequest {
             args: ["sh", "-c", script].map(String::from).into(),
             environment: vec![("LEVEL".into(), "4".into())],
-            folder: machine.path().into(),
+            dir: machine.path().into(),
             ..ExecRequest::default()
         };
         let script = "(cat /tmp/mine; echo $LEVEL; pwd) > out; exit 3";
@@ -247,7 +259,11 @@ fn another_program_in_the_container() {
             args: vec!["/bin/absent".into()],
             ..request("")
         };
-        let error = running.bundle.exec(&absent, Stdio::null()).unwrap_err();
+        let error = running
+            .bundle
+            .exec(&absent, Stdio::null())
+            .unwrap_err()
+            .to_string();
         assert!(error.contains("/bin/absent"), "{error}");
         running.kill();
         running.wait();
@@ -255,13 +271,13 @@ fn another_program_in_the_container() {
 }
 
 #[test]
-fn another_program_with_a_terminal() {
+fn exec_can_have_a_terminal() {
     with_each_runtime(|machine| {
         let running = machine.container(MESOS, "touch ready; sleep 600");
         running.wait_for("ready");
-        let folder = machine.path().join("c".repeat(100));
-        fs::create_dir_all(&folder).unwrap();
-        let listener = console::listen(&folder).unwrap();
+        let dir = machine.path().join("c".repeat(100));
+        fs::create_dir_all(&dir).unwrap();
+        let listener = console::listen(&dir).unwrap();
         let script = "read word; stty size; kill -USR1 $$";
         let request = ExecRequest {
             args: ["sh", "-c", script].map(String::from).into(),
@@ -269,7 +285,7 @@ fn another_program_with_a_terminal() {
                 rows: 20,
                 columns: 70,
             }),
-            folder,
+            dir,
             ..ExecRequest::default()
         };
         let pid = running.bundle.exec(&request, Stdio::null()).unwrap();
@@ -288,7 +304,7 @@ fn another_program_with_a_terminal() {
     });
 }
 
-/// All that is written to a terminal. Reading fails when nobody is at it any more.
+/// Reads a terminal until its last process exits, which makes reading fail.
 fn read_terminal(mut terminal: File) -> String {
     let mut output = Vec::new();
     let mut piece = [0; 256];
@@ -299,7 +315,7 @@ fn read_terminal(mut terminal: File) -> String {
 }
 
 #[test]
-fn a_terminal_with_a_size() {
+fn terminal_has_the_requested_size() {
     with_each_runtime(|machine| {
         let info = r#"{"type":"MESOS","mesos":{},
                        "tty_info":{"window_size":{"rows":30,"columns":90}}}"#;

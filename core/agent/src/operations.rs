@@ -56,6 +56,15 @@ impl PendingOperation {
     }
 }
 
+/// An operation cannot be applied to the agent's resources.
+#[derive(Debug, thiserror::Error)]
+enum ConversionError {
+    #[error(transparent)]
+    Invalid(#[from] caprock_model::ResourceError),
+    #[error("The agent does not have {0}")]
+    Missing(Resources),
+}
+
 impl Agent {
     pub(crate) fn apply_operation(&mut self, order: session::ApplyOperation) {
         let key = order.operation_uuid.to_vec();
@@ -80,9 +89,9 @@ impl Agent {
                 status.converted_resources = converted.to_protos();
                 self.follow_up(&info);
             }
-            Err(message) => {
+            Err(error) => {
                 status.state = OperationState::OperationFailed as i32;
-                status.message = Some(message);
+                status.message = Some(error.to_string());
             }
         }
         let pending = PendingOperation {
@@ -98,8 +107,8 @@ impl Agent {
         self.send_operation(&key, self.config.status_update_retry_min);
     }
 
-    fn convert(&mut self, info: &OfferOperation) -> Result<Resources, String> {
-        let conversion = conversion(info).map_err(|error| error.to_string())?;
+    fn convert(&mut self, info: &OfferOperation) -> Result<Resources, ConversionError> {
+        let conversion = conversion(info)?;
         let conversion = conversion.unallocated();
         match conversion.apply(&self.total) {
             Some(total) => {
@@ -109,7 +118,7 @@ impl Agent {
             }
             // This is a repeated order that was already applied.
             None if self.total.contains(&conversion.converted) => {}
-            None => return Err(format!("The agent does not have {}", conversion.consumed)),
+            None => return Err(ConversionError::Missing(conversion.consumed)),
         }
         Ok(conversion.converted)
     }

@@ -1,5 +1,4 @@
-//! What Docker's client is told: the command line of `docker run` (Mesos: Docker::RunOptions in
-//! src/docker/docker.cpp).
+//! Builds the command line of `docker run` (Mesos: `Docker::RunOptions` in src/docker/docker.cpp).
 
 use std::path::Path;
 
@@ -10,13 +9,14 @@ use caprock_proto::mesos::v1::volume::source::DockerVolume;
 use caprock_proto::mesos::v1::{CommandInfo, ContainerInfo, Parameter};
 use caprock_runtime::{Mount, docker::options};
 
+use crate::containerizer::error::Error;
 use crate::containerizer::limits;
 
-/// Docker takes no less.
+/// Docker's minimum.
 const LEAST_SHARES: f64 = 2.0;
 const SHARES_PER_CPU: f64 = 1024.0;
 
-/// A container of the type DOCKER, and what was made for it.
+/// A `DOCKER` container and the files that were prepared for it.
 #[derive(Debug)]
 pub struct Described<'a> {
     pub name: &'a str,
@@ -24,20 +24,20 @@ pub struct Described<'a> {
     pub docker: &'a DockerInfo,
     pub command: &'a CommandInfo,
     pub resources: &'a ContainerResources,
-    /// Folders and files of the host.
+    /// Bind mounts from the host.
     pub mounts: &'a [Mount],
-    /// Volumes that the engine keeps: where, and whether they may only be read.
+    /// Named volumes, each with its target and whether it is read-only.
     pub volumes: &'a [(DockerVolume, String, bool)],
-    /// Names and values, a line each.
+    /// The path of the environment file.
     pub environment: &'a Path,
-    /// Values of more than one line, which no file can have.
+    /// Multi-line variables, which an environment file cannot hold.
     pub long_variables: &'a [(String, String)],
-    /// Where it sees its sandbox.
+    /// The sandbox's path inside the container.
     pub sandbox: &'a Path,
 }
 
-/// Everything after `docker`.
-pub fn run(described: &Described<'_>) -> Result<Vec<String>, String> {
+/// The arguments of `docker`, starting with `run`.
+pub fn run(described: &Described<'_>) -> Result<Vec<String>, Error> {
     let Described {
         name,
         info,
@@ -100,7 +100,7 @@ pub fn run(described: &Described<'_>) -> Result<Vec<String>, String> {
     Ok(all)
 }
 
-/// The options that hold a container to what its task may use.
+/// The options that enforce a task's resources.
 pub fn resources(resources: &ContainerResources) -> Vec<String> {
     let cpus = resources.requests.get("cpus").copied().unwrap_or_default();
     let shares = (cpus * SHARES_PER_CPU).max(LEAST_SHARES) as u64;
@@ -114,7 +114,7 @@ pub fn resources(resources: &ContainerResources) -> Vec<String> {
     all
 }
 
-/// With as much swap as Docker gives by itself, also when it is changed later.
+/// Also sets Docker's default swap limit, which an update would otherwise leave unchanged.
 pub fn memory(megabytes: f64) -> [String; 2] {
     let bytes = limits::bytes(megabytes);
     [
@@ -123,7 +123,7 @@ pub fn memory(megabytes: f64) -> [String; 2] {
     ]
 }
 
-/// Whether a parameter names files of the host, which the agent looks at itself.
+/// Whether a parameter is a volume, which the agent resolves itself.
 pub fn is_volume(parameter: &Parameter) -> bool {
     let is_bind = !parameter.value.contains("type=tmpfs");
     match name_of(&parameter.key).as_str() {
@@ -133,7 +133,7 @@ pub fn is_volume(parameter: &Parameter) -> bool {
     }
 }
 
-/// As Docker's manual has it, if it is known there.
+/// The canonical name of an option.
 fn name_of(key: &str) -> String {
     match options::find(key) {
         Some(known) => known.name.to_owned(),
@@ -149,7 +149,7 @@ fn option(parameter: &Parameter) -> String {
     }
 }
 
-fn network(info: &ContainerInfo, docker: &DockerInfo) -> Result<String, String> {
+fn network(info: &ContainerInfo, docker: &DockerInfo) -> Result<String, Error> {
     match docker.network() {
         Network::Host => Ok("host".into()),
         Network::Bridge => Ok("bridge".into()),
@@ -159,17 +159,14 @@ fn network(info: &ContainerInfo, docker: &DockerInfo) -> Result<String, String> 
                 .network_infos
                 .first()
                 .and_then(|network| network.name.clone());
-            name.ok_or_else(|| "the network USER needs a name in 'network_infos'".into())
+            name.ok_or(Error::EngineUnnamedNetwork)
         }
     }
 }
 
-fn bind(mount: &Mount, sandbox: &Path) -> Result<String, String> {
+fn bind(mount: &Mount, sandbox: &Path) -> Result<String, Error> {
     if mount.file_system.is_some() || !mount.layers.is_empty() {
-        let target = mount.target.display();
-        return Err(format!(
-            "a Docker engine cannot show an image as the volume at '{target}'"
-        ));
+        return Err(Error::EngineImageVolume(mount.target.clone()));
     }
     let mut fields = vec![
         "type=bind".to_owned(),
@@ -210,7 +207,7 @@ fn kept((volume, target, read_only): &(DockerVolume, String, bool), sandbox: &Pa
     list(&fields)
 }
 
-/// `--mount` with a record of CSV: a path may have commas.
+/// Formats `--mount` as a CSV record, because a path may contain commas.
 fn list(fields: &[String]) -> String {
     let quoted = fields.iter().map(|field| match field.contains([',', '"']) {
         true => format!("\"{}\"", field.replace('"', "\"\"")),
@@ -252,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn a_container_as_docker_is_told_of_it() {
+    fn container_is_translated_to_docker_run_arguments() {
         let info = r#"{"type":"DOCKER","docker":{"image":"nginx:1","network":"BRIDGE",
             "port_mappings":[{"host_port":31000,"container_port":80}],"force_pull_image":true,
             "parameters":[{"key":"cap_add","value":"NET_ADMIN"},{"key":"e","value":"A=b"},
@@ -295,6 +292,7 @@ mod tests {
         assert!(
             arguments(info, command)
                 .unwrap_err()
+                .to_string()
                 .contains("'network_infos'")
         );
     }

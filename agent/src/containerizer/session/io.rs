@@ -9,26 +9,11 @@ use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};
 use tokio::sync::mpsc;
 
 use super::terminal::Terminal;
+use crate::containerizer::streams::{Output, SessionInput};
 
-/// Bytes of one piece, and pieces that wait for the client.
+/// The size of an output chunk, and the number of chunks that wait for the client.
 const PIECE_BYTES: usize = 16 * 1024;
 const OUTPUT_CAPACITY: usize = 16;
-
-/// What a command has written.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Output {
-    Stdout(Bytes),
-    Stderr(Bytes),
-}
-
-/// What a client sends to a command.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum SessionInput {
-    /// Nothing ends the input.
-    Data(Bytes),
-    /// The size of the client's terminal.
-    WindowSize { rows: u16, columns: u16 },
-}
 
 /// The agent's ends of the streams.
 #[derive(Debug)]
@@ -60,7 +45,7 @@ pub fn spawn_with_pipes(command: &mut Command) -> io::Result<(Child, Ends)> {
 }
 
 impl Ends {
-    /// Moves bytes until the command ends or the client goes.
+    /// Copies the streams until the command exits or the client disconnects.
     pub fn start(self, inputs: mpsc::Receiver<SessionInput>) -> mpsc::Receiver<Output> {
         let (sender, output) = mpsc::channel(OUTPUT_CAPACITY);
         match self {
@@ -91,7 +76,7 @@ async fn read(
     wrap: impl Fn(Bytes) -> Output,
 ) {
     let mut buffer = vec![0; PIECE_BYTES];
-    // An error ends the stream like its end.
+    // An error is treated as the end of the stream.
     while let Ok(length @ 1..) = from.read(&mut buffer).await {
         if to
             .send(wrap(Bytes::copy_from_slice(&buffer[..length])))

@@ -1,5 +1,5 @@
-//! A session with a terminal. The kernel's terminals cannot be polled by the runtime without
-//! unsafe code, so two threads move the bytes; few people are connected at a time.
+//! Sessions with a terminal. Tokio cannot poll a terminal without unsafe code, so each one uses two
+//! threads. There are few such sessions.
 
 use std::fs::File;
 use std::io::{self, Read, Write};
@@ -16,9 +16,9 @@ use tokio::net::UnixListener;
 use tokio::process::{Child, Command};
 use tokio::sync::mpsc;
 
-use super::io::{Ends, Output, SessionInput};
+use crate::containerizer::streams::{Output, SessionInput};
 
-/// What a terminal sends to a command for the end of the input.
+/// The character that signals end of input on a terminal (Ctrl-D).
 const END_OF_INPUT: u8 = 4;
 
 const PIECE_BYTES: usize = 4096;
@@ -29,8 +29,8 @@ pub struct Terminal {
     controller: File,
 }
 
-/// Starts a command at a new terminal.
-pub fn spawn(command: &mut Command, size: WindowSize) -> io::Result<(Child, Ends)> {
+/// Starts a command with a new terminal.
+pub fn spawn(command: &mut Command, size: WindowSize) -> io::Result<(Child, Terminal)> {
     let controller = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC)?;
     grantpt(&controller)?;
     unlockpt(&controller)?;
@@ -43,21 +43,21 @@ pub fn spawn(command: &mut Command, size: WindowSize) -> io::Result<(Child, Ends
         .stdout(user.try_clone()?)
         .stderr(user);
     let child = command.spawn()?;
-    // The command must be the only one who holds its end, or its end is never seen.
+    // Close our copies of the terminal, or reading would never reach its end.
     command.stdin(Stdio::null());
     command.stdout(Stdio::null());
     command.stderr(Stdio::null());
     Ok((
         child,
-        Ends::Terminal(Terminal {
+        Terminal {
             controller: controller.into(),
-        }),
+        },
     ))
 }
 
-/// Starts a command whose terminal is made in its container, and handed over in a folder.
-pub async fn spawn_inside(command: &mut Command, folder: &Path) -> io::Result<(Child, Ends)> {
-    let connected = console::listen(folder)?;
+/// Starts a command whose terminal the runtime creates and sends to a socket in a directory.
+pub async fn spawn_inside(command: &mut Command, dir: &Path) -> io::Result<(Child, Terminal)> {
+    let connected = console::listen(dir)?;
     connected.set_nonblocking(true)?;
     let listener = UnixListener::from_std(connected.try_clone()?)?;
     command
@@ -67,7 +67,7 @@ pub async fn spawn_inside(command: &mut Command, folder: &Path) -> io::Result<(C
     let mut child = command.spawn()?;
     let stream = tokio::select! {
         accepted = listener.accept() => accepted?.0.into_std()?,
-        // A short command has both connected and ended.
+        // A short command may have connected and exited already.
         _ = child.wait() => match connected.accept() {
             Ok((stream, _)) => stream,
             Err(_) => return Err(cause_of(&mut child).await),
@@ -75,10 +75,10 @@ pub async fn spawn_inside(command: &mut Command, folder: &Path) -> io::Result<(C
     };
     stream.set_nonblocking(false)?;
     let controller = take(stream).await?;
-    Ok((child, Ends::Terminal(Terminal { controller })))
+    Ok((child, Terminal { controller }))
 }
 
-/// Why a command has not begun.
+/// Reads the error of a command that failed to start.
 async fn cause_of(child: &mut Child) -> io::Error {
     let mut text = String::new();
     if let Some(mut stderr) = child.stderr.take()
@@ -94,31 +94,31 @@ async fn cause_of(child: &mut Child) -> io::Error {
     )
 }
 
-/// The other side may take a moment to send.
+/// Receives a terminal, which may block briefly.
 async fn take(stream: UnixStream) -> io::Result<File> {
     let taken = tokio::task::spawn_blocking(move || console::receive(&stream)).await;
     Ok(taken.map_err(io::Error::other)??.into())
 }
 
 impl Terminal {
-    /// That of a container, from the launcher that keeps it.
-    pub async fn of_container(folder: PathBuf) -> io::Result<Self> {
-        let stream = console::connect(&folder)?;
+    /// Gets a container's terminal from its launcher.
+    pub async fn of_container(dir: PathBuf) -> io::Result<Self> {
+        let stream = console::connect(&dir)?;
         let controller = take(stream).await?;
         Ok(Self { controller })
     }
 
-    /// Writes what comes until nobody sends any more. What the terminal shows is for others.
+    /// Forwards input until the channel closes. The launcher reads the terminal's output.
     pub fn take_input(self, inputs: mpsc::Receiver<SessionInput>) {
         tokio::task::spawn_blocking(move || write(self.controller, inputs));
     }
 
-    /// Moves bytes until the command ends or the client goes.
+    /// Copies the streams until the command exits or the client disconnects.
     pub fn start(self, inputs: mpsc::Receiver<SessionInput>, output: mpsc::Sender<Output>) {
         let reader = match self.controller.try_clone() {
             Ok(reader) => reader,
             Err(error) => {
-                tracing::warn!("cannot use a terminal: {error}");
+                tracing::warn!(%error, "cannot read from a terminal");
                 return;
             }
         };
@@ -127,7 +127,7 @@ impl Terminal {
     }
 }
 
-/// Reading fails when the last process at the terminal has ended.
+/// Reading fails once the terminal's last process has exited.
 fn read(mut from: File, to: &mpsc::Sender<Output>) {
     let mut buffer = vec![0; PIECE_BYTES];
     while let Ok(length @ 1..) = from.read(&mut buffer) {

@@ -50,7 +50,7 @@ fn zstd(data: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn archives_are_unpacked_unless_told_otherwise() {
+fn archives_are_extracted_unless_disabled() {
     let (sandbox, source) = sandbox_and_source();
     let archive = source.path().join("a.tar.gz");
     fs::write(&archive, gzip(&tar_with(&[("dir/hello", "hi")]))).unwrap();
@@ -64,8 +64,8 @@ fn archives_are_unpacked_unless_told_otherwise() {
     assert_eq!(names_in(sandbox.path()), ["a.tar.gz", "dir"]);
 }
 
-fn names_in(folder: &Path) -> Vec<String> {
-    let entries = fs::read_dir(folder).unwrap();
+fn names_in(dir: &Path) -> Vec<String> {
+    let entries = fs::read_dir(dir).unwrap();
     let names = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap());
     let mut names: Vec<String> = names.collect();
     names.sort();
@@ -73,7 +73,7 @@ fn names_in(folder: &Path) -> Vec<String> {
 }
 
 #[test]
-fn a_tar_is_known_by_its_content_whatever_it_is_packed_with() {
+fn tar_is_detected_by_content_for_every_compression() {
     let plain: Packing = <[u8]>::to_vec;
     let names = [
         "a.tar",
@@ -115,7 +115,7 @@ fn zip_with(method: CompressionMethod) -> Vec<u8> {
 }
 
 #[test]
-fn zips_of_all_methods_are_unpacked_as_often_as_one_likes() {
+fn zips_of_all_methods_can_be_extracted_repeatedly() {
     for method in [
         CompressionMethod::Stored,
         CompressionMethod::Deflated,
@@ -137,14 +137,14 @@ fn zips_of_all_methods_are_unpacked_as_often_as_one_likes() {
     }
 }
 
-/// A file, a hard link and a symbolic link to it, in a folder that nobody may change.
+/// A file, a hard link and a symbolic link to it, in a directory that nobody may change.
 fn tar_with_links() -> Vec<u8> {
     let mut builder = tar::Builder::new(Vec::new());
-    let mut folder = tar::Header::new_gnu();
-    folder.set_entry_type(tar::EntryType::Directory);
-    folder.set_mode(0o555);
-    folder.set_size(0);
-    builder.append_data(&mut folder, "d/", &b""[..]).unwrap();
+    let mut dir = tar::Header::new_gnu();
+    dir.set_entry_type(tar::EntryType::Directory);
+    dir.set_mode(0o555);
+    dir.set_size(0);
+    builder.append_data(&mut dir, "d/", &b""[..]).unwrap();
     let mut file = tar::Header::new_gnu();
     file.set_mode(0o640);
     file.set_size(1);
@@ -182,7 +182,7 @@ fn links_and_modes_survive_and_an_archive_can_be_unpacked_again() {
 }
 
 #[test]
-fn files_with_holes_are_whole() {
+fn sparse_files_are_expanded() {
     let (sandbox, source) = sandbox_and_source();
     let mut builder = tar::Builder::new(Vec::new());
     let packed = [
@@ -205,22 +205,22 @@ fn files_with_holes_are_whole() {
     let archive = source.path().join("a.tar");
     fs::write(&archive, builder.into_inner().unwrap()).unwrap();
     fetch_into(sandbox.path(), &[item(archive.display().to_string())]).unwrap();
-    let folder = sandbox.path().join("d");
-    assert_eq!(names_in(&folder), ["a", "b"]);
+    let dir = sandbox.path().join("d");
+    assert_eq!(names_in(&dir), ["a", "b"]);
     let expected = [(1000, "abc", 997), (0, "01", 1996)];
     for (name, (before, text, after)) in ["a", "b"].iter().zip(expected) {
         let end = if *name == "b" { "23" } else { "" };
         let whole = format!("{}{text}{}{end}", "\0".repeat(before), "\0".repeat(after));
         assert!(
-            fs::read(folder.join(name)).unwrap() == whole.as_bytes(),
+            fs::read(dir.join(name)).unwrap() == whole.as_bytes(),
             "{name}"
         );
-        assert_eq!(folder.join(name).metadata().unwrap().mode() & 0o777, 0o750);
+        assert_eq!(dir.join(name).metadata().unwrap().mode() & 0o777, 0o750);
     }
 }
 
 #[test]
-fn an_archive_joins_what_is_there() {
+fn archive_is_merged_with_existing_files() {
     let (sandbox, source) = sandbox_and_source();
     fs::create_dir_all(sandbox.path().join("kept")).unwrap();
     fs::write(sandbox.path().join("kept/old"), "old").unwrap();
@@ -252,20 +252,22 @@ fn a_single_file_is_unpacked_beside_the_archives() {
 }
 
 #[test]
-fn what_is_no_archive_is_refused() {
+fn file_with_an_archive_name_but_other_content_is_rejected() {
     for name in ["a.tgz", "a.tar", "a.zip"] {
         let (sandbox, source) = sandbox_and_source();
         let file = source.path().join(name);
         fs::write(&file, "<html>log in first</html>".repeat(100)).unwrap();
-        let text = fetch_into(sandbox.path(), &[item(file.display().to_string())]).unwrap_err();
-        let end = format!("Failed to extract {name}: it is no archive of a known kind");
+        let text = fetch_into(sandbox.path(), &[item(file.display().to_string())])
+            .unwrap_err()
+            .to_string();
+        let end = format!("Failed to extract {name}: unknown archive format");
         assert!(text.ends_with(&end), "{text}");
         assert_eq!(names_in(sandbox.path()), [name]);
     }
 }
 
 #[test]
-fn an_empty_archive_is_one() {
+fn empty_archive_is_accepted() {
     let (sandbox, source) = sandbox_and_source();
     let file = source.path().join("a.tar");
     fs::write(&file, tar_with(&[])).unwrap();
@@ -289,7 +291,7 @@ fn a_link_of_one_archive_leads_no_other_out_of_the_sandbox() {
     fs::write(&first, builder.into_inner().unwrap()).unwrap();
     fs::write(&second, tar_with(&[("door/escaped", "x")])).unwrap();
     let items = [first, second].map(|archive| item(archive.display().to_string()));
-    let text = fetch_into(&sandbox, &items).unwrap_err();
+    let text = fetch_into(&sandbox, &items).unwrap_err().to_string();
     assert!(text.ends_with("door leads out of the sandbox"), "{text}");
     assert!(!parent.path().join("escaped").exists());
 }

@@ -1,4 +1,4 @@
-//! Downloads from servers that are good, bad and silent.
+//! Downloads from correct, faulty and unresponsive servers.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
@@ -10,7 +10,7 @@ use caprock_model::DurationMs;
 use super::{fetch_into, item, sandbox_and_source};
 use crate::fetcher::{FetchSpec, fetch};
 
-/// Takes one request, lets it be answered, and gives its head at the end.
+/// Serves one request, and returns its header.
 fn serve(answer: impl FnOnce(&mut TcpStream) + Send + 'static) -> (String, JoinHandle<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -49,7 +49,9 @@ fn http_errors_are_reported() {
     let (sandbox, _) = sandbox_and_source();
     let (address, _) = serve_text("404 Not Found", "", "");
     let uri = format!("http://{address}/file.txt");
-    let text = fetch_into(sandbox.path(), &[item(uri)]).unwrap_err();
+    let text = fetch_into(sandbox.path(), &[item(uri)])
+        .unwrap_err()
+        .to_string();
     assert!(text.ends_with("received HTTP return code 404"), "{text}");
 }
 
@@ -61,12 +63,14 @@ fn a_body_that_breaks_off_is_a_failure() {
         stream.write_all(answer).unwrap();
     });
     let uri = format!("http://{address}/file.txt");
-    let text = fetch_into(sandbox.path(), &[item(uri)]).unwrap_err();
+    let text = fetch_into(sandbox.path(), &[item(uri)])
+        .unwrap_err()
+        .to_string();
     assert!(text.contains("Error downloading resource: "), "{text}");
 }
 
 #[test]
-fn user_and_password_are_decoded_and_not_told() {
+fn credentials_in_a_url_are_decoded_and_never_shown() {
     let (sandbox, _) = sandbox_and_source();
     let (address, served) = serve_text("200 OK", "", "x");
     let uri = format!("http://us%20er:p%40ss@{address}/f");
@@ -78,7 +82,9 @@ fn user_and_password_are_decoded_and_not_told() {
 
     let (address, _) = serve_text("401 Unauthorized", "", "");
     let uri = format!("http://user:secret@{address}/f");
-    let text = fetch_into(sandbox.path(), &[item(uri)]).unwrap_err();
+    let text = fetch_into(sandbox.path(), &[item(uri)])
+        .unwrap_err()
+        .to_string();
     assert!(
         !text.contains("secret") && text.contains(&address),
         "{text}"
@@ -97,7 +103,7 @@ fn redirects_are_followed() {
 }
 
 #[test]
-fn a_download_that_stalls_is_given_up() {
+fn stalled_download_times_out() {
     let beginnings = ["", "HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\nhalf"];
     for beginning in beginnings {
         let (sandbox, _) = sandbox_and_source();
@@ -114,13 +120,13 @@ fn a_download_that_stalls_is_given_up() {
             cache: None,
             stall_timeout: DurationMs(300),
         });
-        let text = text.unwrap_err();
-        assert!(text.ends_with("nothing has come for 0.3 s"), "{text}");
+        let text = text.unwrap_err().to_string();
+        assert!(text.ends_with("no data received for 0.3 s"), "{text}");
         served.join().unwrap();
     }
 }
 
-/// An FTP server for one client, with one file; gives the commands that it got.
+/// An FTP server for one client and one file. Returns the commands that it received.
 fn serve_ftp(file: &'static str, content: &'static [u8]) -> (String, JoinHandle<Vec<String>>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -147,7 +153,7 @@ fn serve_ftp(file: &'static str, content: &'static [u8]) -> (String, JoinHandle<
                 _ => "502 What?",
             };
             commands.push(line.clone());
-            // The client may leave without a word.
+            // The client may disconnect without QUIT.
             let _ = stream.write_all(format!("{answer}\r\n").as_bytes());
         }
         commands
@@ -172,11 +178,15 @@ fn ftp_errors_are_reported() {
     let (sandbox, _) = sandbox_and_source();
     let (address, _) = serve_ftp("there", b"");
     let uri = format!("ftp://{address}/missing");
-    let text = fetch_into(sandbox.path(), &[item(uri)]).unwrap_err();
+    let text = fetch_into(sandbox.path(), &[item(uri)])
+        .unwrap_err()
+        .to_string();
     assert!(text.contains("received FTP return code 550"), "{text}");
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     let uri = format!("ftp://{address}/a%0D%0ADELE%20b");
-    let text = fetch_into(sandbox.path(), &[item(uri)]).unwrap_err();
+    let text = fetch_into(sandbox.path(), &[item(uri)])
+        .unwrap_err()
+        .to_string();
     assert!(text.ends_with("characters that FTP cannot send"), "{text}");
 }

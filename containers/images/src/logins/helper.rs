@@ -1,4 +1,4 @@
-//! Credential helpers: programs that know logins, `docker-credential-ecr-login` for one.
+//! Runs Docker credential helpers, such as `docker-credential-ecr-login`.
 
 use std::io;
 use std::process::Stdio;
@@ -9,22 +9,27 @@ use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
 use super::{Login, TOKEN_USER, field};
+use crate::error::{HelperError, PullError};
 
-/// What helpers say if they know no login. It is no failure: images may be public.
+/// The message of a helper that has no login. The pull continues, because the image may be public.
 const UNKNOWN: &str = "credentials not found";
 
-pub async fn ask(helper: &str, server: &str, patience: Duration) -> Result<Option<Login>, String> {
+pub async fn ask(
+    helper: &str,
+    server: &str,
+    timeout: Duration,
+) -> Result<Option<Login>, PullError> {
     let program = format!("docker-credential-{helper}");
-    if helper.contains('/') {
-        return Err(format!("'{helper}' is not the name of a credential helper"));
-    }
-    let answered = tokio::time::timeout(patience, run(&program, server)).await;
-    let seconds = patience.as_secs_f64();
-    let answered = answered.unwrap_or_else(|_| Err(format!("no answer for {seconds} s")));
-    answered.map_err(|cause| format!("the credential helper {program} failed: {cause}"))
+    let result = if helper.contains('/') {
+        Err(HelperError::InvalidName)
+    } else {
+        let result = tokio::time::timeout(timeout, run(&program, server)).await;
+        result.unwrap_or(Err(HelperError::Timeout(timeout)))
+    };
+    result.map_err(|source| PullError::Helper { program, source })
 }
 
-async fn run(program: &str, server: &str) -> Result<Option<Login>, String> {
+async fn run(program: &str, server: &str) -> Result<Option<Login>, HelperError> {
     let mut child = Command::new(program)
         .arg("get")
         .stdin(Stdio::piped())
@@ -33,14 +38,14 @@ async fn run(program: &str, server: &str) -> Result<Option<Login>, String> {
         .kill_on_drop(true)
         .spawn()
         .map_err(|error| match error.kind() {
-            io::ErrorKind::NotFound => "it is not in the PATH of this process".to_owned(),
-            _ => error.to_string(),
+            io::ErrorKind::NotFound => HelperError::NotFound,
+            _ => error.into(),
         })?;
     if let Some(mut input) = child.stdin.take() {
-        // One that has ended already says why below.
+        // If the helper has exited already, its status reports why.
         let _ = input.write_all(server.as_bytes()).await;
     }
-    let output = child.wait_with_output().await.map_err(|e| e.to_string())?;
+    let output = child.wait_with_output().await?;
     let text = String::from_utf8_lossy(&output.stdout);
     if !output.status.success() {
         // Helpers write their errors to the standard output.
@@ -49,15 +54,19 @@ async fn run(program: &str, server: &str) -> Result<Option<Login>, String> {
         if cause.contains(UNKNOWN) {
             return Ok(None);
         }
-        return Err(format!("{}: {}", output.status, cause.trim()));
+        return Err(HelperError::Exited {
+            status: output.status,
+            output: cause.trim().into(),
+        });
     }
-    let answer: Value = serde_json::from_str(&text).map_err(|error| error.to_string())?;
+    let answer: Value = serde_json::from_str(&text)?;
     let text = |name: &str| {
         let value = answer.as_object().and_then(|answer| field(answer, name));
         value.and_then(Value::as_str).map(str::to_owned)
     };
-    let missing = "its answer has no Username and Secret";
-    let (user, secret) = text("Username").zip(text("Secret")).ok_or(missing)?;
+    let (user, secret) = text("Username")
+        .zip(text("Secret"))
+        .ok_or(HelperError::Incomplete)?;
     // Some helpers report an unknown registry with empty fields.
     if secret.is_empty() {
         return Ok(None);

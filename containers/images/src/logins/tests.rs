@@ -1,4 +1,4 @@
-//! Configurations as people have them.
+//! Parsing of Docker configurations.
 
 use proptest::prelude::*;
 
@@ -6,7 +6,7 @@ use super::*;
 
 /// `alice:s3cret`
 const AUTH: &str = "YWxpY2U6czNjcmV0";
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 fn alice() -> Option<Login> {
     Some(Login::Password {
@@ -17,11 +17,11 @@ fn alice() -> Option<Login> {
 
 fn found(config: &str, registry: &str) -> Option<Login> {
     let logins = Logins::parse(config).unwrap_or_else(|error| panic!("{config}: {error}"));
-    logins.written(registry, "a/b")
+    logins.stored(registry, "a/b")
 }
 
 #[test]
-fn registries_in_all_their_spellings() {
+fn registry_keys_match_in_all_spellings() {
     let cases = [
         ("https://index.docker.io/v1/", DOCKER_HUB),
         ("index.docker.io", DOCKER_HUB),
@@ -43,7 +43,7 @@ fn registries_in_all_their_spellings() {
 }
 
 #[test]
-fn entries_in_all_their_forms() {
+fn all_login_formats_are_parsed() {
     let forms = [
         format!(r#"{{"auths": {{"h": {{"auth": "{AUTH}", "email": "a@b"}}}}}}"#),
         format!(r#"{{"Auths": {{"h": {{"Auth": "{AUTH}"}}}}, "HttpHeaders": {{}}}}"#),
@@ -70,7 +70,7 @@ fn entries_in_all_their_forms() {
 }
 
 #[test]
-fn the_login_of_a_part_of_a_registry_comes_first() {
+fn login_with_the_longest_repository_prefix_wins() {
     let config = r#"{"auths": {
         "h": {"username": "all", "password": "1"},
         "h/a": {"username": "a", "password": "2"},
@@ -80,18 +80,18 @@ fn the_login_of_a_part_of_a_registry_comes_first() {
 }
 
 #[test]
-fn mistakes_are_told_with_their_place_and_without_secrets() {
+fn errors_name_their_location_and_reveal_no_secret() {
     let cases = [
         (r#"{"auths": "#, "line 1"),
-        ("[]", "not a JSON object"),
-        (r#"{"auths": []}"#, "'auths' is not an object"),
+        ("[]", "expected a JSON object"),
+        (r#"{"auths": []}"#, "'auths' must be an object"),
         (
             r#"{"auths": {"h.com": "secret"}}"#,
-            "'h.com': it is not an object",
+            "'h.com': expected a JSON object",
         ),
         (
             r#"{"auths": {"h.com": {"auth": "secret!"}}}"#,
-            "'h.com': 'auth' has to be",
+            "'h.com': 'auth' must be",
         ),
         (
             r#"{"auths": {"h.com": {"auth": "c2VjcmV0"}}}"#,
@@ -99,16 +99,16 @@ fn mistakes_are_told_with_their_place_and_without_secrets() {
         ),
         (
             r#"{"auths": {"h.com": {"username": "alice"}}}"#,
-            "no 'password'",
+            "'password' is missing",
         ),
         (
             r#"{"auths": {"h.com": {"auth": 7}}}"#,
-            "'auth' is not a text",
+            "'auth' must be a string",
         ),
         (r#"{"credsStore": 1}"#, "'credsStore'"),
     ];
     for (config, cause) in cases {
-        let error = Logins::parse(config).expect_err(config);
+        let error = Logins::parse(config).expect_err(config).to_string();
         assert!(error.contains(cause), "{config}: {error}");
         assert!(!error.contains("secret"), "{error}");
     }
@@ -117,24 +117,36 @@ fn mistakes_are_told_with_their_place_and_without_secrets() {
 }
 
 #[tokio::test]
-async fn credential_helpers_are_for_operators() {
+async fn only_the_operators_configuration_runs_credential_helpers() {
     let config =
         r#"{"auths": {"h": {}}, "credsStore": "is-not-there", "credHelpers": {"k": "x/y"}}"#;
     let logins = Logins::parse(config).unwrap();
-    let refused = logins.find("h", "a", false, PATIENCE).await.unwrap_err();
+    let refused = logins
+        .find("h", "a", false, TIMEOUT)
+        .await
+        .unwrap_err()
+        .to_string();
     assert!(refused.contains("'is-not-there'"), "{refused}");
-    let missing = logins.find("h", "a", true, PATIENCE).await.unwrap_err();
+    let missing = logins
+        .find("h", "a", true, TIMEOUT)
+        .await
+        .unwrap_err()
+        .to_string();
     assert!(
         missing.contains("docker-credential-is-not-there"),
         "{missing}"
     );
-    let path = logins.find("k", "a", true, PATIENCE).await.unwrap_err();
+    let path = logins
+        .find("k", "a", true, TIMEOUT)
+        .await
+        .unwrap_err()
+        .to_string();
     assert!(path.contains("'x/y'"), "{path}");
 }
 
 proptest! {
     #[test]
-    fn any_text_is_read_or_refused(text in "\\PC*") {
+    fn parsing_never_panics(text in "\\PC*") {
         let _ = Logins::parse(&text);
     }
 }

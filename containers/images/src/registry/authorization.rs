@@ -1,5 +1,5 @@
-//! What a registry wants to see before it gives something: a password, or a token of a server
-//! that it names (<https://distribution.github.io/distribution/spec/auth/token/>).
+//! Authenticates to a registry with a password, or with a token from the server that the registry
+//! names (<https://distribution.github.io/distribution/spec/auth/token/>).
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -9,14 +9,15 @@ use reqwest::{Response, StatusCode, Url};
 use serde_json::Value;
 
 use super::endpoint::is_local;
-use super::patience::{Failure, Patience, Tries, failed, retry_after};
-use super::{MAX_ANSWER, Registry, said};
+use super::retry::{Failure, Retries, StallTimer, failed, retry_after};
+use super::{MAX_ANSWER, Registry, error_details};
+use crate::error::RegistryError;
 use crate::logins::Login;
 
 const CLIENT: &str = "caprock";
 
 impl Login {
-    /// Who logs in, for messages.
+    /// Describes the user, for messages.
     pub fn user(&self) -> String {
         match self {
             Self::Password { user, .. } => format!("'{}'", user.escape_debug()),
@@ -25,24 +26,23 @@ impl Login {
     }
 }
 
-pub fn bearer(token: &str) -> Result<HeaderValue, String> {
+pub fn bearer(token: &str) -> Result<HeaderValue, RegistryError> {
     header(format!("Bearer {token}"))
 }
 
-fn basic(user: &str, password: &str) -> Result<HeaderValue, String> {
+fn basic(user: &str, password: &str) -> Result<HeaderValue, RegistryError> {
     let packed = STANDARD.encode(format!("{user}:{password}"));
     header(format!("Basic {packed}"))
 }
 
-fn header(text: String) -> Result<HeaderValue, String> {
-    let wrong = "the token has characters that no token has";
-    let mut value = HeaderValue::try_from(text).map_err(|_| wrong)?;
+fn header(text: String) -> Result<HeaderValue, RegistryError> {
+    let mut value = HeaderValue::try_from(text)?;
     value.set_sensitive(true);
     Ok(value)
 }
 
 impl Registry {
-    /// Answers the question of a registry who asks.
+    /// Computes the `Authorization` header that answers a registry's challenge.
     pub(super) async fn authorize(&self, response: &Response) -> Result<HeaderValue, Failure> {
         let headers = response.headers().get_all(WWW_AUTHENTICATE).iter();
         let texts: Vec<&str> = headers.filter_map(|value| value.to_str().ok()).collect();
@@ -55,22 +55,18 @@ impl Registry {
         if let Some(challenge) = of("Bearer") {
             return self.token(challenge).await;
         }
-        let registry = &self.endpoint.registry;
+        let registry = self.endpoint.registry.clone();
         match (&self.login, of("Basic")) {
             (Some(Login::Password { user, password }), Some(_)) => {
                 basic(user, password).map_err(Failure::Final)
             }
-            (Some(_), Some(_)) => Err(Failure::Final(format!(
-                "{registry} wants a user and a password, and the login for it has a token"
-            ))),
-            (None, Some(_)) => Err(Failure::Final(format!(
-                "{registry} needs a login: put one into the agent's Docker configuration or give \
-                 the task a pull secret"
-            ))),
-            (_, None) => Err(Failure::Final(format!(
-                "{registry} wants a login of an unknown kind: '{}'",
-                texts.join(", ")
-            ))),
+            (Some(_), Some(_)) => Err(RegistryError::NeedsPassword(registry).into()),
+            (None, Some(_)) => Err(RegistryError::NeedsLogin(registry).into()),
+            (_, None) => Err(RegistryError::UnknownScheme {
+                registry,
+                challenge: texts.join(", "),
+            }
+            .into()),
         }
     }
 
@@ -84,34 +80,32 @@ impl Registry {
         let realm = parameter("realm").unwrap_or_default();
         let scope = parameter("scope")
             .unwrap_or_else(|| format!("repository:{}:pull", self.endpoint.repository));
-        let url = Url::parse(&realm).map_err(|error| {
-            let text = format!("the registry names no server for tokens: '{realm}': {error}");
-            Failure::Final(text)
+        let url = Url::parse(&realm).map_err(|error| RegistryError::InvalidRealm {
+            realm,
+            source: error.into(),
         })?;
-        self.may_tell(&url)?;
+        self.check_encrypted(&url)?;
         let mut asked = vec![("scope", scope)];
         asked.extend(parameter("service").map(|service| ("service", service)));
-        let mut tries = Tries::new(self.waiting.retry_delay);
+        let mut retries = Retries::new(self.timeouts.retry_delay);
         loop {
             match self.ask_for_token(url.clone(), &asked).await {
-                Err(failure @ (Failure::Passing(_) | Failure::Throttled(..))) => {
-                    tries.again(failure).await.map_err(Failure::Final)?;
+                Err(failure @ (Failure::Temporary(_) | Failure::Throttled(..))) => {
+                    retries.again(failure).await.map_err(Failure::Final)?;
                 }
                 answer => return answer,
             }
         }
     }
 
-    /// A registry that is reached with encryption cannot have the login sent without.
-    fn may_tell(&self, server: &Url) -> Result<(), Failure> {
+    /// Refuses to send the login in plaintext if the registry itself uses TLS.
+    fn check_encrypted(&self, server: &Url) -> Result<(), Failure> {
         let host = server.host_str().unwrap_or_default();
         let secret = server.scheme() == "https" || is_local(host);
         if self.login.is_none() || secret || self.address.starts_with("http://") {
             return Ok(());
         }
-        Err(Failure::Final(format!(
-            "the registry wants the login sent to {host} without encryption"
-        )))
+        Err(RegistryError::PlaintextLogin(host.into()).into())
     }
 
     async fn ask_for_token(
@@ -129,7 +123,7 @@ impl Registry {
                 ]);
                 let form = "application/x-www-form-urlencoded";
                 let post = self.client.post(url.clone()).header(CONTENT_TYPE, form);
-                // A form is written as a query is.
+                // A form body has the same encoding as a query string.
                 url.query_pairs_mut().clear().extend_pairs(&asked);
                 post.body(url.query().unwrap_or_default().to_owned())
             }
@@ -141,16 +135,16 @@ impl Registry {
                 let get = self.client.get(url);
                 match login {
                     Some(Login::Password { user, password }) => {
-                        let shown = basic(user, password).map_err(Failure::Final)?;
-                        get.header(AUTHORIZATION, shown)
+                        let header = basic(user, password).map_err(Failure::Final)?;
+                        get.header(AUTHORIZATION, header)
                     }
                     _ => get,
                 }
             }
         };
-        let mut patience = Patience::new(self.waiting.stall_timeout);
-        let response = patience.wait(request.send()).await?;
-        let response = response.map_err(|error| failed(&error))?;
+        let mut timer = StallTimer::new(self.timeouts.stall_timeout);
+        let response = timer.wait(request.send()).await?;
+        let response = response.map_err(failed)?;
         let status = response.status();
         let delay = retry_after(response.headers());
         let body = self.body(response, MAX_ANSWER).await?;
@@ -160,21 +154,28 @@ impl Registry {
         let answer: Value = serde_json::from_slice(&body).unwrap_or_default();
         let token = answer["token"].as_str().or(answer["access_token"].as_str());
         let Some(token) = token.filter(|token| !token.is_empty()) else {
-            let text = "the registry's server for tokens answered without a token";
-            return Err(Failure::Final(text.to_owned()));
+            return Err(RegistryError::NoToken.into());
         };
         bearer(token).map_err(Failure::Final)
     }
 
     fn no_token(&self, status: StatusCode, body: &[u8]) -> Failure {
-        let (registry, said) = (&self.endpoint.registry, said(body));
+        let (registry, details) = (self.endpoint.registry.clone(), error_details(body));
         if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
-            let text = format!("the server for tokens of {registry} answered {status}{said}");
-            return Failure::Passing(text);
+            let server = format!("the token server of {registry}");
+            return Failure::Temporary(RegistryError::Status {
+                server,
+                status,
+                details,
+            });
         }
         Failure::Final(match &self.login {
-            Some(login) => format!("{registry} refuses the login of {}{said}", login.user()),
-            None => format!("{registry} gives no token without a login{said}"),
+            Some(login) => RegistryError::LoginRefused {
+                registry,
+                user: login.user(),
+                details,
+            },
+            None => RegistryError::AnonymousRefused { registry, details },
         })
     }
 }

@@ -1,4 +1,4 @@
-//! Which server has an image, and under which name.
+//! Resolves an image name to a server and a repository.
 
 use std::net::IpAddr;
 
@@ -10,28 +10,43 @@ use crate::source::DefaultRegistry;
 /// The server of Docker Hub.
 const DOCKER_HUB_SERVER: &str = "registry-1.docker.io";
 
+/// Whether a registry may be used without TLS.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Plaintext {
+    Never,
+    /// Only if HTTPS fails: the registry is insecure or on loopback.
+    Fallback,
+    /// The default registry is configured with `http://`.
+    Preferred,
+}
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Endpoint {
-    /// As names and logins call it.
+    /// The registry's name in image names and logins.
     pub registry: String,
-    /// Host and perhaps port.
+    /// The host and optional port.
     pub server: String,
     pub repository: String,
-    /// It may do without encryption.
-    pub plain_http: bool,
+    pub plaintext: Plaintext,
     /// It is in `--insecure-registries`, so its certificate is not verified.
     pub is_insecure: bool,
 }
 
 impl Endpoint {
-    /// `insecure`: registries that may be used without encryption, as in Docker's configuration.
+    /// `insecure` holds the entries of `--insecure-registries`.
     pub fn of(name: &Name, default: &DefaultRegistry, insecure: &[String]) -> Self {
         let registry = name.registry.as_ref().unwrap_or(&default.host);
         let mut repository = name.repository_at(registry);
         let is_insecure = insecure.iter().any(|entry| is_listed(entry, registry));
-        let mut plain_http = is_insecure;
+        let mut plaintext = if is_insecure || is_local(registry) {
+            Plaintext::Fallback
+        } else {
+            Plaintext::Never
+        };
         if name.registry.is_none() {
-            plain_http |= default.plain_http;
+            if default.plain_http {
+                plaintext = Plaintext::Preferred;
+            }
             if !default.prefix.is_empty() {
                 repository = format!("{}/{repository}", default.prefix);
             }
@@ -40,21 +55,35 @@ impl Endpoint {
             DOCKER_HUB => DOCKER_HUB_SERVER,
             registry => registry,
         };
-        let endpoint = Self {
+        Self {
             registry: registry.clone(),
             server: server.to_owned(),
             repository,
-            plain_http,
+            plaintext,
             is_insecure,
-        };
-        let plain_http = plain_http || endpoint.is_local();
-        Self {
-            plain_http,
-            ..endpoint
         }
     }
 
-    /// On this machine.
+    /// As in Docker, a CIDR range also matches a host name that resolves to an address in
+    /// it.
+    pub async fn match_resolved(&mut self, insecure: &[String]) {
+        let ranges = insecure
+            .iter()
+            .filter_map(|entry| entry.trim().parse().ok());
+        let ranges: Vec<IpNet> = ranges.collect();
+        if self.is_insecure || ranges.is_empty() {
+            return;
+        }
+        // A name that only a proxy can resolve stays secure.
+        let resolved = tokio::net::lookup_host((host_of(&self.server), 0)).await;
+        let mut addresses = resolved.into_iter().flatten().map(|address| address.ip());
+        self.is_insecure = addresses.any(|ip| ranges.iter().any(|range| range.contains(&ip)));
+        if self.is_insecure && self.plaintext == Plaintext::Never {
+            self.plaintext = Plaintext::Fallback;
+        }
+    }
+
+    /// Whether the registry is on this host.
     pub fn is_local(&self) -> bool {
         is_local(&self.server)
     }
@@ -79,7 +108,7 @@ fn host_of(server: &str) -> &str {
     host.trim_start_matches('[').trim_end_matches(']')
 }
 
-/// Whether a host, perhaps with a port, is this machine.
+/// Whether a host, with an optional port, is a loopback address.
 pub fn is_local(server: &str) -> bool {
     let host = host_of(server);
     host == "localhost"
@@ -107,6 +136,22 @@ mod tests {
         }
     }
 
+    #[tokio::test]
+    async fn range_matches_a_host_name_by_its_address() {
+        for (range, is_insecure) in [("127.0.0.0/8", true), ("10.0.0.0/8", false)] {
+            let mut endpoint = of("localhost:5000/x", "h.com");
+            endpoint.match_resolved(&[range.into()]).await;
+            assert_eq!(endpoint.is_insecure, is_insecure, "{range}");
+        }
+    }
+
+    #[test]
+    fn only_an_http_url_puts_plaintext_before_https() {
+        assert_eq!(of("lan:5000/x", "h.com").plaintext, Plaintext::Fallback);
+        assert_eq!(of("localhost/x", "h.com").plaintext, Plaintext::Fallback);
+        assert_eq!(of("x", "http://h:5000").plaintext, Plaintext::Preferred);
+    }
+
     fn of(name: &str, default: &str) -> Endpoint {
         let Ok(Source::Registry(default)) = default.parse() else {
             panic!("{default}");
@@ -115,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn names_lead_to_servers() {
+    fn names_resolve_to_servers() {
         let hub = "https://registry-1.docker.io";
         let cases = [
             ("x", hub, "registry-1.docker.io", "library/x", false),
@@ -140,7 +185,11 @@ mod tests {
         ];
         for (name, default, server, repository, plain_http) in cases {
             let found = of(name, default);
-            let found = (&*found.server, &*found.repository, found.plain_http);
+            let found = (
+                &*found.server,
+                &*found.repository,
+                found.plaintext != Plaintext::Never,
+            );
             assert_eq!(found, (server, repository, plain_http), "{name}, {default}");
         }
     }

@@ -1,4 +1,4 @@
-//! Deletes images that nobody needs, and the layers that no other image has.
+//! Deletes unused images, and the layers that no remaining image has.
 
 use std::collections::{BTreeSet, HashSet};
 use std::fs;
@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 
 use super::{State, Store, id, id_of, remove};
 
-/// What was deleted.
+/// The result of a garbage collection.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Collected {
     pub images: usize,
@@ -17,7 +17,7 @@ pub struct Collected {
 }
 
 impl Store {
-    /// Keeps images that are in use, were used lately or are among `keep`.
+    /// Deletes all images except those that are in use, were used recently or match `keep`.
     pub fn collect(
         &self,
         in_use: impl FnOnce() -> io::Result<BTreeSet<PathBuf>>,
@@ -25,14 +25,14 @@ impl Store {
         keep: impl Fn(&str) -> bool,
     ) -> io::Result<Collected> {
         let _alone = self.collecting.lock();
-        // A launch that ends meanwhile may not be among those that are found.
+        // `in_use` may miss a launch that completes while it runs, so track released leases.
         self.state().released = Some(HashSet::new());
         let in_use = in_use();
-        // Pulls and launches lease layers under the same lock, so that none is taken from them.
+        // Pulls and launches lease layers under this lock, so none can be deleted under them.
         let mut state = self.state();
         let mut needed = state.released.take().unwrap_or_default();
         let in_use = in_use?;
-        let in_use = in_use.iter().filter_map(|folder| id_of(folder));
+        let in_use = in_use.iter().filter_map(|dir| id_of(dir));
         needed.extend(in_use.map(str::to_owned));
         let mut collected = Collected::default();
         let mut renamed = Vec::new();
@@ -48,7 +48,7 @@ impl Store {
         let all: Vec<String> = state.layers.keys().cloned().collect();
         for id in all.into_iter().filter(|id| !needed.contains(id)) {
             let path = self.layers.join(&id);
-            // From here on it is not whole.
+            // Removing the metadata first marks the layer as incomplete.
             remove(&path.with_extension("json"))?;
             let gone = self.layers.join(self.fresh());
             match fs::rename(&path, &gone) {
@@ -57,7 +57,7 @@ impl Store {
             }
             if let Some(layer) = state.layers.remove(&id) {
                 collected.layers += 1;
-                collected.bytes += layer.facts.bytes;
+                collected.bytes += layer.metadata.bytes;
             }
         }
         drop(state);
@@ -68,7 +68,7 @@ impl Store {
     }
 }
 
-/// The names of images that may go. One whose layers are all in use takes no room.
+/// The images to delete. An image whose layers are all in use is kept, because it costs no space.
 fn unneeded(
     state: &State,
     in_use: &HashSet<String>,

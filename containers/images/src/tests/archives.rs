@@ -1,4 +1,4 @@
-//! Images from folders and tar files, written by other programs.
+//! Images from directories and tar files, written by other programs.
 
 use std::fs;
 use std::process::Command;
@@ -12,7 +12,7 @@ fn run(program: &str, arguments: &[&str]) {
     assert!(output.status.success(), "{program} {arguments:?}: {said}");
 }
 
-/// A folder that images are taken from, and a layout of OCI beside it.
+/// A source directory for images, and an OCI layout next to it.
 struct Folder {
     around: TempDir,
 }
@@ -30,7 +30,7 @@ impl Folder {
         path.to_str().unwrap().to_owned()
     }
 
-    /// Writes an image as skopeo does, to `FORM:PATH` and perhaps a name behind it.
+    /// Writes an image with skopeo to `FORMAT:PATH`, optionally followed by a name.
     fn copy(&self, image: &TestImage, form: &str, path: &str, name: &str) {
         let layout = self.around.path().join("layout");
         image.write_layout(&layout, "it");
@@ -51,32 +51,32 @@ impl Folder {
 
 #[tokio::test]
 async fn archives_of_all_kinds_are_found_by_name() {
-    let folder = Folder::new();
-    // Named as Mesos wants it, and any other way. Archives of Docker have no layers with zstd.
+    let dir = Folder::new();
+    // Files have Mesos' names or arbitrary ones. Docker archives cannot have zstd layers.
     let second = Files::default().file("file1", b"b");
     let two = image(&["a"]).layer(second, Packing::Gzip);
-    folder.copy(&two, "docker-archive", "busybox:latest.tar", "");
-    folder.copy(
+    dir.copy(&two, "docker-archive", "busybox:latest.tar", "");
+    dir.copy(
         &image(&["c"]),
         "docker-archive",
         "x/any.tar",
         ":team/app:1.0",
     );
-    folder.copy(
+    dir.copy(
         &image(&["d"]),
         "oci-archive",
         "oci.tar",
         ":docker.io/library/redis:7",
     );
-    folder.copy(
+    dir.copy(
         &image(&["e"]),
         "oci-archive",
         "packed.tar",
         ":h.com:5000/packed:1",
     );
-    run("gzip", &[&folder.path("packed.tar")]);
-    image(&["f"]).write_layout(Path::new(&folder.path("deep/layout")), "2");
-    let given = folder.given();
+    run("gzip", &[&dir.path("packed.tar")]);
+    image(&["f"]).write_layout(Path::new(&dir.path("deep/layout")), "2");
+    let given = dir.given();
     for (name, expected) in [
         ("busybox", &["a", "b"][..]),
         ("docker.io/library/busybox:latest", &["a", "b"]),
@@ -94,58 +94,58 @@ async fn archives_of_all_kinds_are_found_by_name() {
     let by_digest = given.pull(&format!("redis@{redis}")).await.unwrap();
     assert_eq!(contents(&by_digest), ["d"]);
 
-    let error = given.pull("team/app:2.0").await.unwrap_err();
-    assert!(error.contains("has no such image, but"), "{error}");
+    let error = given.pull("team/app:2.0").await.unwrap_err().to_string();
+    assert!(error.contains("has no such image; it has"), "{error}");
     assert!(error.contains("team/app:1.0"), "{error}");
 }
 
 #[tokio::test]
-async fn one_archive_may_be_all() {
-    let folder = Folder::new();
-    folder.copy(&image(&["a"]), "docker-archive", "one.tar", ":team/app:1");
-    let path = folder.path("one.tar");
+async fn single_archive_can_be_the_source() {
+    let dir = Folder::new();
+    dir.copy(&image(&["a"]), "docker-archive", "one.tar", ":team/app:1");
+    let path = dir.path("one.tar");
     let given = Given::with(|settings| settings.registry = path.parse().unwrap());
     assert_eq!(contents(&given.pull("team/app:1").await.unwrap()), ["a"]);
-    let error = given.pull("team/app").await.unwrap_err();
+    let error = given.pull("team/app").await.unwrap_err().to_string();
     assert!(
-        error.contains("one.tar' has no such image, but docker.io/team/app:1"),
+        error.contains("one.tar' has no such image; it has docker.io/team/app:1"),
         "{error}"
     );
 }
 
 #[tokio::test]
-async fn layers_that_docker_writes_once_are_links() {
-    let folder = Folder::new();
-    folder.copy(&image(&["a"]), "docker-archive", "one.tar", ":x:1");
-    let unpacked = folder.path("../unpacked");
+async fn shared_layers_of_a_docker_archive_are_resolved_through_links() {
+    let dir = Folder::new();
+    dir.copy(&image(&["a"]), "docker-archive", "one.tar", ":x:1");
+    let unpacked = dir.path("../unpacked");
     fs::create_dir(&unpacked).unwrap();
-    let archive = folder.path("one.tar");
+    let archive = dir.path("one.tar");
     run("tar", &["-xf", &archive, "-C", &unpacked]);
     let list = fs::read_to_string(format!("{unpacked}/manifest.json")).unwrap();
     let mut list: serde_json::Value = serde_json::from_str(&list).unwrap();
     let layer = list[0]["Layers"][0].as_str().unwrap().to_owned();
     list[0]["Layers"][0] = "again/layer.tar".into();
-    // The file itself may not be written to.
+    // The file itself may be read-only.
     fs::remove_file(format!("{unpacked}/manifest.json")).unwrap();
     fs::write(format!("{unpacked}/manifest.json"), list.to_string()).unwrap();
     fs::create_dir(format!("{unpacked}/again")).unwrap();
     let link = format!("{unpacked}/again/layer.tar");
     std::os::unix::fs::symlink(format!("../{layer}"), link).unwrap();
     run("tar", &["-cf", &archive, "-C", &unpacked, "."]);
-    assert_eq!(contents(&folder.given().pull("x:1").await.unwrap()), ["a"]);
+    assert_eq!(contents(&dir.given().pull("x:1").await.unwrap()), ["a"]);
 }
 
 #[tokio::test]
 async fn damaged_archives_are_named() {
-    let folder = Folder::new();
-    fs::write(folder.path("broken:1.tar"), "x".repeat(2000)).unwrap();
-    fs::write(folder.path("notes.txt"), "nothing").unwrap();
-    let given = folder.given();
-    let error = given.pull("broken:1").await.unwrap_err();
+    let dir = Folder::new();
+    fs::write(dir.path("broken:1.tar"), "x".repeat(2000)).unwrap();
+    fs::write(dir.path("notes.txt"), "nothing").unwrap();
+    let given = dir.given();
+    let error = given.pull("broken:1").await.unwrap_err().to_string();
     assert!(error.contains("broken:1.tar': "), "{error}");
-    let error = given.pull("other").await.unwrap_err();
+    let error = given.pull("other").await.unwrap_err().to_string();
     assert!(
-        error.contains("none at all; 1 cannot be read, the first one"),
+        error.contains("no images; 1 archives cannot be read, such as"),
         "{error}"
     );
 }

@@ -1,4 +1,4 @@
-//! Registries that do not behave, and disks that are full.
+//! Faulty registries and full disks.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -7,7 +7,7 @@ use caprock_local_cluster::SmallDisk;
 use super::*;
 use crate::testing::{Access, Answer, TestRegistry, Then};
 
-/// A layer of 3 MB that does not get smaller.
+/// An incompressible layer of 3 MB.
 fn large() -> TestImage {
     let mut state = 1_u32;
     let noise = std::iter::repeat_with(|| {
@@ -24,7 +24,7 @@ fn start(image: &TestImage) -> (TestRegistry, String) {
     (registry, name)
 }
 
-/// Changes the answers for layers.
+/// Alters the responses to layer requests.
 fn change(
     registry: &TestRegistry,
     image: &TestImage,
@@ -41,7 +41,7 @@ fn change(
 }
 
 #[tokio::test]
-async fn a_pull_goes_on_where_its_connection_broke() {
+async fn pull_resumes_after_a_broken_connection() {
     let image = large();
     let (registry, name) = start(&image);
     change(&registry, &image, |answer, asked| Answer {
@@ -69,7 +69,7 @@ async fn a_pull_goes_on_where_its_connection_broke() {
 }
 
 #[tokio::test]
-async fn a_server_that_cannot_go_on_begins_anew() {
+async fn pull_restarts_if_the_server_ignores_ranges() {
     let image = large();
     let (registry, name) = start(&image);
     let whole = image.content(0);
@@ -87,7 +87,7 @@ async fn a_server_that_cannot_go_on_begins_anew() {
 }
 
 #[tokio::test]
-async fn a_connection_that_always_breaks_is_given_up() {
+async fn pull_fails_after_repeated_disconnects() {
     let image = large();
     let (registry, name) = start(&image);
     change(&registry, &image, |answer, _| Answer {
@@ -95,7 +95,7 @@ async fn a_connection_that_always_breaks_is_given_up() {
         ..answer
     });
     let given = Given::new();
-    let error = given.pull(&name).await.unwrap_err();
+    let error = given.pull(&name).await.unwrap_err().to_string();
     assert!(error.contains("layer 1 of 1"), "{error}");
     given.until_nothing_is_left().await;
     // The next one works.
@@ -104,7 +104,7 @@ async fn a_connection_that_always_breaks_is_given_up() {
 }
 
 #[tokio::test]
-async fn a_pull_that_stalls_ends() {
+async fn stalled_pull_times_out() {
     let image = large();
     let (registry, name) = start(&image);
     change(&registry, &image, |answer, _| Answer {
@@ -113,9 +113,9 @@ async fn a_pull_that_stalls_ends() {
     });
     let impatient = |settings: &mut Settings| settings.stall_timeout = Duration::from_secs(1);
     let given = Given::with(impatient);
-    let error = given.pull(&name).await.unwrap_err();
+    let error = given.pull(&name).await.unwrap_err().to_string();
     assert!(
-        error.contains("nothing has come from the registry for 1 s"),
+        error.contains("no data received from the registry for 1 s"),
         "{error}"
     );
     given.until_nothing_is_left().await;
@@ -124,12 +124,12 @@ async fn a_pull_that_stalls_ends() {
         then: Then::Stall(0),
         ..answer
     });
-    let error = given.pull(&name).await.unwrap_err();
+    let error = given.pull(&name).await.unwrap_err().to_string();
     assert!(error.contains("for 1 s"), "{error}");
 }
 
 #[tokio::test]
-async fn content_that_is_not_what_it_should_be_is_refused() {
+async fn content_with_the_wrong_digest_is_rejected() {
     let plain = |content: &[u8]| {
         let files = Files::default().file("file", content);
         TestImage::default().layer(files, Packing::Plain)
@@ -142,22 +142,26 @@ async fn content_that_is_not_what_it_should_be_is_refused() {
         ..answer
     });
     let given = Given::new();
-    let error = given.pull(&name).await.unwrap_err();
-    assert!(error.contains("not what its digest says"), "{error}");
+    let error = given.pull(&name).await.unwrap_err().to_string();
+    assert!(error.contains("does not match its digest"), "{error}");
     given.until_nothing_is_left().await;
 
-    // A manifest that is another than the one that was asked for.
+    // The registry returns a different manifest than the requested one.
     let right = Given::new();
     change(&registry, &image, |answer, _| answer);
     let digest = right.pull(&name).await.unwrap().digest;
     let manifest = format!("x/manifests/{digest}");
     registry.put(&manifest, "application/json", b"{\"schemaVersion\": 2}");
-    let error = right.pull(&format!("{name}@{digest}")).await.unwrap_err();
+    let error = right
+        .pull(&format!("{name}@{digest}"))
+        .await
+        .unwrap_err()
+        .to_string();
     assert!(error.contains("instead of sha256:"), "{error}");
 }
 
 #[tokio::test]
-async fn errors_are_told_and_passing_ones_are_waited_for() {
+async fn temporary_errors_are_retried_and_permanent_ones_reported() {
     let (registry, name) = start(&image(&["one"]));
     let asked = AtomicUsize::new(0);
     registry.change(move |_, answer| {
@@ -170,7 +174,7 @@ async fn errors_are_told_and_passing_ones_are_waited_for() {
 
     for (status, expected) in [
         (500, "answered 500"),
-        (429, "takes no more requests for now"),
+        (429, "is rate limiting requests"),
         (403, "no public image 'y'"),
         (418, "answered 418"),
     ] {
@@ -178,7 +182,11 @@ async fn errors_are_told_and_passing_ones_are_waited_for() {
             let status = if request.path == "/v2/" { 200 } else { status };
             Answer { status, ..answer }
         });
-        let error = given.pull(&name.replace("/x", "/y")).await.unwrap_err();
+        let error = given
+            .pull(&name.replace("/x", "/y"))
+            .await
+            .unwrap_err()
+            .to_string();
         assert!(error.contains(expected), "{error}");
     }
     registry.change(|_, answer| Answer {
@@ -186,19 +194,23 @@ async fn errors_are_told_and_passing_ones_are_waited_for() {
         body: vec![b' '; 5 << 20],
         ..answer
     });
-    let error = given.pull(&name.replace("/x", "/z")).await.unwrap_err();
+    let error = given
+        .pull(&name.replace("/x", "/z"))
+        .await
+        .unwrap_err()
+        .to_string();
     assert!(error.contains("larger than 4 MiB"), "{error}");
 }
 
-/// A task that starts too slowly is killed and tried again: its image has to be there one day.
+/// A task that starts too slowly is killed and retried, so its pull must eventually finish.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_pull_goes_on_when_nobody_waits() {
+async fn pull_continues_without_waiters() {
     let image = large();
     let (registry, name) = start(&image);
     let (release, held) = std::sync::mpsc::channel::<()>();
     let held = Mutex::new(held);
     change(&registry, &image, move |answer, _| {
-        let _ = held.lock().unwrap().recv_timeout(PATIENCE);
+        let _ = held.lock().unwrap().recv_timeout(TIMEOUT);
         answer
     });
     let given = Given::new();
@@ -229,10 +241,11 @@ async fn a_full_disk_is_named_and_nothing_stays_on_it() {
     settings.retry_delay = Duration::from_millis(1);
     let images = Images::open(settings).unwrap();
     let error = images
-        .provide(&Wanted::new(&name), |_| {})
+        .provide(&Request::new(&name), |_| {})
         .await
-        .unwrap_err();
-    let expected = "no room is left on the disk of";
+        .unwrap_err()
+        .to_string();
+    let expected = "is full";
     assert!(error.to_string().contains(expected), "{error}");
     let left = std::fs::read_dir(disk.path().join("images/layers")).unwrap();
     assert_eq!(left.count(), 0);
@@ -269,6 +282,6 @@ async fn retry_after_is_honoured_up_to_a_limit() {
     ]);
     Given::new().pull(&name).await.unwrap();
     throttle(&[("Retry-After", "301")]);
-    let error = Given::new().pull(&name).await.unwrap_err();
+    let error = Given::new().pull(&name).await.unwrap_err().to_string();
     assert!(error.contains("retry after 301 s"), "{error}");
 }

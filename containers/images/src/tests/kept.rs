@@ -1,4 +1,4 @@
-//! What stays on disk, and what is collected.
+//! Storage and garbage collection of images.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -16,7 +16,7 @@ fn nobody() -> std::io::Result<BTreeSet<std::path::PathBuf>> {
 }
 
 #[tokio::test]
-async fn only_what_nobody_uses_is_collected() {
+async fn only_unused_images_are_collected() {
     let registry = TestRegistry::start(Access::Everybody);
     let given = Given::new();
     let held = registry.push("held:1", &image(&["base", "held"]));
@@ -24,7 +24,7 @@ async fn only_what_nobody_uses_is_collected() {
     let idle = registry.push("idle:1", &image(&["base", "idle"]));
     let kept = registry.push("kept:1", &image(&["kept"]));
     let held = given.pull(&held).await.unwrap();
-    // A container that an earlier process of the agent has started.
+    // A previous agent process started this container.
     let in_use: BTreeSet<_> = given
         .pull(&running)
         .await
@@ -62,7 +62,7 @@ async fn only_what_nobody_uses_is_collected() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_pull_under_way_loses_nothing() {
+async fn collection_spares_a_pull_in_flight() {
     let registry = TestRegistry::start(Access::Everybody);
     let image = image(&["first", "second"]);
     let name = registry.push("x", &image);
@@ -71,7 +71,7 @@ async fn a_pull_under_way_loses_nothing() {
     let held = Mutex::new(held);
     registry.change(move |request, answer| {
         if request.path.ends_with(&second) {
-            let _ = held.lock().unwrap().recv_timeout(PATIENCE);
+            let _ = held.lock().unwrap().recv_timeout(TIMEOUT);
         }
         answer
     });
@@ -82,7 +82,7 @@ async fn a_pull_under_way_loses_nothing() {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        tokio::time::timeout(PATIENCE, first).await.unwrap();
+        tokio::time::timeout(TIMEOUT, first).await.unwrap();
         let collected = given.images.collect(nobody, AT_ONCE, &[]).await;
         release.send(()).unwrap();
         collected.unwrap()
@@ -93,7 +93,7 @@ async fn a_pull_under_way_loses_nothing() {
 }
 
 #[tokio::test]
-async fn what_is_not_whole_does_not_count() {
+async fn incomplete_layers_are_pulled_again() {
     let registry = TestRegistry::start(Access::Everybody);
     let name = registry.push("x", &image(&["one", "two", "three"]));
     let given = Given::new();
@@ -101,7 +101,7 @@ async fn what_is_not_whole_does_not_count() {
     let Given { dir, images } = given;
     drop(images);
     drop(open_again(dir.path()).await);
-    // As a power cut may leave it, or somebody who tidies up.
+    // A power failure or a manual cleanup can leave this state.
     fs::remove_file(layers[0].with_extension("json")).unwrap();
     fs::remove_dir_all(&layers[1]).unwrap();
     fs::create_dir_all(dir.path().join("layers/.new-7/half")).unwrap();
@@ -119,7 +119,7 @@ async fn what_is_not_whole_does_not_count() {
     assert_eq!(contents(&again), ["one", "two", "three"]);
 }
 
-/// A hundred pulls and collections at the same time: whoever holds an image has all of it.
+/// A held image stays complete during a hundred concurrent pulls and collections.
 #[tokio::test(flavor = "multi_thread")]
 async fn pulls_and_collections_at_the_same_time() {
     let registry = TestRegistry::start(Access::Everybody);
@@ -150,7 +150,7 @@ async fn pulls_and_collections_at_the_same_time() {
     assert_eq!(given.left(), 0);
 }
 
-/// The container has begun, and its file is there, after the collector has looked for it.
+/// The container's record appears only after the collector has looked for it.
 #[tokio::test]
 async fn a_launch_that_ends_during_a_collection_loses_nothing() {
     let registry = TestRegistry::start(Access::Everybody);
@@ -171,9 +171,9 @@ async fn a_launch_that_ends_during_a_collection_loses_nothing() {
 }
 
 #[tokio::test]
-async fn folders_that_forbid_changes_are_deleted_too() {
+async fn directories_that_forbid_changes_are_deleted_too() {
     let registry = TestRegistry::start(Access::Everybody);
-    let files = Files::default().folder("d", 0o555).folder("d/e", 0o500);
+    let files = Files::default().dir("d", 0o555).dir("d/e", 0o500);
     let closed = TestImage::default().layer(files.file("d/e/f", b""), Packing::Gzip);
     let name = registry.push("x", &closed);
     let given = Given::new();
@@ -183,7 +183,7 @@ async fn folders_that_forbid_changes_are_deleted_too() {
 }
 
 #[tokio::test]
-async fn after_a_power_cut_only_what_was_on_disk_counts() {
+async fn only_synced_layers_survive_a_reboot() {
     let registry = TestRegistry::start(Access::Everybody);
     let name = registry.push("x", &image(&["one", "two"]));
     let given = Given::new();

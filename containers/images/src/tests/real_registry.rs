@@ -1,5 +1,5 @@
-//! The registry of Docker, with a password and a certificate of a private authority; images built
-//! and pushed by umoci and skopeo; and the kernel's own opinion of the layers.
+//! Tests with Docker's registry, a password and a private CA. Umoci and skopeo build and push the
+//! images, and overlayfs mounts the layers.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -11,11 +11,11 @@ use super::*;
 
 const PASSWORD: &str = "s3cret";
 
-/// Runs a script in a folder. What it uses comes from Debian's packages; script/test installs them.
-fn sh(folder: &Path, script: &str) -> String {
+/// Runs a script in a directory. `script/test` installs the tools that it uses.
+fn sh(directory: &Path, script: &str) -> String {
     let output = Command::new("sh")
         .args(["-euc", script])
-        .current_dir(folder)
+        .current_dir(directory)
         .output()
         .unwrap();
     let said = String::from_utf8_lossy(&output.stderr);
@@ -66,7 +66,7 @@ impl DockerRegistry {
             let (_, rest) = line.split_once("listening on ")?;
             Some(rest.split([',', '"']).next()?.to_owned())
         });
-        // Its log has to be read, or it waits for ever.
+        // The registry blocks unless its log is read.
         std::thread::spawn(move || log.for_each(drop));
         Self {
             dir,
@@ -89,7 +89,7 @@ impl Drop for DockerRegistry {
     }
 }
 
-/// A program, a layer that deletes and replaces, and one that hides a folder.
+/// A program, a layer that deletes and replaces, and one that hides a directory.
 const BUILD: &str = "
     rootless=; [ $(id -u) = 0 ] || rootless=--rootless
     umoci init --layout oci
@@ -117,7 +117,7 @@ const BUILD: &str = "
     umoci unpack $rootless --image oci:app expected > /dev/null";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_real_registry_and_a_real_overlay() {
+async fn image_from_a_real_registry_mounts_as_an_overlay() {
     let registry = DockerRegistry::start();
     let dir = registry.dir.path();
     sh(dir, BUILD);

@@ -1,9 +1,9 @@
-//! Registries that behave.
+//! Pulls from correct registries.
 
 use serde_json::json;
 
 use super::*;
-use crate::testing::{Access, Request, TestRegistry};
+use crate::testing::{self, Access, TestRegistry};
 
 const SECRET: &str = "s:3cret";
 
@@ -17,7 +17,7 @@ fn alice() -> (String, String) {
     ("alice".into(), SECRET.into())
 }
 
-fn blobs(requests: &[Request]) -> usize {
+fn blobs(requests: &[testing::Request]) -> usize {
     let blobs = requests
         .iter()
         .filter(|request| request.path.contains("/blobs/"));
@@ -47,34 +47,34 @@ async fn an_image_is_pulled_once_and_kept() {
     let Given { dir, images } = given;
     drop((images, first, again));
     let images = open_again(dir.path()).await;
-    let kept = images.provide(&Wanted::new(&name), |_| {}).await.unwrap();
+    let kept = images.provide(&Request::new(&name), |_| {}).await.unwrap();
     assert_eq!(contents(&kept), ["gzip", "zstd", "plain"]);
     assert_eq!(kept.config.cmd().as_deref(), Some(&["x".to_owned()][..]));
     assert_eq!(registry.requests().len(), asked);
 }
 
 #[tokio::test]
-async fn a_forced_pull_sees_what_a_tag_means_now() {
+async fn forced_pull_follows_a_moved_tag() {
     let registry = TestRegistry::start(Access::Everybody);
     let given = Given::new();
     let name = registry.push("x", &image(&["base", "old"]));
     given.pull(&name).await.unwrap();
     registry.push("x", &image(&["base", "new"]));
     assert_eq!(contents(&given.pull(&name).await.unwrap()), ["base", "old"]);
-    let forced = Wanted {
+    let forced = Request {
         force_pull: true,
-        ..Wanted::new(&name)
+        ..Request::new(&name)
     };
     let before = blobs(&registry.requests());
     let pulled = given.provide(&forced).await.unwrap();
     assert_eq!(contents(&pulled), ["base", "new"]);
-    // The configuration and one layer: the other is there.
+    // Only the configuration and one layer are fetched, because the other layer is stored.
     assert_eq!(blobs(&registry.requests()) - before, 2);
     assert_eq!(contents(&given.pull(&name).await.unwrap()), ["base", "new"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_several_want_comes_once() {
+async fn concurrent_pulls_share_downloads() {
     let registry = TestRegistry::start(Access::Everybody);
     let same = registry.push("same:1", &image(&["base", "a"]));
     let other = registry.push("other:1", &image(&["base", "b"]));
@@ -91,7 +91,7 @@ async fn what_several_want_comes_once() {
 }
 
 #[tokio::test]
-async fn an_image_by_its_digest() {
+async fn image_is_pulled_by_digest() {
     let registry = TestRegistry::start(Access::Everybody);
     let name = registry.push("x:1", &image(&["one"]));
     let given = Given::new();
@@ -100,7 +100,7 @@ async fn an_image_by_its_digest() {
     let same = given.pull(&by_digest).await.unwrap();
     assert_eq!(same.layers, by_tag.layers);
     let wrong = format!("{name}@sha256:{}", "0".repeat(64));
-    let error = given.pull(&wrong).await.unwrap_err();
+    let error = given.pull(&wrong).await.unwrap_err().to_string();
     assert!(
         error.contains("no such image (manifest unknown)"),
         "{error}"
@@ -108,7 +108,7 @@ async fn an_image_by_its_digest() {
 }
 
 #[tokio::test]
-async fn of_an_index_the_one_for_this_machine() {
+async fn index_resolves_to_the_host_platform() {
     let registry = TestRegistry::start(Access::Everybody);
     let (right, wrong) = (image(&["right"]), image(&["wrong"]));
     registry.push("x:right", &right);
@@ -122,7 +122,7 @@ async fn of_an_index_the_one_for_this_machine() {
     let given = Given::new();
     assert_eq!(contents(&given.pull(&name).await.unwrap()), ["right"]);
     let name = registry.push_index("x:none", &platforms[..1]);
-    let error = given.pull(&name).await.unwrap_err();
+    let error = given.pull(&name).await.unwrap_err().to_string();
     assert!(
         error.contains(&format!("not for linux/{here}, but for windows")),
         "{error}"
@@ -130,24 +130,24 @@ async fn of_an_index_the_one_for_this_machine() {
 }
 
 #[tokio::test]
-async fn passwords() {
+async fn password_logins_come_from_the_pull_secret_or_the_agent() {
     let (user, password) = alice();
     let registry = TestRegistry::start(Access::Password(user, password));
     let name = registry.push("a/b:1", &image(&["secret"]));
 
-    let error = Given::new().pull(&name).await.unwrap_err();
+    let error = Given::new().pull(&name).await.unwrap_err().to_string();
     assert!(error.contains("needs a login"), "{error}");
 
     let wrong = login(&registry, "wrong");
     let given = Given::with(|settings| settings.docker_config = Some(wrong));
-    let error = given.pull(&name).await.unwrap_err();
-    assert!(error.contains("does not let 'alice' read 'a/b'"), "{error}");
+    let error = given.pull(&name).await.unwrap_err().to_string();
+    assert!(error.contains("denies 'alice' access to 'a/b'"), "{error}");
     assert!(!error.contains("wrong"), "{error}");
 
     // The secret of a task comes before the configuration of the agent.
-    let with_secret = Wanted {
+    let with_secret = Request {
         pull_secret: Some(login(&registry, SECRET).into_bytes()),
-        ..Wanted::new(&name)
+        ..Request::new(&name)
     };
     assert_eq!(
         contents(&given.provide(&with_secret).await.unwrap()),
@@ -160,19 +160,19 @@ async fn passwords() {
     let given = Given::with(|settings| settings.docker_config = Some(path));
     assert_eq!(contents(&given.pull(&name).await.unwrap()), ["secret"]);
 
-    let broken = Wanted {
+    let broken = Request {
         pull_secret: Some(b"alice:secret".to_vec()),
-        ..Wanted::new(format!("{name}2"))
+        ..Request::new(format!("{name}2"))
     };
-    let error = given.provide(&broken).await.unwrap_err();
+    let error = given.provide(&broken).await.unwrap_err().to_string();
     assert!(
-        error.contains("the pull secret is not a configuration"),
+        error.contains("the pull secret is not a valid Docker configuration"),
         "{error}"
     );
 }
 
 #[tokio::test]
-async fn tokens() {
+async fn token_authentication_works_with_each_kind_of_login() {
     let open = TestRegistry::start(Access::Token(None, None));
     let name = open.push("a/b:1", &image(&["public"]));
     assert_eq!(
@@ -189,7 +189,7 @@ async fn tokens() {
 
     let closed = TestRegistry::start(Access::Token(Some(alice()), Some("identity".into())));
     let name = closed.push("x", &image(&["private"]));
-    let error = Given::new().pull(&name).await.unwrap_err();
+    let error = Given::new().pull(&name).await.unwrap_err().to_string();
     assert!(
         error.contains("no token without a login (wrong user or password)"),
         "{error}"
@@ -202,12 +202,12 @@ async fn tokens() {
     }
     let wrong = login(&closed, "wrong");
     let given = Given::with(|settings| settings.docker_config = Some(wrong));
-    let error = given.pull(&name).await.unwrap_err();
+    let error = given.pull(&name).await.unwrap_err().to_string();
     assert!(error.contains("refuses the login of 'alice'"), "{error}");
 }
 
 #[tokio::test]
-async fn a_default_registry_with_a_prefix() {
+async fn default_registry_prefix_is_added_to_repositories() {
     let registry = TestRegistry::start(Access::Everybody);
     registry.push("mirror/busybox:latest", &image(&["mirrored"]));
     let address = format!("http://{}/mirror", registry.address());

@@ -1,7 +1,7 @@
 //! The entries of a layer's tar file, in order and with bounded memory.
 //!
-//! The crate `tar` reads single headers here, but not the archive: it takes extended headers of
-//! any size into memory, and cuts the values of extended attributes at their first newline.
+//! The `tar` crate parses only single headers here. Its archive reader buffers extended headers of
+//! any size, and truncates attribute values at a newline.
 
 use std::ffi::OsString;
 use std::io::{self, Read};
@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use tar::{EntryType, Header};
 
 const BLOCK: u64 = 512;
-/// Of one extended header: names, and attributes that the kernel keeps to 64 KiB each.
+/// Maximum size of an extended header. The kernel limits each attribute to 64 KiB.
 const MAX_EXTENDED: u64 = 1 << 20;
 const XATTR: &[u8] = b"SCHILY.xattr.";
 
@@ -21,7 +21,7 @@ pub struct Entry {
     /// The target of a link.
     pub link: PathBuf,
     pub kind: EntryType,
-    /// Of the content, which follows.
+    /// The size of the content that follows.
     pub size: u64,
     pub mode: u32,
     pub owner: u32,
@@ -37,13 +37,13 @@ pub struct Entry {
 #[derive(Debug)]
 pub struct Entries<R> {
     input: R,
-    /// What is left of the last entry's content.
+    /// The unread bytes of the current entry.
     content: u64,
-    /// What fills its last block.
+    /// The padding of the current entry's last block.
     padding: u64,
 }
 
-/// What extended headers say about the entry behind them.
+/// The overrides from extended headers for the next entry.
 #[derive(Default)]
 struct Extended {
     path: Option<Vec<u8>>,
@@ -63,7 +63,7 @@ impl<R: Read> Entries<R> {
         }
     }
 
-    /// The next entry, whose content can be read from [`Self::content`] then.
+    /// Advances to the next entry, whose data [`Self::content`] then provides.
     pub fn next_entry(&mut self) -> io::Result<Option<Entry>> {
         let mut extended = Extended::default();
         loop {
@@ -77,7 +77,7 @@ impl<R: Read> Entries<R> {
                 EntryType::GNULongName => extended.path = Some(self.name(size)?),
                 EntryType::GNULongLink => extended.link = Some(self.name(size)?),
                 EntryType::XHeader => extended.read(&self.extended(size)?)?,
-                // What holds for all entries: comments, in what is seen.
+                // Global headers hold only comments in practice.
                 EntryType::XGlobalHeader => drop(self.extended(size)?),
                 EntryType::GNUSparse => return Err(sparse()),
                 _ => return self.entry(&header, kind, size, extended).map(Some),
@@ -85,12 +85,12 @@ impl<R: Read> Entries<R> {
         }
     }
 
-    /// The content of the last entry.
+    /// The content of the current entry.
     pub fn content(&mut self) -> impl Read + '_ {
         Content(self)
     }
 
-    /// The input behind the last entry.
+    /// The input after the last entry.
     pub fn into_inner(self) -> R {
         self.input
     }
@@ -109,11 +109,11 @@ impl<R: Read> Entries<R> {
             let link = header.link_name_bytes();
             link.map(std::borrow::Cow::into_owned)
         });
-        // As the oldest archives mark folders.
+        // The oldest format marks directories with a trailing slash.
         if kind.is_file() && path.ends_with(b"/") {
             kind = EntryType::Directory;
         }
-        // Others have no content, whatever size their header tells.
+        // Other types have no content, regardless of the size in their header.
         let size = match kind {
             EntryType::Link
             | EntryType::Symlink
@@ -127,7 +127,7 @@ impl<R: Read> Entries<R> {
         let old = header.as_old();
         let id = |of: Option<u64>, field: &[u8], in_header: io::Result<u64>| {
             let id = of.map_or_else(|| or_empty(field, in_header), Ok)?;
-            // The highest number means nobody.
+            // The highest ID is reserved.
             let id = u32::try_from(id).ok().filter(|id| *id < u32::MAX);
             id.ok_or_else(|| invalid("an owner's number is too large"))
         };
@@ -146,14 +146,14 @@ impl<R: Read> Entries<R> {
             mode: or_empty(&old.mode, header.mode())?,
             owner: id(extended.owner, &old.uid, header.uid())?,
             group: id(extended.group, &old.gid, header.gid())?,
-            // Before 1970 the number is negative, in the form that has such numbers.
+            // A time before 1970 is negative in the binary encoding.
             modified: or_empty(&old.mtime, header.mtime())?.cast_signed(),
             device,
             attributes: extended.attributes,
         })
     }
 
-    /// None behind the last entry.
+    /// Returns `None` at the end of the archive.
     fn header(&mut self) -> io::Result<Option<Header>> {
         let mut header = Header::new_old();
         let block = header.as_mut_bytes();
@@ -179,7 +179,7 @@ impl<R: Read> Entries<R> {
         Ok(Some(header))
     }
 
-    /// A name that is too long for a header. It ends with a zero.
+    /// Reads a long name, which ends with a NUL byte.
     fn name(&mut self, size: u64) -> io::Result<Vec<u8>> {
         let mut name = self.extended(size)?;
         if name.last() == Some(&0) {
@@ -203,7 +203,7 @@ impl<R: Read> Entries<R> {
         self.padding = (BLOCK - size % BLOCK) % BLOCK;
     }
 
-    /// Whatever of the last entry was not read.
+    /// Skip the unread rest of the current entry.
     fn skip(&mut self) -> io::Result<()> {
         io::copy(&mut self.content(), &mut io::sink())?;
         let padding = std::mem::take(&mut self.padding);
@@ -270,7 +270,7 @@ impl Extended {
     }
 }
 
-/// A number of a header. Writers leave fields empty that mean nothing for an entry.
+/// Parses a numeric header field. Writers leave irrelevant fields empty.
 fn or_empty<T: Default>(field: &[u8], number: io::Result<T>) -> io::Result<T> {
     if field.iter().all(|byte| matches!(byte, 0 | b' ')) {
         return Ok(T::default());
@@ -279,7 +279,7 @@ fn or_empty<T: Default>(field: &[u8], number: io::Result<T>) -> io::Result<T> {
 }
 
 fn sparse() -> io::Error {
-    invalid("it has a file with holes, as `tar --sparse` writes them: build it without that option")
+    invalid("sparse files are not supported: build the layer without `tar --sparse`")
 }
 
 fn invalid(text: &str) -> io::Error {
@@ -303,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_with_all_that_belongs_to_them() {
+    fn entries_include_their_extended_headers() {
         let long = "d/".repeat(200) + "file";
         let capability = b"\x01\x00\x00\x02\x0a\x00\nx=\n";
         let mut builder = Builder::new(Vec::new());
@@ -331,7 +331,7 @@ mod tests {
             (first.mode, first.owner, first.size),
             (0o640, 3_000_000, 700)
         );
-        // Its content is left out.
+        // This entry's content is skipped.
         let second = entries.next_entry().unwrap().unwrap();
         assert_eq!(second.path, PathBuf::from("other"));
         assert_eq!(second.group, 77);
@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_tar_file_or_too_large_is_refused() {
+    fn invalid_archives_and_oversized_headers_are_rejected() {
         let error = |bytes: &[u8]| Entries::new(bytes).next_entry().unwrap_err().to_string();
         assert!(error(&[b'x'; 600]).contains("not a tar file"));
         assert!(error(&[b'x'; 100]).contains("end of file"));

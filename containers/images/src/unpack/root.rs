@@ -1,5 +1,5 @@
-//! The folder of a layer as the root of all its paths. The kernel resolves them: neither `..` nor
-//! an absolute name nor any link leads out of it.
+//! Resolves paths with a layer's directory as the root. The kernel ensures that `..`, absolute
+//! paths and links cannot escape it.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::File;
@@ -10,26 +10,26 @@ use std::path::{Component, Path, PathBuf};
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, ResolveFlags, Stat};
 use rustix::io::Errno;
 
-/// How often a lookup is repeated that failed as something else was renamed meanwhile.
+/// The number of retries of a lookup that a concurrent rename has interrupted.
 const LOOKUPS: usize = 1000;
 
 #[derive(Debug)]
 pub struct Root(OwnedFd);
 
-/// A name in a folder that is open.
+/// A name in an open directory.
 #[derive(Debug)]
 pub struct Place {
-    pub folder: OwnedFd,
+    pub dir: OwnedFd,
     pub name: OsString,
 }
 
 impl Root {
-    pub fn open(folder: &Path) -> io::Result<Self> {
-        Ok(Self(File::open(folder)?.into()))
+    pub fn open(dir: &Path) -> io::Result<Self> {
+        Ok(Self(File::open(dir)?.into()))
     }
 
-    /// Opens a folder. Links on the way are followed as they are in a container.
-    pub fn folder(&self, path: &Path) -> io::Result<OwnedFd> {
+    /// Opens a directory, and resolves links as a container would.
+    pub fn dir(&self, path: &Path) -> io::Result<OwnedFd> {
         let path = if path.as_os_str().is_empty() {
             Path::new(".")
         } else {
@@ -50,34 +50,34 @@ impl Root {
         Err(Errno::AGAIN.into())
     }
 
-    /// The place of an entry. Layers may leave out the folders above it.
+    /// Locates an entry, and creates its parents, which layers may omit.
     pub fn place(&self, path: &Path) -> io::Result<Place> {
-        let folder = path.parent().unwrap_or(Path::new(""));
+        let dir = path.parent().unwrap_or(Path::new(""));
         let name = path.file_name().unwrap_or(OsStr::new(".")).to_owned();
-        let opened = match self.folder(folder) {
+        let opened = match self.dir(dir) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                self.make_folders(folder)?;
-                self.folder(folder)
+                self.make_dirs(dir)?;
+                self.dir(dir)
             }
             opened => opened,
         };
-        let folder = opened?;
-        Ok(Place { folder, name })
+        let dir = opened?;
+        Ok(Place { dir, name })
     }
 
-    fn make_folders(&self, path: &Path) -> io::Result<()> {
+    fn make_dirs(&self, path: &Path) -> io::Result<()> {
         let mut above = PathBuf::new();
         for part in path.components() {
             let next = above.join(part);
-            if let Err(error) = self.folder(&next) {
+            if let Err(error) = self.dir(&next) {
                 if error.kind() != io::ErrorKind::NotFound {
                     return Err(error);
                 }
-                let folder = self.folder(&above)?;
+                let dir = self.dir(&above)?;
                 let mode = Mode::from_raw_mode(0o755);
-                rustix::fs::mkdirat(&folder, part.as_os_str(), mode)?;
+                rustix::fs::mkdirat(&dir, part.as_os_str(), mode)?;
                 // The mode must not depend on the agent's umask.
-                rustix::fs::chmodat(&folder, part.as_os_str(), mode, AtFlags::empty())?;
+                rustix::fs::chmodat(&dir, part.as_os_str(), mode, AtFlags::empty())?;
             }
             above = next;
         }
@@ -86,49 +86,48 @@ impl Root {
 }
 
 impl Place {
-    /// What is there, without following a link.
+    /// The file's metadata, without following a link.
     pub fn stat(&self) -> io::Result<Option<Stat>> {
-        match rustix::fs::statat(&self.folder, &self.name, AtFlags::SYMLINK_NOFOLLOW) {
+        match rustix::fs::statat(&self.dir, &self.name, AtFlags::SYMLINK_NOFOLLOW) {
             Ok(stat) => Ok(Some(stat)),
             Err(Errno::NOENT) => Ok(None),
             Err(error) => Err(error.into()),
         }
     }
 
-    /// Removes what is there, a folder with all that is in it.
+    /// Removes the file, or the directory with its contents.
     pub fn clear(&self) -> io::Result<()> {
         match self.stat()? {
             None => Ok(()),
-            Some(stat) if is_folder(&stat) => {
-                // The standard library removes trees by path; this one leads to the open folder.
-                let folder = format!("/proc/self/fd/{}", self.folder.as_raw_fd());
-                std::fs::remove_dir_all(Path::new(&folder).join(&self.name))
+            Some(stat) if is_dir(&stat) => {
+                // The standard library removes trees only by path, so use the path of the open
+                // directory.
+                let dir = format!("/proc/self/fd/{}", self.dir.as_raw_fd());
+                std::fs::remove_dir_all(Path::new(&dir).join(&self.name))
             }
             Some(_) => Ok(rustix::fs::unlinkat(
-                &self.folder,
+                &self.dir,
                 &self.name,
                 AtFlags::empty(),
             )?),
         }
     }
 
-    /// Opens what was just made there, a file or a folder.
+    /// Opens the file or directory that was just created.
     pub fn open(&self, flags: OFlags) -> io::Result<File> {
         let flags = flags | OFlags::NOFOLLOW | OFlags::CLOEXEC;
-        let opened =
-            rustix::fs::openat(&self.folder, &self.name, flags, Mode::from_raw_mode(0o600))?;
+        let opened = rustix::fs::openat(&self.dir, &self.name, flags, Mode::from_raw_mode(0o600))?;
         Ok(opened.into())
     }
 }
 
-pub fn is_folder(stat: &Stat) -> bool {
+pub fn is_dir(stat: &Stat) -> bool {
     FileType::from_raw_mode(stat.st_mode) == FileType::Directory
 }
 
 /// The path of an entry below the root, without `.` and `..`.
 ///
-/// # Errors
-/// None leads out of the layer: no tool writes such entries.
+/// Fails for a path that leaves the layer, which no legitimate tool writes.
 pub fn below_root(path: &Path) -> io::Result<PathBuf> {
     let mut clean = PathBuf::new();
     for part in path.components() {

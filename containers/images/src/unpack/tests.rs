@@ -1,4 +1,4 @@
-//! Layers as tools write them, and as nobody honest would.
+//! Unpacking of regular and of malicious layers.
 
 use std::fs;
 use std::os::unix::fs::{FileTypeExt, MetadataExt, PermissionsExt};
@@ -9,7 +9,7 @@ use tempfile::TempDir;
 
 use super::*;
 
-/// A layer, and the folder that it is unpacked to. Beside that folder nothing may appear.
+/// A layer and its target directory. Nothing may be created outside that directory.
 struct Given {
     around: TempDir,
     tar: Builder<Vec<u8>>,
@@ -52,7 +52,7 @@ impl Given {
         self.add(EntryType::Regular, name, "", content)
     }
 
-    fn folder(self, name: &str) -> Self {
+    fn dir(self, name: &str) -> Self {
         self.add(EntryType::Directory, name, "", "")
     }
 
@@ -99,26 +99,26 @@ impl Given {
     }
 }
 
-/// Others can neither make devices nor give files away.
+/// Only root can create devices and change owners.
 fn is_root() -> bool {
     rustix::process::geteuid().is_root()
 }
 
 #[test]
-fn all_kinds_of_entries_with_owner_mode_and_time() {
+fn all_entry_types_keep_owner_mode_and_time() {
     if !is_root() {
         return;
     }
     let given = Given::new()
-        .folder("./")
-        .folder("d/")
+        .dir("./")
+        .dir("d/")
         .file("d/file", "content")
         .add(EntryType::Link, "hard", "d/file", "")
         .link("d/soft", "/d/file")
         .add(EntryType::Char, "null", "", "")
         .add(EntryType::Block, "disk", "", "")
         .add(EntryType::Fifo, "fifo", "", "")
-        // Folders above that the layer leaves out.
+        // The layer omits these parent directories.
         .file("new/er/file", "");
     let unpacked = given.unpack().unwrap();
     assert!(!unpacked.hides_all && unpacked.bytes > 2 * BLOCK);
@@ -145,17 +145,17 @@ fn all_kinds_of_entries_with_owner_mode_and_time() {
 }
 
 #[test]
-fn what_a_layer_deletes_is_marked_for_overlayfs() {
+fn whiteouts_are_converted_for_overlayfs() {
     let given = Given::new()
         .file("a/.wh.gone", "")
-        // Made anew in the same layer: before the mark, and behind it.
-        .folder("before")
+        // The same layer recreates these files, before and after the whiteout.
+        .dir("before")
         .file(".wh.before", "")
         .file(".wh.behind", "")
-        .folder("behind")
+        .dir("behind")
         .file(".wh.replaced", "")
         .file("replaced", "new")
-        // A folder that hides all: marks within it would be seen.
+        // Whiteouts in an opaque directory would be visible.
         .file("hiding/.wh.one", "")
         .file("hiding/.wh..wh..opq", "")
         .file("hiding/.wh.two", "")
@@ -166,8 +166,8 @@ fn what_a_layer_deletes_is_marked_for_overlayfs() {
     assert!(given.is_opaque("before") && given.is_opaque("behind"));
     assert_eq!(fs::read(given.path("replaced")).unwrap(), b"new");
     assert!(given.is_opaque("hiding"));
-    let names = |folder: &str| {
-        let entries = fs::read_dir(given.path(folder)).unwrap();
+    let names = |dir: &str| {
+        let entries = fs::read_dir(given.path(dir)).unwrap();
         let mut names: Vec<_> = entries.map(|e| e.unwrap().file_name()).collect();
         names.sort();
         names
@@ -209,12 +209,12 @@ fn nothing_is_written_outside_of_the_layer() {
 }
 
 #[test]
-fn links_lead_where_they_lead_in_a_container() {
+fn links_resolve_as_in_a_container() {
     let outside = "../../../../../../../../../..";
     let given = Given::new()
         .file("/absolute", "a")
         .file("a/../inner", "b")
-        .folder("usr/lib/")
+        .dir("usr/lib/")
         .link("lib", "/usr/lib")
         .file("lib/x", "c")
         .link("up", outside)
@@ -223,7 +223,7 @@ fn links_lead_where_they_lead_in_a_container() {
         .link("victim2", "../victim")
         .file("victim2", "e")
         .link("folder", "..")
-        .folder("folder")
+        .dir("folder")
         .file("folder/victim", "f");
     given.unpack().unwrap();
     for (name, content) in [
@@ -243,8 +243,8 @@ fn links_lead_where_they_lead_in_a_container() {
 #[test]
 fn a_later_entry_replaces_an_earlier_one() {
     let given = Given::new()
-        .folder("x")
-        .folder("x/y")
+        .dir("x")
+        .dir("x/y")
         .file("x/y/z", "")
         .file("x", "a file now")
         .file("f", "1")
@@ -257,7 +257,7 @@ fn a_later_entry_replaces_an_earlier_one() {
 }
 
 #[test]
-fn attributes_belong_to_the_content_only() {
+fn overlay_and_security_attributes_are_dropped() {
     if !is_root() {
         return;
     }
@@ -280,9 +280,9 @@ fn attributes_belong_to_the_content_only() {
 }
 
 #[test]
-fn an_ordinary_user_owns_everything() {
+fn unprivileged_user_owns_all_files() {
     let given = Given::new()
-        .folder("d")
+        .dir("d")
         .file("d/.wh..wh..opq", "")
         .file("d/f", "")
         .file(".wh.gone", "")
@@ -297,7 +297,7 @@ fn an_ordinary_user_owns_everything() {
 }
 
 #[test]
-fn a_cut_layer_is_an_error() {
+fn truncated_layer_is_an_error() {
     let given = Given::new().file("f", &"x".repeat(2000));
     let bytes = &given.tar.get_ref()[..1500];
     let error = unpack(bytes, &given.path(""), true).unwrap_err();
@@ -305,7 +305,7 @@ fn a_cut_layer_is_an_error() {
     assert!(error.to_string().contains("'f'"), "{error}");
 }
 
-/// Parts of paths that meet each other in all ways.
+/// Path components that collide in many ways.
 const NAMES: &[&str] = &[
     "a",
     "b",
@@ -328,19 +328,19 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(200))]
 
     #[test]
-    fn whatever_a_layer_has_it_stays_inside(
+    fn arbitrary_layers_stay_inside_their_directory(
         entries in proptest::collection::vec((0..5_u8, path(NAMES), path(TARGETS)), 1..12)
     ) {
         let mut given = Given::new();
         for (kind, name, target) in entries {
             given = match kind {
                 0 | 1 => given.file(&name, "content"),
-                2 => given.folder(&name),
+                2 => given.dir(&name),
                 3 => given.link(&name, &target),
                 _ => given.add(EntryType::Link, &name, &target, ""),
             };
         }
-        // The check is in there. Many of these layers are refused.
+        // Unpacking checks the invariant itself. Many of these layers are rejected.
         let _ = given.unpack();
     }
 }

@@ -1,4 +1,4 @@
-//! Plugins that fail, hang and lie: a small fake one in a folder of its own.
+//! Tests with a fake plugin that fails, hangs or returns wrong results.
 
 use std::fs;
 use std::time::Duration;
@@ -26,7 +26,8 @@ fn a_faulty_plugin_is_named_and_leaves_nothing() {
                     .networks
                     .attach("c1", &named(&["a"]))
                     .await
-                    .unwrap_err();
+                    .unwrap_err()
+                    .to_string();
                 assert_eq!(fixture.states(), [""; 0], "{error}");
                 assert!(
                     error.contains("network 'a'") && error.contains("'fake'"),
@@ -47,7 +48,7 @@ fn a_faulty_plugin_is_named_and_leaves_nothing() {
             let sleeper = fixture.dir.path().join("sleeper");
             let asleep = format!("sleep 1000 & echo $! > {}; wait", sleeper.display());
             assert!(error_of(&asleep).await.contains("2 seconds"));
-            // More than anybody wants to read.
+            // The output exceeds the limit.
             assert!(error_of("yes").await.contains(r"y\ny"));
             let lie = r#"echo '{"ips":[{"address":"somewhere"}]}'"#;
             fixture.install("fake", lie);
@@ -55,10 +56,11 @@ fn a_faulty_plugin_is_named_and_leaves_nothing() {
                 .networks
                 .attach("c1", &named(&["a"]))
                 .await
-                .unwrap_err();
+                .unwrap_err()
+                .to_string();
             assert!(error.contains("'somewhere'"), "{error}");
             let pid = fs::read_to_string(&sleeper).unwrap();
-            // It may be dead and wait for a parent that is in no hurry.
+            // The process may be a zombie that its parent has not reaped yet.
             let stat = fs::read_to_string(format!("/proc/{}/stat", pid.trim()));
             let is_over = stat.map_or(true, |stat| stat.contains(") Z "));
             assert!(is_over, "what a plugin started lives on");
@@ -67,63 +69,68 @@ fn a_faulty_plugin_is_named_and_leaves_nothing() {
 }
 
 #[test]
-fn what_is_missing_is_said_with_the_cure() {
-    on_own_host("faults::what_is_missing_is_said_with_the_cure", async {
-        let mut fixture = Fixture::new();
-        fixture.configure(
-            "a.conf",
-            r#"{"name":"a","type":"absent","ipam":{"type":"host-local"}}"#,
-        );
-        let error = fixture
-            .networks
-            .attach("c1", &named(&["a"]))
-            .await
-            .unwrap_err();
-        assert!(error.contains("plugins absent are not in"), "{error}");
-        assert!(error.contains("containernetworking-plugins"), "{error}");
-        let error = fixture
-            .networks
-            .attach("c1", &named(&["b"]))
-            .await
-            .unwrap_err();
-        assert!(
-            error.contains("'b'") && error.contains("only for a"),
-            "{error}"
-        );
-        fixture.settings.config_dirs.clear();
-        fixture.settings.plugin_dirs.truncate(1);
-        fixture.restart();
-        let error = fixture
-            .networks
-            .attach("c1", &named(&["b"]))
-            .await
-            .unwrap_err();
-        assert!(error.contains("--network-cni-config-dir"), "{error}");
-        let error = fixture
-            .networks
-            .attach("c1", &docker("BRIDGE", &[], ""))
-            .await
-            .unwrap_err();
-        assert!(error.contains("bridge, host-local"), "{error}");
-        assert_eq!(fixture.networks.problems().len(), 1);
-        fixture.settings.namespace_command = vec!["false".into()];
-        fixture.restart();
-        let error = fixture
-            .networks
-            .attach("c1", &docker("NONE", &[], ""))
-            .await
-            .unwrap_err();
-        assert!(
-            error.contains("Failed to make a network namespace"),
-            "{error}"
-        );
-        assert_eq!(fixture.states(), [""; 0]);
-    });
+fn missing_plugin_or_network_is_reported_with_advice() {
+    on_own_host(
+        "faults::missing_plugin_or_network_is_reported_with_advice",
+        async {
+            let mut fixture = Fixture::new();
+            fixture.configure(
+                "a.conf",
+                r#"{"name":"a","type":"absent","ipam":{"type":"host-local"}}"#,
+            );
+            let error = fixture
+                .networks
+                .attach("c1", &named(&["a"]))
+                .await
+                .unwrap_err()
+                .to_string();
+            assert!(error.contains("plugins absent are not in"), "{error}");
+            assert!(error.contains("containernetworking-plugins"), "{error}");
+            let error = fixture
+                .networks
+                .attach("c1", &named(&["b"]))
+                .await
+                .unwrap_err()
+                .to_string();
+            assert!(
+                error.contains("'b'") && error.contains("only for a"),
+                "{error}"
+            );
+            fixture.settings.config_dirs.clear();
+            fixture.settings.plugin_dirs.truncate(1);
+            fixture.restart();
+            let error = fixture
+                .networks
+                .attach("c1", &named(&["b"]))
+                .await
+                .unwrap_err()
+                .to_string();
+            assert!(error.contains("--network-cni-config-dir"), "{error}");
+            let error = fixture
+                .networks
+                .attach("c1", &docker("BRIDGE", &[], ""))
+                .await
+                .unwrap_err()
+                .to_string();
+            assert!(error.contains("bridge, host-local"), "{error}");
+            assert_eq!(fixture.networks.problems().len(), 1);
+            fixture.settings.namespace_command = vec!["false".into()];
+            fixture.restart();
+            let error = fixture
+                .networks
+                .attach("c1", &docker("NONE", &[], ""))
+                .await
+                .unwrap_err()
+                .to_string();
+            assert!(error.contains("create a network namespace"), "{error}");
+            assert_eq!(fixture.states(), [""; 0]);
+        },
+    );
 }
 
 #[test]
-fn plugins_are_told_what_the_agent_knows() {
-    on_own_host("faults::plugins_are_told_what_the_agent_knows", async {
+fn plugins_receive_the_containers_settings() {
+    on_own_host("faults::plugins_receive_the_containers_settings", async {
         let fixture = Fixture::new();
         let log = fixture.dir.path().join("log");
         let log = log.display();
@@ -140,12 +147,12 @@ fn plugins_are_told_what_the_agent_knows() {
                 {"type":"fake","capabilities":{"portMappings":true,"aliases":true},"own":1},
                 {"type":"fake"}]}"#,
         );
-        let wanted = docker(
+        let request = docker(
             "USER",
             &[("publish", "31080:80"), ("net-alias", "db")],
             r#","network_infos":[{"name":"a","labels":{"labels":[{"key":"k","value":"v"}]}}]"#,
         );
-        fixture.networks.attach("c1", &wanted).await.unwrap();
+        fixture.networks.attach("c1", &request).await.unwrap();
         fixture.networks.detach("c1").await;
         let told = fs::read_to_string(fixture.dir.path().join("log")).unwrap();
         let lines: Vec<&str> = told.lines().collect();
@@ -165,43 +172,46 @@ fn plugins_are_told_what_the_agent_knows() {
         assert_eq!((&first["own"], &first["name"]), (&1.into(), &"a".into()));
         assert!(second["runtimeConfig"].is_null());
         assert_eq!(second["prevResult"]["ips"][0]["address"], "10.0.0.2/8");
-        // The last one of ADD is the first one of DEL.
+        // DEL runs the plugins in reverse order.
         assert!(json(2)["own"].is_null() && json(2)["prevResult"].is_object());
         assert_eq!(json(3)["own"], 1);
     });
 }
 
 #[test]
-fn removal_is_tried_again_but_not_for_ever() {
-    on_own_host("faults::removal_is_tried_again_but_not_for_ever", async {
-        let fixture = Fixture::with(|settings| {
-            settings.retry_delay = Duration::from_millis(100);
-        });
-        let log = fixture.dir.path().join("log");
-        fixture.configure(
-            "a.conf",
-            r#"{"name":"a","cniVersion":"1.0.0","type":"fake"}"#,
-        );
-        // The last attempt is the one that succeeds, or the third.
-        for (failures, attempts) in [(1, 2), (9, 3)] {
-            let log_path = log.display();
-            fixture.install(
-                "fake",
-                &format!(
-                    "if [ $CNI_COMMAND = DEL ]; then\n\
+fn failed_detach_is_retried_a_limited_number_of_times() {
+    on_own_host(
+        "faults::failed_detach_is_retried_a_limited_number_of_times",
+        async {
+            let fixture = Fixture::with(|settings| {
+                settings.retry_delay = Duration::from_millis(100);
+            });
+            let log = fixture.dir.path().join("log");
+            fixture.configure(
+                "a.conf",
+                r#"{"name":"a","cniVersion":"1.0.0","type":"fake"}"#,
+            );
+            // The last attempt is the one that succeeds, or the third.
+            for (failures, attempts) in [(1, 2), (9, 3)] {
+                let log_path = log.display();
+                fixture.install(
+                    "fake",
+                    &format!(
+                        "if [ $CNI_COMMAND = DEL ]; then\n\
                      echo $CNI_CONTAINERID >> {log_path}\n\
                      [ $(wc -l < {log_path}) -gt {failures} ] || exit 1\nfi\n{GOOD}"
-                ),
-            );
-            let networks = &fixture.networks;
-            networks.attach("c1", &named(&["a"])).await.unwrap();
-            networks.detach("c1").await;
-            assert_eq!(fixture.states(), ["c1"]);
-            fixture.until_nothing_is_left().await;
-            let log_text = fs::read_to_string(&log).unwrap();
-            assert_eq!(log_text.lines().count(), attempts);
-            fs::remove_file(&log).unwrap();
-        }
-        assert_eq!(fixture.mounts(), [""; 0]);
-    });
+                    ),
+                );
+                let networks = &fixture.networks;
+                networks.attach("c1", &named(&["a"])).await.unwrap();
+                networks.detach("c1").await;
+                assert_eq!(fixture.states(), ["c1"]);
+                fixture.until_nothing_is_left().await;
+                let log_text = fs::read_to_string(&log).unwrap();
+                assert_eq!(log_text.lines().count(), attempts);
+                fs::remove_file(&log).unwrap();
+            }
+            assert_eq!(fixture.mounts(), [""; 0]);
+        },
+    );
 }

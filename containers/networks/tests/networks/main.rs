@@ -1,4 +1,4 @@
-//! Containers in networks, on a "host" that each test makes itself.
+//! Network tests, each in its own simulated host.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
@@ -14,7 +14,7 @@ use caprock_networks::namespace;
 use own_host::{on_own_host, run};
 use support::{Fixture, docker, inside};
 
-/// Also the child process of the other tests, which give it the file as last argument.
+/// Also serves as the child process of the other tests, which pass the file as the last argument.
 #[test]
 fn namespaces_are_files() {
     let last = std::env::args().next_back().unwrap();
@@ -26,8 +26,8 @@ fn namespaces_are_files() {
     }
     on_own_host("namespaces_are_files", async {
         let fixture = Fixture::new();
-        let wanted = docker("NONE", &[], "");
-        let attached = fixture.networks.attach("c1", &wanted).await.unwrap();
+        let request = docker("NONE", &[], "");
+        let attached = fixture.networks.attach("c1", &request).await.unwrap();
         assert!(attached.networks.is_empty());
         let namespace = attached.namespace.clone().unwrap();
         let links = inside(&namespace, || run("ip", &["-o", "link"]));

@@ -1,15 +1,15 @@
-//! Tests in network and mount namespaces of their own, which stand for the host: the machine's own
-//! network is left alone.
+//! Runs tests in their own network and mount namespaces, so that the machine's network is not
+//! changed.
 
 use std::process::Command;
 
 const INSIDE: &str = "CAPROCK_TEST_INSIDE";
 
-/// Runs the work of a test, whose name has to be given, in a process that has its own "host".
+/// Runs the named test's body in a process with its own simulated host.
 pub fn on_own_host(test: &str, work: impl Future<Output = ()>) {
     if std::env::var_os(INSIDE).is_some() {
         run("ip", &["link", "set", "lo", "up"]);
-        // Locks of iptables and the like.
+        // This holds the lock files of iptables and other tools.
         run("mount", &["-t", "tmpfs", "none", "/run"]);
         let runtime = tokio::runtime::Runtime::new().unwrap();
         runtime.block_on(work);
@@ -37,7 +37,7 @@ pub fn on_own_host(test: &str, work: impl Future<Output = ()>) {
     );
 }
 
-/// What a program prints.
+/// Runs a program and returns its output.
 pub fn run(program: &str, arguments: &[&str]) -> String {
     let output = Command::new(program).args(arguments).output().unwrap();
     let stderr = String::from_utf8_lossy(&output.stderr);

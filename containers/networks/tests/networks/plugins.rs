@@ -1,10 +1,10 @@
-//! Networks of real plugins.
+//! Tests with real CNI plugins.
 
 use std::collections::BTreeSet;
 use std::fs;
 
 use super::own_host::{on_own_host, run};
-use super::support::{Fixture, connects, docker, inside, listen, named, until, wanted};
+use super::support::{Fixture, connects, docker, inside, listen, named, request, until};
 use caprock_networks::Attached;
 
 fn address(attached: &Attached, index: usize) -> &str {
@@ -24,14 +24,15 @@ fn a_mapped_port_leads_into_a_bridged_container() {
         "plugins::a_mapped_port_leads_into_a_bridged_container",
         async {
             let fixture = Fixture::new();
-            assert_eq!(fixture.networks.problems(), [""; 0]);
+            let problems = fixture.networks.problems();
+            assert!(problems.is_empty(), "{problems:?}");
             // The first one makes the bridge and the chains that all share.
-            let wanted = docker("BRIDGE", &[("publish", "31080:8080")], "");
-            fixture.networks.attach("first", &wanted).await.unwrap();
+            let request = docker("BRIDGE", &[("publish", "31080:8080")], "");
+            fixture.networks.attach("first", &request).await.unwrap();
             fixture.networks.detach("first").await;
             let before = fixture.traces();
 
-            let attached = fixture.networks.attach("c1", &wanted).await.unwrap();
+            let attached = fixture.networks.attach("c1", &request).await.unwrap();
             let namespace = attached.namespace.clone().unwrap();
             let _server = listen(&namespace, 8080);
             assert!(connects(address(&attached, 0), 8080));
@@ -63,7 +64,7 @@ fn containers_find_each_other_by_alias() {
         let aliased = networks.attach("db1", &aliased).await.unwrap();
         let line = format!("{}\tdb sql\n", address(&aliased, 0));
         assert!(hosts(&plain).contains(&line), "{}", hosts(&plain));
-        // Whoever comes later knows it, too, and so does whoever comes after a restart.
+        // The alias is also known to later containers, even after a restart.
         let later = networks
             .attach("later", &named(&["default"]))
             .await
@@ -82,9 +83,9 @@ fn containers_find_each_other_by_alias() {
 }
 
 #[test]
-fn networks_of_an_operator_in_old_and_new_versions() {
+fn configured_networks_work_with_old_and_new_cni_versions() {
     on_own_host(
-        "plugins::networks_of_an_operator_in_old_and_new_versions",
+        "plugins::configured_networks_work_with_old_and_new_cni_versions",
         async {
             let fixture = Fixture::new();
             let ipam = |subnet: &str| {
@@ -113,7 +114,7 @@ fn networks_of_an_operator_in_old_and_new_versions() {
 
             let mut all = named(&["old", "none", "new"]);
             if let caprock_networks::Network::Joined(joined) = &mut all.network {
-                // Its configuration maps no ports; that is done all the same.
+                // Ports are mapped although the configuration has no plugin for that.
                 joined[1].ports = vec![caprock_networks::PortMapping {
                     host_address: None,
                     host_port: 31080,
@@ -136,7 +137,7 @@ fn networks_of_an_operator_in_old_and_new_versions() {
             let _server = listen(namespace, 80);
             assert!(connects("127.0.0.1", 31080));
 
-            // What is undone is what was done, whatever the files say now.
+            // Detaching uses the recorded configuration, not the current files.
             fixture.configure("old.conf", "rubbish");
             fixture.configure("new.conflist", &new.replace("b2", "b3"));
             fs::remove_file(fixture.dir.path().join("config/none.json")).unwrap();
@@ -149,7 +150,8 @@ fn networks_of_an_operator_in_old_and_new_versions() {
                 .networks
                 .attach("c2", &named(&["old"]))
                 .await
-                .unwrap_err();
+                .unwrap_err()
+                .to_string();
             assert!(
                 error.contains("only for new") && error.contains("old.conf"),
                 "{error}"
@@ -159,18 +161,18 @@ fn networks_of_an_operator_in_old_and_new_versions() {
 }
 
 #[test]
-fn what_a_crash_or_a_reboot_leaves_is_collected() {
+fn leftovers_of_a_crash_or_reboot_are_collected() {
     on_own_host(
-        "plugins::what_a_crash_or_a_reboot_leaves_is_collected",
+        "plugins::leftovers_of_a_crash_or_reboot_are_collected",
         async {
             let mut fixture = Fixture::new();
-            let wanted = docker("BRIDGE", &[("publish", "31080:8080")], "");
-            fixture.networks.attach("first", &wanted).await.unwrap();
+            let request = docker("BRIDGE", &[("publish", "31080:8080")], "");
+            fixture.networks.attach("first", &request).await.unwrap();
             fixture.networks.detach("first").await;
             let before = fixture.traces();
             let plain = docker("BRIDGE", &[], "");
             let kept = fixture.networks.attach("kept", &plain).await.unwrap();
-            fixture.networks.attach("lost", &wanted).await.unwrap();
+            fixture.networks.attach("lost", &request).await.unwrap();
 
             fixture.restart();
             fixture
@@ -197,50 +199,63 @@ fn what_a_crash_or_a_reboot_leaves_is_collected() {
 }
 
 #[test]
-fn many_at_once_get_addresses_of_their_own() {
-    on_own_host("plugins::many_at_once_get_addresses_of_their_own", async {
-        let fixture = Fixture::new();
-        let first = docker("BRIDGE", &[("publish", "31000:80")], "");
-        fixture.networks.attach("first", &first).await.unwrap();
-        fixture.networks.detach("first").await;
-        let before = fixture.traces();
-        let mut attaching = tokio::task::JoinSet::new();
-        for index in 0..12 {
-            let networks = fixture.networks.clone();
-            attaching.spawn(async move {
-                let port = format!("{}:80", 31000 + index);
-                let wanted = docker("BRIDGE", &[("publish", &port)], "");
-                let attached = networks
-                    .attach(&format!("c{index}"), &wanted)
-                    .await
-                    .unwrap();
-                address(&attached, 0).to_string()
-            });
-        }
-        let addresses = attaching.join_all().await;
-        let different: BTreeSet<&String> = addresses.iter().collect();
-        assert_eq!(different.len(), 12, "{addresses:?}");
-        fixture.networks.collect(&BTreeSet::new()).await;
-        assert_eq!(fixture.traces(), before);
-    });
+fn concurrent_containers_get_distinct_addresses() {
+    on_own_host(
+        "plugins::concurrent_containers_get_distinct_addresses",
+        async {
+            let fixture = Fixture::new();
+            let first = docker("BRIDGE", &[("publish", "31000:80")], "");
+            fixture.networks.attach("first", &first).await.unwrap();
+            fixture.networks.detach("first").await;
+            let before = fixture.traces();
+            let mut attaching = tokio::task::JoinSet::new();
+            for index in 0..12 {
+                let networks = fixture.networks.clone();
+                attaching.spawn(async move {
+                    let port = format!("{}:80", 31000 + index);
+                    let request = docker("BRIDGE", &[("publish", &port)], "");
+                    let attached = networks
+                        .attach(&format!("c{index}"), &request)
+                        .await
+                        .unwrap();
+                    address(&attached, 0).to_string()
+                });
+            }
+            let addresses = attaching.join_all().await;
+            let different: BTreeSet<&String> = addresses.iter().collect();
+            assert_eq!(different.len(), 12, "{addresses:?}");
+            fixture.networks.collect(&BTreeSet::new()).await;
+            assert_eq!(fixture.traces(), before);
+        },
+    );
 }
 
 #[test]
-fn a_wish_for_an_address_is_granted_or_refused() {
+fn requested_address_is_assigned_or_the_attach_fails() {
     on_own_host(
-        "plugins::a_wish_for_an_address_is_granted_or_refused",
+        "plugins::requested_address_is_assigned_or_the_attach_fails",
         async {
             let fixture = Fixture::new();
             let mac = ("mac-address", "02:42:ac:11:00:02");
             let wish = docker("BRIDGE", &[("ip", "172.26.0.77"), mac], "");
             let attached = fixture.networks.attach("c1", &wish).await.unwrap();
             assert_eq!(address(&attached, 0), "172.26.0.77");
-            let taken = fixture.networks.attach("c2", &wish).await.unwrap_err();
+            let taken = fixture
+                .networks
+                .attach("c2", &wish)
+                .await
+                .unwrap_err()
+                .to_string();
             assert!(taken.contains("172.26.0.77"), "{taken}");
             let outside = docker("BRIDGE", &[("ip", "10.0.0.9")], "");
-            let outside = fixture.networks.attach("c2", &outside).await.unwrap_err();
+            let outside = fixture
+                .networks
+                .attach("c2", &outside)
+                .await
+                .unwrap_err()
+                .to_string();
             assert!(outside.contains("10.0.0.9"), "{outside}");
-            // A plugin that does not listen.
+            // This plugin ignores the requested address.
             fixture.install(
                 "deaf",
                 r#"echo '{"cniVersion":"1.0.0","ips":[{"address":"10.0.0.2/8"}]}'"#,
@@ -250,9 +265,10 @@ fn a_wish_for_an_address_is_granted_or_refused() {
             {"ip_address":"10.0.0.9"}]}]}"#;
             let deaf = fixture
                 .networks
-                .attach("c2", &wanted(deaf))
+                .attach("c2", &request(deaf))
                 .await
-                .unwrap_err();
+                .unwrap_err()
+                .to_string();
             assert!(
                 deaf.contains("10.0.0.9") && deaf.contains("10.0.0.2"),
                 "{deaf}"

@@ -1,4 +1,4 @@
-//! The networks of an agent, and what can be seen of them from outside.
+//! A test fixture for an agent's networks, and helpers to inspect them.
 
 use std::ffi::OsString;
 use std::fs::{self, File};
@@ -8,7 +8,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use caprock_networks::{Bridge, Networks, Settings, Wanted};
+use caprock_networks::{Bridge, Networks, Request, Settings};
 use caprock_proto::MesosMessage;
 use caprock_proto::mesos::v1::ContainerInfo;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
@@ -16,7 +16,7 @@ use tempfile::TempDir;
 
 use super::own_host::run;
 
-/// An agent's networks in a folder of their own.
+/// An agent's networks in a directory of their own.
 pub struct Fixture {
     pub dir: TempDir,
     pub settings: Settings,
@@ -42,8 +42,8 @@ impl Fixture {
         };
         settings.config_dirs = vec![dir.path().join("config")];
         settings.plugin_dirs.insert(0, dir.path().join("plugins"));
-        for folder in ["config", "plugins"] {
-            fs::create_dir(dir.path().join(folder)).unwrap();
+        for directory in ["config", "plugins"] {
+            fs::create_dir(dir.path().join(directory)).unwrap();
         }
         change(&mut settings);
         Self {
@@ -53,7 +53,7 @@ impl Fixture {
         }
     }
 
-    /// Another agent process takes over the same folder.
+    /// Simulates an agent restart.
     pub fn restart(&mut self) {
         self.networks = Networks::open(self.settings.clone()).unwrap();
     }
@@ -69,27 +69,27 @@ impl Fixture {
         fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
     }
 
-    /// Names in the folder of states.
+    /// The entries of the state directory.
     pub fn states(&self) -> Vec<String> {
         let entries = fs::read_dir(&self.settings.state_dir).unwrap();
         let names = entries.map(|entry| entry.unwrap().file_name());
         names.map(|name| name.into_string().unwrap()).collect()
     }
 
-    /// Waits for what is done in the background.
+    /// Waits for background cleanup.
     pub async fn until_nothing_is_left(&self) {
         until(|| self.states(), Vec::is_empty).await;
     }
 
-    /// Namespaces that are mounted below the folder of this test.
+    /// Namespaces that are mounted below the directory of this test.
     pub fn mounts(&self) -> Vec<String> {
         let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap();
-        let folder = self.dir.path().to_str().unwrap();
-        let own = mounts.lines().filter(|line| line.contains(folder));
+        let directory = self.dir.path().to_str().unwrap();
+        let own = mounts.lines().filter(|line| line.contains(directory));
         own.map(str::to_string).collect()
     }
 
-    /// All that containers could leave on the host, as text.
+    /// Describes everything that containers could leave on the host.
     pub fn traces(&self) -> String {
         let leases = self.leases();
         let links = run("ip", &["-o", "link"]);
@@ -109,7 +109,7 @@ impl Fixture {
         )
     }
 
-    /// Addresses of the bridge that are given away.
+    /// The leased addresses of the bridge.
     pub fn leases(&self) -> Vec<String> {
         let Ok(entries) = fs::read_dir(self.settings.bridge.leases_dir.join("bridge")) else {
             return Vec::new();
@@ -121,34 +121,34 @@ impl Fixture {
     }
 }
 
-/// What a container of Docker's type wants; `rest` are fields of `ContainerInfo`.
-pub fn docker(network: &str, parameters: &[(&str, &str)], rest: &str) -> Wanted {
+/// The request of a `DOCKER` container. `rest` holds more fields of `ContainerInfo`.
+pub fn docker(network: &str, parameters: &[(&str, &str)], rest: &str) -> Request {
     let parameters: Vec<String> = parameters
         .iter()
         .map(|(key, value)| format!(r#"{{"key":"{key}","value":"{value}"}}"#))
         .collect();
     let parameters = parameters.join(",");
-    wanted(&format!(
+    request(&format!(
         r#"{{"type":"DOCKER","docker":{{"image":"a","network":"{network}",
             "parameters":[{parameters}]}}{rest}}}"#
     ))
 }
 
-pub fn wanted(json: &str) -> Wanted {
-    Wanted::of(&ContainerInfo::from_json(json.as_bytes()).unwrap()).unwrap()
+pub fn request(json: &str) -> Request {
+    Request::of(&ContainerInfo::from_json(json.as_bytes()).unwrap()).unwrap()
 }
 
 /// A container in networks with these names.
-pub fn named(names: &[&str]) -> Wanted {
+pub fn named(names: &[&str]) -> Request {
     let infos: Vec<String> = names
         .iter()
         .map(|name| format!(r#"{{"name":"{name}"}}"#))
         .collect();
     let infos = infos.join(",");
-    wanted(&format!(r#"{{"type":"MESOS","network_infos":[{infos}]}}"#))
+    request(&format!(r#"{{"type":"MESOS","network_infos":[{infos}]}}"#))
 }
 
-/// Does something in the network of a container.
+/// Runs a closure in a container's network namespace.
 pub fn inside<T: Send>(namespace: &Path, work: impl FnOnce() -> T + Send) -> T {
     let file = File::open(namespace).unwrap();
     std::thread::scope(|scope| {
@@ -160,7 +160,7 @@ pub fn inside<T: Send>(namespace: &Path, work: impl FnOnce() -> T + Send) -> T {
     })
 }
 
-/// Listens in a container; the kernel answers for who accepts nobody.
+/// Listens in a container. The kernel completes connections without `accept`.
 pub fn listen(namespace: &Path, port: u16) -> TcpListener {
     inside(namespace, || TcpListener::bind(("0.0.0.0", port)).unwrap())
 }
@@ -170,7 +170,7 @@ pub fn connects(address: &str, port: u16) -> bool {
     TcpStream::connect_timeout(&address, Duration::from_secs(5)).is_ok()
 }
 
-/// Looks again and again, for a minute at most.
+/// Polls a condition for at most a minute.
 pub async fn until<T: std::fmt::Debug>(look: impl Fn() -> T, is_right: impl Fn(&T) -> bool) {
     let deadline = Instant::now() + Duration::from_secs(60);
     while !is_right(&look()) {

@@ -1,4 +1,4 @@
-//! Descriptions as frameworks send them, and the containers that they mean.
+//! Translation of frameworks' descriptions into containers.
 
 use caprock_proto::MesosMessage;
 use caprock_proto::mesos::v1::r_limit_info::r_limit::Type;
@@ -26,27 +26,30 @@ fn image() -> Config {
     serde_json::from_str(json).unwrap()
 }
 
-fn described(info: &str, command: &str, resolved: Resolved) -> Result<Container, String> {
+fn described(info: &str, command: &str, resolved: Resolved) -> Result<Container, DescribeError> {
     let info = ContainerInfo::from_json(info.as_bytes()).unwrap();
     let command = CommandInfo::from_json(command.as_bytes()).unwrap();
     let image = image();
     let has_image = info.docker.is_some() || info.mesos.is_some();
-    let wanted = Wanted {
+    let request = Request {
         info: &info,
         command: &command,
         image: has_image.then_some(&image),
     };
-    describe(wanted, resolved, &Defaults::default())
+    describe(request, resolved, &Defaults::default())
 }
 
 const RUN: &str = r#"{"shell":false}"#;
 const MESOS: &str = r#"{"type":"MESOS","mesos":{}}"#;
 
-fn docker(parameters: &[(&str, &str)]) -> Result<Container, String> {
+fn docker(parameters: &[(&str, &str)]) -> Result<Container, DescribeError> {
     docker_with(parameters, resolved())
 }
 
-fn docker_with(parameters: &[(&str, &str)], resolved: Resolved) -> Result<Container, String> {
+fn docker_with(
+    parameters: &[(&str, &str)],
+    resolved: Resolved,
+) -> Result<Container, DescribeError> {
     let parameters: Vec<String> = parameters
         .iter()
         .map(|(key, value)| format!(r#"{{"key":{key:?},"value":{value:?}}}"#))
@@ -64,7 +67,7 @@ fn variable<'c>(container: &'c Container, name: &str) -> Option<&'c str> {
 }
 
 #[test]
-fn an_image_with_mesos() {
+fn mesos_container_takes_its_defaults_from_the_image() {
     let mut resolved = resolved();
     resolved.environment.push(("LEVEL".into(), "2".into()));
     let container = described(MESOS, RUN, resolved).unwrap();
@@ -106,7 +109,7 @@ fn no_image_leaves_the_sandbox_where_it_is() {
 }
 
 #[test]
-fn docker_goes_by_the_image() {
+fn docker_container_takes_user_and_directory_from_the_image() {
     let container = docker(&[]).unwrap();
     assert_eq!(container.user, User::Named("web".into()));
     assert_eq!(container.working_dir, Path::new("/app"));
@@ -118,7 +121,7 @@ fn docker_goes_by_the_image() {
     );
 }
 
-/// Each option that is said to be done changes the container, with the value of the documentation.
+/// Every supported option changes the container when given its documented example.
 #[test]
 fn no_option_is_ignored() {
     let plain = docker(&[]).unwrap();
@@ -131,7 +134,7 @@ fn no_option_is_ignored() {
     ];
     for option in OPTIONS {
         match option.handling {
-            Handling::Done(value, _) => {
+            Handling::Supported(value, _) => {
                 for name in [option.name].iter().chain(option.aliases) {
                     let changed = docker(&[(name, value)]).unwrap();
                     let is_changed = changed != plain;
@@ -152,10 +155,15 @@ fn no_option_is_ignored() {
             }
             Handling::OnlyOff(why) => {
                 docker(&[(option.name, "false")]).unwrap();
-                assert!(docker(&[(option.name, "true")]).unwrap_err().contains(why));
+                assert!(
+                    docker(&[(option.name, "true")])
+                        .unwrap_err()
+                        .to_string()
+                        .contains(why)
+                );
             }
             Handling::Refused(why) => {
-                let error = docker(&[(option.name, "1")]).unwrap_err();
+                let error = docker(&[(option.name, "1")]).unwrap_err().to_string();
                 assert!(
                     error.contains(why) && error.contains(option.name),
                     "{error}"
@@ -172,12 +180,12 @@ fn the_documentation_has_the_same_table() {
     let table = table();
     assert!(
         page.contains(&table),
-        "docs/guides/containers.md is to have:\n{table}"
+        "docs/guides/containers.md must contain:\n{table}"
     );
 }
 
 #[test]
-fn spellings_of_people() {
+fn option_names_are_accepted_in_common_spellings() {
     for key in [
         "cap-add",
         "--cap-add",
@@ -192,13 +200,13 @@ fn spellings_of_people() {
     let container = docker(&[("--user=daemon", ""), ("e", "A=1"), ("env", "A=2")]).unwrap();
     assert_eq!(container.user, User::Named("daemon".into()));
     assert_eq!(variable(&container, "A"), Some("2"));
-    let error = docker(&[("cap-ad", "x")]).unwrap_err();
+    let error = docker(&[("cap-ad", "x")]).unwrap_err().to_string();
     assert!(error.contains("'cap-ad'"), "{error}");
     assert!(docker(&[("", "")]).is_err());
 }
 
 #[test]
-fn values_of_options() {
+fn option_values_are_applied() {
     let container = docker(&[
         ("ulimit", "nofile=10:20"),
         ("ulimit", "nofile=30"),
@@ -288,20 +296,20 @@ fn bad_values_are_named() {
         ("init", "perhaps"),
         ("rm", "false"),
     ] {
-        let error = docker(&[(key, value)]).unwrap_err();
+        let error = docker(&[(key, value)]).unwrap_err().to_string();
         assert!(error.contains(&format!("'{key}'")), "{key}: {error}");
     }
 }
 
 #[test]
-fn settings_of_the_host_are_not_a_containers() {
+fn sysctls_that_would_change_the_host_are_rejected() {
     let of_host = || Resolved {
         network_namespace: None,
         ..resolved()
     };
     let net = ("sysctl", "net.core.somaxconn=1024");
     assert!(docker(&[net]).is_ok());
-    let error = docker_with(&[net], of_host()).unwrap_err();
+    let error = docker_with(&[net], of_host()).unwrap_err().to_string();
     assert!(error.contains("net.core.somaxconn"), "{error}");
     assert!(docker(&[("ipc", "host"), ("sysctl", "kernel.shmmax=1")]).is_err());
     assert!(docker(&[("sysctl", "vm.swappiness=1")]).is_err());
@@ -318,17 +326,19 @@ fn privileges_can_be_forbidden() {
         may_be_privileged: false,
         ..Defaults::default()
     };
-    let wanted = Wanted {
+    let request = Request {
         info: &info.unwrap(),
         command: &CommandInfo::from_json(RUN.as_bytes()).unwrap(),
         image: Some(&image()),
     };
-    let error = describe(wanted, resolved(), &defaults).unwrap_err();
+    let error = describe(request, resolved(), &defaults)
+        .unwrap_err()
+        .to_string();
     assert!(error.contains("not allowed"), "{error}");
 }
 
 #[test]
-fn linux_info() {
+fn linux_info_sets_namespaces_and_shared_memory() {
     let of = |linux: &str, resolved| {
         let info = format!(r#"{{"type":"MESOS","mesos":{{}},"linux_info":{{{linux}}}}}"#);
         described(&info, RUN, resolved)
@@ -362,7 +372,7 @@ fn linux_info() {
 }
 
 #[test]
-fn profiles_are_files_of_the_folder() {
+fn seccomp_profiles_come_from_the_configured_directory() {
     let of = |name: &str| {
         let json = format!(r#"{{"seccomp":{{"profile_name":{name:?}}}}}"#);
         let info = LinuxInfo::from_json(json.as_bytes()).unwrap();
@@ -382,7 +392,7 @@ fn profiles_are_files_of_the_folder() {
 }
 
 #[test]
-fn limits_of_processes() {
+fn rlimits_are_validated_and_applied() {
     let of = |limit: &str| {
         let info =
             format!(r#"{{"type":"MESOS","mesos":{{}},"rlimit_info":{{"rlimits":[{limit}]}}}}"#);
@@ -435,7 +445,7 @@ fn volumes_do_not_hide_each_other() {
 }
 
 proptest::proptest! {
-    /// Whatever people write is understood, or refused with a reason.
+    /// Every value is either accepted or rejected with a reason.
     #[test]
     fn any_value_is_taken_or_refused(
         index in 0..OPTIONS.len(),
@@ -443,7 +453,7 @@ proptest::proptest! {
     ) {
         let name = OPTIONS[index].name;
         if let Err(error) = docker(&[(name, &value)]) {
-            proptest::prop_assert!(error.len() > name.len(), "{name}={value}: {error}");
+            proptest::prop_assert!(error.to_string().len() > name.len(), "{name}={value}: {error}");
         }
     }
 }

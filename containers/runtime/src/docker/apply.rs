@@ -1,4 +1,4 @@
-//! What each option does to a container that is described already.
+//! Applies Docker options to a container description.
 
 use std::path::PathBuf;
 
@@ -10,6 +10,7 @@ use super::{Parameter, options::Handling};
 use crate::capabilities::Changes;
 use crate::container::{Container, Device, LogOptions, Mount, Namespace, Seccomp, User};
 use crate::describe::rlimit;
+use crate::error::{DescribeError, ValueError};
 
 /// The options whose effect depends on others.
 #[derive(Debug, Default)]
@@ -19,17 +20,17 @@ pub(crate) struct Applied {
 }
 
 impl Applied {
-    /// Applies all options in order: a later one wins, as on a command line.
+    /// Applies the options in order. A later one overrides an earlier one, as on a command line.
     pub fn new(
         parameters: &[Parameter],
         container: &mut Container,
         memory_bytes: Option<u64>,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, DescribeError> {
         let mut applied = Self::default();
         for one in parameters {
             applied
                 .apply(one, container, memory_bytes)
-                .map_err(|why| one.failed(&why))?;
+                .map_err(|error| error.in_parameter(one.name))?;
         }
         Ok(applied)
     }
@@ -39,7 +40,7 @@ impl Applied {
         parameter: &Parameter,
         container: &mut Container,
         memory_bytes: Option<u64>,
-    ) -> Result<(), String> {
+    ) -> Result<(), ValueError> {
         let value = parameter.value.trim();
         if let Some(rest) = self.program(parameter.name, value, container)? {
             return isolation(rest, value, container, memory_bytes);
@@ -47,13 +48,13 @@ impl Applied {
         Ok(())
     }
 
-    /// What the program is and knows; gives the name back if that is something else.
+    /// Applies an option that concerns the process. Returns the name of any other option.
     fn program<'p>(
         &mut self,
         name: &'p str,
         value: &str,
         container: &mut Container,
-    ) -> Result<Option<&'p str>, String> {
+    ) -> Result<Option<&'p str>, ValueError> {
         match name {
             "annotation" | "label" => {
                 let (name, value) = values::pair(value).unwrap_or((value.into(), String::new()));
@@ -63,8 +64,12 @@ impl Applied {
             "cap-drop" => self.capabilities.dropped.extend(words(value)),
             "entrypoint" => self.entrypoint = Some(value.into()),
             "env" => {
-                let (name, value) = values::pair(value)
-                    .map_err(|why| format!("{why}: tasks do not inherit variables of the agent"))?;
+                let (name, value) = values::pair(value).map_err(|_| {
+                    ValueError::invalid(
+                        value,
+                        "NAME=VALUE, because tasks do not inherit the agent's variables",
+                    )
+                })?;
                 container.environment.retain(|(known, _)| *known != name);
                 container.environment.push((name, value));
             }
@@ -80,14 +85,16 @@ impl Applied {
             "user" => container.user = User::Named(value.into()),
             "workdir" => {
                 if !value.starts_with('/') {
-                    return Err(format!("'{value}' is no absolute path"));
+                    return Err(ValueError::invalid(value, "an absolute path"));
                 }
                 container.working_dir = value.into();
             }
-            // All containers are so.
+            // These apply to every container.
             "no-healthcheck" | "rm" => {
                 if !values::is_on(value)? {
-                    return Err("it cannot be switched off".into());
+                    return Err(ValueError::Unsupported {
+                        advice: "this option is always on",
+                    });
                 }
             }
             other => return Ok(Some(other)),
@@ -96,13 +103,13 @@ impl Applied {
     }
 }
 
-/// What the program sees and may do.
+/// Applies an option that concerns isolation or limits.
 fn isolation(
     name: &str,
     value: &str,
     container: &mut Container,
     memory_bytes: Option<u64>,
-) -> Result<(), String> {
+) -> Result<(), ValueError> {
     let namespaces = &mut container.namespaces;
     match name {
         "cgroupns" => namespaces.cgroup = private_or_host(value)?,
@@ -115,12 +122,12 @@ fn isolation(
         "uts" => namespaces.uts = private_or_host(value)?,
         "userns" => {
             if value != "host" {
-                return Err(format!("'{value}' is not supported, only 'host'"));
+                return Err(ValueError::invalid(value, "'host'"));
             }
         }
         "cpus" | "cpu-period" | "cpu-quota" | "cpuset-cpus" | "cpuset-mems" => {
             let mut cpu = container.resources.cpu().clone().unwrap_or_default();
-            processors(name, value, &mut cpu)?;
+            cpu_option(name, value, &mut cpu)?;
             container.resources.set_cpu(Some(cpu));
         }
         "device" => container.devices.push(device(value)?),
@@ -131,8 +138,9 @@ fn isolation(
         }
         "log-driver" => {
             if !["json-file", "local"].contains(&value) {
-                return Err(format!(
-                    "'{value}' is not supported: output is kept in the sandbox"
+                return Err(ValueError::invalid(
+                    value,
+                    "'json-file' or 'local', because output is kept in the sandbox",
                 ));
             }
         }
@@ -146,7 +154,10 @@ fn isolation(
         "oom-score-adj" => {
             let score: i32 = number(value)?;
             if !(-1000..=1000).contains(&score) {
-                return Err(format!("{score} is not between -1000 and 1000"));
+                return Err(ValueError::invalid(
+                    value,
+                    "a number between -1000 and 1000",
+                ));
             }
             container.oom_score_adj = Some(score);
         }
@@ -173,22 +184,25 @@ fn isolation(
         other => {
             let known = super::options::find(other).map(|option| option.handling);
             match known {
-                // The agent resolves volumes, and its networks do what is theirs.
+                // The agent applies volume and network options.
                 Some(Handling::Network(..) | Handling::Volume(..) | Handling::OnlyOff(_)) => {}
-                _ => return Err("nothing does it".into()),
+                _ => return Err(ValueError::UnknownOption),
             }
         }
     }
     Ok(())
 }
 
-fn processors(name: &str, value: &str, cpu: &mut LinuxCpu) -> Result<(), String> {
+fn cpu_option(name: &str, value: &str, cpu: &mut LinuxCpu) -> Result<(), ValueError> {
     const PERIOD_MICROS: u32 = 100_000;
     match name {
         "cpus" => {
             let cpus: f64 = number(value)?;
             if !(0.01..=10_000.0).contains(&cpus) {
-                return Err(format!("'{value}' is not between 0.01 and 10000"));
+                return Err(ValueError::invalid(
+                    value,
+                    "a number between 0.01 and 10000",
+                ));
             }
             let quota = cpus * f64::from(PERIOD_MICROS);
             cpu.set_period(Some(PERIOD_MICROS.into()))
@@ -207,22 +221,23 @@ fn words(text: &str) -> impl Iterator<Item = String> {
     words.map(str::to_string)
 }
 
-fn number<N: std::str::FromStr>(text: &str) -> Result<N, String> {
+fn number<N: std::str::FromStr>(text: &str) -> Result<N, ValueError> {
     text.parse()
-        .map_err(|_| format!("'{text}' is no such number"))
+        .map_err(|_| ValueError::invalid(text, "a number"))
 }
 
-fn private_or_host(value: &str) -> Result<Namespace, String> {
+fn private_or_host(value: &str) -> Result<Namespace, ValueError> {
     match value {
         "" | "private" => Ok(Namespace::Private),
         "host" => Ok(Namespace::Host),
-        other => Err(format!(
-            "'{other}' is not supported: containers that share belong into one pod"
+        other => Err(ValueError::invalid(
+            other,
+            "'private' or 'host'; use a pod to share a namespace between containers",
         )),
     }
 }
 
-fn log_option(text: &str, log: &mut LogOptions) -> Result<(), String> {
+fn log_option(text: &str, log: &mut LogOptions) -> Result<(), ValueError> {
     let (name, value) = text.split_once('=').unwrap_or((text, ""));
     match (name.trim(), value.trim()) {
         ("max-size", "-1") => log.max_bytes = Some(0),
@@ -230,8 +245,10 @@ fn log_option(text: &str, log: &mut LogOptions) -> Result<(), String> {
         ("max-file", count) => match number(count)? {
             count @ 1..=LogOptions::MAX_FILES => log.max_files = Some(count),
             _ => {
-                let most = LogOptions::MAX_FILES;
-                return Err(format!("'max-file' must be between 1 and {most}"));
+                return Err(ValueError::invalid(
+                    count,
+                    "a 'max-file' between 1 and 1000",
+                ));
             }
         },
         // The others configure Docker's file format or remote drivers.
@@ -242,7 +259,7 @@ fn log_option(text: &str, log: &mut LogOptions) -> Result<(), String> {
 
 /// A CSV record of `all` or a number, `count=`, `device=`, `driver=` and `capabilities=`. Lists
 /// such as `"device=0,1"` work with and without their quotes.
-fn gpus(text: &str, container: &mut Container) -> Result<(), String> {
+fn gpus(text: &str, container: &mut Container) -> Result<(), ValueError> {
     const CAPABILITIES: &str = "NVIDIA_DRIVER_CAPABILITIES";
     let (mut devices, mut capabilities) = (Vec::new(), Vec::new());
     // The list that a field without a name continues.
@@ -256,7 +273,7 @@ fn gpus(text: &str, container: &mut Container) -> Result<(), String> {
             "capabilities" => capabilities.push(value),
             "driver" if value == "nvidia" => {}
             "" | "count" => devices.push(counted(value)?),
-            _ => return Err(format!("'{bare}' is not supported")),
+            _ => return Err(ValueError::UnsupportedValue(bare.into())),
         }
         let is_open = matches!(name, "device" | "capabilities") && !field.ends_with('"');
         list = if is_open { name } else { "" };
@@ -283,7 +300,7 @@ fn gpus(text: &str, container: &mut Container) -> Result<(), String> {
     Ok(())
 }
 
-fn counted(text: &str) -> Result<String, String> {
+fn counted(text: &str) -> Result<String, ValueError> {
     if text == "all" || text == "-1" {
         return Ok("all".into());
     }
@@ -297,7 +314,7 @@ fn counted(text: &str) -> Result<String, String> {
 }
 
 /// `SOURCE[:TARGET][:rwm]`
-fn device(text: &str) -> Result<Device, String> {
+fn device(text: &str) -> Result<Device, ValueError> {
     let parts: Vec<&str> = text.split(':').collect();
     let is_access = |part: &str| !part.is_empty() && part.chars().all(|one| "rwm".contains(one));
     let (source, target, access) = match parts[..] {
@@ -305,12 +322,10 @@ fn device(text: &str) -> Result<Device, String> {
         [source, access] if is_access(access) => (source, source, access),
         [source, target] => (source, target, "rwm"),
         [source, target, access] if is_access(access) => (source, target, access),
-        _ => return Err(format!("'{text}' is to be SOURCE:TARGET:rwm")),
+        _ => return Err(ValueError::invalid(text, "SOURCE:TARGET:rwm")),
     };
     if !source.starts_with('/') || !target.starts_with('/') {
-        return Err(format!(
-            "'{text}' does not name devices by their absolute paths"
-        ));
+        return Err(ValueError::invalid(text, "absolute device paths"));
     }
     Ok(Device {
         source: source.into(),
@@ -320,14 +335,14 @@ fn device(text: &str) -> Result<Device, String> {
 }
 
 /// `c 10:229 rwm`, with `*` for any number.
-fn device_rule(text: &str) -> Result<LinuxDeviceCgroup, String> {
-    let failed = || format!("'{text}' is to be like 'c 10:229 rwm'");
+fn device_rule(text: &str) -> Result<LinuxDeviceCgroup, ValueError> {
+    let failed = || ValueError::invalid(text, "a rule such as 'c 10:229 rwm'");
     let fields: Vec<&str> = text.split_whitespace().collect();
     let [kind, numbers, access] = fields[..] else {
         return Err(failed());
     };
     let (major, minor) = numbers.split_once(':').ok_or_else(failed)?;
-    let any_or = |text: &str| -> Result<Option<i64>, String> {
+    let any_or = |text: &str| -> Result<Option<i64>, ValueError> {
         let number = (text != "*").then(|| text.parse().map_err(|_| failed()));
         number.transpose()
     };
@@ -345,8 +360,8 @@ fn device_rule(text: &str) -> Result<LinuxDeviceCgroup, String> {
 }
 
 /// The option counts memory and swap together.
-fn swap(text: &str, memory_bytes: Option<u64>) -> Result<Option<u64>, String> {
-    // Nothing, or `0g` after rounding, is what Docker does by itself.
+fn swap(text: &str, memory_bytes: Option<u64>) -> Result<Option<u64>, ValueError> {
+    // -1 and 0 leave swap unlimited.
     let both = if text == "-1" {
         0
     } else {
@@ -356,18 +371,21 @@ fn swap(text: &str, memory_bytes: Option<u64>) -> Result<Option<u64>, String> {
         return Ok(None);
     }
     let Some(memory) = memory_bytes else {
-        return Err("it needs a task with a limit of memory".into());
+        return Err(ValueError::NoMemoryLimit);
     };
-    both.checked_sub(memory).map(Some).ok_or_else(|| {
-        format!("{text} is less than the {memory} bytes of memory alone, and it counts both")
-    })
+    both.checked_sub(memory)
+        .map(Some)
+        .ok_or_else(|| ValueError::SwapBelowMemory {
+            value: text.into(),
+            memory_bytes: memory,
+        })
 }
 
 /// `/run:size=64m,mode=1777`
-fn tmpfs(text: &str) -> Result<Mount, String> {
+fn tmpfs(text: &str) -> Result<Mount, ValueError> {
     let (target, options) = text.split_once(':').unwrap_or((text, ""));
     if !target.starts_with('/') {
-        return Err(format!("'{target}' is no absolute path"));
+        return Err(ValueError::invalid(target, "an absolute path"));
     }
     let mut all: Vec<String> = ["nosuid", "nodev", "noexec"].map(String::from).into();
     for option in options
@@ -375,7 +393,7 @@ fn tmpfs(text: &str) -> Result<Mount, String> {
         .map(str::trim)
         .filter(|one| !one.is_empty())
     {
-        // `exec` takes `noexec` back.
+        // An option such as `exec` cancels the default `noexec`.
         all.retain(|known| known.strip_prefix("no") != Some(option));
         match option.split_once('=') {
             Some(("size", size)) if !size.ends_with('%') => {
@@ -393,28 +411,26 @@ fn tmpfs(text: &str) -> Result<Mount, String> {
 }
 
 /// `nofile=1024:2048`, soft and hard; -1 is no limit.
-fn ulimit(text: &str) -> Result<PosixRlimit, String> {
+fn ulimit(text: &str) -> Result<PosixRlimit, ValueError> {
     let (name, limits) = values::pair(text)?;
     let (soft, hard) = limits.split_once(':').unwrap_or((&limits, &limits));
     let name = name.to_ascii_uppercase();
     let kind = name.strip_prefix("RLIMIT_").unwrap_or(&name);
     let kind = format!("RLIMIT_{kind}").parse();
-    let kind = kind.map_err(|_| format!("there is no limit '{}'", name.to_ascii_lowercase()))?;
+    let kind = kind.map_err(|_| ValueError::unknown("limit", &name.to_ascii_lowercase()))?;
     let limit = |text: &str| match text.trim() {
         "-1" | "unlimited" => Ok(u64::MAX),
         digits => number(digits),
     };
     let (soft, hard) = (limit(soft)?, limit(hard)?);
     if soft > hard {
-        return Err(format!(
-            "the soft limit {soft} is higher than the hard one, {hard}"
-        ));
+        return Err(ValueError::SoftAboveHard { soft, hard });
     }
     Ok(rlimit(kind, soft, hard))
 }
 
-/// `NAME=VALUE`, or with a colon as older versions of Docker had it.
-fn security(text: &str, container: &mut Container) -> Result<(), String> {
+/// Parses `NAME=VALUE`, or the older form `NAME:VALUE`.
+fn security(text: &str, container: &mut Container) -> Result<(), ValueError> {
     let (name, value) = text.split_once(['=', ':']).unwrap_or((text, ""));
     let value = value.trim();
     match name.trim() {
@@ -425,9 +441,9 @@ fn security(text: &str, container: &mut Container) -> Result<(), String> {
                 "builtin" => Seccomp::Default,
                 path if path.starts_with('/') => Seccomp::Profile(PathBuf::from(path)),
                 other => {
-                    return Err(format!(
-                        "seccomp is 'unconfined', 'builtin' or the absolute path of a profile on \
-                         the agent, not '{other}'"
+                    return Err(ValueError::invalid(
+                        other,
+                        "'unconfined', 'builtin' or the absolute path of a seccomp profile",
                     ));
                 }
             }
@@ -435,26 +451,27 @@ fn security(text: &str, container: &mut Container) -> Result<(), String> {
         "apparmor" => container.apparmor_profile = Some(value.into()),
         "label" => selinux(value, container)?,
         "systempaths" if value == "unconfined" => container.unmasked = true,
-        _ => return Err(format!("'{text}' is not supported")),
+        _ => return Err(ValueError::UnsupportedValue(text.into())),
     }
     Ok(())
 }
 
 /// `disable`, or one part of `user:role:type:level`.
-fn selinux(value: &str, container: &mut Container) -> Result<(), String> {
-    const USUAL: &str = "system_u:system_r:container_t:s0";
+fn selinux(value: &str, container: &mut Container) -> Result<(), ValueError> {
+    const DEFAULT: &str = "system_u:system_r:container_t:s0";
     if value == "disable" {
         container.selinux_label = None;
         return Ok(());
     }
-    let label = container.selinux_label.as_deref().unwrap_or(USUAL);
+    let label = container.selinux_label.as_deref().unwrap_or(DEFAULT);
     let mut parts: Vec<&str> = label.splitn(4, ':').collect();
     let (part, text) = value.split_once(':').unwrap_or((value, ""));
     let places = ["user", "role", "type", "level"];
     let place = places.iter().position(|name| *name == part);
     let Some(place) = place.filter(|_| !text.is_empty()) else {
-        return Err(format!(
-            "'label={value}' is to be 'label=disable' or like 'label=type:spc_t'"
+        return Err(ValueError::invalid(
+            value,
+            "'label=disable' or a part such as 'label=type:spc_t'",
         ));
     };
     parts[place] = text;

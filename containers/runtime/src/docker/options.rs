@@ -1,37 +1,37 @@
-//! Every option of `docker run`, and what becomes of it here. docs/guides/containers.md has the
-//! same table.
+//! Every option of `docker run`, and how it is handled. The table in docs/guides/containers.md is
+//! generated from this list.
 
-use Handling::{Done, Network, OnlyOff, Refused, Volume};
+use Handling::{Network, OnlyOff, Refused, Supported, Volume};
 
 /// One option.
 #[derive(Debug)]
 pub struct Known {
-    /// As Docker's manual has it, without dashes.
+    /// The name in Docker's manual, without dashes.
     pub name: &'static str,
     pub aliases: &'static [&'static str],
     pub handling: Handling,
 }
 
-/// What happens with an option.
+/// How an option is handled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Handling {
-    /// A value that it takes, and what is to be known beside Docker's manual.
-    Done(&'static str, &'static str),
-    /// The same; the networks of the agent do it.
+    /// Supported; holds an example value and a note.
+    Supported(&'static str, &'static str),
+    /// Supported by the agent's networks; holds an example value and a note.
     Network(&'static str, &'static str),
-    /// The same; it becomes one of the container's volumes.
+    /// Supported as a volume; holds an example value and a note.
     Volume(&'static str, &'static str),
-    /// It is off, and may be said to be. Why, and what to use instead.
+    /// Accepted only with the value `false`; holds the reason or an alternative.
     OnlyOff(&'static str),
-    /// Why, and what to use instead.
+    /// Rejected; holds the reason or an alternative.
     Refused(&'static str),
 }
 
 const HEALTH: Handling = Refused("use `TaskInfo.health_check`");
 const OUTPUT: Handling = Refused("output is kept in `stdout` and `stderr` of the sandbox");
-const BANDWIDTH: Handling = Refused("an agent does not share out the bandwidth of its disks");
-const OF_CLIENT: Handling = Refused("it is for the client of Docker, and there is none");
-const WINDOWS: Handling = Refused("it is for Windows");
+const BANDWIDTH: Handling = Refused("disk bandwidth cannot be limited");
+const OF_CLIENT: Handling = Refused("applies only to the Docker client");
+const WINDOWS: Handling = Refused("applies only to Windows");
 
 const fn known(name: &'static str, handling: Handling) -> Known {
     Known {
@@ -49,59 +49,63 @@ const fn also(name: &'static str, aliases: &'static [&'static str], handling: Ha
     }
 }
 
-/// In the order of the manual.
+/// The options in alphabetical order.
 pub const OPTIONS: &[Known] = &[
     known(
         "add-host",
-        Network("db:10.0.0.9", "`host-gateway` is the agent"),
+        Network("db:10.0.0.9", "`host-gateway` means the agent's host"),
     ),
-    known("annotation", Done("a=b", "")),
+    known("annotation", Supported("a=b", "")),
     also("attach", &["a"], OUTPUT),
     known("blkio-weight", BANDWIDTH),
     known("blkio-weight-device", BANDWIDTH),
     known(
         "cap-add",
-        Done("NET_ADMIN", "with or without `CAP_`; `ALL`"),
+        Supported("NET_ADMIN", "with or without `CAP_`; `ALL`"),
     ),
-    known("cap-drop", Done("CHOWN", "as above")),
-    known(
-        "cgroup-parent",
-        Refused("it is the agent's `--cgroups-root`"),
-    ),
-    known("cgroupns", Done("host", "or `private`, the default")),
+    known("cap-drop", Supported("CHOWN", "same syntax as `cap-add`")),
+    known("cgroup-parent", Refused("use the agent's `--cgroups-root`")),
+    known("cgroupns", Supported("host", "or `private`, the default")),
     known("cidfile", OF_CLIENT),
     known("cpu-count", WINDOWS),
     known("cpu-percent", WINDOWS),
     known(
         "cpu-period",
-        Done("50000", "microseconds in which `cpu-quota` can be used"),
+        Supported("50000", "the period of `cpu-quota`, in microseconds"),
     ),
     known(
         "cpu-quota",
-        Done("100000", "on top of what limits the task's `cpus`"),
+        Supported("100000", "applies in addition to the task's CPU limit"),
     ),
     known(
         "cpu-rt-period",
-        Refused("an agent does not share out real time"),
+        Refused("real-time scheduling is not available"),
     ),
     known(
         "cpu-rt-runtime",
-        Refused("an agent does not share out real time"),
+        Refused("real-time scheduling is not available"),
     ),
-    also("cpu-shares", &["c"], Refused("they are the task's `cpus`")),
-    known("cpus", Done("1.5", "as above")),
-    known("cpuset-cpus", Done("0", "")),
-    known("cpuset-mems", Done("0", "")),
+    also(
+        "cpu-shares",
+        &["c"],
+        Refused("use the task's `cpus` resource"),
+    ),
+    known(
+        "cpus",
+        Supported("1.5", "applies in addition to the task's CPU limit"),
+    ),
+    known("cpuset-cpus", Supported("0", "")),
+    known("cpuset-mems", Supported("0", "")),
     also("detach", &["d"], OF_CLIENT),
     known("detach-keys", OF_CLIENT),
     known(
         "device",
-        Done(
+        Supported(
             "/dev/fuse:/dev/fuse:rw",
             "a folder stands for all devices in it",
         ),
     ),
-    known("device-cgroup-rule", Done("c 10:229 rwm", "")),
+    known("device-cgroup-rule", Supported("c 10:229 rwm", "")),
     known("device-read-bps", BANDWIDTH),
     known("device-read-iops", BANDWIDTH),
     known("device-write-bps", BANDWIDTH),
@@ -113,25 +117,22 @@ pub const OPTIONS: &[Known] = &[
     known("dns", Network("10.0.0.53", "")),
     also("dns-option", &["dns-opt"], Network("ndots:2", "")),
     known("dns-search", Network("example.com", "")),
-    known("domainname", Done("example.com", "")),
+    known("domainname", Supported("example.com", "")),
     known(
         "entrypoint",
-        Done(
-            "/bin/bash",
-            "with `shell: true` it is the shell that gets the command",
-        ),
+        Supported("/bin/bash", "with `shell: true` it replaces `/bin/sh`"),
     ),
     also(
         "env",
         &["e"],
-        Done("A=b", "wins over `CommandInfo.environment`"),
+        Supported("A=b", "overrides `CommandInfo.environment`"),
     ),
     known("env-file", Refused("use `CommandInfo.environment`")),
-    known("expose", Network("80", "changes nothing, as in Docker")),
-    known("gpus", Done("all", "see [GPUs](#gpus)")),
+    known("expose", Network("80", "has no effect, as in Docker")),
+    known("gpus", Supported("all", "see [GPUs](#gpus)")),
     known(
         "group-add",
-        Done("audio", "a name of the image, or a number"),
+        Supported("audio", "a group in the image, or a number"),
     ),
     known("health-cmd", HEALTH),
     known("health-interval", HEALTH),
@@ -142,7 +143,7 @@ pub const OPTIONS: &[Known] = &[
     also("hostname", &["h"], Network("web", "")),
     known(
         "init",
-        Done("true", "needs `tini-static` or `docker-init` on the agent"),
+        Supported("true", "needs `tini-static` or `docker-init` on the agent"),
     ),
     also(
         "interactive",
@@ -155,24 +156,27 @@ pub const OPTIONS: &[Known] = &[
     known("ip6", Network("fd00::9", "")),
     known(
         "ipc",
-        Done("host", "or `private`, the default, `shareable`, `none`"),
+        Supported("host", "or `private`, the default, `shareable`, `none`"),
     ),
     known("isolation", WINDOWS),
-    known("kernel-memory", Refused("it is part of the task's `mem`")),
-    also("label", &["l"], Done("a=b", "")),
+    known(
+        "kernel-memory",
+        Refused("kernel memory counts towards the task's `mem`"),
+    ),
+    also("label", &["l"], Supported("a=b", "")),
     known("label-file", Refused("use `label`")),
     known("link", Refused("use `net-alias`")),
     known("link-local-ip", Refused("use `ip`")),
     known(
         "log-driver",
-        Done(
+        Supported(
             "json-file",
             "or `local`: output is kept in `stdout` and `stderr` of the sandbox",
         ),
     ),
     known(
         "log-opt",
-        Done(
+        Supported(
             "max-size=10m",
             "`max-size` and `max-file` set [log rotation](#logs); other options have no effect",
         ),
@@ -181,23 +185,22 @@ pub const OPTIONS: &[Known] = &[
     also(
         "memory",
         &["m"],
-        Refused("it is the task's `mem`, and its limit"),
+        Refused("use the task's `mem` resource and limit"),
     ),
     known(
         "memory-reservation",
-        Refused("it is the task's `mem`; the limit may be higher"),
+        Refused("use the task's `mem` resource with a higher limit"),
     ),
     known(
         "memory-swap",
-        Done(
+        Supported(
             "-1",
-            "memory and swap together; with cgroup v1 a line in `stderr` says that it is \
-                    not counted",
+            "memory plus swap; cgroup v1 ignores it, with a warning in `stderr`",
         ),
     ),
     known(
         "memory-swappiness",
-        Refused("it is a setting of the agent's kernel"),
+        Refused("set `vm.swappiness` on the host"),
     ),
     known(
         "mount",
@@ -206,29 +209,32 @@ pub const OPTIONS: &[Known] = &[
             "also `volume`, `tmpfs`",
         ),
     ),
-    known("name", Refused("containers have the names of their tasks")),
+    known("name", Refused("the agent names containers")),
     also(
         "network",
         &["net"],
-        Network("weave", "wins over `DockerInfo.network`"),
+        Network("weave", "overrides `DockerInfo.network`"),
     ),
     also("network-alias", &["net-alias"], Network("db", "")),
     known(
         "no-healthcheck",
-        Done("true", "those of images are never run"),
+        Supported("true", "an image's `HEALTHCHECK` never runs"),
     ),
     known(
         "oom-kill-disable",
         OnlyOff("containers that exceed their memory limit are OOM-killed"),
     ),
-    known("oom-score-adj", Done("500", "")),
-    known("pid", Done("host", "")),
-    known("pids-limit", Done("100", "-1 and 0 are no limit")),
+    known("oom-score-adj", Supported("500", "")),
+    known("pid", Supported("host", "")),
+    known("pids-limit", Supported("100", "-1 and 0 mean unlimited")),
     known(
         "platform",
-        Refused("an agent runs images of its own platform"),
+        Refused("an agent runs images only for its own platform"),
     ),
-    known("privileged", Done("true", "as `DockerInfo.privileged`")),
+    known(
+        "privileged",
+        Supported("true", "as `DockerInfo.privileged`"),
+    ),
     also("publish", &["p"], Network("31000:80", "")),
     also(
         "publish-all",
@@ -239,55 +245,60 @@ pub const OPTIONS: &[Known] = &[
     also("quiet", &["q"], OF_CLIENT),
     known(
         "read-only",
-        Done("true", "volumes and the sandbox can be written to"),
+        Supported("true", "volumes and the sandbox stay writable"),
     ),
-    known("restart", Refused("frameworks start tasks again")),
-    known("rm", Done("true", "all are removed when their sandbox is")),
+    known("restart", Refused("the framework restarts tasks")),
+    known("rm", Supported("true", "containers are always removed")),
     known(
         "runtime",
-        Done("runc", "a program of the agent, by name or path"),
+        Supported("runc", "an OCI runtime on the agent, by name or path"),
     ),
     known(
         "security-opt",
-        Done(
+        Supported(
             "no-new-privileges",
             "also `seccomp=unconfined` or a profile on the agent, `apparmor=`, `label=`, \
              `systempaths=unconfined`",
         ),
     ),
-    known("shm-size", Done("128m", "")),
+    known("shm-size", Supported("128m", "")),
     known("sig-proxy", OF_CLIENT),
-    known("stop-signal", Done("SIGQUIT", "")),
+    known("stop-signal", Supported("SIGQUIT", "")),
     known("stop-timeout", Refused("use `TaskInfo.kill_policy`")),
     known(
         "storage-opt",
-        Refused("the size of the root file system cannot be limited"),
+        Refused("the size of the root filesystem cannot be limited"),
     ),
-    known("sysctl", Done("kernel.msgmax=9000", "")),
-    known("tmpfs", Done("/run:size=64m", "")),
-    also("tty", &["t"], Done("true", "as `ContainerInfo.tty_info`")),
+    known("sysctl", Supported("kernel.msgmax=9000", "")),
+    known("tmpfs", Supported("/run:size=64m", "")),
+    also(
+        "tty",
+        &["t"],
+        Supported("true", "as `ContainerInfo.tty_info`"),
+    ),
     known(
         "ulimit",
-        Done("nofile=1024:2048", "at most the hard limit of the agent"),
+        Supported("nofile=1024:2048", "at most the agent's hard limit"),
     ),
     known("use-api-socket", OF_CLIENT),
     also(
         "user",
         &["u"],
-        Done("daemon", "names are those of the image"),
+        Supported("daemon", "names are resolved in the image"),
     ),
-    known("userns", Done("host", "there is no other")),
-    known("uts", Done("host", "")),
+    known("userns", Supported("host", "the only supported value")),
+    known("uts", Supported("host", "")),
     also("volume", &["v"], Volume("/srv:/srv:ro", "")),
     known(
         "volume-driver",
         Volume("local", "as `DockerInfo.volume_driver`"),
     ),
-    known("volumes-from", Refused("name the volumes")),
-    also("workdir", &["w"], Done("/srv", "")),
+    known("volumes-from", Refused("use `volume` for each volume")),
+    also("workdir", &["w"], Supported("/srv", "")),
 ];
 
-/// The option that a key means: `--cap-add`, `cap_add`, `capAdd`; single letters as they are.
+/// Looks up an option in any spelling: `--cap-add`, `cap_add` or `capAdd`. Single letters are
+/// case-sensitive.
 pub fn find(key: &str) -> Option<&'static Known> {
     let key = key.trim().trim_start_matches('-');
     let is_short = key.len() == 1;
@@ -295,32 +306,32 @@ pub fn find(key: &str) -> Option<&'static Known> {
         let letters = text.chars().filter(|letter| !matches!(letter, '-' | '_'));
         letters.flat_map(char::to_lowercase).collect()
     };
-    let wanted = letters(key);
+    let normalized = letters(key);
     let means = |name: &&str| {
         if is_short {
             *name == key
         } else {
-            letters(name) == wanted
+            letters(name) == normalized
         }
     };
     OPTIONS.iter().find(|option| {
         let mut names = std::iter::once(&option.name).chain(option.aliases);
-        !wanted.is_empty() && names.any(means)
+        !normalized.is_empty() && names.any(means)
     })
 }
 
-/// The table of the documentation.
+/// Renders the table for the manual.
 pub fn table() -> String {
-    let mut table = String::from("| Parameter | For example | |\n|---|---|---|\n");
+    let mut table = String::from("| Parameter | Example | Notes |\n|---|---|---|\n");
     for option in OPTIONS {
         let names = std::iter::once(&option.name).chain(option.aliases);
         let names: Vec<String> = names.map(|name| format!("`{name}`")).collect();
         let (what, text) = match option.handling {
-            Done(example, text) | Network(example, text) | Volume(example, text) => {
+            Supported(example, text) | Network(example, text) | Volume(example, text) => {
                 (format!("`{example}`"), text)
             }
-            OnlyOff(text) => ("refused, but for `false`".into(), text),
-            Refused(text) => ("refused".into(), text),
+            OnlyOff(text) => ("rejected unless `false`".into(), text),
+            Refused(text) => ("rejected".into(), text),
         };
         table += &format!("| {} | {what} | {text} |\n", names.join(", "));
     }

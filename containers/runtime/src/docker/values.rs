@@ -1,18 +1,20 @@
-//! Values as people write them for `docker run`.
+//! Parses the values of `docker run` options.
 
-/// `true`, `1`, `yes`; nothing at all is what a bare `--read-only` means.
-pub fn is_on(text: &str) -> Result<bool, String> {
+use crate::error::ValueError;
+
+/// Parses a boolean. An empty value means true, as with a bare `--read-only`.
+pub fn is_on(text: &str) -> Result<bool, ValueError> {
     match text.trim().to_ascii_lowercase().as_str() {
         "" | "1" | "t" | "true" | "y" | "yes" | "on" => Ok(true),
         "0" | "f" | "false" | "n" | "no" | "off" => Ok(false),
-        other => Err(format!("'{other}' is neither true nor false")),
+        other => Err(ValueError::invalid(other, "true or false")),
     }
 }
 
-/// `64m`, `64MB`, `64 MiB`, `1.5g`: always in steps of 1024.
-pub fn bytes(text: &str) -> Result<u64, String> {
+/// Parses a size such as `64m`, `64MB`, `64 MiB` or `1.5g`. All units are powers of 1024.
+pub fn bytes(text: &str) -> Result<u64, ValueError> {
     let text = text.trim();
-    let failed = || format!("'{text}' is not a valid size, such as '64m'");
+    let failed = || ValueError::Size(text.into());
     let lower = text.to_ascii_lowercase();
     let digits =
         lower.trim_end_matches(|letter: char| letter.is_ascii_alphabetic() || letter == ' ');
@@ -32,23 +34,23 @@ pub fn bytes(text: &str) -> Result<u64, String> {
     if !(0.0..9e18).contains(&bytes) {
         return Err(failed());
     }
-    // In range, and a fraction of a byte is none.
+    // The value is in range, and a fraction of a byte is dropped.
     Ok(bytes as u64)
 }
 
-/// `name=value`, without blanks around.
-pub fn pair(text: &str) -> Result<(String, String), String> {
+/// Parses `name=value` and trims both parts.
+pub fn pair(text: &str) -> Result<(String, String), ValueError> {
     let (name, value) = text
         .split_once('=')
-        .ok_or_else(|| format!("'{text}' is to be NAME=VALUE"))?;
+        .ok_or_else(|| ValueError::invalid(text, "NAME=VALUE"))?;
     match name.trim() {
-        "" => Err(format!("'{text}' has no name before '='")),
+        "" => Err(ValueError::invalid(text, "a name before '='")),
         name => Ok((name.into(), value.trim().into())),
     }
 }
 
 /// `SIGQUIT`, `quit` or `3`.
-pub fn signal(text: &str) -> Result<i32, String> {
+pub fn signal(text: &str) -> Result<i32, ValueError> {
     let upper = text.trim().to_ascii_uppercase();
     let name = upper.strip_prefix("SIG").unwrap_or(&upper);
     const NAMES: [&str; 31] = [
@@ -72,7 +74,7 @@ pub fn signal(text: &str) -> Result<i32, String> {
         .or(real_time.flatten())
         .or_else(|| name.parse().ok())
         .filter(|number| (1..=MAX).contains(number))
-        .ok_or_else(|| format!("there is no signal '{}'", text.trim()))
+        .ok_or_else(|| ValueError::unknown("signal", text.trim()))
 }
 
 #[cfg(test)]
@@ -80,7 +82,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn sizes() {
+    fn sizes_use_binary_units() {
         for (text, expected) in [
             ("64m", 64 << 20),
             ("64MB", 64 << 20),
@@ -97,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn signals_and_switches() {
+    fn signals_and_booleans_accept_common_spellings() {
         for (text, expected) in [
             ("SIGQUIT", 3),
             ("quit", 3),

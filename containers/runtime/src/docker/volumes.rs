@@ -1,4 +1,4 @@
-//! `--volume` and `--mount` as Mesos describes volumes.
+//! Converts `--volume` and `--mount` to Mesos volumes.
 
 use caprock_proto::mesos::v1::mount_propagation::Mode as Propagation;
 use caprock_proto::mesos::v1::volume::source::{DockerVolume, HostPath, Type};
@@ -7,8 +7,9 @@ use caprock_proto::mesos::v1::{MountPropagation, Parameter, Volume};
 
 use super::values;
 use crate::container::Mount;
+use crate::error::ValueError;
 
-/// What `--mount` can mean.
+/// The result of parsing `--mount`.
 #[derive(Debug, PartialEq)]
 pub(super) enum Mounted {
     Volume(Box<Volume>),
@@ -16,18 +17,18 @@ pub(super) enum Mounted {
 }
 
 /// `SOURCE:TARGET[:OPTIONS]`
-pub(super) fn volume(text: &str, driver: Option<&str>) -> Result<Volume, String> {
+pub(super) fn volume(text: &str, driver: Option<&str>) -> Result<Volume, ValueError> {
     let parts: Vec<&str> = text.trim().split(':').collect();
     let (source, target, options) = match parts[..] {
         [source, target] => (source, target, ""),
         [source, target, options] => (source, target, options),
         [_] => {
-            return Err(format!(
-                "'{text}' has no source: it is to be SOURCE:TARGET, with a path of the agent or \
-                 the name of a volume"
+            return Err(ValueError::invalid(
+                text,
+                "SOURCE:TARGET, where SOURCE is a host path or a volume name",
             ));
         }
-        _ => return Err(format!("'{text}' is to be SOURCE:TARGET:OPTIONS")),
+        _ => return Err(ValueError::invalid(text, "SOURCE:TARGET:OPTIONS")),
     };
     let mut volume = of_source(source, driver)?;
     volume.container_path = absolute(target)?;
@@ -44,7 +45,7 @@ pub(super) fn volume(text: &str, driver: Option<&str>) -> Result<Volume, String>
 }
 
 /// `type=bind,source=/srv,target=/data,readonly`
-pub(super) fn mount(text: &str, driver: Option<&str>) -> Result<Mounted, String> {
+pub(super) fn mount(text: &str, driver: Option<&str>) -> Result<Mounted, ValueError> {
     let (mut kind, mut source, mut target) = ("volume", "", "");
     let (mut is_read_only, mut propagation, mut driver) = (false, None, driver);
     let mut begins_empty = false;
@@ -63,7 +64,7 @@ pub(super) fn mount(text: &str, driver: Option<&str>) -> Result<Mounted, String>
             "consistency" => {}
             "tmpfs-size" => options.push(format!("size={}", values::bytes(value)?)),
             "tmpfs-mode" => options.push(format!("mode={value}")),
-            other => return Err(format!("'{other}' is not supported")),
+            other => return Err(ValueError::UnsupportedValue(other.into())),
         }
     }
     let target = absolute(target)?;
@@ -78,12 +79,13 @@ pub(super) fn mount(text: &str, driver: Option<&str>) -> Result<Mounted, String>
             }));
         }
         "bind" if !source.starts_with('/') => {
-            return Err(format!(
-                "'{text}': the source is to be an absolute path of the agent"
+            return Err(ValueError::invalid(
+                source,
+                "an absolute host path as the source",
             ));
         }
         "bind" | "volume" => {}
-        other => return Err(format!("the type '{other}' is not supported")),
+        other => return Err(ValueError::UnsupportedValue(format!("type={other}"))),
     }
     let mut volume = of_source(source, driver)?;
     volume.container_path = target;
@@ -99,7 +101,7 @@ pub(super) fn mount(text: &str, driver: Option<&str>) -> Result<Mounted, String>
     Ok(Mounted::Volume(volume.into()))
 }
 
-/// A new volume does not get what the image has at its place. The agent knows it by this option.
+/// Marks a volume so that it is not initialized from the image.
 fn begin_empty(volume: &mut Volume) {
     let source = volume.source.as_mut();
     if let Some(volume) = source.and_then(|source| source.docker_volume.as_mut()) {
@@ -111,19 +113,20 @@ fn begin_empty(volume: &mut Volume) {
     }
 }
 
-fn absolute(target: &str) -> Result<String, String> {
+fn absolute(target: &str) -> Result<String, ValueError> {
     match target.trim() {
         target if target.starts_with('/') && !target.trim_matches('/').is_empty() => {
             Ok(target.into())
         }
-        other => Err(format!(
-            "the target '{other}' is to be an absolute path below '/'"
+        other => Err(ValueError::invalid(
+            other,
+            "an absolute path other than '/' as the target",
         )),
     }
 }
 
-/// A path of the host, or the name of a volume of a driver.
-fn of_source(source: &str, driver: Option<&str>) -> Result<Volume, String> {
+/// Parses a host path or a volume name.
+fn of_source(source: &str, driver: Option<&str>) -> Result<Volume, ValueError> {
     let mut described = Source::default();
     let source = source.trim();
     if source.starts_with('/') {
@@ -133,8 +136,9 @@ fn of_source(source: &str, driver: Option<&str>) -> Result<Volume, String> {
             mount_propagation: None,
         });
     } else if source.is_empty() || source.starts_with('.') || source.contains('/') {
-        return Err(format!(
-            "the source '{source}' is neither an absolute path nor the name of a volume"
+        return Err(ValueError::invalid(
+            source,
+            "an absolute path or a volume name as the source",
         ));
     } else {
         described.set_type(Type::DockerVolume);
@@ -152,16 +156,16 @@ fn of_source(source: &str, driver: Option<&str>) -> Result<Volume, String> {
     Ok(volume)
 }
 
-fn propagate(volume: &mut Volume, option: &str) -> Result<(), String> {
+fn propagate(volume: &mut Volume, option: &str) -> Result<(), ValueError> {
     let mode = match option {
         "private" | "rprivate" => return Ok(()),
         "slave" | "rslave" => Propagation::HostToContainer,
         "shared" | "rshared" => Propagation::Bidirectional,
-        other => return Err(format!("the option '{other}' is not supported")),
+        other => return Err(ValueError::UnsupportedValue(other.into())),
     };
     let source = volume.source.as_mut();
     let path = source.and_then(|source| source.host_path.as_mut());
-    let path = path.ok_or_else(|| format!("'{option}' needs a path of the agent as source"))?;
+    let path = path.ok_or_else(|| ValueError::PropagationNeedsHostPath(option.into()))?;
     path.mount_propagation = Some(MountPropagation {
         mode: Some(mode.into()),
     });
@@ -173,7 +177,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn paths_and_names() {
+    fn volume_source_is_a_path_or_a_name() {
         let bound = volume("/srv/data:/data:ro,rslave", None).unwrap();
         assert_eq!(
             (bound.mode(), bound.container_path.as_str()),
@@ -207,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn the_long_form_means_the_same() {
+    fn mount_option_is_equivalent_to_volume() {
         let short = volume("/srv:/data:ro", None).map(|one| Mounted::Volume(one.into()));
         assert_eq!(mount("type=bind, src=/srv,dst=/data,readonly", None), short);
         let short = volume("db:/data", None).map(|one| Mounted::Volume(one.into()));

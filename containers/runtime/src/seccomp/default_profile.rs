@@ -159,7 +159,7 @@ pub(super) fn profile(target: &Target<'_>) -> Profile {
     }));
     rules.extend(clone_without_namespaces());
     rules.extend(clone_with_namespaces(target));
-    rules.retain(|rule| rule.counts(target));
+    rules.retain(|rule| rule.applies(target));
     let privileged = BY_CAPABILITY.iter().map(|(_, names)| *names);
     let known = privileged.chain([NEVER]).flat_map(str::split_whitespace);
     let has_rule = |name: &str| {

@@ -8,21 +8,21 @@ use std::time::{Duration, Instant};
 
 use caprock_proto::MesosMessage;
 use caprock_proto::mesos::v1::{CommandInfo, ContainerInfo};
-use caprock_runtime::{Bundle, Defaults, Resolved, Root, Runtime, Wanted, describe};
+use caprock_runtime::{Bundle, Defaults, Request, Resolved, Root, Runtime, describe};
 use rustix::process::{Pid, Signal, WaitOptions, kill_process, wait};
 
 const PASSWD: &str = "root:x:0:0::/:/bin/sh\nweb:x:33:34::/tmp:/bin/sh\n";
 const GROUP: &str = "root:x:0:\nweb:x:34:\naudio:x:29:web\nvideo:x:44:\n";
 
-/// A folder with layers, sandboxes and the state of a runtime.
+/// A directory with layers, sandboxes and the state of a runtime.
 #[derive(Debug)]
 pub struct Machine {
-    folder: tempfile::TempDir,
+    dir: tempfile::TempDir,
     pub runtime: Runtime,
     pub layers: Vec<PathBuf>,
 }
 
-/// Runs a test with each runtime; says why where that is impossible.
+/// Runs a test with each runtime, or prints why it is skipped.
 pub fn with_each_runtime(test: impl Fn(&mut Machine)) {
     if !rustix::process::geteuid().is_root() {
         eprintln!("skipped: containers need root");
@@ -37,12 +37,12 @@ pub fn with_each_runtime(test: impl Fn(&mut Machine)) {
 
 impl Machine {
     fn new(runtime: &str) -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        fs::set_permissions(folder.path(), fs::Permissions::from_mode(0o755)).unwrap();
-        let state = folder.path().join("state");
+        let dir = tempfile::tempdir().unwrap();
+        fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o755)).unwrap();
+        let state = dir.path().join("state");
         // script/test installs both.
         let runtime = Runtime::find(Some(Path::new(runtime)), state).unwrap();
-        let layer = folder.path().join("layer");
+        let layer = dir.path().join("layer");
         for part in ["bin", "etc", "tmp", "proc", "sys", "dev"] {
             fs::create_dir_all(layer.join(part)).unwrap();
         }
@@ -57,17 +57,17 @@ impl Machine {
         fs::write(layer.join("etc/passwd"), PASSWD).unwrap();
         fs::write(layer.join("etc/group"), GROUP).unwrap();
         Self {
-            folder,
+            dir,
             runtime,
             layers: vec![layer],
         }
     }
 
     pub fn path(&self) -> &Path {
-        self.folder.path()
+        self.dir.path()
     }
 
-    /// Another layer on top, with a file of its own and one that all have.
+    /// Adds a layer with a unique file and a file that all layers have.
     pub fn add_layer(&mut self) {
         let number = self.layers.len();
         let layer = self.path().join(format!("layer-{number}"));
@@ -87,7 +87,7 @@ impl Machine {
         info: &str,
         script: &str,
         change: impl FnOnce(&mut Resolved),
-    ) -> Result<Running, String> {
+    ) -> Result<Running, caprock_runtime::Error> {
         let info = ContainerInfo::from_json(info.as_bytes()).unwrap();
         let command = CommandInfo {
             value: Some(script.into()),
@@ -107,12 +107,12 @@ impl Machine {
         change(&mut resolved);
         let has_image = info.docker.is_some() || info.mesos.is_some();
         let image = serde_json::from_str(r#"{"Env":["PATH=/bin"]}"#).unwrap();
-        let wanted = Wanted {
+        let request = Request {
             info: &info,
             command: &command,
             image: has_image.then_some(&image),
         };
-        let container = describe(wanted, resolved, &Defaults::default())?;
+        let container = describe(request, resolved, &Defaults::default())?;
         let bundle = Bundle {
             path: self.path().join(format!("bundle-{number}")),
             id,
@@ -125,11 +125,11 @@ impl Machine {
             container,
             is_in_group: false,
         };
-        // As it reaches the launcher.
+        // Serialize it, as the agent does for the launcher.
         let text = serde_json::to_string(&bundle).unwrap();
         let read: Bundle = serde_json::from_str(&text).unwrap();
         assert_eq!(read, bundle);
-        // A thread of its own, as it leaves the mounts of the others.
+        // Use a separate thread, because it enters a new mount namespace.
         let created = std::thread::spawn(move || {
             read.prepare()?;
             let created = read.create()?;
@@ -149,7 +149,7 @@ impl Machine {
         }
     }
 
-    /// What the command writes, when it has ended well.
+    /// The output of a command that must succeed.
     pub fn output(&self, info: &str, script: &str) -> String {
         let running = self.container(info, &format!("exec > $MESOS_SANDBOX/out 2>&1; {script}"));
         let sandbox = running.sandbox.clone();
@@ -212,7 +212,7 @@ impl Running {
     }
 }
 
-/// Waits for a child, and for what else is left to this process: until then a container cannot end.
+/// Waits for a child and reaps all orphans, without which the container cannot end.
 pub fn wait_for(pid: u32) -> Ended {
     loop {
         let (ended, status) = wait(WaitOptions::empty()).unwrap().unwrap();

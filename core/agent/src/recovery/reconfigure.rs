@@ -1,55 +1,76 @@
 //! Checks whether an agent may restart with a changed configuration (Mesos:
 //! src/slave/compatibility.cpp).
 
-use caprock_model::Resources;
+use caprock_model::{ResourceError, Resources};
 use caprock_proto::mesos::v1::{AgentInfo, Attribute, value};
 
 use crate::config::ReconfigurationPolicy;
+
+/// A change that the reconfiguration policy does not allow.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "Incompatible agent info detected: {0}. To start as a new agent, use another work directory; \
+     to allow additions, use --reconfiguration-policy=additive"
+)]
+pub(super) struct Incompatible(#[source] Difference);
+
+#[derive(Debug, thiserror::Error)]
+enum Difference {
+    #[error("the {0} changed")]
+    Changed(&'static str),
+    #[error("the hostname changed from '{0}' to '{1}'")]
+    Hostname(String, String),
+    #[error("the port changed from {0} to {1}")]
+    Port(i32, i32),
+    #[error("the resources changed from '{0}' to '{1}'")]
+    Resources(Resources, Resources),
+    #[error("the resources '{1}' do not contain '{0}'")]
+    ResourcesRemoved(Resources, Resources),
+    #[error("the attribute '{0}' changed")]
+    Attribute(String),
+    #[error(transparent)]
+    InvalidResources(#[from] ResourceError),
+}
 
 /// Compares the checkpointed info with the current configuration.
 pub(super) fn check(
     policy: ReconfigurationPolicy,
     before: &AgentInfo,
     after: &AgentInfo,
-) -> Result<(), String> {
+) -> Result<(), Incompatible> {
     let outcome = match policy {
         ReconfigurationPolicy::Equal => equal(before, after),
         ReconfigurationPolicy::Additive => additive(before, after),
     };
-    outcome.map_err(|difference| {
-        format!(
-            "Incompatible agent info detected: {difference}. To start as a new agent, use \
-             another work directory; to allow additions, use --reconfiguration-policy=additive"
-        )
-    })
+    outcome.map_err(Incompatible)
 }
 
-fn equal(before: &AgentInfo, after: &AgentInfo) -> Result<(), String> {
+fn equal(before: &AgentInfo, after: &AgentInfo) -> Result<(), Difference> {
     same_place(before, after)?;
     if before.domain != after.domain {
-        return Err("the domain changed".to_string());
+        return Err(Difference::Changed("domain"));
     }
     let (old, new) = resources_of(before, after)?;
     if old != new {
-        return Err(format!("the resources changed from '{old}' to '{new}'"));
+        return Err(Difference::Resources(old, new));
     }
     let missing = |from: &[Attribute], to: &[Attribute]| from.iter().any(|a| !to.contains(a));
     if missing(&before.attributes, &after.attributes)
         || missing(&after.attributes, &before.attributes)
     {
-        return Err("the attributes changed".to_string());
+        return Err(Difference::Changed("attributes"));
     }
     Ok(())
 }
 
-fn additive(before: &AgentInfo, after: &AgentInfo) -> Result<(), String> {
+fn additive(before: &AgentInfo, after: &AgentInfo) -> Result<(), Difference> {
     same_place(before, after)?;
     if before.domain.is_some() && before.domain != after.domain {
-        return Err("the domain changed".to_string());
+        return Err(Difference::Changed("domain"));
     }
     let (old, new) = resources_of(before, after)?;
     if !new.contains(&old) {
-        return Err(format!("the resources '{new}' do not contain '{old}'"));
+        return Err(Difference::ResourcesRemoved(old, new));
     }
     for attribute in &before.attributes {
         let kept = after
@@ -57,30 +78,29 @@ fn additive(before: &AgentInfo, after: &AgentInfo) -> Result<(), String> {
             .iter()
             .any(|candidate| covers(candidate, attribute));
         if !kept {
-            return Err(format!("the attribute '{}' changed", attribute.name));
+            return Err(Difference::Attribute(attribute.name.clone()));
         }
     }
     Ok(())
 }
 
-fn same_place(before: &AgentInfo, after: &AgentInfo) -> Result<(), String> {
+fn same_place(before: &AgentInfo, after: &AgentInfo) -> Result<(), Difference> {
     if before.hostname != after.hostname {
         let (old, new) = (&before.hostname, &after.hostname);
-        return Err(format!("the hostname changed from '{old}' to '{new}'"));
+        return Err(Difference::Hostname(old.clone(), new.clone()));
     }
     if before.port() != after.port() {
-        return Err(format!(
-            "the port changed from {} to {}",
-            before.port(),
-            after.port()
-        ));
+        return Err(Difference::Port(before.port(), after.port()));
     }
     Ok(())
 }
 
-fn resources_of(before: &AgentInfo, after: &AgentInfo) -> Result<(Resources, Resources), String> {
-    let old = Resources::from_protos(&before.resources).map_err(|error| error.to_string())?;
-    let new = Resources::from_protos(&after.resources).map_err(|error| error.to_string())?;
+fn resources_of(
+    before: &AgentInfo,
+    after: &AgentInfo,
+) -> Result<(Resources, Resources), Difference> {
+    let old = Resources::from_protos(&before.resources)?;
+    let new = Resources::from_protos(&after.resources)?;
     Ok((old, new))
 }
 

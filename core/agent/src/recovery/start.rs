@@ -49,7 +49,7 @@ impl Agent {
             let policy = self.config.reconfiguration_policy;
             let checked = reconfigure::check(policy, &before, &self.config.info);
             match checked {
-                Err(difference) if !rebooted => return self.give_up(difference),
+                Err(difference) if !rebooted => return self.give_up(difference.to_string()),
                 Err(difference) => {
                     self.warn(format!(
                         "starting as a new agent after a reboot: {difference}"

@@ -1,7 +1,7 @@
-//! The files that the agent and the launcher of one container share, so that either may die:
-//! `spec.json` (what to run; the launcher holds its lock while it lives), `processes` (pids, as
-//! long as there are any), `status` (the raw wait(2) word, once the command has ended) and
-//! `grace` (while the others need not end with the command).
+//! A container's run directory: the files that its launcher and the agent share, so that either can
+//! die. They are `spec.json` (what to run; the launcher holds a lock on it), `processes` (the
+//! PIDs), `status` (the raw wait(2) status of the command) and `grace` (present during a grace
+//! period).
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -9,13 +9,12 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use caprock_model::{ContainerId, Millis};
-use caprock_runtime::Bundle;
+use caprock_runtime::{Bundle, ExecRequest};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::account::Account;
-use super::engine::Handed;
-use super::exec::Inside;
+use super::engine::EngineContainer;
 use super::rlimit::ResourceLimit;
 use super::sandbox::unique_sibling;
 use crate::logs::Rotation;
@@ -23,27 +22,27 @@ use crate::logs::Rotation;
 const SPEC: &str = "spec.json";
 const PROCESSES: &str = "processes";
 const STATUS: &str = "status";
-/// Becomes the status. It has its place on the disk before the command can fill that.
+/// Renamed to the status file. It is allocated before the command can fill the disk.
 const RESERVED_STATUS: &str = ".status";
 const RESERVED_BYTES: usize = 16;
 const GRACE: &str = "grace";
-/// Why the system ended the container, if it did.
+/// The limit that the container was killed for exceeding.
 const LIMITATION: &str = "limitation";
-/// How the runtime runs the container, if one does.
+/// The bundle of an OCI container.
 const BUNDLE: &str = "bundle.json";
-/// The Docker engine that runs the container, if one does.
+/// The record of a container in a Docker engine.
 const ENGINE: &str = "engine.json";
-/// The folder that the runtime reads; what the container writes to its root is in it, too.
+/// The bundle directory, which also holds the container's writable layer.
 const BUNDLE_DIR: &str = "bundle";
-/// The control group, for as long as there may be one.
+/// The record of the cgroup, for as long as that may exist.
 const GROUP: &str = "cgroup";
-/// Path of the sandbox, of a container that has one of its own.
+/// The path of the sandbox, if the container has its own.
 const SANDBOX: &str = "sandbox";
-/// When the container was over, in milliseconds.
+/// The termination time, in milliseconds.
 const ENDED: &str = "ended";
-/// There for a container that the agent's core does not know of and that has none above it.
+/// Marks a standalone container.
 const STANDALONE: &str = "standalone";
-/// The folders of the containers that were launched below this one.
+/// Holds the run directories of nested containers.
 const BELOW: &str = "containers";
 
 /// The disk limit of a container with its own sandbox.
@@ -53,7 +52,7 @@ pub const GPUS: &str = "gpus.json";
 /// The PID and IPC namespaces of a pod.
 pub const NAMESPACES: &str = "namespaces.json";
 
-/// What the launcher runs.
+/// The command that the launcher runs, and its context.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LaunchInfo {
     pub program: String,
@@ -63,50 +62,50 @@ pub struct LaunchInfo {
     pub environment: Vec<(String, String)>,
     /// The sandbox.
     pub directory: PathBuf,
-    /// None: as the agent's own user.
+    /// `None` means the agent's user.
     pub account: Option<Account>,
-    /// Folders that it may not write to.
+    /// Directories that are made read-only.
     #[serde(default)]
     pub read_only: Vec<PathBuf>,
     #[serde(default)]
     pub rlimits: Vec<ResourceLimit>,
     #[serde(default)]
     pub group: Option<GroupPaths>,
-    /// It runs in the container of another one.
+    /// Set if the command runs inside another container.
     #[serde(default)]
-    pub inside: Option<Box<Inside>>,
+    pub inside: Option<Box<ExecSpec>>,
     /// None: the logs are not rotated, unless the task has `log-opt` settings.
     #[serde(default)]
     pub log_rotation: Option<Rotation>,
-    /// What this binary needs to be called with to be the launcher again. Stored under the name
-    /// that the first release reads, so that an agent can go back to it and still check its tasks.
+    /// The arguments that make this binary a launcher. The stored name is that of the first
+    /// release, so that a downgraded agent can still run checks.
     #[serde(rename = "shim_arguments", alias = "launcher_arguments")]
     pub launcher_arguments: Vec<String>,
 }
 
-/// Control groups, below the root of each hierarchy.
+/// Cgroup paths, relative to the root of each hierarchy.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupPaths {
-    /// That of the container, which has the limits. Its processes are in one below.
+    /// The container's cgroup, which has the limits. Its processes are in a child cgroup.
     pub container: PathBuf,
-    /// That of the launchers.
+    /// The cgroup of all launchers.
     pub launchers: PathBuf,
 }
 
-/// The control group of a container, for whoever comes after the agent that made it.
+/// A container's cgroup, recorded so that a restarted agent can find it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupRecord {
-    /// Below the root of each hierarchy.
+    /// Relative to the root of each hierarchy.
     pub path: PathBuf,
-    /// It has limits whatever the isolation is.
+    /// Whether limits apply regardless of `--isolation`.
     pub is_always_limited: bool,
 }
 
-/// A container that a runtime runs, and what it needs of its images.
+/// An OCI container and the image layers that it uses.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct BundleRecord {
     pub bundle: Bundle,
-    /// Folders that have to stay for as long as the container lives.
+    /// Layer directories that must be kept while the container exists.
     pub layers: Vec<PathBuf>,
 }
 
@@ -119,13 +118,13 @@ pub struct LimitExceeded {
     pub is_disk: bool,
 }
 
-/// What becomes of the other processes of a container when its command has ended in a grace
-/// period. Without one they are killed.
+/// What happens to a container's other processes when its command exits during a grace period.
+/// Without a grace period, they are killed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Grace {
-    /// All have got SIGTERM, and may clean up.
+    /// All processes have received SIGTERM.
     Signalled,
-    /// Only the command was asked to end: the others get SIGTERM when it has.
+    /// Only the command was asked to exit. The others receive SIGTERM when it has.
     WhenCommandEnds,
 }
 
@@ -133,56 +132,56 @@ pub enum Grace {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Processes {
     pub launcher: u32,
-    /// The command; also the id of its process group.
+    /// The command's PID, which is also its process group.
     pub command: u32,
 }
 
-/// What the files say about a container.
+/// The state of a container according to its files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Found {
-    /// The launcher lives. It may not have started the command yet.
+    /// The launcher is running. It may not have started the command yet.
     Alive(Option<Processes>),
-    /// The command has ended with this wait(2) word.
+    /// The command has exited with this wait(2) status.
     Exited(i32),
-    /// There is no process and nobody knows how it ended.
+    /// No process is running, and the exit status is unknown.
     Unknown,
 }
 
-/// The folder of one container's files.
+/// The run directory of one container.
 #[derive(Debug, Clone)]
 pub struct RunDir {
     path: PathBuf,
 }
 
 impl RunDir {
-    /// The folder of a container; it need not exist.
+    /// The run directory of a container, which need not exist.
     pub fn new(containers_dir: &Path, container: &ContainerId) -> Self {
         Self {
             path: containers_dir.join(container.as_str()),
         }
     }
 
-    /// The folder that a spec is in.
+    /// The run directory that contains a spec file.
     pub fn of_spec(spec_path: &Path) -> Self {
         Self {
             path: spec_path.parent().unwrap_or(Path::new(".")).to_path_buf(),
         }
     }
 
-    /// The folder of a container that is launched below this one.
+    /// The run directory of a nested container.
     pub fn below(&self, name: &str) -> Self {
         Self {
             path: self.path.join(BELOW).join(name),
         }
     }
 
-    /// The containers that were launched below this one.
+    /// The names of the nested containers.
     pub fn names_below(&self) -> Vec<String> {
         let found = Self::list(&self.path.join(BELOW)).unwrap_or_default();
         found.iter().map(ToString::to_string).collect()
     }
 
-    /// The containers that have a folder.
+    /// The containers that have a run directory.
     pub fn list(containers_dir: &Path) -> io::Result<Vec<ContainerId>> {
         let mut found = Vec::new();
         for entry in fs::read_dir(containers_dir)? {
@@ -194,8 +193,8 @@ impl RunDir {
         Ok(found)
     }
 
-    /// Makes the folder and the spec, readable by the agent's user only: an environment may
-    /// hold secrets.
+    /// Creates the directory and the spec. Only the agent's user can read them, because the
+    /// environment may contain secrets.
     pub fn create(&self, info: &LaunchInfo) -> io::Result<PathBuf> {
         self.make()?;
         let text = serde_json::to_string(info)?;
@@ -229,7 +228,7 @@ impl RunDir {
         self.remove_files(&[name])
     }
 
-    /// Notes where the sandbox is, so that it can be collected by any later agent.
+    /// Records the sandbox's path, so that a restarted agent can garbage-collect it.
     pub fn record_sandbox(&self, path: &Path) -> io::Result<()> {
         if self.path.join(SANDBOX).exists() {
             return Ok(());
@@ -244,50 +243,50 @@ impl RunDir {
         self.write_atomically(SANDBOX, text)
     }
 
-    /// Notes that no other container, and no record of the agent's core, goes with this one.
+    /// Marks a container that has no parent and that the state machine does not know.
     pub fn mark_standalone(&self) -> io::Result<()> {
         self.make()?;
         self.write_atomically(STANDALONE, "")
     }
 
-    /// Whether that was noted.
+    /// Whether the container is standalone.
     pub fn is_standalone(&self) -> bool {
         self.path.join(STANDALONE).exists()
     }
 
-    /// Where the sandbox is.
+    /// The path of the container's own sandbox.
     pub fn sandbox(&self) -> Option<PathBuf> {
         fs::read_to_string(self.path.join(SANDBOX))
             .ok()
             .map(PathBuf::from)
     }
 
-    /// Where the command runs; known until somebody has found it dead.
+    /// The command's working directory.
     pub fn directory(&self) -> Option<PathBuf> {
         let spec = self.read_spec().map(|spec| spec.directory);
         spec.ok().or_else(|| self.sandbox())
     }
 
-    /// The container is over: keeps what is needed to collect its sandbox, and says whether
-    /// it has one.
+    /// Records the termination, and keeps only what garbage collection needs. Returns whether the
+    /// container has a sandbox.
     pub fn record_end(&self, now: Millis) -> io::Result<bool> {
         if !self.path.join(SANDBOX).exists() {
             self.remove()?;
             return Ok(false);
         }
-        // First, so that there is room for a file on a disk that is full.
+        // Clear first, to free space on a full disk.
         self.clear()?;
         self.write_atomically(ENDED, &now.0.to_string())?;
         Ok(true)
     }
 
-    /// Whether nothing of the container runs any more, and how it ended is known.
-    pub fn is_over(&self) -> bool {
+    /// Whether all processes have exited and the exit status is known.
+    pub fn has_terminated(&self) -> bool {
         let ended = self.status().is_some() && self.processes().is_none();
         ended || self.collect_after().is_some()
     }
 
-    /// When the container was over, if it is.
+    /// The time at which the container terminated, if it has.
     pub fn collect_after(&self) -> Option<Millis> {
         fs::read_to_string(self.path.join(ENDED))
             .ok()?
@@ -296,7 +295,7 @@ impl RunDir {
             .map(Millis)
     }
 
-    /// Removes what the launcher needs and leaves; the rest stays for the collector.
+    /// Removes the launcher's files. The others stay for garbage collection.
     pub fn clear(&self) -> io::Result<()> {
         self.remove_files(&[
             SPEC,
@@ -309,8 +308,8 @@ impl RunDir {
         ])
     }
 
-    /// Nothing starts from this folder any more.
-    pub fn give_up(&self) -> io::Result<()> {
+    /// Prevents any further launch from this directory.
+    pub fn abandon(&self) -> io::Result<()> {
         self.remove_files(&[SPEC])
     }
 
@@ -324,7 +323,7 @@ impl RunDir {
         Ok(())
     }
 
-    /// Forgets the container.
+    /// Removes the run directory.
     pub fn remove(&self) -> io::Result<()> {
         match fs::remove_dir_all(&self.path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -332,44 +331,44 @@ impl RunDir {
         }
     }
 
-    /// The spec alone.
+    /// Reads the spec without locking it.
     pub fn read_spec(&self) -> io::Result<LaunchInfo> {
         Ok(serde_json::from_str(&fs::read_to_string(
             self.path.join(SPEC),
         )?)?)
     }
 
-    /// The spec, and its lock for as long as the file is kept. Fails if an agent has given
-    /// the container up in the meantime.
+    /// Reads and locks the spec. The lock is held while the file is open. Fails if the agent has
+    /// abandoned the container.
     pub fn open_locked(&self) -> io::Result<(LaunchInfo, File)> {
         let file = File::open(self.path.join(SPEC))?;
         file.try_lock()?;
         if file.metadata()?.nlink() == 0 {
             return Err(io::Error::new(
                 io::ErrorKind::NotFound,
-                "the container was given up",
+                "the container was abandoned by the agent",
             ));
         }
         let spec = serde_json::from_str(&io::read_to_string(&file)?)?;
         Ok((spec, file))
     }
 
-    /// Says who runs.
+    /// Records the PIDs.
     pub fn record_processes(&self, launcher: u32, command: u32) -> io::Result<()> {
         self.write_atomically(PROCESSES, &format!("{launcher} {command}\n"))
     }
 
-    /// Says that nobody runs any more.
+    /// Records that all processes have exited.
     pub fn forget_processes(&self) -> io::Result<()> {
         self.remove_files(&[PROCESSES])
     }
 
-    /// Takes the space that the status will need.
+    /// Allocates disk space for the exit status.
     pub fn reserve_status(&self) -> io::Result<()> {
         fs::write(self.path.join(RESERVED_STATUS), [b' '; RESERVED_BYTES])
     }
 
-    /// Says how it ended. If nobody is there who writes it down, it is on disk when this returns.
+    /// Records the exit status. With `is_alone`, no agent will checkpoint it, so it is synced.
     pub fn record_status(&self, raw: i32, is_alone: bool) -> io::Result<()> {
         let reserved = self.path.join(RESERVED_STATUS);
         let mut file = OpenOptions::new().write(true).open(&reserved)?;
@@ -384,35 +383,35 @@ impl RunDir {
         Ok(())
     }
 
-    /// Says that it ended for lack of memory; before the status.
+    /// Records an exceeded limit. This must precede the exit status.
     pub fn record_limitation(&self, exceeded: &LimitExceeded) -> io::Result<()> {
         self.write_atomically(LIMITATION, &serde_json::to_string(exceeded)?)
     }
 
-    /// Whether it ended for lack of memory.
+    /// The limit that the container exceeded, if any.
     pub fn limitation(&self) -> Option<LimitExceeded> {
         let text = fs::read_to_string(self.path.join(LIMITATION)).ok()?;
         serde_json::from_str(&text).ok()
     }
 
-    /// Notes that there will be a control group, so that any later agent can remove it.
+    /// Records a cgroup before it is created, so that a restarted agent can remove it.
     pub fn record_group(&self, group: &GroupRecord) -> io::Result<()> {
         self.make()?;
         self.write_atomically(GROUP, &serde_json::to_string(group)?)
     }
 
-    /// The control group that there may be.
+    /// The recorded cgroup, which may not exist.
     pub fn group(&self) -> Option<GroupRecord> {
         let text = fs::read_to_string(self.path.join(GROUP)).ok()?;
         serde_json::from_str(&text).ok()
     }
 
-    /// The control group is gone.
+    /// Records that the cgroup was removed.
     pub fn forget_group(&self) -> io::Result<()> {
         self.remove_files(&[GROUP])
     }
 
-    /// Makes the folder of the bundle, empty.
+    /// Creates an empty bundle directory.
     pub fn make_bundle_dir(&self) -> io::Result<PathBuf> {
         self.forget_bundle()?;
         let path = self.path.join(BUNDLE_DIR);
@@ -423,29 +422,29 @@ impl RunDir {
         Ok(path)
     }
 
-    /// Notes that a Docker engine is to run the container.
-    pub fn record_engine(&self, handed: &Handed) -> io::Result<()> {
-        self.write_atomically(ENGINE, &serde_json::to_string(handed)?)
+    /// Records that a Docker engine runs the container.
+    pub fn record_engine(&self, delegated: &EngineContainer) -> io::Result<()> {
+        self.write_atomically(ENGINE, &serde_json::to_string(delegated)?)
     }
 
-    /// Of a container that a Docker engine runs, or has run.
-    pub fn engine(&self) -> Option<Handed> {
+    /// The container's record in a Docker engine, if any.
+    pub fn engine(&self) -> Option<EngineContainer> {
         let text = fs::read_to_string(self.path.join(ENGINE)).ok()?;
         serde_json::from_str(&text).ok()
     }
 
-    /// The engine has no such container, and what it read is gone.
+    /// Removes the engine record and the files that the engine read.
     pub fn forget_engine(&self) -> io::Result<()> {
         self.forget_bundle()?;
         self.remove_files(&[ENGINE])
     }
 
-    /// Notes that a runtime is to run the container.
+    /// Records that an OCI runtime runs the container.
     pub fn record_bundle(&self, record: &BundleRecord) -> io::Result<()> {
         self.write_atomically(BUNDLE, &serde_json::to_string(record)?)
     }
 
-    /// Of a container that a runtime runs, or has run.
+    /// The bundle of an OCI container.
     pub fn bundle(&self) -> io::Result<Option<BundleRecord>> {
         match fs::read_to_string(self.path.join(BUNDLE)) {
             Ok(text) => Ok(Some(serde_json::from_str(&text)?)),
@@ -454,7 +453,7 @@ impl RunDir {
         }
     }
 
-    /// Deletes the bundle, with all that the container has written to its root.
+    /// Deletes the bundle, including the container's writable layer.
     pub fn forget_bundle(&self) -> io::Result<()> {
         match fs::remove_dir_all(self.path.join(BUNDLE_DIR)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -463,22 +462,22 @@ impl RunDir {
         self.remove_files(&[BUNDLE])
     }
 
-    /// From now on the other processes need not end with the command.
+    /// Starts a grace period, in which other processes may outlive the command.
     pub fn begin_grace(&self, grace: Grace) -> io::Result<()> {
         match grace {
             Grace::Signalled => self.write_atomically(GRACE, "signalled"),
-            // Who has got SIGTERM must not get it again.
+            // A process must not receive SIGTERM twice.
             Grace::WhenCommandEnds if self.grace().is_some() => Ok(()),
             Grace::WhenCommandEnds => self.write_atomically(GRACE, "when the command ends"),
         }
     }
 
-    /// From now on nothing may go on without the command.
+    /// Ends the grace period, so that all processes end with the command.
     pub fn end_grace(&self) -> io::Result<()> {
         self.remove_files(&[GRACE])
     }
 
-    /// The grace period that there is.
+    /// The current grace period.
     pub fn grace(&self) -> Option<Grace> {
         let text = fs::read_to_string(self.path.join(GRACE)).ok()?;
         Some(match text.as_str() {
@@ -487,7 +486,7 @@ impl RunDir {
         })
     }
 
-    /// How the command ended, if that is known.
+    /// The command's wait(2) status, if it has exited.
     pub fn status(&self) -> Option<i32> {
         fs::read_to_string(self.path.join(STATUS))
             .ok()?
@@ -506,16 +505,17 @@ impl RunDir {
         })
     }
 
-    /// Looks whether the container runs. If it does not, a launcher that is late finds no spec.
+    /// Checks whether the container is running. If not, removes the spec so that a late launcher
+    /// cannot start.
     pub fn probe(&self) -> Found {
         let spec = self.path.join(SPEC);
         if let Ok(file) = File::open(&spec) {
             match file.try_lock() {
                 Err(fs::TryLockError::WouldBlock) => return Found::Alive(self.processes()),
-                // With the lock in hand: no launcher lives, and none can start after this.
+                // While the lock is held here, no launcher is running and none can start.
                 Ok(()) | Err(fs::TryLockError::Error(_)) => {
                     if let Err(error) = fs::remove_file(&spec) {
-                        tracing::warn!("cannot remove {}: {error}", spec.display());
+                        tracing::warn!(path = %spec.display(), %error, "cannot remove spec");
                     }
                 }
             }
@@ -540,12 +540,19 @@ impl RunDir {
             .open(&temporary)?;
         let written = file.write_all(text.as_bytes());
         if written.is_err() {
-            // On a full disk: its name alone takes space.
+            // On a full disk, even an empty file takes space.
             let _ = fs::remove_file(&temporary);
         }
         written?;
         fs::rename(&temporary, self.path.join(name))
     }
+}
+
+/// A command that the launcher runs inside an existing container.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ExecSpec {
+    pub bundle: Bundle,
+    pub request: ExecRequest,
 }
 
 #[cfg(test)]
@@ -621,7 +628,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_got_sigterm_does_not_get_it_again() {
+    fn sigterm_is_not_sent_twice() {
         let temporary = tempfile::tempdir().unwrap();
         let run = RunDir::new(temporary.path(), &ContainerId::from("c1"));
         run.create(&spec()).unwrap();

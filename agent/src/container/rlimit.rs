@@ -1,53 +1,64 @@
-//! `ContainerInfo.rlimit_info`: limits that the system sets on each process of a container (Mesos:
+//! `ContainerInfo.rlimit_info`: the resource limits of each process in a container (Mesos:
 //! src/slave/containerizer/mesos/isolators/posix/rlimits.cpp).
+
+use std::io;
 
 use caprock_proto::mesos::v1::RLimitInfo;
 use caprock_proto::mesos::v1::r_limit_info::r_limit::Type;
+use caprock_runtime::DescribeError;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use serde::{Deserialize, Serialize};
 
-/// One limit; none is no limit.
+/// A resource limit cannot be applied.
+#[derive(Debug, thiserror::Error)]
+#[error("Failed to set the limit {name}: {source}")]
+pub struct RlimitError {
+    name: String,
+    source: io::Error,
+}
+
+/// One limit, in which `None` means unlimited.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ResourceLimit {
-    /// As in Mesos: `RLMT_NOFILE`.
+    /// Mesos' name, such as `RLMT_NOFILE`.
     name: String,
     soft: Option<u64>,
     hard: Option<u64>,
 }
 
-/// The limits that a container asks for.
-pub fn limits_of(info: Option<&RLimitInfo>) -> Result<Vec<ResourceLimit>, String> {
-    let wanted = info.into_iter().flat_map(|info| &info.rlimits);
-    let checked = wanted.map(|limit| {
-        let name = limit.r#type().as_str_name().to_string();
+/// Validates the limits that a container requests.
+pub fn limits_of(info: Option<&RLimitInfo>) -> Result<Vec<ResourceLimit>, DescribeError> {
+    let requested = info.into_iter().flat_map(|info| &info.rlimits);
+    let checked = requested.map(|limit| {
+        let name = limit.r#type().as_str_name();
         if resource_of(limit.r#type()).is_none() {
-            return Err("'RLimitInfo.RLimit.type' is unknown".to_string());
+            return Err(DescribeError::UnknownRlimit);
         }
         let (soft, hard) = (limit.soft, limit.hard);
         if soft.is_some() != hard.is_some() {
-            return Err(format!(
-                "{name} needs both limits, 'soft' and 'hard', or none"
-            ));
+            return Err(DescribeError::IncompleteRlimit(name));
         }
         if soft > hard {
-            return Err(format!(
-                "the soft limit of {name} is higher than the hard one"
-            ));
+            return Err(DescribeError::RlimitSoftAboveHard(name));
         }
-        Ok(ResourceLimit { name, soft, hard })
+        Ok(ResourceLimit {
+            name: name.into(),
+            soft,
+            hard,
+        })
     });
     checked.collect()
 }
 
 impl ResourceLimit {
-    /// Makes sure that processes of this one may have the limit, and leaves its own in force.
-    pub fn allow(&self) -> Result<(), String> {
+    /// Raises this process's hard limit if needed, so that its children can set the limit.
+    pub fn allow(&self) -> Result<(), RlimitError> {
         let resource = self.resource()?;
         let mut own = getrlimit(resource);
         let is_higher = match (self.hard, own.maximum) {
             (_, None) => false,
             (None, Some(_)) => true,
-            (Some(wanted), Some(allowed)) => wanted > allowed,
+            (Some(requested), Some(allowed)) => requested > allowed,
         };
         if !is_higher {
             return Ok(());
@@ -56,8 +67,8 @@ impl ResourceLimit {
         setrlimit(resource, own).map_err(|error| self.failed(error))
     }
 
-    /// Sets the limit for this process and those that it starts.
-    pub fn set(&self) -> Result<(), String> {
+    /// Sets the limit for this process and its future children.
+    pub fn set(&self) -> Result<(), RlimitError> {
         let limit = Rlimit {
             current: self.soft,
             maximum: self.hard,
@@ -65,13 +76,16 @@ impl ResourceLimit {
         setrlimit(self.resource()?, limit).map_err(|error| self.failed(error))
     }
 
-    fn resource(&self) -> Result<Resource, String> {
+    fn resource(&self) -> Result<Resource, RlimitError> {
         let kind = Type::from_str_name(&self.name).and_then(resource_of);
-        kind.ok_or_else(|| format!("there is no limit {}", self.name))
+        kind.ok_or_else(|| self.failed(rustix::io::Errno::INVAL))
     }
 
-    fn failed(&self, error: rustix::io::Errno) -> String {
-        format!("Failed to set the limit {}: {error}", self.name)
+    fn failed(&self, error: rustix::io::Errno) -> RlimitError {
+        RlimitError {
+            name: self.name.clone(),
+            source: error.into(),
+        }
     }
 }
 
@@ -103,13 +117,13 @@ mod tests {
 
     use super::*;
 
-    fn limits(json: &str) -> Result<Vec<ResourceLimit>, String> {
+    fn limits(json: &str) -> Result<Vec<ResourceLimit>, RlimitError> {
         let info = RLimitInfo::from_json(format!(r#"{{"rlimits":[{json}]}}"#).as_bytes()).unwrap();
         limits_of(Some(&info))
     }
 
     #[test]
-    fn every_limit_of_mesos_is_one_of_the_system() {
+    fn every_mesos_rlimit_maps_to_a_resource() {
         for number in 1..=16 {
             let kind = Type::try_from(number).unwrap();
             let json = format!(r#"{{"type":"{}"}}"#, kind.as_str_name());
@@ -118,13 +132,13 @@ mod tests {
     }
 
     #[test]
-    fn limits_that_make_no_sense() {
+    fn inconsistent_limits_are_rejected() {
         for (json, text) in [
             (r#"{"soft":1,"hard":2}"#, "unknown"),
             (r#"{"type":"RLMT_CPU","soft":1}"#, "needs both"),
             (r#"{"type":"RLMT_CPU","soft":3,"hard":2}"#, "higher"),
         ] {
-            let error = limits(json).unwrap_err();
+            let error = limits(json).unwrap_err().to_string();
             assert!(error.contains(text), "{error}");
         }
     }

@@ -1,13 +1,14 @@
-//! `--isolation`: the names of Mesos' isolators, and what each does here (Mesos:
+//! `--isolation`: the names of Mesos' isolators, and their effect in Caprock (Mesos:
 //! docs/mesos-containerizer.md).
 
 use std::fmt;
 use std::str::FromStr;
 
-/// What limits containers without an image have. Those with one always have all.
+/// The limits that apply to containers without an image. Those with an image always have CPU and
+/// memory limits.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Isolation {
-    /// As given.
+    /// The flag's value.
     names: String,
     pub cpu: bool,
     pub memory: bool,
@@ -15,7 +16,7 @@ pub struct Isolation {
     pub gpu: bool,
 }
 
-/// What an isolator is to this agent.
+/// The effect of an isolator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Isolator {
     Cpu,
@@ -23,7 +24,7 @@ enum Isolator {
     CpuAndMemory,
     Disk,
     Gpu,
-    /// A container that asks for it has it, whatever the list says.
+    /// Always available, whether or not it is listed.
     Always,
     Missing,
 }
@@ -73,10 +74,19 @@ const ISOLATORS: [(&str, Isolator); 42] = [
     ("volume/csi", Isolator::Missing),
 ];
 
-impl FromStr for Isolation {
-    type Err = String;
+/// `--isolation` names an isolator that cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum IsolationError {
+    #[error("the isolator '{0}' is not implemented: remove it")]
+    Unsupported(String),
+    #[error("unknown isolator '{0}'; the supported ones are {supported}", supported = supported())]
+    Unknown(String),
+}
 
-    fn from_str(text: &str) -> Result<Self, String> {
+impl FromStr for Isolation {
+    type Err = IsolationError;
+
+    fn from_str(text: &str) -> Result<Self, IsolationError> {
         let names: Vec<&str> = text.split(',').map(str::trim).collect();
         let names: Vec<&str> = names.into_iter().filter(|name| !name.is_empty()).collect();
         let mut isolation = Self {
@@ -95,21 +105,18 @@ impl FromStr for Isolation {
                 Some(Isolator::Disk) => isolation.disk = true,
                 Some(Isolator::Gpu) => isolation.gpu = true,
                 Some(Isolator::Always) => {}
-                Some(Isolator::Missing) => {
-                    return Err(format!("there is no '{name}' in Caprock: leave it out"));
-                }
-                None => return Err(unknown(name)),
+                Some(Isolator::Missing) => return Err(IsolationError::Unsupported(name.into())),
+                None => return Err(IsolationError::Unknown(name.into())),
             }
         }
         Ok(isolation)
     }
 }
 
-fn unknown(name: &str) -> String {
-    let there = ISOLATORS.iter();
-    let there = there.filter(|(_, isolator)| *isolator != Isolator::Missing);
-    let there: Vec<&str> = there.map(|(name, _)| *name).collect();
-    format!("'{name}' is unknown; there are {}", there.join(", "))
+fn supported() -> String {
+    let known = ISOLATORS.iter();
+    let known = known.filter(|(_, isolator)| *isolator != Isolator::Missing);
+    known.map(|(name, _)| *name).collect::<Vec<_>>().join(", ")
 }
 
 impl fmt::Display for Isolation {
@@ -123,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_of_mesos() {
+    fn mesos_isolator_names_are_accepted() {
         let of = |text: &str| text.parse::<Isolation>().unwrap();
         let usual = of("posix/cpu,posix/mem");
         assert!(!usual.cpu && !usual.memory);
@@ -138,8 +145,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_there_is_refused_by_name() {
-        let error = |text: &str| text.parse::<Isolation>().unwrap_err();
+    fn unsupported_isolators_are_rejected_by_name() {
+        let error = |text: &str| text.parse::<Isolation>().unwrap_err().to_string();
         assert!(error("cgroups/cpu,disk/xfs").contains("'disk/xfs'"));
         let unknown = error("cgroup/cpu");
         assert!(unknown.contains("'cgroup/cpu' is unknown") && unknown.contains("cgroups/cpu"));

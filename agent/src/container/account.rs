@@ -1,11 +1,11 @@
-//! The user that a container runs as: looked up in the system's user database files.
+//! Looks up the user that a container runs as in `/etc/passwd` and `/etc/group`.
 
 use std::fs;
 use std::io;
 
 use serde::{Deserialize, Serialize};
 
-/// What a process needs in order to be a user.
+/// The IDs of a user.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Account {
     pub uid: u32,
@@ -15,9 +15,9 @@ pub struct Account {
 }
 
 impl Account {
-    /// Gives up what this process is and becomes the account, for good. The calls change the
-    /// calling thread only: it has to be the first and only one.
-    pub fn take_on(&self) -> io::Result<()> {
+    /// Permanently switches to this account. Only the calling thread changes, so a process must
+    /// call this before it starts other threads.
+    pub fn switch_to(&self) -> io::Result<()> {
         use rustix::process::{Gid, Uid};
         let groups: Vec<Gid> = self.groups.iter().map(|gid| Gid::from_raw(*gid)).collect();
         rustix::thread::set_thread_groups(&groups)?;
@@ -29,7 +29,7 @@ impl Account {
     }
 }
 
-/// Why a container cannot run as the user it names.
+/// The reason why a container cannot run as the requested user.
 #[derive(Debug, thiserror::Error)]
 pub enum AccountError {
     /// No such user.
@@ -37,13 +37,13 @@ pub enum AccountError {
     Unknown(String),
     /// The user database cannot be read.
     #[error("Failed to get user information for '{0}': {1}")]
-    Unreadable(String, io::Error),
-    /// Another user than the agent's, and the agent is not root.
+    Unreadable(String, #[source] io::Error),
+    /// The user differs from the agent's, and the agent is not root.
     #[error("Failed to switch to user '{0}': the agent does not run as root")]
     NotRoot(String),
 }
 
-/// The account of a user, by name or by number; `None` if that is who this process is.
+/// Looks up a user by name or number. Returns `None` for this process's own user.
 pub fn lookup(user: &str) -> Result<Option<Account>, AccountError> {
     let unreadable = |error| AccountError::Unreadable(user.to_string(), error);
     let passwd = fs::read_to_string("/etc/passwd").map_err(unreadable)?;
@@ -75,7 +75,7 @@ pub fn numeric(user: &str) -> Option<Account> {
     Some(Account { uid, gid, groups })
 }
 
-/// The name of a user, or the number where it has none.
+/// The name of a user, or the number if it has no name.
 pub fn user_name(passwd: &str, uid: u32) -> String {
     let line = passwd
         .lines()

@@ -1,5 +1,5 @@
-//! Waiting for the end of a launcher that an earlier life of the agent has started: such a
-//! process is nobody's child here, but a pidfd becomes readable when it ends.
+//! Waits for a launcher that a previous agent started. It is not a child of this process, but its
+//! pidfd becomes readable when it exits.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -11,11 +11,11 @@ use tokio::io::unix::AsyncFd;
 
 use super::run_dir::{Found, Processes, RunDir};
 
-/// How long a launcher may take from its lock to the pids of its command.
+/// Maximum time between a launcher taking its lock and recording its PIDs.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
 const START_POLL: Duration = Duration::from_millis(5);
 
-/// The hold on a live launcher.
+/// A handle to a running launcher.
 #[derive(Debug)]
 pub struct Watch {
     pidfd: AsyncFd<OwnedFd>,
@@ -23,19 +23,22 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// Takes hold of the container's launcher if it lives, or says what is left of it.
+    /// Opens the container's launcher if it is running, and otherwise returns the container's
+    /// state.
     pub async fn open(run: &RunDir) -> Result<Watch, Found> {
         let deadline = tokio::time::Instant::now() + START_TIMEOUT;
         loop {
             match run.probe() {
                 Found::Alive(Some(processes)) => match open_pidfd(processes.launcher) {
-                    // Alive after the pidfd was opened: so it is the launcher's, not that of
-                    // another process that was given its pid.
+                    // The launcher was still running after the pidfd was opened, so its PID was not
+                    // reused.
                     Ok(pidfd) if matches!(run.probe(), Found::Alive(_)) => {
                         return Ok(Watch { pidfd, processes });
                     }
                     Ok(_) => {}
-                    Err(error) => tracing::debug!("cannot watch {}: {error}", processes.launcher),
+                    Err(error) => {
+                        tracing::debug!(pid = processes.launcher, %error, "cannot open a pidfd");
+                    }
                 },
                 Found::Alive(None) => {}
                 ended => return Err(ended),
@@ -47,7 +50,7 @@ impl Watch {
         }
     }
 
-    /// Returns when the launcher has ended.
+    /// Waits for the launcher to exit.
     pub async fn ended(&self) -> io::Result<()> {
         self.pidfd.readable().await.map(|_| ())
     }

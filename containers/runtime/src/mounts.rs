@@ -1,4 +1,4 @@
-//! Mounts that only the launcher and its container see: they need no cleaning up.
+//! Mounts in the launcher's private mount namespace, which need no cleanup.
 
 use std::fs;
 use std::os::unix::fs::symlink;
@@ -11,12 +11,13 @@ use rustix::mount::{
 };
 use rustix::thread::UnshareFlags;
 
-/// Where cgroup v2 is on a machine that has version 1, too.
+use crate::error::Error;
+
+/// The cgroup v2 mount on a hybrid host.
 const UNIFIED: &str = "/sys/fs/cgroup/unified";
 
-/// What is mounted from now on is seen by this thread and its children only; what the host mounts
-/// is still seen.
-pub fn leave_those_of_others() -> Result<()> {
+/// Moves this thread into a new mount namespace, which still receives mounts from the host.
+pub fn unshare_mounts() -> Result<()> {
     #[expect(
         deprecated,
         reason = "it is unsafe for file descriptors, not for mounts"
@@ -26,20 +27,19 @@ pub fn leave_those_of_others() -> Result<()> {
     mount_change("/", follow)
 }
 
-/// Mounts the layers of an image, lowest first, as `rootfs` in a folder that has what is written.
-pub fn overlay(folder: &Path, layers: &[PathBuf]) -> std::result::Result<PathBuf, String> {
+/// Mounts the layers of an image, lowest first, at `rootfs` in a directory that also holds the
+/// writable layer.
+pub fn overlay(dir: &Path, layers: &[PathBuf]) -> std::result::Result<PathBuf, Error> {
     let failed = |error: std::io::Error| {
-        let folder = folder.display();
-        format!(
-            "Failed to mount {} layers in {folder}: {error}",
-            layers.len()
+        Error::io(
+            format!("mount {} layers in {}", layers.len(), dir.display()),
+            error,
         )
     };
-    let root = folder.join("rootfs");
-    // All options together have room for 4096 bytes: the layers get short names in the folder that
-    // this thread is in while it mounts.
-    let links = folder.join("l");
-    for part in [&root, &links, &folder.join("upper"), &folder.join("work")] {
+    let root = dir.join("rootfs");
+    // Mount options are limited to 4096 bytes, so the layers are named by short relative links.
+    let links = dir.join("l");
+    for part in [&root, &links, &dir.join("upper"), &dir.join("work")] {
         fs::create_dir_all(part).map_err(failed)?;
     }
     let mut names = Vec::new();
@@ -54,21 +54,22 @@ pub fn overlay(folder: &Path, layers: &[PathBuf]) -> std::result::Result<PathBuf
     }
     names.reverse();
     let before = std::env::current_dir();
-    std::env::set_current_dir(folder).map_err(failed)?;
+    std::env::set_current_dir(dir).map_err(failed)?;
     let options = format!("lowerdir={},upperdir=upper,workdir=work", names.join(":"));
-    // What is written ends with the container: it need not reach the disk, neither at its end.
+    // Writes are discarded with the container, so they need never be synced.
     let mounted = match mount_overlay(&format!("{options},volatile")) {
         Err(Errno::INVAL) => mount_overlay(&options),
         other => other,
     };
-    // The folder that the thread was in may be gone.
+    // The previous working directory may be gone.
     let _ = std::env::set_current_dir(before.as_deref().unwrap_or(Path::new("/")));
     match mounted {
         Ok(()) => Ok(root),
-        Err(Errno::INVAL) => Err(format!(
-            "{}; the folder is to be on a disk with ext4 or xfs, not itself on an overlay",
-            failed(Errno::INVAL.into())
-        )),
+        Err(Errno::INVAL) => Err(Error::OverlayRefused {
+            layers: layers.len(),
+            path: dir.into(),
+            source: Errno::INVAL.into(),
+        }),
         Err(error) => Err(failed(error.into())),
     }
 }
@@ -84,21 +85,21 @@ fn mount_overlay(options: &str) -> Result<()> {
     )
 }
 
-/// Makes everything of the host visible as `rootfs` in a folder.
-pub fn host(folder: &Path) -> std::result::Result<PathBuf, String> {
-    let root = folder.join("rootfs");
+/// Bind-mounts the host's root at `rootfs` in a directory.
+pub fn host(dir: &Path) -> std::result::Result<PathBuf, Error> {
+    let root = dir.join("rootfs");
     fs::create_dir_all(&root)
         .and_then(|()| Ok(mount_bind_recursive("/", &root)?))
-        .map_err(|error| format!("Failed to mount '/' at {}: {error}", root.display()))?;
+        .map_err(|error| Error::io(format!("mount '/' at {}", root.display()), error))?;
     Ok(root)
 }
 
-/// crun refuses a machine where both versions of cgroups have controllers: it sees version 1 only.
-pub fn hide_second_cgroups() -> std::result::Result<(), String> {
+/// crun refuses a host where both cgroup versions have controllers, so v2 is hidden from it.
+pub fn hide_unified_cgroups() -> std::result::Result<(), Error> {
     let controllers = fs::read_to_string(Path::new(UNIFIED).join("cgroup.controllers"));
     if controllers.is_ok_and(|names| !names.trim().is_empty()) {
         unmount(UNIFIED, UnmountFlags::DETACH)
-            .map_err(|error| format!("Failed to hide {UNIFIED} from crun: {error}"))?;
+            .map_err(|error| Error::io(format!("hide {UNIFIED} from crun"), error))?;
     }
     Ok(())
 }

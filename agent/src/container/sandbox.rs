@@ -1,6 +1,6 @@
-//! Where a container's files are. Schedulers, the CLI and log shippers know this layout, so it
-//! is Mesos' own: `slaves/<agent>/frameworks/<framework>/executors/<executor>/runs/<container>`
-//! below the work dir (Mesos: src/slave/paths.hpp).
+//! Sandbox directories. Schedulers, the CLI and log shippers depend on Mesos' layout:
+//! `slaves/<agent>/frameworks/<framework>/executors/<executor>/runs/<container>` in the work
+//! directory (Mesos: src/slave/paths.hpp).
 
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io;
@@ -17,7 +17,7 @@ use super::account::Account;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Sandbox {
     pub path: PathBuf,
-    /// Another name under which people look for it.
+    /// A symbolic link to the sandbox, such as `latest`.
     link: Option<Link>,
 }
 
@@ -28,13 +28,13 @@ struct Link {
 }
 
 impl Sandbox {
-    /// A sandbox that has only one name.
+    /// A sandbox without a link.
     pub fn at(path: PathBuf) -> Self {
         Self { path, link: None }
     }
 
-    /// The sandbox of an executor, of a command task, or of a pod. Ids become path components, so
-    /// those that would lead elsewhere are refused, whoever let them through.
+    /// The sandbox of an executor, a command task or a pod. IDs become path components, so those
+    /// that would escape the directory are rejected here too.
     pub fn of_run(work_dir: &Path, spec: &LaunchSpec) -> io::Result<Self> {
         let container = spec.parent.as_ref().unwrap_or(&spec.container);
         let name = component(container.as_str())?;
@@ -50,7 +50,7 @@ impl Sandbox {
         })
     }
 
-    /// The sandbox of a task in that of its pod.
+    /// The sandbox of a task, inside that of its pod.
     pub fn of_pod_task(pod: &Path, spec: &LaunchSpec) -> io::Result<Self> {
         let name = component(spec.container.as_str())?;
         let link = spec.task_id.as_deref().map(|task| {
@@ -65,16 +65,16 @@ impl Sandbox {
         })
     }
 
-    /// Makes the folder and its link, owned by the account if there is one.
+    /// Creates the directory and its link, owned by the account if there is one.
     pub fn create(&self, account: Option<&Account>) -> io::Result<()> {
         make_owned(&self.path, account)?;
         let Some(link) = &self.link else {
             return Ok(());
         };
-        if let Some(folder) = link.path.parent()
-            && !folder.exists()
+        if let Some(dir) = link.path.parent()
+            && !dir.exists()
         {
-            make_owned(folder, account)?;
+            make_owned(dir, account)?;
         }
         replace_link(&link.target, &link.path)
     }
@@ -95,7 +95,7 @@ impl Sandbox {
     }
 }
 
-/// The folder that holds all runs of an executor.
+/// The directory that holds all runs of an executor.
 pub fn runs_dir(
     work_dir: &Path,
     agent: &str,
@@ -142,14 +142,14 @@ pub fn create_directories(path: &Path) -> io::Result<()> {
     missing.try_for_each(|one| fs::set_permissions(one, Permissions::from_mode(0o755)))
 }
 
-/// Makes a folder that belongs to the account.
+/// Creates a directory that the account owns.
 pub fn make_owned(path: &Path, account: Option<&Account>) -> io::Result<()> {
     create_directories(path)?;
     fs::set_permissions(path, Permissions::from_mode(0o750))?;
     own(path, account)
 }
 
-/// Gives a path (never what a link there points to) to the account.
+/// Changes the owner of a path to the account, without following a symbolic link.
 pub fn own(path: &Path, account: Option<&Account>) -> io::Result<()> {
     match account {
         Some(account) => std::os::unix::fs::lchown(path, Some(account.uid), Some(account.gid)),
@@ -157,7 +157,8 @@ pub fn own(path: &Path, account: Option<&Account>) -> io::Result<()> {
     }
 }
 
-/// A name beside a path that nobody else uses: the tasks of a pod are launched at once.
+/// A unique temporary name next to a path. A pod's tasks launch concurrently, so the PID alone is
+/// not enough.
 pub fn unique_sibling(path: &Path) -> PathBuf {
     static LAST: AtomicU64 = AtomicU64::new(0);
     let number = LAST.fetch_add(1, Ordering::Relaxed);
@@ -165,7 +166,7 @@ pub fn unique_sibling(path: &Path) -> PathBuf {
     path.with_file_name(format!(".{name}.{}.{number}", std::process::id()))
 }
 
-/// Points a link elsewhere without a moment in which it is missing.
+/// Replaces a symbolic link atomically.
 fn replace_link(target: &Path, link: &Path) -> io::Result<()> {
     if fs::read_link(link).is_ok_and(|current| current == target) {
         return Ok(());
@@ -178,11 +179,11 @@ fn replace_link(target: &Path, link: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::containerizer::run_dir::RunDir;
-    use crate::containerizer::test_support::launch_spec;
+    use crate::container::run_dir::RunDir;
+    use crate::container::test_support::launch_spec;
 
     #[test]
-    fn layout_of_a_task_and_its_latest_link() {
+    fn task_sandbox_has_the_mesos_layout_and_a_latest_link() {
         let work = tempfile::tempdir().unwrap();
         for container in ["c1", "c2"] {
             let sandbox = Sandbox::of_run(work.path(), &launch_spec(container)).unwrap();
@@ -210,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn layout_of_a_pod() {
+    fn pod_task_sandboxes_are_inside_that_of_the_pod() {
         let work = tempfile::tempdir().unwrap();
         let spec = pod_task("c2", "web");
         let pod = Sandbox::of_run(work.path(), &spec).unwrap();

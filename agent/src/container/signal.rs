@@ -1,5 +1,5 @@
-//! Signals for everything in a container: the process group of its command, and what has
-//! left that group but not the container (Mesos: stout/os/killtree.hpp).
+//! Signals the processes of a container: its command's process group, and descendants that have
+//! left that group (Mesos: stout/os/killtree.hpp).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -9,26 +9,26 @@ use caprock_runtime::Bundle;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
 use super::run_dir::Processes;
-use crate::procfs::{self, Process};
+use crate::processes::{self, Process};
 
-/// How long a process that is killed may take to go. Only a call into the system can hold it up.
+/// How long to wait for a killed process. Only an uninterruptible system call can delay it.
 const END_TIMEOUT: Duration = Duration::from_secs(10);
 const END_POLL: Duration = Duration::from_millis(5);
 
-/// Signals all processes of a container, but not its launcher. Tells whether none is left that the
-/// system does not let us signal.
+/// Signals all processes of a container except its launcher. Returns false if one could not be
+/// signalled.
 pub fn send(container: Processes, signal: Signal) -> bool {
-    let all = procfs::processes();
-    let below = procfs::descendants(&all, container.launcher);
-    // Alone in its container, who does not end by himself has nothing to finish.
+    let all = processes::all();
+    let below = processes::descendants(&all, container.launcher);
+    // A lone PID 1 without a handler would discard the signal, and has nothing to clean up.
     let is_alone = below.len() == 1 && below[0].pid == container.command;
     let ends = [Signal::TERM, Signal::INT, Signal::QUIT, Signal::HUP].contains(&signal);
-    if is_alone && ends && procfs::is_deaf(container.command, signal.as_raw()) {
+    if is_alone && ends && processes::discards_signal(container.command, signal.as_raw()) {
         return with_pid(container.command, |pid| kill_process(pid, Signal::KILL));
     }
     let mut reached = true;
-    // The id of the group stays taken while it has a member, so a group with a member in
-    // this container is the container's.
+    // A process group's ID is not reused while it has members, so a group with a member in this
+    // container belongs to it.
     if below
         .iter()
         .any(|process| process.group == container.command)
@@ -59,12 +59,12 @@ pub fn send_to_main(bundle: &Bundle, container: Processes, signal: Signal) {
         }
         return;
     };
-    let below = procfs::descendants(&procfs::processes(), container.launcher);
+    let below = processes::descendants(&processes::all(), container.launcher);
     // The PID may have been reused if the process is no longer below the launcher.
     if !below.iter().any(|process| process.pid == container.command) {
         return;
     }
-    let is_wrapper = |pid| procfs::is_shell_without_trap(pid, number);
+    let is_wrapper = |pid| processes::is_shell_without_trap(pid, number);
     for pid in recipients(&below, container.command, is_wrapper) {
         with_pid(pid, |pid| kill_process(pid, signal));
     }
@@ -87,19 +87,19 @@ fn recipients(all: &[Process], main: u32, is_wrapper: impl Fn(u32) -> bool) -> V
     found
 }
 
-/// Kills what a launcher left behind that was itself killed, and returns when it is gone: what it
-/// held, such as ports, is free then.
+/// Kills the processes of a launcher that was itself killed, and waits until they have exited and
+/// released their ports.
 pub fn kill_abandoned(container: Processes, sandbox: &Path) {
     let deadline = Instant::now() + END_TIMEOUT;
     loop {
-        let left = abandoned(&procfs::processes(), container.launcher, |pid| {
-            procfs::environment_names(pid, sandbox)
+        let left = abandoned(&processes::all(), container.launcher, |pid| {
+            processes::environment_names(pid, sandbox)
         });
         if left.is_empty() {
             return;
         }
         if Instant::now() > deadline {
-            tracing::warn!("killed, but not gone: {left:?}");
+            tracing::warn!(pids = ?left, "processes did not exit after SIGKILL");
             return;
         }
         for pid in left {
@@ -109,10 +109,9 @@ pub fn kill_abandoned(container: Processes, sandbox: &Path) {
     }
 }
 
-/// The processes of a container without a launcher. They have no parent in common any more, and the
-/// ids of the container may be another's by now. What tells them from others is the sandbox in
-/// their environment; a process that has lost that is known by those who began its session or
-/// started it.
+/// Finds the processes of a container without a launcher. They have no common parent, and the
+/// recorded PIDs may have been reused. They are recognized by the sandbox path in their
+/// environment, or in that of their session leader or an ancestor.
 fn abandoned(
     all: &BTreeMap<u32, Process>,
     launcher: u32,
@@ -123,7 +122,7 @@ fn abandoned(
         .clone()
         .filter(|process| names_sandbox(process.pid))
         .collect();
-    // Checks run in the session of the agent, which is nobody's to kill.
+    // Checks run in the agent's session, which must not be killed.
     let sessions: BTreeSet<u32> = marked
         .iter()
         .filter(|process| process.session == launcher || process.session == process.pid)
@@ -135,38 +134,37 @@ fn abandoned(
         .collect();
     for process in marked {
         found.insert(process.pid);
-        let below = procfs::descendants(all, process.pid);
+        let below = processes::descendants(all, process.pid);
         found.extend(below.iter().filter(|one| !one.zombie).map(|one| one.pid));
     }
     found
 }
 
-/// Kills a session whose agent was killed. Its id may be another's by now: then nothing in it
-/// names the sandbox.
+/// Kills a session whose agent was killed. If its ID was reused, no member refers to the sandbox.
 pub fn kill_abandoned_session(session: u32, sandbox: &Path) {
-    let all = procfs::processes();
+    let all = processes::all();
     let mut members = all.values().filter(|process| process.session == session);
-    if members.any(|process| procfs::environment_names(process.pid, sandbox)) {
+    if members.any(|process| processes::environment_names(process.pid, sandbox)) {
         kill_session(session);
     }
 }
 
-/// Kills all processes of a session, and those that its leader has in a container. No other process
-/// can be given its id while it has one.
+/// Kills all processes of a session, and its leader's descendants in a container. A session ID is
+/// not reused while it has members.
 pub fn kill_session(session: u32) {
-    let all = procfs::processes();
-    let below = procfs::descendants(&all, session);
+    let all = processes::all();
+    let below = processes::descendants(&all, session);
     let members = all.values().filter(|process| process.session == session);
-    // Parents last: until then they are those of the others.
+    // Kill parents last, so that their children are not reparented.
     let doomed: Vec<u32> = members.chain(&below).map(|process| process.pid).collect();
     for pid in doomed.into_iter().rev() {
         with_pid(pid, |pid| kill_process(pid, Signal::KILL));
     }
 }
 
-/// Signals what the leader of a session has in a container.
+/// Signals the descendants of a session's leader, which run in a container.
 pub fn signal_inside(leader: u32, signal: Signal) {
-    for process in procfs::descendants(&procfs::processes(), leader) {
+    for process in processes::descendants(&processes::all(), leader) {
         with_pid(process.pid, |pid| kill_process(pid, signal));
     }
 }
@@ -176,16 +174,16 @@ pub fn signal_group(leader: u32, signal: Signal) {
     with_pid(leader, |pid| kill_process_group(pid, signal));
 }
 
-/// Whether the process has got the signal, or needs it no more.
+/// Returns whether the process received the signal or no longer exists.
 fn with_pid(pid: u32, action: impl FnOnce(Pid) -> rustix::io::Result<()>) -> bool {
     let Some(pid) = i32::try_from(pid).ok().and_then(Pid::from_raw) else {
         return true;
     };
     match action(pid) {
-        // It has just ended by itself.
+        // The process may have just exited.
         Ok(()) | Err(rustix::io::Errno::SRCH) => true,
         Err(error) => {
-            tracing::warn!("cannot signal {pid:?}: {error}");
+            tracing::warn!(?pid, %error, "cannot signal a process");
             false
         }
     }
@@ -198,14 +196,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_process_that_is_there_can_refuse_a_signal() {
+    fn signalling_an_exited_process_succeeds() {
         assert!(with_pid(7, |_| Ok(())));
         assert!(with_pid(7, |_| Err(Errno::SRCH)));
         assert!(!with_pid(7, |_| Err(Errno::PERM)));
     }
 
     #[test]
-    fn what_is_left_of_a_container() {
+    fn abandoned_processes_are_found_by_sandbox_session_and_ancestry() {
         let process = |pid, parent, session| Process {
             pid,
             parent,
@@ -219,16 +217,16 @@ mod tests {
         };
         let all: BTreeMap<u32, Process> = [
             process(1, 0, 1),
-            // An agent and the check that it runs, which names the sandbox.
+            // An agent, and a check that refers to the sandbox.
             process(10, 1, 10),
             process(11, 10, 10),
-            // In the session of the launcher, 20: the command, and who has lost its environment.
+            // The launcher's session 20 has the command and a process that cleared its environment.
             process(21, 1, 20),
             process(22, 1, 20),
             // A server with a session of its own, and its worker.
             process(30, 1, 30),
             process(31, 30, 31),
-            // Another's.
+            // An unrelated process.
             process(40, 1, 40),
         ]
         .map(|process| (process.pid, process))

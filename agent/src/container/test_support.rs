@@ -1,4 +1,4 @@
-//! A launch for the tests of this folder to change.
+//! A launch specification for tests.
 
 use caprock_agent_core::{ContainerResources, LaunchSpec};
 use caprock_proto::mesos::v1::CommandInfo;

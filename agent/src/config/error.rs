@@ -1,0 +1,35 @@
+//! Errors in the agent's flags.
+
+use std::io;
+
+/// A flag has an invalid value.
+#[derive(Debug, thiserror::Error)]
+pub enum ConfigError {
+    #[error("--masters must name at least one master")]
+    NoMasters,
+    #[error("--executor-reregistration-timeout must not be more than 15secs, but is {0}")]
+    ReregistrationTimeout(String),
+    #[error("--fetcher-stall-timeout must be greater than 0")]
+    ZeroStallTimeout,
+    #[error("{name} must be between 0 and 1, but is {value}")]
+    NotAFraction { name: &'static str, value: f64 },
+    #[error("expected a JSON object with string values: {0}")]
+    Variables(#[source] serde_json::Error),
+    #[error("expected a name, such as 'caprock'")]
+    CgroupName,
+    #[error("'image_disk_watch_interval' must be at least 1000000 nanoseconds")]
+    ImageInterval,
+    #[error("invalid entry {image} in 'excluded_images': {source}")]
+    ExcludedImage {
+        image: String,
+        source: Box<dyn std::error::Error + Send + Sync>,
+    },
+    #[error(transparent)]
+    File(#[from] io::Error),
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+    #[error(transparent)]
+    Message(#[from] caprock_proto::JsonError),
+    #[error(transparent)]
+    Dns(#[from] caprock_networks::ConfigError),
+}

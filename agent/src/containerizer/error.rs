@@ -1,0 +1,177 @@
+//! Errors of the containerizer. Each message includes its cause, because it becomes a task's
+//! status message or an HTTP response.
+
+use std::io;
+use std::path::PathBuf;
+use std::process::ExitStatus;
+use std::sync::Arc;
+
+use caprock_model::ResourceError;
+use tokio::task::JoinError;
+
+use super::gpus::GpuError;
+use crate::config::ConfigError;
+use crate::container::account::AccountError;
+use crate::container::engine::EngineError;
+use crate::volumes::MountError;
+
+/// A container feature cannot be set up when the agent starts.
+#[derive(Debug, thiserror::Error)]
+pub enum SetupError {
+    #[error("{flag} cannot be used: {source}")]
+    Required { flag: String, source: Arc<Self> },
+    #[error("the agent runs with --launcher=posix")]
+    PosixLauncher,
+    #[error("cannot create cgroups: {0}")]
+    Cgroups(#[source] io::Error),
+    #[error("images and namespaces need an agent that runs as root")]
+    NotRoot,
+    #[error("cannot use {}: {source}", path.display())]
+    Directory { path: PathBuf, source: io::Error },
+    #[error("cannot set up images: {0}")]
+    Images(#[source] io::Error),
+    #[error("invalid --resources: {0}")]
+    Resources(#[source] ResourceError),
+    #[error("cannot discover GPUs: {0}")]
+    Gpus(#[source] GpuError),
+    #[error("--enforce-container-disk-quota needs disk/du in --isolation")]
+    DiskQuotaWithoutIsolator,
+    #[error("--container-disk-watch-interval must be more than 0")]
+    ZeroDiskInterval,
+    #[error(transparent)]
+    Runtime(caprock_runtime::Error),
+    #[error(transparent)]
+    Engine(#[from] EngineError),
+    #[error(transparent)]
+    Registry(#[from] caprock_images::SourceError),
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+}
+
+/// An operation on a container failed. Messages that start with a capital letter follow Mesos.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    // The request is invalid or unsupported.
+    #[error("Expecting '{0}' to be present")]
+    MissingField(&'static str),
+    #[error("the command has no value")]
+    EmptyCommand,
+    #[error("the variable '{0}' refers to a secret, but there is no secret resolver")]
+    SecretReference(String),
+    #[error("the secret for the variable '{0}' is not UTF-8: use a volume for binary data")]
+    SecretEncoding(String),
+    #[error("'ContainerInfo.tty_info' cannot be set on a pod, which has no process")]
+    PodTerminal,
+    #[error("'{0}' cannot be set on a pod or a session")]
+    NotForShared(&'static str),
+    #[error("'{0}' needs an image: without one, a nested container runs inside its parent")]
+    NeedsImage(&'static str),
+    #[error("a nested container uses its parent's network, and cannot have 'network_infos'")]
+    NestedNetwork,
+    #[error("'DockerInfo.privileged': --allow-privileged=false forbids it")]
+    PrivilegedForbidden,
+    #[error(
+        "None of the enabled containerizers (mesos) could create a container for the provided \
+         TaskInfo/ExecutorInfo message: it asks for Docker"
+    )]
+    DockerDisabled,
+    #[error("'{field}' is not available on this agent: {source}")]
+    FieldUnavailable {
+        field: &'static str,
+        source: Arc<SetupError>,
+    },
+    #[error("'TaskInfo.limits' needs cgroups, which this agent does not have")]
+    LimitsNeedCgroups,
+    #[error(
+        "an executor with its own network cannot reach the agent at {0}: start the agent with \
+         another --listen or --advertise"
+    )]
+    AgentOnLoopback(String),
+
+    // The container is in the wrong state.
+    #[error("Container {0} cannot be found")]
+    NotFound(String),
+    #[error("Container {0} has already been started")]
+    AlreadyStarted(String),
+    #[error("Container {0} has already terminated: remove it first")]
+    AlreadyTerminated(String),
+    #[error("Container {0} belongs to an executor")]
+    OwnedByExecutor(String),
+    #[error("The container has not terminated yet")]
+    StillRunning,
+    #[error("Container destroyed while it was being launched")]
+    Killed,
+    #[error("the container has no cgroup")]
+    NoCgroup,
+    #[error("{} is a symbolic link", .0.display())]
+    Symlink(PathBuf),
+
+    // A Docker engine runs the container.
+    #[error("a Docker engine cannot run pod tasks or nested containers")]
+    EngineNested,
+    #[error("the network USER needs a name in 'network_infos'")]
+    EngineUnnamedNetwork,
+    #[error("a Docker engine cannot mount an image as the volume at '{}'", .0.display())]
+    EngineImageVolume(PathBuf),
+    #[error("the Docker engine did not start the container: see its 'stderr'")]
+    EngineDidNotStart,
+    #[error("the Docker engine runs this container: use 'docker exec {0}'")]
+    EngineExec(String),
+
+    // A step of the launch failed.
+    #[error("Failed to create the sandbox: {0}")]
+    Sandbox(#[source] io::Error),
+    #[error("Failed to create the cgroup: {0}")]
+    Cgroup(#[source] io::Error),
+    #[error("Failed to mount persistent volumes: {0}")]
+    Volumes(#[source] io::Error),
+    #[error("Failed to assign GPUs: {0}")]
+    AssignGpus(#[source] GpuError),
+    #[error("Failed to add GPUs: {0}")]
+    InjectGpus(#[source] GpuError),
+    #[error("{pull}; cannot read the Docker configuration in the sandbox: {source}")]
+    SandboxLogin { pull: Box<Self>, source: io::Error },
+    #[error("Failed to fetch all URIs: {0}")]
+    FetcherExited(ExitStatus),
+    #[error("the launcher exited without a reply")]
+    LauncherSilent,
+    /// The error that the launcher or the fetcher printed. They are separate processes.
+    #[error("{0}")]
+    Reported(String),
+    #[error("Failed to {action}: {source}")]
+    Io {
+        action: &'static str,
+        source: io::Error,
+    },
+    #[error("a background task failed: {0}")]
+    Task(#[from] JoinError),
+
+    #[error(transparent)]
+    Unavailable(#[from] Arc<SetupError>),
+    #[error(transparent)]
+    Account(#[from] AccountError),
+    #[error(transparent)]
+    Mount(#[from] MountError),
+    #[error(transparent)]
+    Engine(#[from] EngineError),
+    #[error(transparent)]
+    Describe(#[from] caprock_runtime::DescribeError),
+    #[error(transparent)]
+    Runtime(#[from] caprock_runtime::Error),
+    #[error(transparent)]
+    ImageName(#[from] caprock_images::NameError),
+    #[error(transparent)]
+    ImageRequest(#[from] caprock_images::RequestError),
+    #[error(transparent)]
+    Image(#[from] caprock_images::Error),
+    #[error(transparent)]
+    NetworkRequest(#[from] caprock_networks::RequestError),
+    #[error(transparent)]
+    Network(#[from] caprock_networks::Error),
+}
+
+impl Error {
+    pub(super) fn io(action: &'static str, source: io::Error) -> Self {
+        Self::Io { action, source }
+    }
+}

@@ -1,0 +1,219 @@
+//! The operations that the driver performs on the containers of executors and tasks.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use caprock_agent_core::{ContainerResources, LaunchSpec, Volume, VolumeMount};
+use caprock_images::Images;
+use caprock_model::ContainerId;
+use tokio::sync::watch as channel;
+
+use super::collector::Collector;
+use super::counts::Counts;
+use super::engine::arguments;
+use super::error::Error;
+use super::exits::Exits;
+use super::image_collector;
+use super::settings::Settings;
+use super::state::{Containerizer, Live, Sessions, Shared};
+use crate::container::run_dir::{Grace, LaunchInfo};
+use crate::inbox::Inbox;
+use crate::{disk_reserve, volumes};
+
+impl Containerizer {
+    /// Creates the directories and starts garbage collection.
+    pub fn new(settings: Settings, inbox: Inbox) -> std::io::Result<Self> {
+        std::fs::create_dir_all(settings.containers_dir())?;
+        volumes::clear_leftovers(&settings.work_dir);
+        let counts = Arc::new(Counts::default());
+        image_collector::start(&settings);
+        let collector = Collector::start(&settings, Arc::clone(&counts));
+        let live = Mutex::new(BTreeMap::new());
+        Ok(Self {
+            shared: Arc::new(Shared {
+                settings,
+                inbox,
+                live,
+                sessions: Sessions::default(),
+                nested: Mutex::default(),
+                making_pod: Mutex::default(),
+                joining_pod: tokio::sync::Mutex::default(),
+                disk_usage: Mutex::default(),
+                exits: Exits::default(),
+                collector,
+                counts,
+            }),
+        })
+    }
+
+    /// Starts a container. The inbox receives either `ContainerStarted` and later
+    /// `ContainerExited`, or `ContainerFailed`.
+    pub fn launch(&self, spec: LaunchSpec) {
+        let (pending, signals) = channel::channel(None);
+        let container = spec.container.clone();
+        self.live().insert(
+            container,
+            Live {
+                processes: None,
+                pending,
+                exit: channel::Sender::new(None),
+            },
+        );
+        let this = self.clone();
+        tokio::spawn(async move { this.run(spec, signals).await });
+    }
+
+    /// Starts the grace period of an executor that was told to shut down. When it exits, its
+    /// remaining processes get SIGTERM and may run until they are killed.
+    pub fn give_grace(&self, container: &ContainerId) {
+        if !self.live().contains_key(container) {
+            return;
+        }
+        if let Err(error) = self.run_dir(container).begin_grace(Grace::WhenCommandEnds) {
+            tracing::warn!(%container, %error, "cannot start the grace period");
+        }
+    }
+
+    /// Changes a container's limits. One that is still launching gets them before it starts.
+    pub fn update(&self, container: &ContainerId, resources: ContainerResources) {
+        self.update_disk_limit(container, &resources);
+        self.settings().tools.gpus.resize(container, &resources);
+        if let Some(delegated) = self.run_dir(container).engine() {
+            let container = container.clone();
+            tokio::spawn(async move {
+                if let Err(error) = delegated.update(&arguments::resources(&resources)).await {
+                    tracing::warn!(%container, %error, "cannot update container limits");
+                }
+            });
+            return;
+        }
+        let Ok(groups) = &self.settings().tools.groups else {
+            return;
+        };
+        groups.note(container, resources);
+        let (groups, run) = (Arc::clone(groups), self.run_dir(container));
+        let container = container.clone();
+        // Lowering the limit can block while memory is reclaimed.
+        tokio::task::spawn_blocking(move || {
+            if let Err(error) = groups.apply(&container, &run) {
+                tracing::warn!(%container, %error, "cannot update container limits");
+            }
+        });
+    }
+
+    /// Sets a container's memory limit until its tasks change.
+    pub async fn limit_memory(&self, container: &ContainerId, megabytes: f64) -> Result<(), Error> {
+        let run = self.run_dir(container);
+        if let Some(delegated) = run.engine() {
+            return Ok(delegated.update(&arguments::memory(megabytes)).await?);
+        }
+        let (Ok(groups), Some(record)) = (&self.settings().tools.groups, run.group()) else {
+            return Err(Error::NoCgroup);
+        };
+        let groups = Arc::clone(groups);
+        let limited = tokio::task::spawn_blocking(move || groups.limit_memory(&record, megabytes));
+        limited
+            .await?
+            .map_err(|error| Error::io("set the memory limit", error))
+    }
+
+    /// Destroys a terminated container and its nested containers, and schedules its sandbox for
+    /// garbage collection.
+    pub fn collect(&self, container: &ContainerId) {
+        let run = self.run_dir(container);
+        // This prevents further nested launches.
+        if let Err(error) = run.abandon() {
+            tracing::warn!(%container, %error, "cannot mark a container as terminated");
+        }
+        self.shared.exits.given_up();
+        self.settings().tools.gpus.release(container);
+        if let Ok(groups) = &self.settings().tools.groups {
+            groups.forget(container);
+        }
+        let (this, container) = (self.clone(), container.clone());
+        if !this.has_nested(&container) && run.group().is_none() {
+            return this.shared.collector.collect(container, run);
+        }
+        tokio::spawn(async move {
+            this.destroy_below(&container).await;
+            // A pod has no process whose exit would trigger this cleanup.
+            this.clean_up(&run, None).await;
+            if let Ok(networks) = &this.settings().tools.networks {
+                networks.detach(container.as_str()).await;
+            }
+            this.shared.collector.collect(container, run);
+        });
+    }
+
+    /// Creates the directories of persistent volumes that do not exist yet.
+    pub fn make_volumes(&self, all: &[Volume]) -> Result<(), Error> {
+        let work_dir = &self.settings().work_dir;
+        let made = match volumes::make(work_dir, all) {
+            Err(error) if error.kind() == std::io::ErrorKind::StorageFull => {
+                disk_reserve::make_room(work_dir);
+                volumes::make(work_dir, all)
+            }
+            other => other,
+        };
+        made.map_err(|error| Error::io("create persistent volumes", error))
+    }
+
+    /// Deletes persistent volumes and their contents.
+    pub fn delete_volumes(&self, all: &[Volume]) -> Result<(), Error> {
+        volumes::delete(&self.settings().work_dir, all)
+            .map_err(|error| Error::io("delete persistent volumes", error))
+    }
+
+    /// Links volumes into the sandbox of a running container. They can no longer be made read-only.
+    pub fn link_volumes(&self, container: &ContainerId, mounts: &[VolumeMount]) {
+        let run = self.run_dir(container);
+        let Some(sandbox) = run.sandbox() else {
+            return;
+        };
+        if run.bundle().is_ok_and(|found| found.is_some()) {
+            tracing::warn!(%container,
+                            "cannot add volumes to a running executor that has a root filesystem"
+            );
+            return;
+        }
+        for mount in mounts.iter().filter(|mount| mount.read_only) {
+            let volume = &mount.volume.id;
+            tracing::warn!(%container, %volume, "cannot make a late volume read-only");
+        }
+        let account = run.read_spec().ok().and_then(|spec| spec.account);
+        let work_dir = &self.settings().work_dir;
+        if let Err(error) = volumes::link(work_dir, &sandbox, mounts, account.as_ref()) {
+            tracing::warn!(%container, %error, "cannot add volumes to a running executor");
+        }
+    }
+
+    /// A container's launch information, so that its checks run in the same environment.
+    pub fn spec(&self, container: &ContainerId) -> std::io::Result<LaunchInfo> {
+        self.run_dir(container).read_spec()
+    }
+
+    /// The current metrics, by name.
+    pub fn metrics(&self) -> impl Iterator<Item = (&'static str, f64)> {
+        let settings = self.settings();
+        let age_limit = settings.collection.age_limit(&settings.work_dir);
+        let age_limit = (
+            "slave/executor_directory_max_allowed_age_secs",
+            age_limit.seconds_f64(),
+        );
+        let images = settings.tools.images.as_ref().map(Images::metrics);
+        let images = images.unwrap_or_default();
+        let of_images = [
+            ("containerizer/images/pulls", images.pulls as f64),
+            ("containerizer/images/pulls_failed", images.failures as f64),
+            ("containerizer/images/pulled_bytes", images.bytes as f64),
+            ("containerizer/images/pull_secs", images.seconds),
+            ("containerizer/images/kept", images.images as f64),
+            (
+                "containerizer/images/kept_bytes",
+                images.bytes_on_disk as f64,
+            ),
+        ];
+        let counts = self.shared.counts.values().into_iter();
+        counts.chain([age_limit]).chain(of_images)
+    }
+}

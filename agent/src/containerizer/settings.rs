@@ -1,0 +1,68 @@
+//! The settings that apply to all containers.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use caprock_model::DurationMs;
+
+use super::environment;
+use super::tools::Tools;
+use crate::config::ImageGc;
+
+/// The containerizer's settings.
+#[derive(Debug, Clone)]
+pub struct Settings {
+    pub work_dir: PathBuf,
+    pub environment: environment::Settings,
+    /// `--switch_user`
+    pub switch_user: bool,
+    /// `--frameworks_home`
+    pub frameworks_home: Option<PathBuf>,
+    /// `--fetcher_stall_timeout`
+    pub fetcher_stall_timeout: DurationMs,
+    /// The launcher binary, and the arguments that precede the launcher's own.
+    pub launcher_program: PathBuf,
+    pub launcher_arguments: Vec<String>,
+    pub collection: CollectionPolicy,
+    /// `--image_gc_delay`
+    pub image_gc_delay: DurationMs,
+    /// `--image_gc_config`
+    pub image_gc: Option<ImageGc>,
+    pub tools: Tools,
+}
+
+impl Settings {
+    /// The parent of all run directories.
+    pub fn containers_dir(&self) -> PathBuf {
+        self.work_dir.join("containers")
+    }
+}
+
+/// When sandboxes are garbage-collected.
+#[derive(Debug, Clone, Copy)]
+pub struct CollectionPolicy {
+    /// `--gc_delay`
+    pub delay: DurationMs,
+    /// `--disk_watch_interval`
+    pub disk_watch_interval: DurationMs,
+    /// `--gc_disk_headroom`
+    pub disk_headroom: f64,
+}
+
+impl CollectionPolicy {
+    /// The maximum age of a sandbox at the current disk usage.
+    pub fn age_limit(&self, work_dir: &Path) -> DurationMs {
+        let usage = disk_usage(work_dir).unwrap_or(0.0);
+        let factor = (1.0 - self.disk_headroom - usage).max(0.0);
+        DurationMs((self.delay.0 as f64 * factor) as i64)
+    }
+}
+
+/// The used fraction of the file system that contains the path.
+pub(super) fn disk_usage(path: &Path) -> io::Result<f64> {
+    let stat = rustix::fs::statvfs(path)?;
+    if stat.f_blocks == 0 {
+        return Ok(0.0);
+    }
+    Ok(1.0 - stat.f_bavail as f64 / stat.f_blocks as f64)
+}

@@ -1,0 +1,247 @@
+//! The state that all parts of the containerizer share, and the lookups and signals that need
+//! nothing else.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use caprock_agent_core::Input;
+use caprock_model::ContainerId;
+use caprock_process::open_files;
+use caprock_runtime::Root;
+use rustix::process::Signal;
+use tokio::sync::{mpsc, watch as channel};
+
+use super::collector::Collector;
+use super::counts::Counts;
+use super::exits::{ContainerPath, Exit, Exits};
+use super::settings::Settings;
+use super::streams::SessionInput;
+use crate::container::run_dir::{Grace, LaunchInfo, Processes, RunDir};
+use crate::container::signal;
+use crate::inbox::Inbox;
+use crate::launcher::OPEN_FILES;
+
+/// A cheaply cloneable handle to all containers of the agent.
+#[derive(Debug, Clone)]
+pub struct Containerizer {
+    pub(super) shared: Arc<Shared>,
+}
+
+#[derive(Debug)]
+pub(super) struct Shared {
+    pub settings: Settings,
+    pub inbox: Inbox,
+    /// The containers of executors and tasks that are launching or running.
+    pub live: Mutex<BTreeMap<ContainerId, Live>>,
+    pub sessions: Sessions,
+    pub nested: Mutex<BTreeMap<ContainerPath, Nested>>,
+    /// Held while a pod's container is created.
+    pub making_pod: Mutex<()>,
+    /// Held while a pod joins its networks.
+    pub joining_pod: tokio::sync::Mutex<()>,
+    pub disk_usage: Mutex<BTreeMap<ContainerId, DiskUsage>>,
+    pub exits: Exits,
+    pub collector: Collector,
+    pub counts: Arc<Counts>,
+}
+
+/// A container, from the order to launch it until its launcher exits.
+#[derive(Debug)]
+pub(super) struct Live {
+    pub processes: Option<Processes>,
+    /// The most severe signal that arrived before the container had a process.
+    pub pending: channel::Sender<Option<Signal>>,
+    pub exit: channel::Sender<Option<Exit>>,
+}
+
+/// The result of the last measurement of a container's disk usage.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct DiskUsage {
+    pub used_bytes: u64,
+    pub limit_bytes: u64,
+}
+
+/// A container that was launched through the operator API.
+#[derive(Debug)]
+pub(super) struct Nested {
+    pub run: RunDir,
+    /// `None` while it is launching and after it has exited.
+    pub processes: Option<Processes>,
+    /// A signal that arrived before the container had a process.
+    pub pending: channel::Sender<Option<Signal>>,
+    pub exit: channel::Sender<Option<Exit>>,
+    /// Becomes true when everything but the sandbox is cleaned up.
+    pub is_cleared: channel::Sender<bool>,
+}
+
+impl Nested {
+    pub fn new(run: RunDir) -> Self {
+        Self {
+            run,
+            processes: None,
+            pending: channel::Sender::new(None),
+            exit: channel::Sender::new(None),
+            is_cleared: channel::Sender::new(false),
+        }
+    }
+
+    pub fn has_ended(&self) -> bool {
+        self.exit.borrow().is_some()
+    }
+}
+
+/// Whether a container descends from an executor's or a task's container, whose ID is unique.
+pub(super) fn is_below(id: &[String], container: &ContainerId) -> bool {
+    let above = &id[..id.len().saturating_sub(1)];
+    above.iter().any(|name| name == container.as_str())
+}
+
+impl Containerizer {
+    /// Signals a container. One that is still launching is not started, or receives the signal
+    /// as soon as it has a process.
+    pub fn signal(&self, container: &ContainerId, signal: Signal) {
+        let live = self.live();
+        let Some(entry) = live.get(container) else {
+            return;
+        };
+        match entry.processes {
+            // Hold the lock, so that a pending signal cannot be delivered after this one.
+            Some(processes) => self.send_signal(&self.run_dir(container), processes, signal),
+            None => entry.pending.send_modify(|pending| {
+                if *pending != Some(Signal::KILL) {
+                    *pending = Some(signal);
+                }
+            }),
+        }
+    }
+
+    /// SIGTERM starts the grace period of the container, and SIGKILL ends it.
+    pub(super) fn send_signal(&self, run: &RunDir, processes: Processes, signal: Signal) {
+        let noted = match signal {
+            Signal::TERM => run.begin_grace(Grace::Signalled),
+            Signal::KILL => run.end_grace(),
+            _ => Ok(()),
+        };
+        if let Err(error) = noted {
+            tracing::warn!(%error, "cannot change the grace period of a container");
+        }
+        let (counts, run) = (Arc::clone(&self.shared.counts), run.clone());
+        // Walks /proc.
+        tokio::task::spawn_blocking(move || {
+            let bundle = run.bundle().ok().flatten().map(|record| record.bundle);
+            match bundle.filter(|bundle| bundle.root != Root::Host) {
+                Some(bundle) if signal != Signal::KILL => {
+                    signal::send_to_main(&bundle, processes, signal);
+                }
+                _ => {
+                    if !signal::send(processes, signal) && signal == Signal::KILL {
+                        counts.destroy_errors.add_one();
+                    }
+                }
+            }
+        });
+    }
+
+    /// The containerizer's settings.
+    pub fn settings(&self) -> &Settings {
+        &self.shared.settings
+    }
+
+    pub(super) fn run_dir(&self, container: &ContainerId) -> RunDir {
+        RunDir::new(&self.shared.settings.containers_dir(), container)
+    }
+
+    pub(super) fn live(&self) -> MutexGuard<'_, BTreeMap<ContainerId, Live>> {
+        // Poisoning is harmless, because each change to the map is a single call.
+        self.shared
+            .live
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) async fn notify(&self, input: Input) {
+        self.shared.inbox.input(input).await;
+    }
+
+    /// Builds a command that runs the launcher with these arguments.
+    pub(super) fn launcher_command(
+        &self,
+        arguments: impl IntoIterator<Item = OsString>,
+    ) -> std::process::Command {
+        let mut command = std::process::Command::new(&self.shared.settings.launcher_program);
+        command
+            .args(&self.shared.settings.launcher_arguments)
+            .args([OPEN_FILES, &open_files::inherited().to_string()])
+            .args(arguments);
+        command
+    }
+
+    /// The run directory and launch information of a running container.
+    pub(super) fn find_running(&self, id: &[String]) -> Option<(RunDir, LaunchInfo)> {
+        self.find(id).filter(|(run, _)| run.status().is_none())
+    }
+
+    /// Like [`Self::find_running`], but includes a container whose command has exited.
+    pub(super) fn find(&self, id: &[String]) -> Option<(RunDir, LaunchInfo)> {
+        let of_api = self.nested().get(id).map(|found| found.run.clone());
+        let of_core = |own: &String| self.run_dir(&ContainerId::from(own.as_str()));
+        let run = match (of_api, id) {
+            (Some(run), _) => run,
+            (None, [own]) => of_core(own),
+            (None, [pod, own]) => {
+                let run = of_core(own);
+                let pod_sandbox = of_core(pod).sandbox()?;
+                let inside = run.read_spec().ok()?.directory.starts_with(pod_sandbox);
+                inside.then_some(run)?
+            }
+            (None, _) => return None,
+        };
+        let spec = run.read_spec().ok()?;
+        Some((run, spec))
+    }
+
+    pub(super) fn nested(&self) -> MutexGuard<'_, BTreeMap<ContainerPath, Nested>> {
+        // Poisoning is harmless, because each change to the map is a single call.
+        self.shared
+            .nested
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The open sessions.
+#[derive(Debug, Default)]
+pub(super) struct Sessions(Mutex<BTreeMap<ContainerPath, Session>>);
+
+impl Sessions {
+    pub fn lock(&self) -> MutexGuard<'_, BTreeMap<ContainerPath, Session>> {
+        // Poisoning is harmless, because each change to the map is a single call.
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A handle to an open session.
+#[derive(Debug, Clone)]
+pub struct Session {
+    pub(super) pid: u32,
+    pub(super) is_inside: bool,
+    pub input: mpsc::Sender<SessionInput>,
+    /// The exit status, once the command has exited.
+    pub ended: channel::Receiver<Option<Exit>>,
+}
+
+impl Session {
+    /// Signals its processes.
+    pub fn signal(&self, signal: Signal) {
+        let pid = self.pid;
+        // The first two cases scan /proc, which blocks.
+        if signal == Signal::KILL {
+            tokio::task::spawn_blocking(move || signal::kill_session(pid));
+        } else if self.is_inside {
+            tokio::task::spawn_blocking(move || signal::signal_inside(pid, signal));
+        } else {
+            signal::signal_group(pid, signal);
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! Waits for, and signals, the processes below the launcher.
+
+use std::io;
+
+use rustix::process::{Pid, Signal, WaitOptions};
+
+use crate::container::run_dir::{Grace, RunDir};
+use crate::processes;
+
+/// Waits for the command, and reaps orphans in the meantime.
+pub(super) fn wait_for(child: u32) -> io::Result<i32> {
+    loop {
+        let ended = match rustix::process::wait(WaitOptions::empty()) {
+            Err(rustix::io::Errno::INTR) => continue,
+            other => other?,
+        };
+        if let Some((pid, status)) = ended
+            && u32::try_from(pid.as_raw_pid()) == Ok(child)
+        {
+            return Ok(status.as_raw());
+        }
+    }
+}
+
+/// Waits until all processes have exited, and kills them unless there is a grace period.
+pub(super) fn end_leftovers(run: &RunDir) {
+    // Most commands leave nothing behind, and scanning /proc is slow.
+    if !has_children() {
+        return;
+    }
+    if run.grace() == Some(Grace::WhenCommandEnds) {
+        signal_descendants(Signal::TERM);
+    }
+    loop {
+        // Check each time, because the agent ends the grace period before it kills.
+        if run.grace().is_none() {
+            signal_descendants(Signal::KILL);
+        }
+        match rustix::process::wait(WaitOptions::empty()) {
+            Ok(_) | Err(rustix::io::Errno::INTR) => {}
+            Err(_) => return,
+        }
+    }
+}
+
+/// Whether any child is still running. Reaps those that have exited.
+fn has_children() -> bool {
+    loop {
+        match rustix::process::wait(WaitOptions::NOHANG) {
+            Ok(Some(_)) | Err(rustix::io::Errno::INTR) => {}
+            Ok(None) => return true,
+            Err(_) => return false,
+        }
+    }
+}
+
+/// Kills and reaps all processes after a failed start. A PID namespace cannot end while it has
+/// unreaped processes.
+pub(super) fn end_descendants() {
+    signal_descendants(Signal::KILL);
+    while !matches!(
+        rustix::process::wait(WaitOptions::empty()),
+        Err(rustix::io::Errno::CHILD)
+    ) {}
+}
+
+pub(super) fn signal_descendants(signal: Signal) {
+    for process in processes::descendants(&processes::all(), std::process::id()) {
+        let pid = i32::try_from(process.pid).ok().and_then(Pid::from_raw);
+        if let Some(pid) = pid {
+            // The process may have just exited.
+            let _ = rustix::process::kill_process(pid, signal);
+        }
+    }
+}
