@@ -18,7 +18,10 @@ impl World {
         if framework.stream != Some(stream) {
             return;
         }
-        if let Some(transparent) = &mut framework.transparent {
+        // Events can arrive after the response to TEARDOWN. They do not concern the next framework.
+        if let Some(transparent) = &mut framework.transparent
+            && framework.id.is_some()
+        {
             transparent.note_event(event);
         }
         match event.r#type() {
