@@ -14,6 +14,7 @@ mod master;
 pub mod operate;
 mod own_id;
 mod quorum;
+mod secret;
 mod service;
 mod snapshot;
 mod ui;
@@ -35,9 +36,10 @@ pub use gateway::GatewayFlags;
 pub use identity::{
     CertCommand, CertFlags, CreateTokenFlags, LoginFlags, TokenCommand, TokenFlags,
 };
-pub use job::{JobCommand, JobFlags, JobTarget, LogsFlags, Policy, SubmitFlags};
+pub use job::{JobCommand, JobFlags, JobTarget, LogsFlags, PlanFlags, Policy, SubmitFlags};
 pub use master::MasterFlags;
 pub use quorum::{QuorumCommand, QuorumFlags, RecoverFlags, ReplaceFlags};
+pub use secret::{SecretCommand, SecretFlags};
 pub use service::{ServiceCommand, ServiceFlags};
 pub use snapshot::{RestoreFlags, SaveFlags, SnapshotCommand, SnapshotFlags};
 pub use ui::UiFlags;
@@ -103,6 +105,11 @@ pub enum Command {
     Job(JobFlags),
     /// Find the healthy instances of a service by name
     Service(ServiceFlags),
+    /// Store passwords and keys for jobs and tasks
+    ///
+    /// Secrets are encrypted in the replicated log. No command shows a value: only the tasks that
+    /// refer to a secret receive it.
+    Secret(SecretFlags),
     /// Inspect the master quorum, change its members and transfer leadership
     Quorum(QuorumFlags),
     /// Obtain an operator certificate, which later commands use automatically

@@ -30,6 +30,7 @@ pub mod quota;
 pub mod reservation;
 pub mod roles;
 pub mod run;
+pub mod secret;
 pub mod service;
 pub mod simulate;
 pub mod snapshot;

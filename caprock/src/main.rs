@@ -101,6 +101,7 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Command::Run(flags) => cmd::run::run(flags),
         Command::Job(flags) => cmd::job::run(&flags),
         Command::Service(flags) => cmd::service::run(&flags),
+        Command::Secret(flags) => cmd::secret::run(&flags),
         Command::Quorum(flags) => cmd::quorum::run(&flags),
         Command::Login(flags) => cmd::login::run(&flags),
         Command::Context(flags) => cmd::context::run(&flags),

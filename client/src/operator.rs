@@ -128,13 +128,27 @@ impl Operator {
         path: &str,
         json: String,
     ) -> Result<Bytes, ClientError> {
-        let mut headers = headers_for(JSON);
+        self.send_bytes(method, path, JSON, Bytes::from(json)).await
+    }
+
+    /// Like [`Self::send_json`], for a body of any media type.
+    ///
+    /// # Errors
+    /// No master answers in time, or the leader rejects the request.
+    pub async fn send_bytes(
+        &self,
+        method: Method,
+        path: &str,
+        media_type: &'static str,
+        body: Bytes,
+    ) -> Result<Bytes, ClientError> {
+        let mut headers = headers_for(media_type);
         headers.insert(IDEMPOTENCY_KEY, new_key());
         let request = Request {
             method,
             path,
             headers,
-            body: Bytes::from(json),
+            body,
         };
         let (address, response) = self.send_request(&request).await?;
         body_of(&address, response).await

@@ -3,6 +3,7 @@
 
 mod agents;
 mod operations;
+mod secrets;
 mod users;
 
 use caprock_auth::acl::{self, Action, BadAcls, Common};

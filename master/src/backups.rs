@@ -39,7 +39,7 @@ enum BackupError {
     Io(#[from] io::Error),
     #[error("the written file failed verification: {0}")]
     Verify(#[from] FileError),
-    #[error("the snapshot was written without the CA's key: {0}")]
+    #[error("the snapshot was written without its keys: {0}")]
     Key(#[from] IdentityError),
     #[error("the write was interrupted: {0}")]
     Interrupted(#[from] tokio::task::JoinError),
@@ -215,6 +215,8 @@ async fn save_if_due(
     }
     let version = CAPROCK_VERSION.to_owned();
     let saved_at_ms = now.timestamp_millis();
+    // The secrets may be re-encrypted before or after the snapshot is taken.
+    let mut key_ids = master.published.registry().secret_key_ids();
     let pieces = master.store.save_snapshot(true, saved_at_ms, version);
     let pieces = pieces.await?.try_collect::<Vec<Bytes>>().await;
     let pieces = pieces.map_err(BackupError::Read)?;
@@ -224,10 +226,15 @@ async fn save_if_due(
     tracing::info!(path = %path.display(), "scheduled snapshot written");
     let retain = master.config.backups.snapshot_retain;
     let registry = master.published.registry_to_keep();
+    key_ids.extend(registry.secret_key_ids());
     let ca = registry.identities().authorities().last();
     let key = ca.map(|ca| master.identities.key_for_backup(&ca.sealed_key));
+    let secret_keys = crate::secrets::keys_for_backup(master, &key_ids).await;
     let finish = move || -> Result<(), BackupError> {
         series.prune(retain, &path)?;
+        for key in secret_keys {
+            save_key(key, &key_file_of(&path))?;
+        }
         if let Some(key) = key.transpose()?.flatten() {
             save_key(key, &key_file_of(&path))?;
         }

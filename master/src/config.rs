@@ -304,8 +304,8 @@ pub struct MasterConfig {
     pub tls: caprock_tls::Flags,
     #[command(flatten)]
     pub join: JoinFlags,
-    /// File with the key that encrypts the CA's private key, the same on every master. By default
-    /// each master stores such a key in its data directory
+    /// File with the key that encrypts the CA's private key and secrets, the same on every master.
+    /// By default each master stores such keys in its data directory
     #[arg(long, value_name = "FILE", help_heading = "TLS")]
     pub unlock_key_file: Option<PathBuf>,
     /// Additional DNS names or IP addresses for this master's certificate, such as a load

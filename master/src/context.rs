@@ -47,6 +47,7 @@ pub struct Master {
     pub identities: Identities,
     pub jobs: JobsHandle,
     pub discovery: Discovery,
+    pub secrets: crate::secrets::Keyring,
     pub health: Arc<Health>,
     pub backups: Backups,
     pub logging_level: LoggingLevel,

@@ -48,6 +48,7 @@ mod published;
 mod raft_threads;
 mod reads;
 mod requests;
+pub mod secrets;
 mod timer;
 pub mod watchdog;
 

@@ -45,7 +45,7 @@ use crate::published::{Published, Shown};
 use crate::raft_threads::RaftThreads;
 use crate::reads::Answers;
 use crate::requests::Requests;
-use crate::watchdog;
+use crate::{secrets, watchdog};
 
 /// How long a stopping leader waits for another to take over, once the others can do without it.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -177,6 +177,7 @@ async fn run_until_disk_full(
     let mut discovery = dns.serve(&master);
     discovery.spawn(discovery::run(Arc::clone(&master)));
     let certificates = tokio::spawn(pki::keep(Arc::clone(&master)));
+    let secret_keys = tokio::spawn(secrets::keep(Arc::clone(&master)));
     let watchdog = tokio::spawn(watchdog::keep(
         master.config.watchdog_program.clone(),
         master.store.clone(),
@@ -214,6 +215,7 @@ async fn run_until_disk_full(
     backups.abort();
     events.abort();
     certificates.abort();
+    secret_keys.abort();
     if failure
         .as_ref()
         .is_none_or(anyhow::Error::is::<AddressResolved>)
@@ -247,6 +249,7 @@ async fn assemble(
     identities: Identities,
 ) -> anyhow::Result<Parts> {
     let identity = MasterIdentity::new(&config, config.listen);
+    let secrets = secrets::Keyring::load(&config.data_dir, identities.external_key())?;
     let published = Arc::new(Published::new(shown(&config)));
     let machine = RegistryMachine::new(Arc::clone(&published));
     let raft_threads = RaftThreads::start(config.raft_threads)?;
@@ -287,6 +290,7 @@ async fn assemble(
         identities,
         jobs,
         discovery: Discovery::default(),
+        secrets,
         health: Arc::default(),
         backups: Backups::default(),
         logging_level: LoggingLevel::default(),
@@ -310,6 +314,7 @@ fn routes(master: &Arc<Master>) -> Routes {
     let admin = AdminServer::new(AdminService::new(Arc::clone(master)));
     let identities = IdentitiesServer::new(IdentityService::new(Arc::clone(master)));
     let routes = master.store.routes().add_service(agents);
+    let routes = routes.add_service(secrets::grpc::service(master));
     routes.add_service(admin).add_service(identities)
 }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use caprock_explain::ClusterView;
+use caprock_identity::UnlockKey;
 use caprock_leader::cluster_view_of;
 use caprock_model::Millis;
 use caprock_proto::caprock::registry::snapshot_chunk::Chunk;
@@ -20,9 +21,10 @@ use prost::Message;
 use crate::machine::RegistryMachine;
 use crate::pki::restore::{self as ca, Ca, Keys};
 use crate::published::{Published, Shown};
+use crate::secrets;
 
 /// The kinds of records that are counted, in display order.
-const NOUNS: [&str; 15] = [
+const NOUNS: [&str; 16] = [
     "agents",
     "removed agents",
     "frameworks",
@@ -36,6 +38,7 @@ const NOUNS: [&str; 15] = [
     "weights",
     "idempotency keys",
     "records of jobs",
+    "secrets",
     "join tokens",
     "certificates",
 ];
@@ -49,6 +52,22 @@ pub struct Contents {
     pub counts: Vec<(&'static str, u64)>,
     /// The encrypted private key of the signing CA, if there is one.
     pub sealed_ca_key: Option<Bytes>,
+    /// The keys that encrypt its secrets.
+    pub secret_key_ids: Vec<Bytes>,
+}
+
+impl Contents {
+    /// Whether it has a CA or secrets.
+    pub fn needs_keys(&self) -> bool {
+        self.sealed_ca_key.is_some() || !self.secret_key_ids.is_empty()
+    }
+
+    /// Whether these keys decrypt its CA and all of its secrets.
+    pub fn is_opened_by(&self, keys: &[UnlockKey]) -> bool {
+        let opens = |sealed: &Bytes| keys.iter().any(|key| key.open(sealed).is_ok());
+        let is_given = |id: &Bytes| keys.iter().any(|key| secrets::key_id(key) == id);
+        self.sealed_ca_key.iter().all(opens) && self.secret_key_ids.iter().all(is_given)
+    }
 }
 
 /// Rebuilds the registry from a snapshot file, verifies its digest, and counts its records.
@@ -76,6 +95,7 @@ pub fn restore(
     machine.restore(&mut file.chunks.iter().map(|chunk| Ok(chunk.clone())))?;
     let mut registry = Registry::clone(&published.registry());
     let prepared = ca::prepare(&mut registry, target, keys)?;
+    let secret_keys = secrets::restore::select(&registry, keys)?;
     if prepared.changed_registry {
         file.chunks.clear();
         RegistryMachine::frozen(registry, published).write(&mut |piece| {
@@ -85,6 +105,7 @@ pub fn restore(
     }
     let index = caprock_raft_store::offline::restore(&file, target)?;
     prepared.write(&target.data_dir)?;
+    secrets::restore::write(&secret_keys, &target.data_dir)?;
     Ok((index, prepared.ca))
 }
 
@@ -161,6 +182,7 @@ fn count(registry: &Registry) -> Contents {
             .authorities()
             .last()
             .map(|ca| ca.sealed_key.clone()),
+        secret_key_ids: registry.secret_key_ids().into_iter().collect(),
         digest: registry.digest().to_string(),
         counts,
     }
@@ -181,6 +203,7 @@ fn noun(chunk: &Chunk) -> Option<&'static str> {
         Chunk::Weight(_) => "weights",
         Chunk::IdempotentOutcome(_) => "idempotency keys",
         Chunk::Job(_) => "records of jobs",
+        Chunk::Secret(_) => "secrets",
         Chunk::JoinToken(_) => "join tokens",
         Chunk::Certificate(_) => "certificates",
         Chunk::Header(_)

@@ -78,6 +78,13 @@ const CASES: &[Case] = &[
     Prints("caprock job wait web && caprock job history web", "command"),
     Prints("caprock job rollback web --wait", ""),
     Prints("caprock job restart web", ""),
+    Prints("echo sesame | caprock secret set pw && caprock secret list", "pw"),
+    Prints("echo \"{name: web, user: $ME, command: sleep 998, secrets: {PW: pw}, \
+            service: {canaries: 1, min_healthy_time: 1s}}\" > web.yaml", ""),
+    Prints("caprock job plan web.yaml", "+ secrets.PW"),
+    Prints("caprock job submit web.yaml --wait && caprock job promote web", "promoted"),
+    Prints("! caprock job detach web 0", "has no volumes"),
+    Prints("caprock secret delete pw --force", "deleted"),
     Prints("caprock job cancel web", "cancelled"),
     Prints("caprock job submit --name yearly --user $ME --schedule '0 0 1 1 *' --command true", ""),
     Prints("caprock job pause yearly && caprock job list", "paused"),

@@ -34,6 +34,10 @@ pub enum JobCommand {
     Submit(Box<SubmitFlags>),
     /// Convert Marathon app definitions to a job file
     Convert(super::ConvertFlags),
+    /// Show what submitting files would change, and where the tasks would run
+    ///
+    /// Changes nothing. Exits with 0 if all tasks can start now, and with 3 if some have to wait.
+    Plan(PlanFlags),
     /// List unfinished jobs
     List {
         /// Include finished jobs
@@ -101,6 +105,23 @@ pub enum JobCommand {
         #[arg(long)]
         wait: bool,
     },
+    /// Continue an update whose canaries are ready
+    Promote {
+        #[command(flatten)]
+        target: JobTarget,
+        /// Wait until all instances are replaced
+        #[arg(long)]
+        wait: bool,
+    },
+    /// Let an instance whose agent is unavailable start elsewhere with empty volumes
+    ///
+    /// Its old volumes stay on that agent until `caprock volume destroy` deletes them.
+    Detach {
+        #[command(flatten)]
+        target: JobTarget,
+        /// Index of the instance, counted from 0
+        index: u32,
+    },
     /// Start a run of a scheduled job now
     Run {
         #[command(flatten)]
@@ -131,6 +152,18 @@ pub enum JobCommand {
 pub struct JobTarget {
     /// Job ID or name
     pub job: String,
+    #[command(flatten)]
+    pub query: QueryFlags,
+}
+
+#[derive(Debug, Args)]
+pub struct PlanFlags {
+    /// Files with jobs in YAML or JSON; - is standard input
+    #[arg(value_name = "FILE", required = true)]
+    pub files: Vec<PathBuf>,
+    /// User to run as; defaults to the current user
+    #[arg(long)]
+    pub user: Option<String>,
     #[command(flatten)]
     pub query: QueryFlags,
 }
@@ -222,6 +255,12 @@ pub struct SubmitFlags {
     /// Environment variable; repeatable
     #[arg(long = "env", requires = "command", value_name = "NAME=VALUE")]
     pub environment: Vec<String>,
+    /// Environment variable whose value is a secret; repeatable
+    #[arg(long = "secret-env", requires = "command", value_name = "NAME=SECRET")]
+    pub secret_variables: Vec<String>,
+    /// Role whose share, quota and reservations the tasks use [default: jobs]
+    #[arg(long, requires = "command")]
+    pub role: Option<String>,
     /// File or archive to download into the sandbox; repeatable
     #[arg(long, requires = "command", value_name = "URI")]
     pub fetch: Vec<String>,

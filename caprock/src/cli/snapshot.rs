@@ -94,8 +94,11 @@ pub struct RestoreFlags {
     pub unlock_key_file: Option<PathBuf>,
     /// Create a new CA, because the key is lost or compromised. Agents and gateways then need new
     /// join tokens, and operators log in again
-    #[arg(long, conflicts_with = "key_file")]
+    #[arg(long)]
     pub new_ca: bool,
+    /// Restore although the key of the secrets is lost; they have to be set again
+    #[arg(long)]
+    pub without_secrets: bool,
     /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     pub output: Format,

@@ -6,6 +6,7 @@ mod file;
 mod history;
 mod list;
 mod logs;
+mod plan;
 mod policy;
 mod status;
 mod submit;
@@ -44,6 +45,7 @@ pub fn run(flags: &JobFlags) -> anyhow::Result<ExitCode> {
     match &flags.command {
         JobCommand::Submit(flags) => submit::run(flags),
         JobCommand::Convert(flags) => convert::run(flags),
+        JobCommand::Plan(flags) => plan::run(flags),
         JobCommand::List { all, query } => list::run(*all, query),
         JobCommand::Status { job, query } => status::run(job, query),
         JobCommand::Logs(flags) => logs::run(flags),
@@ -67,6 +69,13 @@ pub fn run(flags: &JobFlags) -> anyhow::Result<ExitCode> {
             "rolling back",
             *wait,
         ),
+        JobCommand::Promote { target, wait } => {
+            act(target, "promote", json!({}), "promoted", *wait)
+        }
+        JobCommand::Detach { target, index } => {
+            let outcome = format!("instance {index} starts with empty volumes");
+            act(target, "detach", json!({ "index": index }), &outcome, false)
+        }
         JobCommand::Run { target, wait } => act(target, "run", json!({}), "submitted", *wait),
         JobCommand::Pause(target) => act(target, "pause", json!({}), "paused", false),
         JobCommand::Resume(target) => act(target, "resume", json!({}), "resumed", false),
@@ -83,25 +92,25 @@ pub fn run(flags: &JobFlags) -> anyhow::Result<ExitCode> {
     }
 }
 
-/// A client of the framework.
-struct Client(Operator);
+/// A client of the leader's JSON routes.
+pub(super) struct Client(Operator);
 
 impl Client {
-    fn new(target: &Target) -> Self {
+    pub(super) fn new(target: &Target) -> Self {
         Self(Operator::new(target.masters.clone(), target.timeout))
     }
 
-    /// One that sees a change of leader through.
+    /// A client whose timeout outlasts a failover.
     fn patient(target: &Target) -> Self {
         let patience = target.timeout.max(PATIENCE);
         Self(Operator::new(target.masters.clone(), patience))
     }
 
-    async fn get<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
+    pub(super) async fn get<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {
         read(&self.0.get_path(path).await.map_err(plain)?)
     }
 
-    async fn send<T: DeserializeOwned>(
+    pub(super) async fn send<T: DeserializeOwned>(
         &self,
         method: Method,
         path: &str,
@@ -110,12 +119,23 @@ impl Client {
         read(&self.0.send_json(method, path, json).await.map_err(plain)?)
     }
 
+    pub(super) async fn put_bytes<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        body: Vec<u8>,
+    ) -> anyhow::Result<T> {
+        let sent = self
+            .0
+            .send_bytes(Method::PUT, path, "application/octet-stream", body.into());
+        read(&sent.await.map_err(plain)?)
+    }
+
     async fn detail(&self, job: &str) -> anyhow::Result<Detail> {
         self.get(&path_of(job)).await
     }
 }
 
-/// A refusal says what to do by itself, whoever gave it.
+/// Drops the address and the status from a rejection, whose text already says what to do.
 fn plain(error: ClientError) -> anyhow::Error {
     match error {
         _ if error.access_problem().is_some() => error.into(),
@@ -129,7 +149,7 @@ fn plain(error: ClientError) -> anyhow::Error {
 }
 
 fn read<T: DeserializeOwned>(answer: &[u8]) -> anyhow::Result<T> {
-    serde_json::from_slice(answer).context("the answer of the master cannot be read")
+    serde_json::from_slice(answer).context("cannot parse the master's response")
 }
 
 fn path_of(job: &str) -> String {
@@ -140,6 +160,8 @@ fn cancel(jobs: &[String], flags: &QueryFlags) -> anyhow::Result<ExitCode> {
     #[derive(Deserialize)]
     struct Cancelled {
         id: u64,
+        #[serde(default)]
+        kept_volumes: usize,
     }
     let client = Client::new(&flags.target);
     let cancelled = block_on(async {
@@ -147,7 +169,13 @@ fn cancel(jobs: &[String], flags: &QueryFlags) -> anyhow::Result<ExitCode> {
         for job in jobs {
             let path = path_of(job);
             let sent = client.send(Method::DELETE, &path, String::new());
-            let Cancelled { id } = sent.await?;
+            let Cancelled { id, kept_volumes } = sent.await?;
+            if kept_volumes > 0 {
+                eprintln!(
+                    "job {id} keeps its persistent volumes ({kept_volumes}): 'caprock job status \
+                     {id}' lists them, and 'caprock volume destroy' deletes one"
+                );
+            }
             ids.push(id);
         }
         anyhow::Ok(ids)

@@ -41,7 +41,7 @@ struct Inspection {
     counts: BTreeMap<&'static str, u64>,
     /// Whether the snapshot has a CA, which a restore can open only with its key.
     has_ca: bool,
-    /// The file that holds this key.
+    /// The file that holds the keys of the CA and of the secrets.
     key_file: Option<PathBuf>,
 }
 
@@ -95,35 +95,45 @@ fn save(flags: &SaveFlags) -> anyhow::Result<()> {
     print(&inspection, flags.output)
 }
 
-/// Saves the key of the snapshot's CA, or warns that a restore will need it.
+/// Saves the keys of the snapshot's CA and secrets, or warns that a restore will need them.
 fn save_key(flags: &SaveFlags, contents: &Contents) -> anyhow::Result<Option<PathBuf>> {
-    let Some(sealed_key) = contents.sealed_ca_key.clone().filter(|_| !flags.no_key) else {
+    if flags.no_key || !contents.needs_keys() {
         return Ok(None);
+    }
+    let request = SnapshotKeyRequest {
+        sealed_key: contents.sealed_ca_key.clone().unwrap_or_default(),
+        secret_key_ids: contents.secret_key_ids.clone(),
     };
-    let request = SnapshotKeyRequest { sealed_key };
     let answer = operator::ask(&flags.target, &request, |mut client, request| async move {
         client.snapshot_key(request).await
     });
-    let problem = match answer.map(|answer| UnlockKey::from_bytes(&answer.key)) {
-        Ok(Some(key)) => {
+    let problem = match answer {
+        Ok(answer) => {
+            let keys = answer.secret_keys.iter().chain([&answer.key]);
+            let keys: Vec<UnlockKey> = keys.filter_map(|it| UnlockKey::from_bytes(it)).collect();
             let path = flags.key_file.clone();
             let path = path.unwrap_or_else(|| restore::key_file_of(&flags.file));
-            restore::save_key(key, &path)?;
-            return Ok(Some(path));
+            for key in &keys {
+                restore::save_key(key.clone(), &path)?;
+            }
+            if contents.is_opened_by(&keys) {
+                return Ok(Some(path));
+            }
+            "the masters use --unlock-key-file, or have lost a key. Keep a copy of that file: \
+             `snapshot restore` needs it"
+                .to_owned()
         }
-        Ok(None) => "the masters use --unlock-key-file. Keep a copy of that file: `snapshot \
-                     restore` needs it"
-            .to_owned(),
         Err(error) => format!(
-            "{error:#}. Keep a copy of tls/unlock.key from a master's data directory: `snapshot \
-             restore --key-file` needs it"
+            "{error:#}. Copy the lines of tls/unlock.key and secrets.key from a master's data \
+             directory into one file: `snapshot restore --key-file` needs it"
         ),
     };
-    ensure!(
-        flags.key_file.is_none(),
-        "cannot save the CA's key: {problem}"
-    );
-    eprintln!("warning: the CA's key was not saved: {problem}");
+    let what = match contents.sealed_ca_key {
+        Some(_) => "the CA's key",
+        None => "the key of the secrets",
+    };
+    ensure!(flags.key_file.is_none(), "cannot save {what}: {problem}");
+    eprintln!("warning: {what} was not saved: {problem}");
     Ok(None)
 }
 
@@ -147,14 +157,14 @@ fn inspect(path: &Path, format: Format) -> anyhow::Result<()> {
     let file = SnapshotFile::read(path)?;
     let contents = offline::contents(&file)
         .with_context(|| format!("the snapshot {} cannot be used", path.display()))?;
-    let sealed = contents.sealed_ca_key.clone();
-    let mut inspection = describe(path, &file, contents)?;
     let beside = restore::key_file_of(path);
     // An unreadable key file is reported like a missing one: the snapshot itself is intact.
     let keys = UnlockKey::load(&beside).unwrap_or_default();
-    if sealed.is_some_and(|sealed| keys.iter().any(|key| key.open(&sealed).is_ok())) {
-        inspection.key_file = Some(beside);
-    }
+    let key_file = (contents.needs_keys() && contents.is_opened_by(&keys)).then_some(beside);
+    let inspection = Inspection {
+        key_file,
+        ..describe(path, &file, contents)?
+    };
     print(&inspection, format)
 }
 
@@ -202,14 +212,15 @@ fn facts(shown: &Inspection) -> Vec<Fact> {
     let members: Vec<String> = shown.members.iter().map(member).collect();
     let used: Vec<String> = shown.used_member_ids.iter().map(u64::to_string).collect();
     let size = format!("{} ({} bytes)", shown.file.display(), shown.file_bytes);
-    let key = match (&shown.key_file, shown.has_ca) {
+    let has_secrets = shown.counts.get("secrets").is_some_and(|count| *count > 0);
+    let key = match (&shown.key_file, shown.has_ca || has_secrets) {
         (Some(path), _) => path.display().to_string(),
         (None, true) => "not beside the snapshot; a restore needs it".to_owned(),
         (None, false) => "not needed".to_owned(),
     };
     let mut facts = vec![
         Fact::new("file", &size),
-        Fact::new("CA key", &key),
+        Fact::new(if has_secrets { "keys" } else { "CA key" }, &key),
         Fact::new("format", &format!("{}, checksum good", shown.format)),
         Fact::new(
             "saved",
@@ -290,7 +301,10 @@ fn keys(flags: &RestoreFlags) -> anyhow::Result<Keys> {
             );
             UnlockKey::load(path).context("--key-file")?
         }
-        None if flags.new_ca => Vec::new(),
+        // The key file may be damaged, but is still needed for secrets if it is not.
+        None if flags.new_ca => {
+            UnlockKey::load(&restore::key_file_of(&flags.file)).unwrap_or_default()
+        }
         None => UnlockKey::load(&restore::key_file_of(&flags.file))?,
     };
     let external = flags.unlock_key_file.as_deref().map(UnlockKey::from_file);
@@ -298,6 +312,7 @@ fn keys(flags: &RestoreFlags) -> anyhow::Result<Keys> {
         saved,
         external: external.transpose().context("--unlock-key-file")?,
         new_ca: flags.new_ca,
+        without_secrets: flags.without_secrets,
     })
 }
 

@@ -30,7 +30,7 @@ pub struct Caught {
 pub fn all() -> Vec<Mutant> {
     use property::*;
 
-    let faults: [(Fault, &'static [&'static str]); 19] = [
+    let faults: [(Fault, &'static [&'static str]); 20] = [
         (Fault::LoseLaunches, &[LAUNCHES]),
         (Fault::LaunchAgain, &[ONCE]),
         (Fault::OfferWhatIsUsed, &[RESOURCES]),
@@ -50,6 +50,7 @@ pub fn all() -> Vec<Mutant> {
         (Fault::IgnoreExits, &[LIVENESS]),
         (Fault::ForgetOperations, &[LIVENESS]),
         (Fault::KeepCertificates, &[CERTIFICATES]),
+        (Fault::ForgetClaims, &[JOBS]),
     ];
     let mutants = faults.into_iter();
     mutants

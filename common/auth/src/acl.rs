@@ -175,6 +175,12 @@ impl Common {
         });
         match matching {
             Some(entry) => entry.principals.allows(principal) && entry.objects.allows(object),
+            // A file that was written without secrets in mind must not hand them to everybody.
+            None if matches!(action, Action::UseSecrets | Action::ManageSecrets)
+                && !self.has_list(action) =>
+            {
+                self.is_unrestricted(principal)
+            }
             None if action.objects().is_some() => self.is_permissive(),
             None => self.allows_unlisted_administration(action, principal),
         }

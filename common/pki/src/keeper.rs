@@ -62,7 +62,8 @@ impl MasterList {
         known.truncate(MASTERS_MAX);
     }
 
-    fn addresses(&self) -> Vec<String> {
+    /// The known masters, the current members first.
+    pub fn addresses(&self) -> Vec<String> {
         self.lock().clone()
     }
 

@@ -1,5 +1,7 @@
 //! Validation of job specifications. Each problem names its field, so that tools can show the line.
 
+mod container;
+
 use std::collections::BTreeSet;
 
 use caprock_leader::STOP_DELAY_MAX;
@@ -57,6 +59,7 @@ pub fn check(spec: &Spec) -> Result<(), Problem> {
         return problem("count", text);
     }
     check_environment(spec)?;
+    container::check(spec)?;
     let lengths = [
         ("time_limit", spec.time_limit),
         ("duration", spec.duration),
@@ -154,6 +157,9 @@ fn check_placement(spec: &Spec) -> Result<(), Problem> {
             "it is empty: name an agent attribute, such as 'rack'",
         );
     }
+    if let Some(Err(error)) = spec.role.as_deref().map(caprock_model::role::validate) {
+        return problem("role", error);
+    }
     if spec.every_agent && spec.service.is_none() {
         return problem("every_agent", "it applies to services: add 'service: {}'");
     }
@@ -173,6 +179,15 @@ fn check_environment(spec: &Spec) -> Result<(), Problem> {
     let bad = |name: &&String| name.is_empty() || name.contains(['=', '\0']);
     if let Some(name) = spec.env.keys().find(bad) {
         return problem("env", format!("invalid variable name '{name}'"));
+    }
+    if let Some(name) = spec.secrets.keys().find(bad) {
+        return problem("secrets", format!("invalid variable name '{name}'"));
+    }
+    if let Some(name) = spec.secrets.keys().find(|it| spec.env.contains_key(*it)) {
+        return problem(
+            "secrets",
+            format!("'{name}' is also in 'env': remove one of the two"),
+        );
     }
     match spec.env.iter().find(|(_, value)| value.contains('\0')) {
         Some((name, _)) => problem("env", format!("the value of '{name}' contains a NUL byte")),
@@ -225,6 +240,12 @@ fn check_service(spec: &Spec) -> Result<(), Problem> {
     }
     if service.parallel == 0 {
         return problem("service.parallel", "it must be at least 1");
+    }
+    if service.canaries > 0 && spec.every_agent {
+        return problem(
+            "service.canaries",
+            "they do not apply with 'every_agent': remove one of the two",
+        );
     }
     let minimum = service
         .min_healthy_time

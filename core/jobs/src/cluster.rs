@@ -1,8 +1,9 @@
 //! What the job runner knows about agents and quota, beyond the offers that it receives.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use caprock_model::{Millis, Name, Quantities, Ranges, Scalar};
+use caprock_model::{Millis, Name, Quantities, Ranges, Resources, Scalar};
 use caprock_proto::mesos::v1::{Attribute, Offer};
 
 /// The pseudo-attribute that holds an agent's host name.
@@ -22,7 +23,8 @@ pub enum HostState {
 /// An agent.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Host {
-    /// Resources available to the runner's role. `ports` is the number of ports.
+    /// Resources available to the runner's default role, without persistent volumes. `ports` is the
+    /// number of ports.
     pub total: Quantities,
     /// The part of `total` that other frameworks use.
     pub foreign: Quantities,
@@ -33,6 +35,10 @@ pub struct Host {
     pub state: HostState,
     /// When the leader lost contact with the agent.
     pub silent_since: Option<Millis>,
+    /// Its persistent volumes, whether or not they are in use.
+    pub volumes: Resources,
+    /// If it has reservations: all resources except volumes, and what other frameworks use of them.
+    pub reservations: Option<(Resources, Resources)>,
 }
 
 impl Host {
@@ -57,6 +63,26 @@ impl Host {
         }
     }
 
+    /// Sets the resources that a role can use, given all resources and those of other frameworks.
+    pub(crate) fn set_share(&mut self, role: &str, (total, foreign): &(Resources, Resources)) {
+        let (total, foreign) = (total.available_to(role), foreign.available_to(role));
+        self.ports = total.ports().minus(&foreign.ports());
+        (self.total, self.foreign) = (total.counts(), foreign.counts());
+    }
+
+    /// The agent with the resources that this role can use.
+    pub(crate) fn for_role(&self, role: &str) -> Cow<'_, Self> {
+        let mut host = Cow::Borrowed(self);
+        if let Some(resources) = &self.reservations {
+            host.to_mut().set_share(role, resources);
+        }
+        host
+    }
+
+    pub(crate) fn hostname(&self) -> &str {
+        self.attributes.get(HOSTNAME).map_or("", String::as_str)
+    }
+
     pub(crate) fn accepts_tasks(&self) -> bool {
         self.state == HostState::Active && self.silent_since.is_none()
     }
@@ -75,7 +101,7 @@ pub fn attributes(hostname: &str, attributes: &[Attribute]) -> BTreeMap<String, 
     values
 }
 
-/// The quota limits of the runner's role.
+/// The quota limits of a role.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Quota {
     pub role: String,

@@ -124,6 +124,8 @@ pub struct Job {
     pub versions: u32,
     /// Set while a rolling update is in progress.
     pub fallback: Option<Fallback>,
+    /// The update in progress may only replace its canaries.
+    pub unpromoted: bool,
     /// An update that waits for the jobs in `after`.
     pub pending: Option<Arc<Spec>>,
     /// Why the last update failed; empty otherwise.
@@ -163,6 +165,7 @@ impl Job {
             version: 1,
             versions: 1,
             fallback: None,
+            unpromoted: false,
             pending: None,
             update_failed: String::new(),
             number_floor: 0,
@@ -210,6 +213,49 @@ impl Job {
             let pin = self.pins.get(*index as usize);
             pin.is_none_or(|agent| !agent.is_empty())
         })
+    }
+
+    /// The number of canaries of an update that waits for promotion; 0 otherwise. They are the
+    /// first runs.
+    pub fn canaries(&self) -> usize {
+        let service = self.spec.service.as_ref();
+        let service = service.filter(|_| self.unpromoted && self.fallback.is_some());
+        service.map_or(0, |service| self.runs.len().min(service.canaries as usize))
+    }
+
+    /// The number of canaries that have been healthy for the minimum time.
+    pub fn ready_canaries(&self) -> usize {
+        let canaries = self.runs.iter().take(self.canaries());
+        canaries.filter(|run| run.is_ready(self.version)).count()
+    }
+
+    /// The specification and the version that a run should have. Until an update is promoted, all
+    /// runs except the canaries stay on the previous version.
+    pub fn target(&self, index: Index) -> (&Arc<Spec>, u32) {
+        match &self.fallback {
+            Some(old) if (1..=index as usize).contains(&self.canaries()) => {
+                (&old.spec, old.version)
+            }
+            _ => (&self.spec, self.version),
+        }
+    }
+
+    /// Whether a run keeps its old instance beside a canary, so that a rollback is immediate.
+    pub fn keeps_previous(&self, index: Index) -> bool {
+        let run = self.runs.get(index as usize);
+        let previous = run.and_then(|run| run.previous.as_ref());
+        (index as usize) < self.canaries()
+            && previous
+                .is_some_and(|old| old.is_healthy() && !old.draining && old.version != self.version)
+    }
+
+    /// Every specification from which it may still start tasks.
+    pub fn specs(&self) -> impl Iterator<Item = &Arc<Spec>> {
+        let fallback = self.fallback.iter().map(|fallback| &fallback.spec);
+        [&self.spec]
+            .into_iter()
+            .chain(fallback)
+            .chain(&self.pending)
     }
 
     /// Every task that is not known to be terminal.
@@ -320,6 +366,8 @@ pub struct Live {
     /// In the order of `$PORT0`, `$PORT1`.
     pub ports: Vec<u64>,
     pub named_ports: BTreeMap<String, u64>,
+    /// Whether it holds persistent volumes, which are not in `resources`.
+    pub has_volumes: bool,
     pub state: TaskState,
     pub launched_at: Millis,
     pub running_since: Option<Millis>,

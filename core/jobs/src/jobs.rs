@@ -2,13 +2,17 @@
 
 mod actions;
 mod agents;
+mod canaries;
+mod claims;
 mod end;
 mod explain;
 mod offers;
 mod phases;
 mod placement;
+mod plan;
 mod reconcile;
 mod restore;
+mod roles;
 mod rollout;
 mod schedules;
 mod status;
@@ -28,6 +32,7 @@ use crate::queue::Rules;
 use crate::record::{Key, Stored};
 
 pub use actions::Action;
+pub(crate) use claims::Claim;
 pub(crate) use explain::Explainer;
 pub use reconcile::KnownTask;
 pub use restore::RestoreError;
@@ -82,6 +87,8 @@ pub struct Jobs {
     common: Common,
     pub(crate) jobs: BTreeMap<JobId, Job>,
     learnt: BTreeMap<String, Learnt>,
+    /// By the name of the service and the index of the instance.
+    claims: BTreeMap<(String, Index), Claim>,
 
     /// Agents by ID.
     hosts: BTreeMap<String, Host>,
@@ -89,7 +96,9 @@ pub struct Jobs {
     hosts_known: bool,
     /// The state of an agent or the reachability of a task changed since the last tick.
     hosts_changed: bool,
-    quota: Quota,
+    /// By role.
+    quotas: BTreeMap<String, Quota>,
+    roles: roles::Roles,
 
     // Indexes over `jobs`, so that no step has to scan all jobs for each job that it touches.
     names: BTreeMap<String, BTreeSet<JobId>>,
@@ -124,13 +133,14 @@ pub struct Jobs {
     calls: Vec<Call>,
     /// A run became ready, so declined offers are needed again.
     revive: bool,
-    suppressed: bool,
     /// Why the runner receives no offers; empty if it does.
     trouble: String,
     /// Set by [`Jobs::restore_disabled`]: the jobs whose records cannot be read, with those keys.
     disabled: Option<BTreeMap<JobId, Vec<Key>>>,
     /// Some master only knows schema 1.
     older_masters: bool,
+    /// This is a copy in which [`Jobs::plan`] tries a submission.
+    planning: bool,
 }
 
 impl Jobs {
@@ -154,7 +164,8 @@ impl Jobs {
 
     /// Notes a new subscription. The caller has to call [`Jobs::reconcile`] next.
     pub fn subscribed(&mut self) {
-        (self.suppressed, self.revive) = (false, false);
+        self.revive = false;
+        self.roles.subscribed();
         self.trouble.clear();
         self.calls.clear();
     }
@@ -212,15 +223,8 @@ impl Jobs {
     pub fn take_effects(&mut self) -> Effects {
         let records = std::mem::take(&mut self.changed);
         let records = records.into_iter().map(|key| self.record(&key)).collect();
-        let mut calls = std::mem::take(&mut self.calls);
-        if self.ready.is_empty() && !self.suppressed {
-            self.suppressed = true;
-            calls.push(self.call(call::Type::Suppress));
-        } else if self.revive && !self.ready.is_empty() {
-            self.suppressed = false;
-            calls.push(self.call(call::Type::Revive));
-        }
-        self.revive = false;
+        self.request_offers();
+        let calls = std::mem::take(&mut self.calls);
         Effects { records, calls }
     }
 
@@ -234,6 +238,7 @@ impl Jobs {
                 version.map(Stored::encode)
             }
             Key::Learnt(name) => self.learnt.get(name).map(Stored::encode),
+            Key::Claim(name, index) => self.claim(name, *index).map(Stored::encode),
         };
         Record {
             key: key.text(),
@@ -266,6 +271,7 @@ impl Jobs {
     /// Adds a job to `jobs` and to the indexes that do not depend on other jobs.
     fn insert(&mut self, job: Job) {
         let (id, name) = (job.id, &job.spec.name);
+        self.roles.note(&job);
         self.names.entry(name.clone()).or_default().insert(id);
         if job.is_updatable() {
             self.updatable.insert(name.clone(), id);

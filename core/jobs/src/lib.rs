@@ -28,6 +28,7 @@ mod fields;
 pub mod job;
 mod jobs;
 mod options;
+pub mod plan;
 pub mod queue;
 mod record;
 pub mod registry;

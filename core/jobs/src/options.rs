@@ -7,28 +7,38 @@ use serde::de::{Deserializer, Error, MapAccess, Visitor};
 use serde::ser::SerializeStruct;
 use serde::{Deserialize, Serialize, Serializer};
 
-/// A file or archive to download into the sandbox: a URI, or `{uri: URI, executable: true}`.
+use crate::fields::Megabytes;
+
+/// A file or archive to download into the sandbox: a URI, or a map with `uri` and optionally
+/// `executable` and `sha256`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Fetch {
     pub uri: String,
     pub executable: bool,
+    /// The task fails unless the file has this checksum.
+    pub sha256: Option<String>,
 }
 
 impl From<String> for Fetch {
     fn from(uri: String) -> Self {
-        let executable = false;
-        Self { uri, executable }
+        Self {
+            uri,
+            ..Self::default()
+        }
     }
 }
 
 impl Serialize for Fetch {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        if !self.executable {
+        if !self.executable && self.sha256.is_none() {
             return serializer.serialize_str(&self.uri);
         }
-        let mut fields = serializer.serialize_struct("Fetch", 2)?;
+        let mut fields = serializer.serialize_struct("Fetch", 3)?;
         fields.serialize_field("uri", &self.uri)?;
-        fields.serialize_field("executable", &true)?;
+        fields.serialize_field("executable", &self.executable)?;
+        if let Some(sha256) = &self.sha256 {
+            fields.serialize_field("sha256", sha256)?;
+        }
         fields.end()
     }
 }
@@ -41,13 +51,14 @@ impl<'de> Deserialize<'de> for Fetch {
             uri: String,
             #[serde(default)]
             executable: bool,
+            sha256: Option<String>,
         }
         struct Either;
         impl<'de> Visitor<'de> for Either {
             type Value = Fetch;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str("a URI, or {uri: URI, executable: true}")
+                f.write_str("a URI, or {uri: URI, executable: true, sha256: CHECKSUM}")
             }
 
             fn visit_str<E: Error>(self, uri: &str) -> Result<Fetch, E> {
@@ -55,12 +66,86 @@ impl<'de> Deserialize<'de> for Fetch {
             }
 
             fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Fetch, A::Error> {
-                let Long { uri, executable } = Long::deserialize(MapAccessDeserializer::new(map))?;
-                Ok(Fetch { uri, executable })
+                let Long {
+                    uri,
+                    executable,
+                    sha256,
+                } = Long::deserialize(MapAccessDeserializer::new(map))?;
+                Ok(Fetch {
+                    uri,
+                    executable,
+                    sha256,
+                })
             }
         }
         deserializer.deserialize_any(Either)
     }
+}
+
+/// The contents of a file: text, or `{secret: NAME}`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum File {
+    Text(String),
+    Secret(String),
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct SecretFile {
+    secret: String,
+}
+
+impl Serialize for File {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self.clone() {
+            Self::Text(text) => text.serialize(serializer),
+            Self::Secret(secret) => SecretFile { secret }.serialize(serializer),
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for File {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct Either;
+        impl<'de> Visitor<'de> for Either {
+            type Value = File;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("the text of the file in quotes or after '|', or {secret: NAME}")
+            }
+
+            fn visit_str<E: Error>(self, text: &str) -> Result<File, E> {
+                Ok(File::Text(text.to_owned()))
+            }
+
+            fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<File, A::Error> {
+                let file = SecretFile::deserialize(MapAccessDeserializer::new(map))?;
+                Ok(File::Secret(file.secret))
+            }
+        }
+        deserializer.deserialize_any(Either)
+    }
+}
+
+/// A persistent volume, which has `name` and `size`, or a directory of the host.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[serde(expecting = "{name: NAME, path: PATH, size: SIZE}, or {host_path: PATH, path: PATH}")]
+pub struct Volume {
+    /// The path in the sandbox, or the absolute path in the container.
+    pub path: String,
+    /// Identifies a persistent volume across the versions of a service.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    /// The size with which a persistent volume is created.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub size: Option<Megabytes>,
+    /// An existing absolute path on the agent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host_path: Option<String>,
+    /// Prevents writes to a directory of the host.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub read_only: bool,
 }
 
 /// The number of a named port.

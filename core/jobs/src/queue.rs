@@ -43,6 +43,8 @@ pub struct Rules {
 pub struct Item {
     pub job: JobId,
     pub index: Index,
+    /// Runs of one job and version have the same requirements, unless `only` is set.
+    pub version: u32,
     pub priority: i32,
     /// The expected duration, if it is known.
     pub expected: Option<DurationMs>,
@@ -248,7 +250,7 @@ pub fn plan(
     let mut rejected_job = None;
     for (position, item) in items.iter().enumerate() {
         if (!item.service && open.is_empty())
-            || (rejected_job == Some(item.job) && item.only.is_none())
+            || (rejected_job == Some((item.job, item.version)) && item.only.is_none())
             || rejected.iter().any(|other| is_harder(item, other))
         {
             continue;
@@ -276,7 +278,9 @@ pub fn plan(
             starts.push((position, node));
             continue;
         }
-        rejected_job = Some(item.job);
+        if item.only.is_none() {
+            rejected_job = Some((item.job, item.version));
+        }
         if !item.constrained && rejected.len() < REJECTED_MAX {
             rejected.push(item);
         }

@@ -6,7 +6,7 @@
 //! | Schema | Contents |
 //! |---|---|
 //! | 1 | No `schema` field. Keys `common`, `job/ID`, `run/ID/INDEX` and `learnt/NAME` |
-//! | 2 | Adds optional fields and `version/ID/NUMBER` |
+//! | 2 | Adds optional fields, `version/ID/NUMBER` and `claim/NAME/INDEX` |
 //!
 //! An older leader must be able to read these records during a rolling upgrade, and it ignores
 //! unknown keys and fields. So never rename, remove or retype a field, and give every new field a
@@ -23,7 +23,7 @@ use crate::job::{
     Agent, Dependency, Ended, Fallback, Index, Job, JobId, Outcome, Phase, Run, ScheduleLog,
     Version,
 };
-use crate::jobs::{Common, Learnt};
+use crate::jobs::{Claim, Common, Learnt};
 use crate::queue::{Order, Rules};
 use spec::SpecRecord;
 
@@ -37,6 +37,7 @@ pub(crate) enum Key {
     Run(JobId, Index),
     Version(JobId, u32),
     Learnt(String),
+    Claim(String, Index),
 }
 
 impl Key {
@@ -47,6 +48,7 @@ impl Key {
             Self::Run(id, index) => format!("run/{id}/{index}"),
             Self::Version(id, number) => format!("version/{id}/{number}"),
             Self::Learnt(name) => format!("learnt/{name}"),
+            Self::Claim(name, index) => format!("claim/{name}/{index}"),
         }
     }
 
@@ -59,6 +61,7 @@ impl Key {
             ["run", id, index] => Self::Run(id.parse().ok()?, index.parse().ok()?),
             ["version", id, number] => Self::Version(id.parse().ok()?, number.parse().ok()?),
             ["learnt", name] => Self::Learnt(name.to_owned()),
+            ["claim", name, index] => Self::Claim(name.to_owned(), index.parse().ok()?),
             _ => return None,
         })
     }
@@ -166,6 +169,39 @@ impl Stored for Learnt {
 }
 
 #[derive(Serialize, Deserialize)]
+pub(crate) struct ClaimRecord {
+    agent: String,
+    hostname: String,
+    user: String,
+    role: String,
+    created: bool,
+}
+
+impl Stored for Claim {
+    type Record = ClaimRecord;
+
+    fn to_record(&self) -> ClaimRecord {
+        ClaimRecord {
+            agent: self.agent.clone(),
+            hostname: self.hostname.clone(),
+            user: self.user.clone(),
+            role: self.role.clone(),
+            created: self.created,
+        }
+    }
+
+    fn from_record(record: ClaimRecord) -> Self {
+        Self {
+            agent: record.agent,
+            hostname: record.hostname,
+            user: record.user,
+            role: record.role,
+            created: record.created,
+        }
+    }
+}
+
+#[derive(Serialize, Deserialize)]
 pub(crate) struct JobRecord {
     /// Absent in schema 1.
     #[serde(default)]
@@ -207,6 +243,8 @@ pub(crate) struct JobRecord {
     number_floor: u32,
     #[serde(default, skip_serializing_if = "is_default")]
     pins: Vec<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    unpromoted: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -289,6 +327,7 @@ impl Stored for Job {
             pending: self.pending.as_ref().map(Stored::to_record),
             number_floor: self.number_floor,
             pins: self.pins.clone(),
+            unpromoted: self.unpromoted,
         }
     }
 
@@ -330,6 +369,7 @@ impl Stored for Job {
             pending: record.pending.map(Arc::from_record),
             number_floor: record.number_floor,
             pins: record.pins,
+            unpromoted: record.unpromoted,
             ..Self::new(spec, Millis(record.submitted_at))
         };
         job.runs = vec![Run::default(); job.width()];

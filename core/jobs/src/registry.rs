@@ -6,7 +6,7 @@ use std::sync::Arc;
 use caprock_leader::LeaderView;
 use caprock_model::role::is_within;
 use caprock_model::task::is_terminal;
-use caprock_model::{AgentId, FrameworkId, Millis, Quantities, Resources, Role};
+use caprock_model::{AgentId, FrameworkId, Millis, Quantities, Resource, Resources, Role};
 use caprock_proto::mesos::v1::framework_info::{Capability, capability};
 use caprock_proto::mesos::v1::{FrameworkInfo, TaskState, TaskStatus};
 use caprock_registry::{Agent, Registry, Task};
@@ -17,8 +17,8 @@ use crate::{Jobs, KnownTask};
 /// A new leader subscribes immediately, so this only expires if the runner stays disabled.
 const FAILOVER_TIMEOUT_SECONDS: f64 = 7.0 * 24.0 * 3600.0;
 
-/// Returns the description with which the runner subscribes. Each task sets its own user.
-pub fn framework_info(id: &str, user: &str, role: &str) -> FrameworkInfo {
+/// Returns the description of the runner. Each task sets its own user.
+pub(crate) fn framework_info(id: &str, user: &str, roles: Vec<String>) -> FrameworkInfo {
     let capabilities = [
         capability::Type::MultiRole,
         capability::Type::PartitionAware,
@@ -32,7 +32,7 @@ pub fn framework_info(id: &str, user: &str, role: &str) -> FrameworkInfo {
         user: user.to_owned(),
         name: "jobs".to_owned(),
         id: Some(id.into()),
-        roles: vec![role.to_owned()],
+        roles,
         failover_timeout: Some(FAILOVER_TIMEOUT_SECONDS),
         checkpoint: Some(true),
         capabilities: capabilities.map(capability).to_vec(),
@@ -90,12 +90,11 @@ pub struct AgentTracker {
 }
 
 impl AgentTracker {
-    /// Passes the changed agents and the quota of `role` to the runner.
+    /// Passes the changed agents and the quotas to the runner.
     pub fn refresh(
         &mut self,
         jobs: &mut Jobs,
         (registry, view): (&Registry, &LeaderView),
-        role: &str,
         now: Millis,
     ) {
         let framework = FrameworkId::from(jobs.framework_id());
@@ -107,7 +106,7 @@ impl AgentTracker {
             if known.is_some_and(|(old, since)| Arc::ptr_eq(old, agent) && *since == silent_since) {
                 continue;
             }
-            let host = host(agent, &framework, role, silent_since);
+            let host = host(agent, &framework, jobs.default_role(), silent_since);
             changes.push((agent.id.to_string(), Some(host)));
             let entry = (Arc::clone(agent), silent_since);
             self.known.insert(agent.id.clone(), entry);
@@ -120,7 +119,9 @@ impl AgentTracker {
             });
         }
         jobs.update_hosts(changes);
-        jobs.set_quota(quota(registry, &framework, role));
+        let roles = jobs.known_roles();
+        let quotas: Vec<Quota> = roles.map(|it| quota(registry, &framework, it)).collect();
+        jobs.set_quotas(quotas);
     }
 }
 
@@ -138,14 +139,13 @@ fn silent_since(agent: &Agent, view: &LeaderView, now: Millis) -> Option<Millis>
 }
 
 fn host(agent: &Agent, framework: &FrameworkId, role: &str, silent_since: Option<Millis>) -> Host {
-    let total = agent.total.available_to(role);
+    let (volumes, total) = agent.total.partition(Resource::is_persistent_volume);
     let others = agent.used_by.iter().filter(|(id, _)| *id != framework);
     let foreign: Resources = others.map(|(_, used)| used).sum();
-    let foreign = foreign.unallocated().available_to(role);
-    Host {
-        total: total.counts(),
-        foreign: foreign.counts(),
-        ports: total.ports().minus(&foreign.ports()),
+    let foreign = foreign
+        .unallocated()
+        .filter(|it| !it.is_persistent_volume());
+    let mut host = Host {
         attributes: cluster::attributes(&agent.info.hostname, &agent.info.attributes),
         state: match (agent.drain.is_some(), agent.may_be_offered()) {
             (true, _) => HostState::Draining,
@@ -153,7 +153,14 @@ fn host(agent: &Agent, framework: &FrameworkId, role: &str, silent_since: Option
             (_, true) => HostState::Active,
         },
         silent_since,
-    }
+        volumes,
+        ..Host::default()
+    };
+    let has_reservations = !total.iter().all(Resource::is_unreserved);
+    let resources = (total, foreign);
+    host.set_share(role, &resources);
+    host.reservations = has_reservations.then_some(resources);
+    host
 }
 
 fn quota(registry: &Registry, framework: &FrameworkId, role: &str) -> Quota {

@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn each_policy_waits_as_worked_out_by_hand() {
+    fn waiting_times_match_a_manual_calculation() {
         assert_eq!(waits(Order::Fcfs, false), (vec![0, 99, 148, 157], 360));
         assert_eq!(waits(Order::Fcfs, true), (vec![0, 99, 0, 147], 350));
         assert_eq!(waits(Order::Sjf, false), (vec![0, 99, 0, 147], 350));

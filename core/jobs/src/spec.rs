@@ -6,7 +6,7 @@ use serde::de::Deserializer;
 
 use crate::fields::{self, number};
 pub use crate::fields::{Megabytes, Span, parse_cpus};
-pub use crate::options::{Fetch, Port};
+pub use crate::options::{Fetch, File, Port, Volume};
 
 /// A job as it is submitted.
 #[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
@@ -127,6 +127,32 @@ pub struct Spec {
     /// The service runs one instance on every agent that meets the constraints.
     #[serde(default, skip_serializing_if = "is_default")]
     pub every_agent: bool,
+    /// The role whose share, quota and reservations the tasks use. The default is `jobs`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub role: Option<String>,
+    /// Environment variables, each with the name of the secret that holds its value.
+    #[serde(default, skip_serializing_if = "is_default")]
+    #[serde(deserialize_with = "fields::environment")]
+    pub secrets: BTreeMap<String, String>,
+    /// The secret with the Docker configuration for pulling the image.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub image_secret: Option<String>,
+    /// Read-only files, by their path in the sandbox or their absolute path in the container.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub files: BTreeMap<String, File>,
+    /// Persistent volumes and directories of the host.
+    #[serde(default, skip_serializing_if = "is_default")]
+    #[serde(deserialize_with = "fields::one_or_many")]
+    pub volumes: Vec<Volume>,
+    /// `host` (the default), `bridge`, or the name of a CNI network.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub network: Option<String>,
+    /// The ports inside the container to which named ports are mapped.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub container_ports: BTreeMap<String, u16>,
+    /// The signal that stops a task instead of SIGTERM, such as `SIGINT`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub stop_signal: Option<String>,
 }
 
 /// The settings of a service.
@@ -151,6 +177,13 @@ pub struct Service {
     /// How long an instance keeps running after it has left service discovery.
     #[serde(default, skip_serializing_if = "is_default")]
     pub stop_delay: Option<Span>,
+    /// An update starts this many new instances and then waits for `caprock job promote`.
+    #[serde(
+        default,
+        skip_serializing_if = "is_default",
+        deserialize_with = "number"
+    )]
+    pub canaries: u32,
 }
 
 /// A health check. It has exactly one of `http`, `tcp` and `command`.
@@ -198,6 +231,7 @@ impl Default for Service {
             min_healthy_time: None,
             progress_deadline: None,
             stop_delay: None,
+            canaries: 0,
         }
     }
 }
@@ -253,6 +287,14 @@ impl Spec {
             spread: None,
             one_per_agent: false,
             every_agent: false,
+            role: None,
+            secrets: BTreeMap::new(),
+            image_secret: None,
+            files: BTreeMap::new(),
+            volumes: Vec::new(),
+            network: None,
+            container_ports: BTreeMap::new(),
+            stop_signal: None,
         }
     }
 
@@ -265,6 +307,36 @@ impl Spec {
     pub(crate) fn stop_delay(&self) -> Option<Span> {
         let default = (self.port_count() > 0).then_some(Service::STOP_DELAY);
         self.service.as_ref()?.stop_delay.or(default)
+    }
+
+    /// The names of the secrets that the tasks use, each with the field that names it.
+    pub fn secret_names(&self) -> impl Iterator<Item = (&'static str, &str)> {
+        let variables = self.secrets.values().map(|name| ("secrets", name.as_str()));
+        let files = self.files.values().filter_map(|file| match file {
+            File::Secret(name) => Some(("files", name.as_str())),
+            File::Text(_) => None,
+        });
+        let login = self
+            .image_secret
+            .as_deref()
+            .map(|name| ("image_secret", name));
+        variables.chain(files).chain(login)
+    }
+
+    /// Whether each instance has persistent volumes.
+    pub fn is_stateful(&self) -> bool {
+        self.persistent_volumes().next().is_some()
+    }
+
+    /// The persistent volumes with their names and sizes.
+    pub(crate) fn persistent_volumes(&self) -> impl Iterator<Item = (&Volume, &str, Megabytes)> {
+        let volumes = self.volumes.iter();
+        volumes.filter_map(|volume| Some((volume, volume.name.as_deref()?, volume.size?)))
+    }
+
+    /// The network of the tasks, unless it is the host's.
+    pub(crate) fn own_network(&self) -> Option<&str> {
+        self.network.as_deref().filter(|name| *name != "host")
     }
 
     pub(crate) fn with_count(&self, count: u32) -> Self {
@@ -310,6 +382,15 @@ impl Spec {
             ("min_healthy_time", service.min_healthy_time.is_some()),
             ("progress_deadline", service.progress_deadline.is_some()),
             ("stop_delay", service.stop_delay.is_some()),
+            ("canaries", service.canaries > 0),
+            ("sha256", self.fetch.iter().any(|one| one.sha256.is_some())),
+            ("role", self.role.is_some()),
+            ("secrets", !self.secrets.is_empty()),
+            ("image_secret", self.image_secret.is_some()),
+            ("files", !self.files.is_empty()),
+            ("volumes", !self.volumes.is_empty()),
+            ("network", self.network.is_some()),
+            ("stop_signal", self.stop_signal.is_some()),
         ];
         fields
             .into_iter()
@@ -332,7 +413,7 @@ pub fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<(Spec, Vec<Str
     Ok((spec, unknown))
 }
 
-const FIELDS: [&str; 32] = [
+const FIELDS: [&str; 40] = [
     "name",
     "command",
     "image",
@@ -365,10 +446,19 @@ const FIELDS: [&str; 32] = [
     "spread",
     "one_per_agent",
     "every_agent",
+    "role",
+    "secrets",
+    "image_secret",
+    "files",
+    "volumes",
+    "network",
+    "container_ports",
+    "stop_signal",
 ];
-const SERVICE_FIELDS: [&str; 6] = [
+const SERVICE_FIELDS: [&str; 7] = [
     "health",
     "parallel",
+    "canaries",
     "stop_first",
     "min_healthy_time",
     "progress_deadline",
@@ -476,6 +566,12 @@ mod tests {
         spec.named_ports.insert("a".to_owned(), Port::Auto);
         (spec.stop_grace, spec.spread) = (Some(Span::secs(1)), Some(String::new()));
         (spec.max_running, spec.one_per_agent, spec.every_agent) = (1, true, true);
+        (spec.role, spec.image_secret) = (Some(String::new()), Some(String::new()));
+        (spec.network, spec.stop_signal) = (Some(String::new()), Some(String::new()));
+        spec.secrets.insert("A".to_owned(), String::new());
+        spec.files.insert("a".to_owned(), File::Text(String::new()));
+        spec.container_ports.insert("a".to_owned(), 1);
+        spec.volumes.push(Volume::default());
         spec.service = Some(Service {
             health: Some(Health {
                 http: Some(String::new()),
@@ -488,6 +584,7 @@ mod tests {
                 port: Some(String::new()),
             }),
             parallel: 1,
+            canaries: 1,
             stop_first: true,
             min_healthy_time: Some(Span::secs(1)),
             progress_deadline: Some(Span::secs(1)),

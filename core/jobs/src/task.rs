@@ -1,9 +1,11 @@
 //! The Mesos task of a run: its ID, its description, and its share of an offer.
 
+mod container;
+pub(crate) mod volumes;
+
 use std::collections::BTreeMap;
 
 use caprock_leader::STOP_DELAY_LABEL;
-use caprock_model::task::container_of;
 use caprock_model::{AgentId, Amount, Millis, Name, Quantities, Ranges, Resources, Scalar};
 use caprock_proto::mesos::v1::health_check::{self, HttpCheckInfo, TcpCheckInfo};
 use caprock_proto::mesos::v1::{
@@ -13,6 +15,7 @@ use caprock_proto::mesos::v1::{
 
 use crate::job::{Agent, Index, Job, JobId, Live};
 use crate::spec::{Fetch, Health, Spec};
+pub(crate) use container::signal_name;
 
 /// The label with the version of a service's task. The leader also recognizes service instances
 /// by it when it drains an agent.
@@ -161,7 +164,8 @@ pub(crate) fn live(info: &TaskInfo, place: &Place, agent: Agent, now: Millis) ->
             ports => ports.iter().map(|port| port.number.into()).collect(),
         },
         named_ports: published.iter().filter_map(named).collect(),
-        resources: resources.counts(),
+        resources: resources.filter(|it| !it.is_persistent_volume()).counts(),
+        has_volumes: !resources.persistent_volumes().is_empty(),
         state: TaskState::TaskStaging,
         launched_at: now,
         running_since: None,
@@ -180,7 +184,7 @@ pub(crate) fn live(info: &TaskInfo, place: &Place, agent: Agent, now: Millis) ->
 
 /// Describes the task of a run on an agent.
 pub(crate) fn info(job: &Job, place: &Place, agent: &AgentId, resources: &Resources) -> TaskInfo {
-    let spec = &*job.spec;
+    let (spec, version) = job.target(place.index);
     let ports = assign_ports(spec, resources);
     let label = |(key, value): (&String, &String)| Label {
         key: key.clone(),
@@ -189,7 +193,7 @@ pub(crate) fn info(job: &Job, place: &Place, agent: &AgentId, resources: &Resour
     let labels = spec.labels.iter().filter(|(key, _)| *key != VERSION);
     let mut labels: Vec<Label> = labels.map(label).collect();
     if job.is_service() {
-        labels.push(label((&VERSION.to_owned(), &job.version.to_string())));
+        labels.push(label((&VERSION.to_owned(), &version.to_string())));
     }
     if let Some(delay) = spec.stop_delay() {
         labels.retain(|label| label.key != STOP_DELAY_LABEL);
@@ -206,7 +210,7 @@ pub(crate) fn info(job: &Job, place: &Place, agent: &AgentId, resources: &Resour
         agent_id: agent.to_proto(),
         resources: resources.to_protos(),
         command: Some(command(spec, place, &ports)),
-        container: spec.image.as_deref().map(container_of),
+        container: container::info(spec, &ports),
         health_check: health.map(|health| health_check(spec, health, &ports)),
         labels: (!labels.is_empty()).then_some(Labels { labels }),
         max_completion_time: spec.time_limit.map(|limit| limit.0.to_proto()),
@@ -253,32 +257,43 @@ fn command(spec: &Spec, place: &Place, ports: &AssignedPorts) -> CommandInfo {
         ("LOGNAME", spec.user.clone()),
     ];
     variables.extend(own.map(|(name, value)| (name.to_owned(), value)));
-    for (number, (name, port)) in ports.iter().enumerate() {
-        variables.extend(
-            name.as_ref()
-                .map(|name| (port_variable(name), port.to_string())),
-        );
-        variables.insert(format!("PORT{number}"), port.to_string());
+    for (number, port) in ports.iter().enumerate() {
+        let named = port.0.as_deref().map(port_variable);
+        for variable in named.into_iter().chain([format!("PORT{number}")]) {
+            if spec.own_network().is_some() {
+                variables.insert(format!("HOST_{variable}"), port.1.to_string());
+            }
+            variables.insert(variable, container::inner_port(spec, port).to_string());
+        }
+    }
+    if let Some(Ok(signal)) = spec.stop_signal.as_deref().map(signal_name) {
+        variables.insert(container::STOP_SIGNAL.to_owned(), signal.to_owned());
     }
     variables.extend(spec.env.clone());
+    variables.retain(|name, _| !spec.secrets.contains_key(name));
     let variable = |(name, value)| environment::Variable {
         name,
         value: Some(value),
         ..environment::Variable::default()
     };
     let uri = |fetch: &Fetch| command_info::Uri {
-        value: fetch.uri.clone(),
+        // An agent that cannot verify checksums rejects this form instead of skipping the check.
+        value: match &fetch.sha256 {
+            Some(sha256) => format!("sha256:{sha256}:{}", fetch.uri),
+            None => fetch.uri.clone(),
+        },
         executable: fetch.executable.then_some(true),
         ..command_info::Uri::default()
     };
     let uses_entrypoint = spec.command.is_empty();
+    let variables = variables.into_iter().map(variable);
     CommandInfo {
         value: (!uses_entrypoint).then(|| spec.command.clone()),
         shell: uses_entrypoint.then_some(false),
         arguments: spec.args.clone(),
         user: Some(spec.user.clone()).filter(|user| !user.is_empty()),
         environment: Some(Environment {
-            variables: variables.into_iter().map(variable).collect(),
+            variables: variables.chain(container::secret_variables(spec)).collect(),
         }),
         uris: spec.fetch.iter().map(uri).collect(),
     }
@@ -287,8 +302,8 @@ fn command(spec: &Spec, place: &Place, ports: &AssignedPorts) -> CommandInfo {
 fn health_check(spec: &Spec, health: &Health, ports: &AssignedPorts) -> HealthCheck {
     let mut ports = ports.iter();
     let port = ports.find(|(name, _)| health.port.is_none() || *name == health.port);
-    let port = port.and_then(|(_, number)| u32::try_from(*number).ok());
-    let port = port.unwrap_or_default();
+    // Agents run checks in the container's network.
+    let port = port.map_or(0, |port| container::inner_port(spec, port));
     let http = health.http.as_ref().map(|path| HttpCheckInfo {
         port,
         path: Some(path.clone()),

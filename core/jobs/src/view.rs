@@ -101,6 +101,23 @@ pub struct Detail {
     /// The state of this schedule, or of the schedule that started this job.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedule: Option<Schedule>,
+    /// The persistent volumes that belong to the name of a service.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub volumes: Vec<VolumeSummary>,
+}
+
+/// A persistent volume of one instance.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct VolumeSummary {
+    pub index: Index,
+    /// The name in the job file, or `*` for all volumes on an agent that was removed.
+    pub name: String,
+    /// The persistence ID, as `caprock volume` shows it.
+    pub id: String,
+    pub agent_id: String,
+    pub hostname: String,
+    /// None if the agent was removed.
+    pub size_mb: Option<f64>,
 }
 
 /// How far a service is from running its latest submission.
@@ -119,6 +136,8 @@ pub enum RolloutState {
     /// Waiting for dependencies.
     Blocked,
     Progressing,
+    /// The canaries are ready, and the update waits for promotion.
+    Canary,
     Complete,
     /// The update was rolled back or never started, or instances do not become healthy.
     Failed,
@@ -243,6 +262,7 @@ impl Jobs {
                 .jobs
                 .get(&job.started_by.unwrap_or(id))
                 .and_then(schedule),
+            volumes: self.volumes_of_service(id),
         })
     }
 
@@ -321,7 +341,16 @@ fn reason(job: &Job, explainer: &Explainer<'_>) -> String {
     if !job.update_failed.is_empty() {
         parts.push(job.update_failed.clone());
     }
-    if job.fallback.is_some() {
+    let (ready, canaries) = (job.ready_canaries(), job.canaries());
+    if canaries > 0 {
+        let name = &job.spec.name;
+        parts.push(format!("{ready} of {canaries} canaries ready"));
+        if ready == canaries {
+            parts.push(format!(
+                "run 'caprock job promote {name}' or 'caprock job rollback {name}'"
+            ));
+        }
+    } else if job.fallback.is_some() {
         let Rollout { ready, desired, .. } = rollout(job);
         parts.push(format!(
             "rolling update: {ready} of {desired} instances ready"
@@ -334,8 +363,17 @@ fn reason(job: &Job, explainer: &Explainer<'_>) -> String {
             false => "scaled to zero".to_owned(),
         });
     }
-    if job.is_service() && job.live().any(|live| live.draining) {
+    if job.is_service() && job.live().any(|live| live.draining && !live.has_volumes) {
         parts.push("moving instances off a draining agent".to_owned());
+    }
+    let waits_for_agent = |live: &Live| live.has_volumes && live.lost_since().is_some();
+    let mut runs = job.used_runs();
+    if let Some((index, _)) = runs.find(|(_, run)| run.live.as_ref().is_some_and(waits_for_agent)) {
+        parts.push(format!(
+            "instance {index} has its volumes on an unreachable agent; 'caprock job detach {} \
+             {index}' starts it elsewhere with empty volumes",
+            job.spec.name
+        ));
     }
     parts.extend(explainer.why_waiting(job).or_else(|| retry_reason(job)));
     parts.join("; ")
@@ -392,6 +430,8 @@ fn rollout(job: &Job) -> Rollout {
         RolloutState::Blocked
     } else if job.phase != Phase::Active || !job.update_failed.is_empty() {
         RolloutState::Failed
+    } else if job.canaries() > 0 && job.ready_canaries() == job.canaries() {
+        RolloutState::Canary
     } else if ready == desired && is_evaluated && !is_replacing {
         RolloutState::Complete
     } else if job.progress.stalled || runs().any(keeps_failing) {

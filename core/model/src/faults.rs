@@ -64,6 +64,8 @@ faults! {
     KeepCertificates,
     /// A resumed stream does not receive the events that it missed.
     SkipCatchUp,
+    /// An instance of a service does not return to the agent that has its volumes.
+    ForgetClaims,
 
     // Detected by the allocator's property tests (core/allocator).
 

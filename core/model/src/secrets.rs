@@ -1,8 +1,13 @@
-//! Redacts the values of secrets from the task and executor descriptions shown to readers.
+//! Secrets in the descriptions of tasks and executors: their redaction for readers, and references
+//! to the secrets of `caprock secret`.
+
+mod references;
 
 use caprock_proto::mesos::v1::{
     CommandInfo, ContainerInfo, Environment, ExecutorInfo, HealthCheck, Image, Secret,
 };
+
+pub use references::{HasSecrets, InvalidName, check_name};
 
 /// A copy without the values of secrets.
 pub fn redacted<T: Redact + Clone>(message: &T) -> T {

@@ -15,6 +15,7 @@ mod loss;
 mod maintenance;
 mod operation;
 mod quota;
+mod secrets;
 mod task;
 
 use caprock_model::Millis;
@@ -71,6 +72,9 @@ pub(crate) fn command(registry: &mut Registry, moment: Moment, command: &Command
         Command::RevokeJoinToken(revoke) => identities::revoke_token(registry, revoke),
         Command::IssueCertificate(issue) => identities::issue(registry, now, issue),
         Command::RevokeCertificates(revoke) => identities::revoke(registry, now, revoke),
+        Command::PutSecret(put) => secrets::put(registry, moment, put),
+        Command::DeleteSecret(delete) => secrets::delete(registry, delete),
+        Command::ResealSecrets(reseal) => Ok(secrets::reseal(registry, moment, reseal)),
     };
     Outcome::from(result)
 }

@@ -62,6 +62,7 @@ impl Registry {
             &mut lines,
         );
         compare("role", both, Self::role_map, Clone::clone, &mut lines);
+        compare("secret", both, Self::secret_map, Clone::clone, &mut lines);
         compare("job record", both, Self::job_map, Clone::clone, &mut lines);
         compare(
             "identity",
@@ -90,6 +91,12 @@ impl Registry {
             (key.to_owned(), Arc::new(vec![value]))
         };
         self.job_records().map(fields).collect()
+    }
+
+    fn secret_map(&self) -> BTreeMap<String, Arc<Fields>> {
+        let secrets = self.secrets();
+        let fields = secrets.map(|it| (it.name.clone(), Arc::new(vec![text("record", it)])));
+        fields.collect()
     }
 
     fn identity_map(&self) -> BTreeMap<String, Arc<Fields>> {

@@ -50,6 +50,7 @@ mod outcome;
 mod quota;
 mod registry;
 mod removed;
+mod secrets;
 mod snapshot;
 mod task;
 mod task_info;
@@ -104,6 +105,9 @@ pub const IDENTITY_REVISION: u32 = 3;
 /// The revision from which on members enforce the name in a join token, and do not identify an
 /// agent by a host name in a certificate of the cluster's own CA.
 pub const CERTIFIED_NAMES_REVISION: u32 = 5;
+
+/// The first revision whose members know secrets. None may be written before.
+pub const SECRETS_REVISION: u32 = 5;
 
 /// The revision from which on an audit record has a time of its own.
 pub const AUDIT_TIME_REVISION: u32 = 5;

@@ -190,6 +190,9 @@ pub enum Rejection {
     #[error("No certificate fits")]
     UnknownCertificate,
 
+    #[error("Secret '{0}' is unknown")]
+    UnknownSecret(String),
+
     /// The rejection of an earlier entry with the same idempotency key.
     #[error("{0}")]
     Before(String),

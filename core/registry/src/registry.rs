@@ -16,6 +16,7 @@ use crate::journal::Journal;
 use crate::outcome::{Outcome, Rejection};
 use crate::quota::Quota;
 use crate::removed::{RemovedAgent, RemovedAgents};
+use crate::secrets::Secrets;
 use crate::upgrade::{self, Unsupported};
 use crate::{Agent, FORMAT, Framework, History, Limits, LogIndex, Map, Task, apply};
 
@@ -37,6 +38,7 @@ pub struct Registry {
     pub(crate) quotas: Map<Role, Arc<Quota>>,
     pub(crate) weights: Map<Role, f64>,
     pub(crate) jobs: JobRecords,
+    pub(crate) secrets: Secrets,
     pub(crate) identities: Arc<Identities>,
     pub(crate) audit: AuditTrail,
     pub(crate) journal: Journal,
@@ -69,6 +71,7 @@ impl Registry {
             quotas: Map::new_sync(),
             weights: Map::new_sync(),
             jobs: JobRecords::new_sync(),
+            secrets: Secrets::new_sync(),
             identities: Arc::default(),
             audit: AuditTrail::new_sync(),
             journal: Journal::new(),

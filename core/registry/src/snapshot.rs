@@ -3,7 +3,7 @@
 //!
 //! header, maintenance, removed agents, agents, frameworks, completed frameworks, executors,
 //! operations, tasks (live, unreachable, completed), idempotency keys, quotas, weights, records of
-//! jobs, authorities, join tokens, certificates, the audit trail, trailer.
+//! jobs, secrets, authorities, join tokens, certificates, the audit trail, trailer.
 //! Each chunk only refers to chunks before it; derived data is not written but computed again.
 
 mod restore;
@@ -74,6 +74,7 @@ impl Registry {
                 .chain(outcomes)
                 .chain(self.quota_records())
                 .chain(jobs)
+                .chain(self.secrets().cloned().map(Chunk::Secret))
                 .chain(self.identities.records())
                 .chain(self.audit_records().cloned().map(Chunk::Audit)),
         )

@@ -52,6 +52,8 @@ pub enum Endpoint {
     Jobs,
     JobQueue,
     Services,
+    JobPlan,
+    Secrets,
     Audit,
     Events,
     KillTask,

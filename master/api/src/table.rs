@@ -28,9 +28,17 @@ const SESSION: Acl = PerObject(&[
     WaitNestedContainers,
     KillNestedContainers,
 ]);
+const SUBMISSION: Acl = PerObject(&[
+    RunTasks,
+    UseSecrets,
+    RegisterFrameworks,
+    ReserveResources,
+    CreateVolumes,
+]);
 const FRAMEWORK: Acl = PerObject(&[
     RegisterFrameworks,
     RunTasks,
+    UseSecrets,
     ReserveResources,
     UnreserveResources,
     CreateVolumes,
@@ -84,8 +92,9 @@ pub const ROUTES: &[Route] = &[
     leader(POST, "/api/v1", E::OperatorApi, ReadWrite, PerCall, "Operator API"),
 
     leader(GET, "/jobs", E::Jobs, Query, Filter(&[ViewTasks]), "List jobs"),
-    leader(POST, "/jobs", E::Jobs, Jobs, PerObject(&[RunTasks]),
-        "Submit jobs. Replacing a job also needs the action for that job's user"),
+    leader(POST, "/jobs", E::Jobs, Jobs, SUBMISSION,
+        "Submit jobs. Replacing a job also needs `run_tasks` for that job's user"),
+    leader(POST, "/job-plan", E::JobPlan, Jobs, SUBMISSION, "Predict what a submission would do"),
     leader(GET, "/jobs/{job}", E::Jobs, Query, PerObject(&[ViewTasks]), "Show a job"),
     leader(DELETE, "/jobs/{job}", E::Jobs, Jobs, PerObject(&[RunTasks]), "Cancel a job"),
     leader(POST, "/jobs/{job}/scale", E::Jobs, Jobs, PerObject(&[RunTasks]),
@@ -94,6 +103,10 @@ pub const ROUTES: &[Route] = &[
         "Replace all instances of a service"),
     leader(POST, "/jobs/{job}/rollback", E::Jobs, Jobs, PerObject(&[RunTasks]),
         "Return a service to an earlier version"),
+    leader(POST, "/jobs/{job}/promote", E::Jobs, Jobs, PerObject(&[RunTasks]),
+        "Continue an update after its canaries"),
+    leader(POST, "/jobs/{job}/detach", E::Jobs, Jobs, PerObject(&[RunTasks]),
+        "Let an instance start on another agent with empty volumes"),
     leader(POST, "/jobs/{job}/run", E::Jobs, Jobs, PerObject(&[RunTasks]),
         "Start a run of a schedule"),
     leader(POST, "/jobs/{job}/pause", E::Jobs, Jobs, PerObject(&[RunTasks]),
@@ -103,6 +116,11 @@ pub const ROUTES: &[Route] = &[
     leader(GET, "/job-queue", E::JobQueue, Query, Open, "Policy and length of the job queue"),
     leader(PUT, "/job-queue", E::JobQueue, Jobs, Require(UpdateJobQueue),
         "Set the policy of the job queue"),
+    leader(GET, "/secrets", E::Secrets, Query, Filter(&[UseSecrets, ManageSecrets]),
+        "List secrets, without their values"),
+    leader(PUT, "/secrets/{name}", E::Secrets, Jobs, PerObject(&[ManageSecrets]), "Set a secret"),
+    leader(DELETE, "/secrets/{name}", E::Secrets, Jobs, PerObject(&[ManageSecrets]),
+        "Delete a secret"),
 
     leader(ANY, "/state", E::State, ReadOnly,
         Filter(&[ViewFrameworks, ViewTasks, ViewExecutors, ViewFlags]), "State of the cluster"),
@@ -235,6 +253,10 @@ pub const GRPC: &[Grpc] = &[
     grpc("/caprock.raft.Raft/Join", MASTERS, Public, Open),
 
     grpc("/caprock.session.AgentSession/Open", AGENTS, Public, PerObject(&[RegisterAgents])),
+
+    grpc("/caprock.secrets.Secrets/Resolve", AGENTS, Public, PerObject(&[RegisterAgents])),
+    grpc("/caprock.secrets.Secrets/HoldKey", MASTERS, Public, Open),
+    grpc("/caprock.secrets.Secrets/FetchKey", MASTERS, Public, Open),
 
     grpc("/caprock.admin.Admin/QuorumStatus", CLUSTER, Public, Open),
     grpc("/caprock.admin.Admin/WatchLeader", CLUSTER, Public, Open),

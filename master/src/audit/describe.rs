@@ -24,6 +24,7 @@ pub enum Kind {
     Member,
     Quota,
     Reservation,
+    Secret,
     Task,
     Token,
     Volume,
@@ -114,6 +115,11 @@ pub(super) fn changes(command: &Command) -> Vec<Change> {
             Kind::Certificate,
             format!("revoked {}/{}", role(it.role()), it.id),
         ),
+        Command::PutSecret(put) => {
+            let names = put.secret.iter().map(|secret| &secret.name);
+            (Kind::Secret, format!("set {}", list(names)))
+        }
+        Command::DeleteSecret(delete) => (Kind::Secret, format!("deleted {}", delete.name)),
         Command::CreateCluster(_)
         | Command::AttachAgent(_)
         | Command::FinishDrain(_)
@@ -125,6 +131,7 @@ pub(super) fn changes(command: &Command) -> Vec<Change> {
         | Command::ForgetExecutor(_)
         | Command::RecordOperation(_)
         | Command::AcknowledgeOperation(_)
+        | Command::ResealSecrets(_)
         | Command::WriteJobs(_) => return Vec::new(),
     }]
 }

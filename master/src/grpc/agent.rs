@@ -91,6 +91,7 @@ async fn read(
                 }
                 if let from_agent::Message::Attach(attach) = &mut message {
                     attach.certified_id = certified_id(&master, peer.as_ref());
+                    crate::secrets::disown_references(&master.published.registry(), attach);
                 }
                 count(&master, &message);
                 if !master.driver.agent_message(session, message).await {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use caprock_identity::client::{role_from_proto, role_to_proto};
-use caprock_identity::{JoinToken, sha256};
+use caprock_identity::{JoinToken, UnlockKey, sha256};
 use caprock_model::DurationMs;
 use caprock_process::clock;
 use caprock_proto::caprock::identity::identities_server;
@@ -29,6 +29,7 @@ use tonic::{Request, Response, Status};
 use crate::context::Master;
 use crate::pki::issue::{IssueRequest, bundle, check_leads, issue, propose, refused};
 use crate::pki::{self, admission, names};
+use crate::secrets;
 
 /// The maximum lifetime of a join token.
 const TOKEN_LIFETIME_MAX: DurationMs = DurationMs::from_secs(366 * 24 * 60 * 60);
@@ -235,21 +236,26 @@ impl identities_server::Identities for IdentityService {
         request: Request<SnapshotKeyRequest>,
     ) -> Result<Response<SnapshotKeyResponse>, Status> {
         let principal = operator(&request)?;
-        if !peer(&request)?.is_encrypted {
+        let (peer, request) = (peer(&request)?, request.get_ref());
+        let wants_ca = !request.sealed_key.is_empty();
+        // A cluster without TLS has no CA, but may have secrets.
+        if !peer.is_encrypted && (wants_ca || !peer.is_local) {
             return Err(Status::permission_denied(
                 "the unlock key is sent over TLS only",
             ));
         }
-        let key = self
-            .master
-            .identities
-            .key_for_backup(&request.get_ref().sealed_key);
-        let key = key.map_err(refused)?;
-        if key.is_some() {
-            tracing::info!(principal, "exported the unlock key for a snapshot");
+        let identities = &self.master.identities;
+        let key = wants_ca.then(|| identities.key_for_backup(&request.sealed_key));
+        let key = key.transpose().map_err(refused)?.flatten();
+        let secret_keys = secrets::keys_for_backup(&self.master, &request.secret_key_ids).await;
+        if key.is_some() || !secret_keys.is_empty() {
+            tracing::info!(principal, "exported the keys for a snapshot");
         }
-        let key = key.map_or_else(Bytes::new, |key| Bytes::copy_from_slice(key.as_bytes()));
-        Ok(Response::new(SnapshotKeyResponse { key }))
+        let bytes = |key: &UnlockKey| Bytes::copy_from_slice(key.as_bytes());
+        Ok(Response::new(SnapshotKeyResponse {
+            key: key.as_ref().map(bytes).unwrap_or_default(),
+            secret_keys: secret_keys.iter().map(bytes).collect(),
+        }))
     }
 
     async fn create_token(
@@ -378,6 +384,10 @@ impl identities_server::Identities for IdentityService {
             .identities
             .rotate(&self.master, &principal, DurationMs(keep));
         Box::pin(rotated).await?;
+        secrets::rotate_key(&self.master).await.map_err(|error| {
+            let text = format!("the CA was rotated, but the key of the secrets was not: {error}");
+            Status::failed_precondition(text)
+        })?;
         let registry = self.master.published.registry_to_keep();
         let authority = registry.identities().authorities().last().map(without_key);
         Ok(Response::new(RotateAuthorityResponse { authority }))

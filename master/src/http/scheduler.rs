@@ -258,7 +258,10 @@ fn deny(master: &Master, call: &Call, caller: &mut Caller) {
         .acls
         .denied_tasks(principal, user, &accept.operations);
     caller.denied_operations = denied;
-    caller.denied_tasks = tasks;
+    caller.denied_tasks = master
+        .acls
+        .tasks_with_denied_secrets(principal, &accept.operations);
+    caller.denied_tasks.extend(tasks);
 }
 
 /// The response with a scheduler's event stream, and the headers that gateways need.

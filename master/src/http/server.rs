@@ -155,7 +155,11 @@ impl Server {
                 let body = body::read(&parts.headers, body, limits).await?;
                 explain::handle(master, endpoint, principal, parts, body).await
             }
-            endpoint @ (Endpoint::Jobs | Endpoint::JobQueue) => {
+            Endpoint::Secrets => {
+                let body = body::read(&parts.headers, body, limits).await?;
+                crate::secrets::http::handle(master, principal.as_deref(), parts, &body).await?
+            }
+            endpoint @ (Endpoint::Jobs | Endpoint::JobQueue | Endpoint::JobPlan) => {
                 let body = body::read(&parts.headers, body, limits).await?;
                 jobs::http::handle(master, endpoint, principal, parts, body).await
             }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use caprock_auth::acl::Action;
 use caprock_http::{Reply, reply};
 use caprock_jobs::{Jobs, Spec};
 use http::StatusCode;
@@ -16,8 +17,17 @@ pub enum Forbidden {
     Root,
     #[error("Not authorized to run jobs as user '{0}'")]
     User(String),
-    #[error("Not authorized to replace job '{0}', which belongs to another user: use another name")]
+    #[error(
+        "Not authorized to replace job '{0}' or to use its volumes, which belong to another user: \
+         use another name"
+    )]
     Name(String),
+    #[error("Not authorized to use the secret '{0}': ask for the ACL action 'use_secrets'")]
+    Secret(String),
+    #[error("Not authorized to use role '{0}': ask for the ACL action 'register_frameworks'")]
+    Role(String),
+    #[error("Not authorized to create volumes in role '{0}': ask for the ACL action '{1}'")]
+    Volumes(String, Action),
 }
 
 impl From<Forbidden> for Box<Reply> {
@@ -55,15 +65,27 @@ impl JobAccess {
         }
     }
 
-    /// Checks that the caller may change every job that these would replace.
-    pub fn check_replacements(&self, jobs: &Jobs, specs: &[Spec]) -> Result<(), Forbidden> {
+    /// Checks that the caller may give a job its secrets, role and volumes, and may take over what
+    /// it would replace. The runner has no principal, so the leader does not check its calls.
+    pub fn check_spec(&self, jobs: &Jobs, spec: &Spec) -> Result<(), Forbidden> {
         let principal = self.principal.as_deref();
-        let is_foreign = |spec: &&Spec| {
-            let owner = jobs.user_of_replaced(spec);
-            owner.is_some_and(|user| !self.acls.may_run_job(principal, user))
-        };
-        match specs.iter().find(is_foreign) {
-            Some(spec) => Err(Forbidden::Name(spec.name.clone())),
+        let denies =
+            |action, object: &str| !self.acls.common.allows(action, principal, Some(object));
+        let mut owners = jobs.users_of_replaced(spec).into_iter();
+        if owners.any(|user| !self.acls.may_run_job(principal, user)) {
+            return Err(Forbidden::Name(spec.name.clone()));
+        }
+        let mut secrets = spec.secret_names().map(|(_, name)| name);
+        if let Some(name) = secrets.find(|name| denies(Action::UseSecrets, name)) {
+            return Err(Forbidden::Secret(name.to_owned()));
+        }
+        let role = jobs.role_of(spec);
+        if role != jobs.default_role() && denies(Action::RegisterFrameworks, role) {
+            return Err(Forbidden::Role(role.to_owned()));
+        }
+        let mut actions = [Action::ReserveResources, Action::CreateVolumes].into_iter();
+        match actions.find(|action| spec.is_stateful() && denies(*action, role)) {
+            Some(action) => Err(Forbidden::Volumes(role.to_owned(), action)),
             None => Ok(()),
         }
     }

@@ -6,7 +6,10 @@ use serde::Deserialize;
 /// Why a request names no action.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum InvalidAction {
-    #[error("Unknown action '{0}': expecting scale, restart, rollback, run, pause or resume")]
+    #[error(
+        "Unknown action '{0}': expecting scale, restart, rollback, promote, detach, run, pause or \
+         resume"
+    )]
     Unknown(String),
     #[error("Invalid body for '{0}': {1}")]
     Body(String, serde_json::Error),
@@ -24,6 +27,12 @@ struct Rollback {
     version: Option<u32>,
 }
 
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Detach {
+    index: u32,
+}
+
 pub(super) fn parse(name: &str, body: &[u8]) -> Result<Action, InvalidAction> {
     let body = if body.is_empty() { b"{}" } else { body };
     let action = match name {
@@ -32,6 +41,8 @@ pub(super) fn parse(name: &str, body: &[u8]) -> Result<Action, InvalidAction> {
             serde_json::from_slice(body).map(|Rollback { version }| Action::Rollback(version))
         }
         "restart" => Ok(Action::Restart),
+        "promote" => Ok(Action::Promote),
+        "detach" => serde_json::from_slice(body).map(|Detach { index }| Action::Detach(index)),
         "run" => Ok(Action::Run),
         "pause" => Ok(Action::Pause),
         "resume" => Ok(Action::Resume),
@@ -47,6 +58,8 @@ pub(super) fn describe(action: Action, job: u64) -> String {
         Action::Restart => format!("restarted {job}"),
         Action::Rollback(None) => format!("rolled back {job}"),
         Action::Rollback(Some(version)) => format!("rolled back {job} to version {version}"),
+        Action::Promote => format!("promoted {job}"),
+        Action::Detach(index) => format!("detached instance {index} of {job} from its volumes"),
         Action::Run => format!("started a run of {job}"),
         Action::Pause => format!("paused {job}"),
         Action::Resume => format!("resumed {job}"),

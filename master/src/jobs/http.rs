@@ -1,11 +1,12 @@
-//! `/jobs` and `/job-queue`: what `caprock job` asks for, in JSON.
+//! The JSON API behind `caprock job`.
 //!
 //! | | |
 //! |---|---|
-//! | `GET /jobs`, `GET /jobs?all` | jobs that are not over, or all |
-//! | `GET /jobs/JOB` | one by number or name, with its tasks |
+//! | `GET /jobs`, `GET /jobs?all` | unfinished jobs, or all |
+//! | `GET /jobs/JOB` | one job by ID or name, with its tasks |
 //! | `POST /jobs` | submits one job, or a list of them: all or none |
-//! | `POST /jobs/JOB/ACTION` | scales, restarts, rolls back, runs, pauses or resumes it |
+//! | `POST /job-plan` | what that submission would do |
+//! | `POST /jobs/JOB/ACTION` | changes a service or a schedule; see `actions` |
 //! | `DELETE /jobs/JOB` | cancels it |
 //! | `GET /job-queue`, `PUT /job-queue` | the policy of the queue |
 
@@ -13,6 +14,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use caprock_http::{Reply, path, query, reply};
+use caprock_jobs::registry::AgentTracker;
 use caprock_jobs::spec::say_unknown;
 use caprock_jobs::{Action, JobId, Refusal, Rules, Spec, Submission, read};
 use caprock_master_api::headers::idempotency_key;
@@ -28,15 +30,14 @@ use super::access::{Forbidden, JobAccess};
 use crate::audit::{Kind, Requester};
 use crate::context::Master;
 
-const NOT_READY: &str = "The queue of jobs is not ready: nobody leads, or the leader has just \
-                         changed; try again";
-/// While a cluster is upgraded.
-const TOO_OLD: &str = "A master of this cluster is of an older version, which does not know jobs: \
-                       submit them when all masters are upgraded";
+const NOT_READY: &str = "The job runner is not ready because there is no leader, or the leader has \
+                         just changed: try again";
+const TOO_OLD: &str = "A master runs an older release that does not support jobs: submit them when \
+                       all masters are upgraded";
 
 type Answered = Result<Reply, Box<Reply>>;
 
-/// Answers a request to one of the two endpoints.
+/// Answers a request about jobs.
 pub async fn handle(
     master: &Arc<Master>,
     endpoint: Endpoint,
@@ -51,6 +52,7 @@ pub async fn handle(
     };
     let answer = match endpoint {
         Endpoint::JobQueue => request.queue(&body).await,
+        Endpoint::JobPlan => request.plan(&body).await,
         _ => request.jobs(&body).await,
     };
     answer.unwrap_or_else(|refused| *refused)
@@ -93,14 +95,65 @@ impl Request<'_> {
         }
     }
 
-    async fn submit(&self, body: &Bytes) -> Answered {
+    /// Parses a submission, and makes the checks that do not need the runner's state.
+    fn admit(&self, body: &Bytes) -> Result<Vec<Spec>, Box<Reply>> {
         let specs = specs(body)?;
         for spec in &specs {
             self.check_user(&spec.user)?;
+            self.check_secrets_exist(spec)?;
         }
         self.check_revision()?;
+        Ok(specs)
+    }
+
+    /// A secret that the caller may not use is left to the access check, which hides its absence.
+    fn check_secrets_exist(&self, spec: &Spec) -> Result<(), Box<Reply>> {
+        let (registry, acls) = (self.master.published.registry(), &self.master.acls);
+        let mut missing = spec.secret_names().filter(|(_, name)| {
+            registry.secret(name).is_none() && acls.may_use_secret(self.principal.as_deref(), name)
+        });
+        missing.next().map_or(Ok(()), |(field, name)| {
+            Err(bad(format!(
+                "job '{}': {field}: there is no secret '{name}'; create it with 'caprock secret \
+                 set {name}'",
+                spec.name
+            )))
+        })
+    }
+
+    async fn plan(&self, body: &Bytes) -> Answered {
+        let specs = self.admit(body)?;
+        let (mut jobs, now) = self.ask(|jobs, now| (jobs.clone(), now)).await?;
+        let access = self.access();
+        let mut hidden = Vec::new();
+        for spec in &specs {
+            access.check_spec(&jobs, spec)?;
+            let mut owners = jobs.users_of_replaced(spec).into_iter();
+            hidden.push(owners.any(|user| !self.may_see(user)));
+        }
+        let published = &self.master.published;
+        let (registry, view) = (published.registry_to_keep(), published.view());
+        let planned = tokio::task::spawn_blocking(move || {
+            // An idle runner does not follow the agents.
+            AgentTracker::default().refresh(&mut jobs, (&*registry, &*view), now);
+            jobs.plan(now, specs)
+        });
+        let planned = planned.await.map_err(|error| {
+            let text = format!("Cannot compute the plan: {error}");
+            Box::new(reply::text(StatusCode::INTERNAL_SERVER_ERROR, text))
+        })?;
+        let mut plans = planned.map_err(|refusal| refused(&refusal))?;
+        for (plan, _) in plans.iter_mut().zip(hidden).filter(|(_, hidden)| *hidden) {
+            plan.changes.clear();
+            plan.notes
+                .push("the changes are hidden by the ACL action 'view_tasks'".to_owned());
+        }
+        Ok(self.json(&plans))
+    }
+
+    async fn submit(&self, body: &Bytes) -> Answered {
         let submission = Submission {
-            specs,
+            specs: self.admit(body)?,
             principal: self.principal.clone(),
             key: idempotency_key(&self.parts.headers)?
                 .unwrap_or_default()
@@ -110,7 +163,9 @@ impl Request<'_> {
         let ids = self
             .change(
                 move |jobs, now| {
-                    access.check_replacements(jobs, &submission.specs)?;
+                    for spec in &submission.specs {
+                        access.check_spec(jobs, spec)?;
+                    }
                     Ok::<_, Forbidden>(jobs.submit(now, submission))
                 },
                 |ids| {
@@ -127,10 +182,16 @@ impl Request<'_> {
     async fn cancel(&self, name: String) -> Answered {
         let by_name = name.parse::<JobId>().is_err();
         let id = self.job_to_change(name, None).await?;
-        let cancel = move |jobs: &mut caprock_jobs::Jobs, now| jobs.cancel_id(now, id, by_name);
-        self.change(cancel, move |()| Some(format!("cancelled {id}")))
-            .await?;
-        Ok(self.json(&serde_json::json!({ "id": id })))
+        let cancel = move |jobs: &mut caprock_jobs::Jobs, now| {
+            jobs.cancel_id(now, id, by_name);
+            jobs.volumes_of_service(id).len()
+        };
+        let kept = self.change(cancel, move |_| Some(format!("cancelled {id}")));
+        let mut answer = serde_json::json!({ "id": id });
+        if let kept @ 1.. = kept.await? {
+            answer["kept_volumes"] = kept.into();
+        }
+        Ok(self.json(&answer))
     }
 
     async fn act(&self, path: &str, body: &Bytes) -> Answered {
@@ -141,6 +202,9 @@ impl Request<'_> {
         let parsed = action.as_ref().ok().copied();
         let id = self.job_to_change(name.to_owned(), parsed).await?;
         let action = action.map_err(|error| bad(error.to_string()))?;
+        if let Action::Rollback(version) = action {
+            self.check_rollback(id, version).await?;
+        }
         let affected = self
             .change(
                 move |jobs, now| jobs.act(now, id, action, &key),
@@ -149,6 +213,17 @@ impl Request<'_> {
             .await?;
         let affected = affected.map_err(|refusal| refused(&refusal))?;
         Ok(self.json(&serde_json::json!({ "id": affected })))
+    }
+
+    /// An earlier version may use secrets that have been deleted, or that the caller may not use.
+    async fn check_rollback(&self, id: JobId, version: Option<u32>) -> Result<(), Box<Reply>> {
+        let access = self.access();
+        let target = self.ask(move |jobs, _| {
+            let spec = jobs.rollback_spec(id, version);
+            spec.map(|spec| access.check_spec(jobs, spec).map(|()| spec.clone()))
+        });
+        let target = target.await?.transpose()?;
+        target.map_or(Ok(()), |spec| self.check_secrets_exist(&spec))
     }
 
     /// Finds a job and checks that the caller may change it. The change then uses the ID, because
@@ -191,7 +266,7 @@ impl Request<'_> {
         self.change(work, |_| None).await
     }
 
-    /// The same, with words for the audit trail.
+    /// Like `ask`, and records the change in the audit trail.
     async fn change<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut caprock_jobs::Jobs, caprock_model::Millis) -> T + Send + 'static,
@@ -212,7 +287,7 @@ impl Request<'_> {
             .ok_or_else(unavailable)
     }
 
-    /// Older members stop at records of jobs, so there may be none before all are new.
+    /// A member of an older release would stop at a job record.
     fn check_revision(&self) -> Result<(), Box<Reply>> {
         match self.master.store.common_revision() >= JOBS_REVISION {
             true => Ok(()),
@@ -253,7 +328,7 @@ fn refused(refusal: &Refusal) -> Box<Reply> {
     Box::new(reply::text(status, refusal.to_string()))
 }
 
-/// What follows `/jobs/`.
+/// The part of the path after `/jobs/`.
 fn job_of(full_path: &str) -> Option<String> {
     let normal = path::normalize(full_path, "master").ok()?;
     let name = normal.strip_prefix("/jobs/")?;
@@ -287,7 +362,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_job_is_named_in_the_path() {
+    fn job_name_is_decoded_from_the_path() {
         assert_eq!(job_of("/master/jobs/17").as_deref(), Some("17"));
         assert_eq!(
             job_of("//jobs/nightly%2Dreport").as_deref(),
@@ -298,7 +373,7 @@ mod tests {
     }
 
     #[test]
-    fn one_job_or_a_list_and_nothing_unknown() {
+    fn body_is_one_job_or_a_list_without_unknown_fields() {
         let job = r#"{"name":"a","command":"true"}"#;
         let count = |text: String| specs(&Bytes::from(text)).map(|specs| specs.len());
         assert_eq!(count(job.to_owned()).ok(), Some(1));

@@ -29,8 +29,6 @@ const RECONCILE_INTERVAL: Duration = Duration::from_secs(60);
 const AGENT_INTERVAL: Duration = Duration::from_secs(1);
 /// The delay after a failed subscription.
 const SUBSCRIBE_PAUSE: Duration = Duration::from_secs(5);
-/// The runner's role, for quota and weights.
-pub(super) const ROLE: &str = "jobs";
 /// The registry revision from which members know schema 2 of the job records.
 const SCHEMA_2_REVISION: u32 = 5;
 
@@ -105,11 +103,17 @@ impl<'a> Session<'a> {
         let registry = master.published.registry_to_keep();
         let records = registry.job_records();
         let (now, records) = (clock::now(), records.map(|(key, value)| (key, &value[..])));
-        let jobs = match mode {
+        let mut jobs = match mode {
             Mode::Enabled => Jobs::restore(now, records)?,
             Mode::Disabled => Jobs::restore_disabled(now, records, DISABLED.to_owned()),
             Mode::Crashed(_) => Jobs::restore_disabled(now, records, CRASHED.to_owned()),
         };
+        let user = match master.config.root_submissions {
+            true => "root",
+            false => "nobody",
+        };
+        let roles = master.config.roles.as_ref();
+        jobs.configure(user, roles.map(|roles| roles.iter().cloned().collect()));
         Ok(Self {
             master,
             term,
@@ -286,13 +290,8 @@ impl<'a> Session<'a> {
 
     async fn subscribe(&mut self) {
         let framework_id = self.jobs.framework_id();
-        let user = match self.master.config.root_submissions {
-            true => "root",
-            false => "nobody",
-        };
-        let info = registry::framework_info(&framework_id, user, role(self.master));
         let subscribe = call::Subscribe {
-            framework_info: info,
+            framework_info: self.jobs.subscription(),
             ..call::Subscribe::default()
         };
         let caller = Caller {
@@ -339,7 +338,7 @@ impl<'a> Session<'a> {
         if self.stream.is_some() {
             let (registry, view) = (master.published.registry_to_keep(), master.published.view());
             let cluster = (&*registry, &*view);
-            self.agents.refresh(jobs, cluster, role(master), now);
+            self.agents.refresh(jobs, cluster, now);
         }
     }
 
@@ -349,17 +348,11 @@ impl<'a> Session<'a> {
         self.refresh(now);
         let registry = self.master.published.registry_to_keep();
         let framework = FrameworkId::from(self.jobs.framework_id());
+        if let Some(known) = registry.framework(&framework) {
+            self.jobs.set_held_roles(known.info.roles.iter().cloned());
+        }
         let tasks = registry::tasks_of(&registry, &framework);
         self.jobs.reconcile(now, tasks);
-    }
-}
-
-/// The runner's role, or `*` if `--roles` does not allow it.
-fn role(master: &Master) -> &'static str {
-    let roles = master.config.roles.as_ref();
-    match roles.is_none_or(|roles| roles.iter().any(|role| role == ROLE)) {
-        true => ROLE,
-        false => "*",
     }
 }
 

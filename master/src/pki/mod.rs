@@ -223,6 +223,11 @@ impl Identities {
         Some(forming.cluster())
     }
 
+    /// The key of `--unlock-key-file`.
+    pub(crate) fn external_key(&self) -> Option<UnlockKey> {
+        self.outside.clone()
+    }
+
     /// Whether this master uses the cluster's own CA.
     pub fn are_managed(&self) -> bool {
         self.managed

@@ -27,6 +27,8 @@ pub struct Keys {
     pub external: Option<UnlockKey>,
     /// Replace the CA of the snapshot.
     pub new_ca: bool,
+    /// Accept secrets whose key is missing. They have to be set again.
+    pub without_secrets: bool,
 }
 
 /// What a restore has done with the CA.

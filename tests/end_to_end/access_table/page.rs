@@ -77,9 +77,10 @@ impl Reference {
         let Some(actions) = checked.or_else(|| row.acl.strip_prefix("per object ")) else {
             return true;
         };
-        // The sample of the scheduler API only needs its first action, `register_frameworks`.
-        let is_scheduler = row.name.ends_with("/api/v1/scheduler");
-        let needed = if is_scheduler { 1 } else { usize::MAX };
+        // The samples of these routes only need their first action.
+        let routes = ["/api/v1/scheduler", " /jobs", " /job-plan"];
+        let is_simple = routes.iter().any(|route| row.name.ends_with(route));
+        let needed = if is_simple { 1 } else { usize::MAX };
         actions.split(", ").take(needed).all(|action| {
             let cells = self.actions.iter().find(|cells| cells[0] == action);
             let cells = cells.expect("a known action");

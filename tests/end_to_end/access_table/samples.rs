@@ -91,7 +91,11 @@ fn route(row: &Row, sandbox: &str) -> Sample {
             "attach_container_output": {"container_id": {"value": "c"}},
         })
         .to_string(),
-        "/jobs" => job().to_string(),
+        "/jobs" | "/job-plan" => job().to_string(),
+        "/secrets/{name}" => {
+            path = "/secrets/owner/x".to_owned();
+            "value".to_owned()
+        }
         "/weights" => json!([{"role": "r", "weight": 1}]).to_string(),
         "/quota" => {
             path.push_str("/r");
@@ -110,7 +114,9 @@ fn route(row: &Row, sandbox: &str) -> Sample {
     let body = if method == Method::GET { "" } else { &body };
     Sample {
         method,
-        is_owned: pattern.starts_with("/jobs"),
+        is_owned: ["/jobs", "/job-plan", "/secrets/"]
+            .iter()
+            .any(|it| pattern.starts_with(it)),
         is_destructive: matches!(pattern, "/api/v1/scheduler" | "/teardown"),
         ..post(&path, body)
     }

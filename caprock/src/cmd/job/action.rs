@@ -1,4 +1,4 @@
-//! `caprock job scale`, `restart`, `rollback`, `run`, `pause` and `resume`.
+//! `caprock job scale`, `restart`, `rollback`, `promote`, `detach`, `run`, `pause` and `resume`.
 
 use std::process::ExitCode;
 

@@ -3,7 +3,7 @@
 mod yaml;
 
 use std::io::ErrorKind;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{anyhow, bail};
 use caprock_jobs::spec::say_unknown;
@@ -23,6 +23,15 @@ impl<'de> Deserialize<'de> for Found {
         let (spec, unknown) = caprock_jobs::read(deserializer)?;
         Ok(Self { spec, unknown })
     }
+}
+
+/// Reads the jobs of several files, in order.
+pub fn read_all(paths: &[PathBuf], user: &str) -> anyhow::Result<Vec<Spec>> {
+    let mut specs = Vec::new();
+    for path in paths {
+        specs.extend(read(path, user)?);
+    }
+    Ok(specs)
 }
 
 /// Reads the jobs of a file. A job without a `user` field runs as `user`.

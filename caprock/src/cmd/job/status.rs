@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use caprock_jobs::view::{Detail, Task};
+use caprock_jobs::view::{Detail, Task, VolumeSummary};
 use caprock_model::Millis;
 use serde::Serialize;
 
@@ -51,6 +51,27 @@ impl Row for TaskRow {
     }
 }
 
+#[derive(Serialize)]
+#[serde(transparent)]
+struct VolumeRow(VolumeSummary);
+
+impl Row for VolumeRow {
+    const TITLES: &'static [&'static str] = &["TASK", "VOLUME", "AGENT", "MB"];
+
+    fn cells(&self) -> Vec<String> {
+        let Self(volume) = self;
+        let size = volume
+            .size_mb
+            .map_or_else(|| "unknown".to_owned(), output::number);
+        vec![
+            volume.index.to_string(),
+            volume.id.clone(),
+            volume.hostname.clone(),
+            size,
+        ]
+    }
+}
+
 pub fn run(job: &str, flags: &QueryFlags) -> anyhow::Result<ExitCode> {
     let client = Client::new(&flags.target);
     let detail = block_on(client.detail(job))??;
@@ -62,7 +83,10 @@ pub fn run(job: &str, flags: &QueryFlags) -> anyhow::Result<ExitCode> {
     let mut rows = Vec::new();
     for mut task in detail.runs {
         let replaced = task.replaces.take().map(|old| Task {
-            message: "being replaced".to_owned(),
+            message: format!(
+                "being replaced (version {})",
+                old.version.unwrap_or_default()
+            ),
             ..*old
         });
         rows.extend([task].into_iter().chain(replaced).map(TaskRow));
@@ -70,6 +94,11 @@ pub fn run(job: &str, flags: &QueryFlags) -> anyhow::Result<ExitCode> {
     if !rows.is_empty() {
         output::write_out(b"\n")?;
         output::print(Format::Table, &rows, "tasks")?;
+    }
+    let volumes: Vec<VolumeRow> = detail.volumes.into_iter().map(VolumeRow).collect();
+    if !volumes.is_empty() {
+        output::write_out(b"\n")?;
+        output::print(Format::Table, &volumes, "volumes")?;
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -115,6 +144,7 @@ fn facts(detail: &Detail) -> Vec<Fact> {
     }
     let (cpus, mem) = (output::number(spec.cpus), output::number(spec.mem.0));
     facts.extend(spec.image.as_ref().map(|image| Fact::new("image", image)));
+    facts.extend(spec.role.as_ref().map(|role| Fact::new("role", role)));
     if !spec.command.is_empty() {
         facts.push(Fact::new("command", &spec.command));
     }

@@ -29,13 +29,7 @@ pub fn run(flags: &SubmitFlags) -> anyhow::Result<ExitCode> {
             }
             vec![spec]
         }
-        None => {
-            let mut specs = Vec::new();
-            for path in &flags.files {
-                specs.extend(file::read(path, &user)?);
-            }
-            specs
-        }
+        None => file::read_all(&flags.files, &user)?,
     };
     for spec in &specs {
         if let Some(warning) = spec.schedule.as_deref().and_then(schedule_warning) {
@@ -101,6 +95,7 @@ fn report_next_runs(client: &Client, id: u64) -> anyhow::Result<()> {
 /// The flag that corresponds to a field.
 fn flag_of(field: &str) -> String {
     let field = field.replace("constraints", "constraint");
+    let field = field.replace("secrets", "secret-env");
     field.replace("service.", "").replace(['.', '_'], "-")
 }
 
@@ -127,6 +122,8 @@ fn from_flags(flags: &SubmitFlags, command: &str, user: &str) -> anyhow::Result<
     spec.constraints.clone_from(&flags.constraints);
     spec.fetch = flags.fetch.iter().cloned().map(Into::into).collect();
     spec.env = pairs("--env", &flags.environment)?;
+    spec.secrets = pairs("--secret-env", &flags.secret_variables)?;
+    spec.role.clone_from(&flags.role);
     spec.labels = pairs("--label", &flags.labels)?;
     spec.service = flags.service.then(|| service(flags));
     Ok(spec)
@@ -178,7 +175,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_job_is_named_after_its_program() {
+    fn job_is_named_after_its_program() {
         for (command, name) in [
             ("python3 train.py", "python3"),
             ("/usr/bin/make -j8", "make"),

@@ -65,6 +65,7 @@ fn result(detail: &Detail) -> anyhow::Result<Option<(bool, &'static str)>> {
     match (detail.rollout.as_ref(), detail.summary.kind.as_str()) {
         (Some(rollout), _) => Ok(match rollout.state {
             RolloutState::Complete => Some((true, "is ready")),
+            RolloutState::Canary => Some((true, "waits for promotion")),
             RolloutState::Failed => Some((false, "failed to roll out")),
             RolloutState::Blocked | RolloutState::Progressing => None,
         }),

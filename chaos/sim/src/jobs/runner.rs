@@ -18,8 +18,6 @@ use crate::event::Event;
 use crate::oracle::property;
 use crate::world::World;
 
-const ROLE: &str = "jobs";
-
 /// The job runner of one leader.
 #[derive(Debug)]
 pub struct Runner {
@@ -55,10 +53,11 @@ impl World {
         let state = &mut self.members[member];
         let records = state.registry.job_records();
         let records = records.map(|(key, value)| (key, &value[..]));
-        let jobs = match Jobs::restore(state.process.clock.read(self.now), records) {
+        let mut jobs = match Jobs::restore(state.process.clock.read(self.now), records) {
             Ok(jobs) => jobs,
             Err(error) => return self.fail(property::JOBS, error.to_string()),
         };
+        jobs.configure("user", None);
         state.runner = Some(Box::new(Runner {
             jobs,
             agents: AgentTracker::default(),
@@ -160,7 +159,7 @@ impl World {
             return self.subscribe_runner(member);
         }
         let cluster = (&state.registry, &state.leader.view());
-        runner.agents.refresh(&mut runner.jobs, cluster, ROLE, now);
+        runner.agents.refresh(&mut runner.jobs, cluster, now);
         let is_new = runner.session.is_some() && !runner.is_subscribed;
         if is_new {
             runner.is_subscribed = true;
@@ -283,7 +282,7 @@ impl World {
         (runner.session, runner.due_at) = (Some(session), retry_at);
         let id = runner.jobs.framework_id();
         let subscribe = call::Subscribe {
-            framework_info: registry::framework_info(&id, "user", ROLE),
+            framework_info: runner.jobs.subscription(),
             ..call::Subscribe::default()
         };
         let caller = Caller {

@@ -3,8 +3,8 @@
 
 use std::collections::VecDeque;
 
-use caprock_jobs::spec::{Megabytes, Service, Span};
-use caprock_jobs::{JobId, Jobs, Refusal, Spec, Submission};
+use caprock_jobs::spec::{Megabytes, Service, Span, Volume};
+use caprock_jobs::{Action, JobId, Jobs, Refusal, Spec, Submission};
 use caprock_model::{DurationMs, Millis};
 
 use crate::case::{Case, Planned};
@@ -14,13 +14,17 @@ use crate::world::{START, World};
 
 /// The share of seeds that have jobs.
 const PERCENT_WITH_JOBS: u64 = 50;
+/// The second one has a persistent volume.
 const SERVICES: [&str; 2] = ["web", "db"];
+/// The command of a version with a canary starts with this and ends with the number of its request.
+pub const CANARY: &str = "serve canary ";
 
 /// What the user asks for.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Request {
     Submit(Vec<Spec>),
     Cancel(String),
+    Promote(String),
     /// Cancels every job. It is the last request of a run.
     CancelAll,
 }
@@ -65,9 +69,10 @@ pub fn plan(case: &Case, rng: &mut Rng) -> Vec<Planned<Request>> {
     times.sort_unstable();
     let mut batch_jobs = Vec::new();
     let requests = times.into_iter().enumerate().map(|(number, at)| {
-        let what = match rng.below(10) {
-            0..=3 => Request::Submit(graph(case, rng, &mut batch_jobs)),
-            4..=7 => Request::Submit(vec![service(case, rng)]),
+        let what = match rng.below(11) {
+            0..=2 => Request::Submit(graph(case, rng, &mut batch_jobs)),
+            3..=7 => Request::Submit(vec![service(case, rng, number)]),
+            8 => Request::Promote(SERVICES[rng.index(SERVICES.len())].to_owned()),
             _ => {
                 let service = SERVICES[rng.index(SERVICES.len())];
                 let job = rng.pick(&batch_jobs).cloned().filter(|_| rng.chance(70));
@@ -107,15 +112,24 @@ fn graph(case: &Case, rng: &mut Rng, names: &mut Vec<String>) -> Vec<Spec> {
 }
 
 /// Generates a version of a service. It may differ from the previous one in its count alone.
-fn service(case: &Case, rng: &mut Rng) -> Spec {
-    let name = SERVICES[usize::from(rng.chance(25))];
-    let command = match rng.chance(20) {
-        true => "fail".to_owned(),
-        false => format!("serve {}", rng.below(3)),
+fn service(case: &Case, rng: &mut Rng, request: usize) -> Spec {
+    let is_stateful = rng.chance(40);
+    let name = SERVICES[usize::from(is_stateful)];
+    let command = match rng.below(10) {
+        0..=1 => "fail".to_owned(),
+        2..=4 => format!("{CANARY}{request}"),
+        _ => format!("serve {}", rng.below(3)),
     };
     let mut spec = small_job(case, name, &command);
     spec.count = 1 + rng.below(3) as u32;
+    spec.volumes.extend(is_stateful.then(|| Volume {
+        path: "data".to_owned(),
+        name: Some("data".to_owned()),
+        size: Some(Megabytes(1.0)),
+        ..Volume::default()
+    }));
     spec.service = Some(Service {
+        canaries: u32::from(command.starts_with(CANARY)),
         parallel: 1 + u32::from(rng.chance(25)),
         min_healthy_time: Some(Span(DurationMs(rng.between(1, 40) * case.pace.tick()))),
         progress_deadline: Some(Span(DurationMs(300 * case.pace.tick()))),
@@ -140,6 +154,13 @@ impl Planned<Request> {
                 jobs.submit(now, submission)
             }
             Request::Cancel(name) => jobs.cancel(now, name).map(|id| vec![id]),
+            Request::Promote(name) => {
+                let (id, key) = (
+                    jobs.find_to_change(name)?,
+                    format!("request-{}", self.number),
+                );
+                jobs.act(now, id, Action::Promote, &key).map(|id| vec![id])
+            }
             Request::CancelAll => {
                 let active = jobs.list(false);
                 active

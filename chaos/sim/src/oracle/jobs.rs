@@ -1,10 +1,13 @@
 //! Promises of the job runner: an accepted job is neither lost nor duplicated, a job starts only
 //! after its dependencies, finished work is not repeated, a rolling update keeps the old instance
-//! until its replacement runs, and services converge once the faults stop.
+//! until its replacement runs, and services converge once the faults stop. `services` has the
+//! promises about canaries and persistent volumes.
+
+mod services;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use caprock_jobs::view::{Detail, State};
+use caprock_jobs::view::{Detail, RolloutState, State};
 use caprock_jobs::{JobId, Refusal, Spec};
 use caprock_model::{FrameworkId, Scalar};
 use caprock_proto::mesos::v1::TaskState;
@@ -33,6 +36,10 @@ pub struct JobHistory {
     agents: BTreeMap<String, String>,
     /// The tasks that the runner has asked to kill.
     killed: BTreeSet<String>,
+    /// The machine on which each instance with a volume first started, by job name and index.
+    homes: BTreeMap<(String, u32), usize>,
+    /// The serving tasks with a volume that the runner has killed, until a successor starts.
+    stopped: BTreeMap<Slot, String>,
 }
 
 /// Splits a task ID of the form `NAME.JOB.INDEX.ATTEMPT`.
@@ -75,7 +82,7 @@ impl World {
         let requests = self.case.job_requests.iter();
         let mut specs = requests.flat_map(|request| match &request.what {
             Request::Submit(specs) => &specs[..],
-            Request::Cancel(_) | Request::CancelAll => &[],
+            Request::Cancel(_) | Request::Promote(_) | Request::CancelAll => &[],
         });
         specs.find(|spec| spec.name == name)
     }
@@ -94,16 +101,18 @@ impl World {
                     format!("{request:?} is answered with the jobs {ids:?}"),
                 );
             }
+            (Request::Promote(_), _) => {}
             (_, Ok(ids)) => history.cancelled.extend(ids),
             (_, Err(_)) => {}
         }
     }
 
     /// Judges the start of a job's task.
-    pub fn judge_job_start(&mut self, task: &str, agent: &str) {
+    pub fn judge_job_start(&mut self, task: &str, machine: usize, agent: &str) {
         let Some((name, slot)) = parse(task) else {
             return;
         };
+        self.judge_return_to_volume(task, name, slot, machine);
         let agents = &mut self.oracles.jobs.agents;
         agents.insert(task.to_owned(), agent.to_owned());
         let history = &self.oracles.jobs;
@@ -130,6 +139,7 @@ impl World {
     /// Judges a call of the runner: it may kill the last running task of an instance only if the
     /// service was cancelled or scaled down.
     pub fn observe_job_call(&mut self, member: usize, call: &Call) {
+        self.judge_launched_versions(call);
         let state = &self.members[member];
         let (Some(kill), Some(runner)) = (&call.kill, &state.runner) else {
             return;
@@ -173,7 +183,12 @@ impl World {
             victim.state == TaskState::TaskRunning
                 && !self.oracles.harm.may_lose(victim.agent_id.as_str(), true)
         });
-        if is_first_kill && serves && is_available && !is_replaced {
+        if !(is_first_kill && serves && is_available) {
+            return;
+        }
+        if job.spec.is_stateful() {
+            self.judge_stop_in_place(member, task, slot, &job.spec);
+        } else if !is_replaced {
             self.fail(
                 JOBS,
                 format!("{task} is killed before its replacement runs"),
@@ -265,6 +280,22 @@ impl World {
         });
         let mut instances: Vec<(u32, &str)> = instances.collect();
         instances.sort_unstable();
+        // An instance waits for its agent indefinitely, and may hold up an update meanwhile.
+        let reason = &job.summary.reason;
+        if job.spec.is_stateful() && reason.contains("has its volumes on") {
+            return Ok(());
+        }
+        if job
+            .rollout
+            .as_ref()
+            .is_some_and(|it| it.state == RolloutState::Canary)
+        {
+            instances.retain(|(_, command)| *command == job.spec.command);
+            return match instances[..] {
+                [(0, _)] => Ok(()),
+                _ => Err(format!("the canaries are {instances:?}: {job:?}")),
+            };
+        }
         let expected = (0..job.spec.count).map(|index| (index, job.spec.command.as_str()));
         match instances.iter().copied().eq(expected) {
             true => Ok(()),

@@ -195,7 +195,7 @@ impl World {
     pub fn observe_start(&mut self, agent: usize, spec: &LaunchSpec) {
         if let Some(task) = &spec.task_id {
             self.observe_task_start(agent, &spec.framework_id, task);
-            self.judge_job_start(task, &spec.agent_id);
+            self.judge_job_start(task, agent, &spec.agent_id);
         }
     }
 }

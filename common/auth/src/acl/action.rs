@@ -13,6 +13,8 @@ pub(super) enum Grant {
     OwnUsers,
     /// `submitter`, for objects of its own principal.
     OwnPrincipal,
+    /// `submitter`, for names that start with its principal and a slash.
+    OwnPrefix,
     /// `submitter`, for every object.
     Submitter,
     /// Only `admin`.
@@ -60,6 +62,10 @@ actions! {
         "Remove a framework and kill its tasks";
     RunTasks "run_tasks" "users" OwnUsers
         "Run tasks as a user; submit, change and cancel the jobs of that user";
+    UseSecrets "use_secrets" "secrets" OwnPrefix
+        "Pass a secret to a task or a job, which can then read its value";
+    ManageSecrets "manage_secrets" "secrets" OwnPrefix
+        "Set and delete a secret";
     ViewFrameworks "view_frameworks" "users" Everyone
         "See the frameworks of a user";
     ViewTasks "view_tasks" "users" ViewOwn

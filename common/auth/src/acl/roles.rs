@@ -58,6 +58,9 @@ impl Binding {
             (_, Grant::Monitoring) => object.is_some_and(|path| MONITORING_PATHS.contains(&path)),
             (Role::Submitter, Grant::ViewOwn | Grant::OwnUsers) => object.is_some_and(is_own_user),
             (Role::Submitter, Grant::OwnPrincipal) => object == Some(principal),
+            (Role::Submitter, Grant::OwnPrefix) => {
+                object.is_some_and(|name| super::is_below(name, Some(principal)))
+            }
             (Role::Viewer, _) | (Role::Submitter, Grant::Admin) => false,
         }
     }
@@ -72,7 +75,7 @@ pub fn reference() -> String {
             Grant::Everyone => ("all", "all"),
             Grant::Monitoring => ("monitoring", "monitoring"),
             Grant::ViewOwn => ("all", "own"),
-            Grant::OwnUsers | Grant::OwnPrincipal => ("no", "own"),
+            Grant::OwnUsers | Grant::OwnPrincipal | Grant::OwnPrefix => ("no", "own"),
             Grant::Submitter => ("no", "all"),
             Grant::Admin => ("no", "no"),
         };

@@ -148,3 +148,18 @@ fn role_applies_despite_a_catch_all_entry() {
     assert!(acls.allows(Action::RunTasks, Some("op"), Some("root")));
     assert!(acls.allows(Action::RunTasks, Some("marathon"), Some("root")));
 }
+
+#[test]
+fn restricted_principals_get_only_the_secrets_that_are_granted() {
+    let restricted = acls(json!({"run_tasks": only("marathon", "users")}));
+    let bound = acls(json!({"role_bindings": [{"role": "submitter", "principals": ["ann"]}]}));
+    for action in [Action::UseSecrets, Action::ManageSecrets] {
+        assert!(acls(json!({})).allows(action, None, Some("db")));
+        assert!(restricted.allows(action, Some("marathon"), Some("db")));
+        assert!(!restricted.allows(action, Some("intern"), Some("db")));
+        assert!(bound.allows(action, Some("ann"), Some("ann/db")));
+        for name in ["db", "ann", "anna/db", "bob/ann/db"] {
+            assert!(!bound.allows(action, Some("ann"), Some(name)), "{name}");
+        }
+    }
+}

@@ -53,7 +53,7 @@ fn shell_word(word: &str) -> String {
     }
 }
 
-/// Deserializes a list, for which a single string may stand.
+/// Deserializes a list, for which a single string or map may stand.
 pub(crate) fn one_or_many<'de, D, T>(deserializer: D) -> Result<Vec<T>, D::Error>
 where
     D: Deserializer<'de>,
@@ -73,6 +73,10 @@ where
 
         fn visit_str<E: Error>(self, text: &str) -> Result<Vec<T>, E> {
             T::deserialize(serde::de::value::StrDeserializer::new(text)).map(|one| vec![one])
+        }
+
+        fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Vec<T>, A::Error> {
+            T::deserialize(MapAccessDeserializer::new(map)).map(|one| vec![one])
         }
 
         fn visit_seq<A: SeqAccess<'de>>(self, list: A) -> Result<Vec<T>, A::Error> {

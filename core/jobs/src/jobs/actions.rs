@@ -1,4 +1,4 @@
-//! Requests that change an existing job: cancel, scale, restart, roll back, run, pause and resume.
+//! Requests that change an existing job: cancellation, and the actions on services and schedules.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use caprock_model::Millis;
 use super::submit::invalid;
 use super::{Jobs, Refusal, linked};
 use crate::check::check;
-use crate::job::{JobId, Killed, Outcome, Phase};
+use crate::job::{Index, JobId, Killed, Outcome, Phase};
 use crate::record::Key;
 use crate::spec::Spec;
 
@@ -20,6 +20,10 @@ pub enum Action {
     Restart,
     /// Returns a service to a version; by default to the last deployed one that differs.
     Rollback(Option<u32>),
+    /// Continues an update whose canaries are ready.
+    Promote,
+    /// Lets an instance whose agent is unavailable start elsewhere with empty volumes.
+    Detach(Index),
     /// Starts a run of a schedule now.
     Run,
     /// Stops a schedule from starting runs.
@@ -45,9 +49,11 @@ impl Jobs {
         let job = self.jobs.get(&id);
         let job = job.ok_or_else(|| Refusal::Unknown(id.to_string()))?;
         let (applies, kind) = match action {
-            Action::Scale(_) | Action::Restart | Action::Rollback(_) => {
-                (job.is_service(), "service")
-            }
+            Action::Scale(_)
+            | Action::Restart
+            | Action::Rollback(_)
+            | Action::Promote
+            | Action::Detach(_) => (job.is_service(), "service"),
             Action::Run | Action::Pause | Action::Resume => (job.is_scheduled(), "schedule"),
         };
         if !applies || job.phase != Phase::Active {
@@ -66,7 +72,18 @@ impl Jobs {
         let mut affected = id;
         match action {
             Action::Scale(count) => self.scale(now, id, &spec, count)?,
-            Action::Restart => self.start_version(now, id, spec),
+            Action::Restart if job.canaries() > 0 => {
+                return Err(Refusal::Conflict(format!(
+                    "an update of '{}' waits for promotion: promote it or roll it back first",
+                    spec.name
+                )));
+            }
+            Action::Restart => {
+                self.start_version(now, id, spec);
+                self.skip_canaries(id);
+            }
+            Action::Promote => self.promote(id)?,
+            Action::Detach(index) => self.detach(now, id, index)?,
             Action::Rollback(version) => self.roll_back_to(now, id, version)?,
             Action::Run => {
                 let failed = |why| Refusal::Conflict(format!("cannot start a run: {why}"));
@@ -97,6 +114,19 @@ impl Jobs {
         };
         let specs = [&*job.spec].into_iter().chain(target);
         specs.map(|spec| spec.user.clone()).collect()
+    }
+
+    /// The version that a rollback would deploy, for access checks.
+    pub fn rollback_spec(&self, id: JobId, version: Option<u32>) -> Option<&Spec> {
+        self.jobs.get(&id)?.rollback_target(version)
+    }
+
+    /// The unfinished jobs that may still start a task with this secret.
+    pub fn users_of_secret(&self, name: &str) -> Vec<JobId> {
+        let uses = |spec: &Arc<Spec>| spec.secret_names().any(|(_, used)| used == name);
+        let jobs = self.jobs.values().filter(|job| !job.phase.is_over());
+        let jobs = jobs.filter(|job| job.specs().any(uses));
+        jobs.map(|job| job.id).collect()
     }
 
     fn scale(&mut self, now: Millis, id: JobId, spec: &Spec, count: u32) -> Result<(), Refusal> {

@@ -35,6 +35,7 @@ impl Jobs {
                 (Some(old), Some(new)) => {
                     (old.state, old.silent_since) != (new.state, new.silent_since)
                         || old.attributes != new.attributes
+                        || old.volumes != new.volumes
                 }
                 (old, new) => old.is_some() != new.is_some(),
             };
@@ -45,14 +46,16 @@ impl Jobs {
         }
     }
 
-    /// Sets the quota of the runner's role.
-    pub fn set_quota(&mut self, quota: Quota) {
-        self.quota = quota;
+    /// Sets the quotas of the runner's roles.
+    pub fn set_quotas(&mut self, quotas: impl IntoIterator<Item = Quota>) {
+        let quotas = quotas.into_iter();
+        self.quotas = quotas.map(|quota| (quota.role.clone(), quota)).collect();
     }
 
     /// Copies the state of each agent to its tasks, and replaces the tasks that are lost.
     pub(super) fn review_agents(&mut self, now: Millis) {
         (self.hosts_changed, self.next_lost) = (false, None);
+        self.review_claims(false);
         let with_tasks = self.live.iter().map(|(id, _)| *id);
         let ids: BTreeSet<JobId> = with_tasks.chain(self.services.iter().copied()).collect();
         for id in ids {
@@ -70,6 +73,7 @@ impl Jobs {
         };
         let timeout = lost_after(job);
         let keeps_lost = job.is_service() && job.phase == Phase::Active && !job.spec.every_agent;
+        let waits_for_agent = keeps_lost && job.target(index).0.is_stateful();
         let Some(run) = job.runs.get_mut(index as usize) else {
             return;
         };
@@ -85,7 +89,11 @@ impl Jobs {
             run.ended = number;
             self.changed.insert(Key::Run(id, index));
         }
-        let Some(since) = run.live.as_ref().and_then(Live::lost_since) else {
+        let lost = run
+            .live
+            .as_ref()
+            .filter(|live| !(waits_for_agent && live.has_volumes));
+        let Some(since) = lost.and_then(Live::lost_since) else {
             return;
         };
         let deadline = since + timeout;

@@ -43,7 +43,7 @@ impl Jobs {
             return;
         };
         let (phase, is_service, retries) = (job.phase, job.is_service(), job.spec.retries);
-        let is_outdated = is_service && task.version != job.version;
+        let is_outdated = is_service && task.version != job.target(index).1;
         let usual = match is_service {
             true => SERVICE_BACKOFF,
             false => BACKOFF,

@@ -13,7 +13,7 @@ use crate::job::Job;
 use crate::task;
 
 /// Jobs with equal values here wait for the same reason.
-type Shape = (Quantities, Ranges, Vec<String>);
+type Shape = (Quantities, Ranges, Vec<String>, String);
 
 /// Explains any number of jobs, and examines the agents once for each shape of job.
 pub(crate) struct Explainer<'a> {
@@ -42,15 +42,33 @@ impl<'a> Explainer<'a> {
         if let Some(trouble) = self.trouble() {
             return Some(trouble);
         }
-        let spec = &job.spec;
+        let spec = job.target(*index).0;
         if self.jobs.free_slots(job) == 0 {
             return Some(format!("max_running allows {} at a time", spec.max_running));
         }
+        if let Some(problem) = self.jobs.role_problem(spec) {
+            return Some(problem);
+        }
         let shape = (
-            task::demand(spec),
+            self.jobs.demand(spec, *index),
             task::fixed_ports(spec),
             spec.constraints.clone(),
+            self.jobs.role_of(spec).to_owned(),
         );
+        if let Some(claim) = self.jobs.binding_claim(spec, *index) {
+            let cause = match self.jobs.hosts.get(&claim.agent) {
+                Some(host) if host.accepts_tasks() => self.examine(job, Some(&claim.agent), &shape),
+                _ => format!(
+                    "that agent is not available; 'caprock job detach {} {index}' starts the \
+                     instance elsewhere with empty volumes",
+                    spec.name
+                ),
+            };
+            let hostname = &claim.hostname;
+            return Some(format!(
+                "instance {index} has its volumes on {hostname}: {cause}"
+            ));
+        }
         if spec.one_per_agent || spec.every_agent {
             return Some(self.examine(job, job.pins.get(*index as usize), &shape));
         }
@@ -62,9 +80,9 @@ impl<'a> Explainer<'a> {
 
     /// Applies one condition after the other, and names the first that leaves no agent.
     fn examine(&self, job: &Job, pin: Option<&String>, shape: &Shape) -> String {
-        let (demand, ports, constraints) = shape;
+        let (demand, ports, constraints, role) = shape;
         let usage = self.usage.get_or_init(|| Usage::of(self.jobs));
-        let mut hosts: Vec<(&String, &Host)> = self.jobs.hosts.iter().collect();
+        let mut hosts = self.jobs.hosts_for(role);
         let mut leaves_none = |keep: &dyn Fn(&String, &Host) -> bool| {
             hosts.retain(|(agent, host)| keep(agent, host));
             hosts.is_empty()
@@ -95,9 +113,11 @@ impl<'a> Explainer<'a> {
                  resource"
             );
         }
-        let quota = &self.jobs.quota;
-        if let Some((name, limit)) = quota.exceeded(&usage.total.all, demand) {
-            let used = usage.total.all.of(name) + quota.foreign.of(name);
+        let used = usage.total(role).all;
+        if let Some(quota) = self.jobs.quotas.get(role)
+            && let Some((name, limit)) = quota.exceeded(&used, demand)
+        {
+            let used = used.of(name) + quota.foreign.of(name);
             return format!(
                 "the quota of role '{}' limits {name} to {limit}: {used} in use, {} needed",
                 quota.role,
@@ -106,7 +126,7 @@ impl<'a> Explainer<'a> {
         }
         let mut lacking = BTreeSet::new();
         for (agent, host) in hosts {
-            let (free, _) = usage.free_on(agent, host);
+            let (free, _) = usage.free_on(agent, &host);
             if free.contains(demand) {
                 return "waiting for earlier jobs in the queue, or for an offer".to_owned();
             }

@@ -1,5 +1,8 @@
 //! Offers: queued runs are launched in the order of the queue, and the rest is declined.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use caprock_model::{AgentId, Millis, Resources};
 use caprock_proto::mesos::v1::offer::{self, operation};
 use caprock_proto::mesos::v1::scheduler::call;
@@ -8,7 +11,7 @@ use caprock_proto::mesos::v1::{Filters, Offer, TaskInfo};
 use super::{Jobs, runs_of};
 use crate::cluster::Host;
 use crate::job::{Agent, Index, Job, JobId};
-use crate::task::{self, Place};
+use crate::task::{self, Place, volumes};
 
 /// Declined resources are offered again after this time, or as soon as more become free.
 const REFUSED_SECONDS: f64 = 1.0;
@@ -19,6 +22,9 @@ const BATCH_MAX: usize = 2_000;
 pub(super) struct Room {
     pub offer: Offer,
     pub free: Resources,
+    volumes: Resources,
+    /// Reservations and new volumes for the tasks.
+    operations: Vec<offer::Operation>,
     tasks: Vec<TaskInfo>,
 }
 
@@ -27,7 +33,9 @@ impl Room {
         let free = Resources::from_protos(&offer.resources).unwrap_or_default();
         Self {
             free: task::divisible(&free),
+            volumes: free.persistent_volumes(),
             offer,
+            operations: Vec::new(),
             tasks: Vec::new(),
         }
     }
@@ -49,20 +57,31 @@ impl Room {
 impl Jobs {
     /// Launches queued runs on these offers and declines the unused ones.
     pub fn offers(&mut self, now: Millis, offers: Vec<Offer>) {
-        let mut rooms: Vec<Room> = offers.into_iter().map(Room::new).collect();
-        for room in &rooms {
+        let mut by_role: BTreeMap<String, Vec<Room>> = BTreeMap::new();
+        for room in offers.into_iter().map(Room::new) {
             let host = self.hosts.entry(room.offer.agent_id.value.clone());
             host.or_insert_with(|| Host::from_offer(&room.offer, room.free.counts()));
+            let role = room.offer.allocation_info.as_ref();
+            let role = role.and_then(|info| info.role.as_deref());
+            let role = role.unwrap_or(self.default_role()).to_owned();
+            by_role.entry(role).or_default().push(room);
         }
-        let runs = self.startable();
+        for (role, rooms) in by_role {
+            self.use_offers(now, &role, rooms);
+        }
+    }
+
+    fn use_offers(&mut self, now: Millis, role: &str, mut rooms: Vec<Room>) {
+        let runs = self.startable(role);
         for (id, index) in &runs {
             if let Some(run) = self.run_mut(*id, *index) {
                 run.considered_at.get_or_insert(now);
             }
         }
-        for (id, index, room) in self.place(now, &runs, &rooms) {
+        for (id, index, room) in self.place(now, role, &runs, &rooms) {
             self.launch(now, id, index, &mut rooms[room]);
         }
+        self.roles.launched = true;
         let (used, unused): (Vec<Room>, Vec<Room>) =
             rooms.into_iter().partition(|room| !room.tasks.is_empty());
         for room in used {
@@ -74,18 +93,21 @@ impl Jobs {
         let mut call = self.call(call::Type::Decline);
         call.decline = Some(call::Decline {
             offer_ids: unused.into_iter().map(|room| room.offer.id).collect(),
-            filters: Some(refuse()),
+            filters: Some(self.refuse()),
         });
         self.calls.push(call);
     }
 
-    /// The ready runs that their job's `max_running` allows to start.
-    fn startable(&self) -> Vec<(JobId, Index)> {
+    /// The ready runs of a role that their job's `max_running` allows to start.
+    fn startable(&self, role: &str) -> Vec<(JobId, Index)> {
         let mut runs = Vec::new();
         let mut from = 0;
         while let Some((id, _)) = self.ready.range((from, 0)..).next().copied() {
-            let allowed = self.jobs.get(&id).map_or(0, |job| self.free_slots(job));
-            runs.extend(self.ready.range(runs_of(id)).take(allowed).copied());
+            if let Some(job) = self.jobs.get(&id) {
+                let ready = self.ready.range(runs_of(id));
+                let ready = ready.filter(|(_, index)| self.role_of(job.target(*index).0) == role);
+                runs.extend(ready.take(self.free_slots(job)).copied());
+            }
             from = id + 1;
         }
         runs
@@ -95,7 +117,7 @@ impl Jobs {
     pub(super) fn free_slots(&self, job: &Job) -> usize {
         match job.spec.max_running as usize {
             // Pinned runs are not interchangeable, so none of them may be left out.
-            0 if job.spec.every_agent => usize::MAX,
+            0 if job.spec.every_agent || job.spec.is_stateful() => usize::MAX,
             0 => BATCH_MAX,
             limit => limit.saturating_sub(self.live.range(runs_of(job.id)).count()),
         }
@@ -108,8 +130,20 @@ impl Jobs {
         let Some(run) = job.runs.get(index as usize) else {
             return;
         };
-        // The run stays queued if an earlier launch on the same offer took its fixed port.
-        let Some(resources) = task::take(&mut room.free, &job.spec) else {
+        let spec = Arc::clone(job.target(index).0);
+        let agent = AgentId::from(&room.offer.agent_id);
+        let existing = self.hosts.get(agent.as_str()).map(|it| it.volumes.clone());
+        let instance = (&*spec, index, self.role_of(&spec));
+        // The run stays queued if its volumes are not on offer yet, or if an earlier launch on the
+        // same offer took its fixed port.
+        let mut free = room.free.clone();
+        let taken = volumes::take(
+            instance,
+            &existing.unwrap_or_default(),
+            &room.volumes,
+            &mut free,
+        );
+        let (Some(taken), Some(resources)) = (taken, task::take(&mut free, &spec)) else {
             return;
         };
         let place = Place {
@@ -117,8 +151,13 @@ impl Jobs {
             index,
             number: run.next_number(),
         };
-        let agent = AgentId::from(&room.offer.agent_id);
-        let info = task::info(job, &place, &agent, &resources);
+        let mut info = task::info(job, &place, &agent, &resources);
+        info.resources.extend(taken.resources);
+        room.operations.extend(taken.operations);
+        room.free = free;
+        if spec.is_stateful() {
+            self.claim_agent(&spec, index, agent.as_str());
+        }
         let live = task::live(&info, &place, room.agent(), now);
         room.tasks.push(info);
         self.ready.remove(&(id, index));
@@ -128,7 +167,7 @@ impl Jobs {
         }
     }
 
-    fn accept(&mut self, room: Room) {
+    fn accept(&mut self, mut room: Room) {
         let launch = operation::Launch {
             task_infos: room.tasks,
         };
@@ -137,18 +176,20 @@ impl Jobs {
             launch: Some(launch),
             ..offer::Operation::default()
         };
+        room.operations.push(launch);
         let mut call = self.call(call::Type::Accept);
         call.accept = Some(call::Accept {
             offer_ids: vec![room.offer.id],
-            operations: vec![launch],
-            filters: Some(refuse()),
+            operations: room.operations,
+            filters: Some(self.refuse()),
         });
         self.calls.push(call);
     }
-}
 
-fn refuse() -> Filters {
-    Filters {
-        refuse_seconds: Some(REFUSED_SECONDS),
+    /// The filter lasts until every other role has had its turn.
+    fn refuse(&self) -> Filters {
+        Filters {
+            refuse_seconds: Some(REFUSED_SECONDS * self.roles.competing() as f64),
+        }
     }
 }

@@ -1,15 +1,17 @@
 //! Describes the cluster and the placement rules of jobs to the queue.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use caprock_model::{DurationMs, Millis, Quantities, Ranges};
 
 use super::Jobs;
 use super::offers::Room;
-use crate::cluster::Host;
+use crate::cluster::{Host, Quota};
 use crate::constraint::Constraints;
 use crate::job::{Index, Job, JobId, Live};
 use crate::queue::{self, Item, Node, Penalty, Placement, QuotaFit};
+use crate::spec::Spec;
 use crate::task;
 
 /// How long a run waits for an offer from a better agent than the ones on offer. Offers for
@@ -27,7 +29,8 @@ pub(super) struct Used {
 /// The resources and ports that the runner's tasks use.
 #[derive(Debug, Default)]
 pub(super) struct Usage<'a> {
-    pub total: Used,
+    /// By role.
+    totals: BTreeMap<&'a str, Used>,
     agents: BTreeMap<&'a str, Used>,
     ports: BTreeSet<(&'a str, u64)>,
 }
@@ -36,21 +39,40 @@ impl<'a> Usage<'a> {
     pub fn of(jobs: &'a Jobs) -> Self {
         let mut usage = Self::default();
         for (id, index) in &jobs.live {
+            let job = jobs.jobs.get(id).filter(|_| !jobs.services.contains(id));
             let live = jobs.run(*id, *index).and_then(|run| run.live.as_ref());
-            if let Some(live) = live.filter(|_| !jobs.services.contains(id)) {
-                usage.add(live, false);
+            if let (Some(job), Some(live)) = (job, live) {
+                usage.add(live, jobs.role_of(&job.spec), false);
             }
         }
-        let services = jobs.services.iter().filter_map(|id| jobs.jobs.get(id));
-        for live in services.flat_map(Job::live) {
-            usage.add(live, true);
+        for job in jobs.services.iter().filter_map(|id| jobs.jobs.get(id)) {
+            for live in job.live() {
+                let version = job.history.get(&live.version);
+                let spec = version.map_or(&job.spec, |version| &version.spec);
+                usage.add(live, jobs.role_of(spec), true);
+            }
         }
         usage
     }
 
-    fn add(&mut self, live: &'a Live, is_service: bool) {
+    /// What the tasks in one role use.
+    pub fn total(&self, role: &str) -> Used {
+        self.totals.get(role).cloned().unwrap_or_default()
+    }
+
+    /// The ports of an agent that no task uses.
+    pub fn free_ports(&self, agent: &'a str, host: &Host) -> Ranges {
+        let used = self.ports.range((agent, 0)..=(agent, u64::MAX));
+        host.ports
+            .minus(&Ranges::new(used.map(|(_, port)| (*port, *port))))
+    }
+
+    fn add(&mut self, live: &'a Live, role: &'a str, is_service: bool) {
         let agent = live.agent.id.as_str();
-        for used in [&mut self.total, self.agents.entry(agent).or_default()] {
+        for used in [
+            self.totals.entry(role).or_default(),
+            self.agents.entry(agent).or_default(),
+        ] {
             used.all += &live.resources;
             if is_service {
                 used.services += &live.resources;
@@ -76,43 +98,56 @@ impl<'a> Usage<'a> {
     }
 }
 
-/// The placement rules of one job, and where its tasks are.
+/// The placement rules of one version of a job, and where the job's tasks are.
 struct JobRules<'a> {
     job: &'a Job,
+    spec: &'a Spec,
     constraints: Constraints,
     fixed_ports: Ranges,
     /// Agents with any task of the job, including tasks that are being replaced.
     occupied: BTreeSet<&'a str>,
+    /// Agents to which an instance without a task will return for its volumes.
+    awaited: BTreeSet<&'a str>,
     /// Numbers of the tasks that stay, by agent and by the value of the `spread` attribute.
     by_agent: BTreeMap<&'a str, u32>,
     by_value: BTreeMap<&'a str, u32>,
 }
 
 impl<'a> JobRules<'a> {
-    fn new(jobs: &'a Jobs, job: &'a Job) -> Self {
+    fn new(jobs: &'a Jobs, job: &'a Job, spec: &'a Spec) -> Self {
         let mut rules = Self {
             job,
-            constraints: Constraints::of(&job.spec.constraints),
-            fixed_ports: task::fixed_ports(&job.spec),
+            spec,
+            constraints: Constraints::of(&spec.constraints),
+            fixed_ports: task::fixed_ports(spec),
             occupied: BTreeSet::new(),
+            awaited: BTreeSet::new(),
             by_agent: BTreeMap::new(),
             by_value: BTreeMap::new(),
         };
-        if rules.spreads() || job.spec.one_per_agent {
-            rules.occupied = job.live().map(|live| live.agent.id.as_str()).collect();
-            for live in job.runs.iter().filter_map(|run| run.live.as_ref()) {
-                rules.count(&live.agent.id, jobs.hosts.get(&live.agent.id));
+        if rules.spreads() || spec.one_per_agent {
+            for (index, run) in job.used_runs() {
+                let agent = match (&run.live, jobs.binding_claim(spec, index)) {
+                    (Some(live), _) => &live.agent.id,
+                    (None, Some(claim)) => {
+                        rules.awaited.insert(&claim.agent);
+                        &claim.agent
+                    }
+                    (None, None) => continue,
+                };
+                rules.count(agent, jobs.hosts.get(agent));
             }
+            rules.occupied = job.live().map(|live| live.agent.id.as_str()).collect();
         }
         rules
     }
 
     fn spreads(&self) -> bool {
-        self.job.is_service() || self.job.spec.spread.is_some()
+        self.job.is_service() || self.spec.spread.is_some()
     }
 
     fn value_of(&self, host: &'a Host) -> Option<&'a str> {
-        let attribute = self.job.spec.spread.as_ref()?;
+        let attribute = self.spec.spread.as_ref()?;
         host.attributes.get(attribute).map(String::as_str)
     }
 
@@ -131,28 +166,40 @@ struct Round<'a> {
     now: Millis,
     hosts: Vec<(&'a str, &'a Host)>,
     usage: Usage<'a>,
-    rules: BTreeMap<JobId, JobRules<'a>>,
+    /// The quota of the role of the offers, and what the tasks in that role use.
+    quota: Option<&'a Quota>,
+    used: Used,
+    rules: BTreeMap<(JobId, u32), JobRules<'a>>,
 }
 
 impl Placement for Round<'_> {
     fn allows(&self, item: &Item, node: usize) -> bool {
         let (agent, host) = self.hosts[node];
+        // Real offers are already cut down to the quota.
+        if self.jobs.planning && self.quota(item) != QuotaFit::Now {
+            return false;
+        }
         if !host.accepts_tasks() || !item.constrained {
             return host.accepts_tasks();
         }
-        self.rules.get(&item.job).is_some_and(|rules| {
-            let spec = &rules.job.spec;
-            let is_exclusive = spec.one_per_agent || spec.every_agent;
-            rules.constraints.matches(&host.attributes)
-                && !(is_exclusive && rules.occupied.contains(agent))
-                && self.usage.has_ports(agent, host, &rules.fixed_ports)
-        })
+        self.rules
+            .get(&(item.job, item.version))
+            .is_some_and(|rules| {
+                let is_exclusive = rules.spec.one_per_agent || rules.spec.every_agent;
+                let would_displace = (is_exclusive || !rules.fixed_ports.is_empty())
+                    && item.only.is_none()
+                    && rules.awaited.contains(agent);
+                rules.constraints.matches(&host.attributes)
+                    && !would_displace
+                    && !(is_exclusive && rules.occupied.contains(agent))
+                    && self.usage.has_ports(agent, host, &rules.fixed_ports)
+            })
     }
 
     fn penalty(&self, item: &Item, node: usize) -> Penalty {
         let (agent, host) = self.hosts[node];
         let mut penalty = Penalty::default();
-        let Some(rules) = self.rules.get(&item.job) else {
+        let Some(rules) = self.rules.get(&(item.job, item.version)) else {
             return penalty;
         };
         // One crash is no reason to give up the spread of a service.
@@ -161,7 +208,7 @@ impl Placement for Round<'_> {
             let position = run.failed_on.iter().position(|failed| failed == agent);
             penalty.failed = position.map_or(0, |position| position + 1);
         }
-        if rules.job.spec.spread.is_some() {
+        if rules.spec.spread.is_some() {
             let count = |value| rules.by_value.get(value).copied().unwrap_or(0);
             penalty.same_attribute = rules.value_of(host).map_or(u32::MAX, count);
         }
@@ -178,8 +225,11 @@ impl Placement for Round<'_> {
     }
 
     fn quota(&self, item: &Item) -> QuotaFit {
-        let exceeds = |used| self.jobs.quota.exceeded(used, &item.demand).is_some();
-        let Used { all, services } = &self.usage.total;
+        let exceeds = |used| {
+            self.quota
+                .is_some_and(|it| it.exceeded(used, &item.demand).is_some())
+        };
+        let Used { all, services } = &self.used;
         match (exceeds(all), exceeds(services)) {
             (false, _) => QuotaFit::Now,
             (true, false) => QuotaFit::Later,
@@ -189,11 +239,11 @@ impl Placement for Round<'_> {
 
     fn placed(&mut self, item: &Item, node: usize) {
         let (agent, host) = self.hosts[node];
-        self.usage.total.all += &item.demand;
+        self.used.all += &item.demand;
         if item.service {
-            self.usage.total.services += &item.demand;
+            self.used.services += &item.demand;
         }
-        if let Some(rules) = self.rules.get_mut(&item.job) {
+        if let Some(rules) = self.rules.get_mut(&(item.job, item.version)) {
             rules.count(agent, Some(host));
             let ports = rules.fixed_ports.iter();
             let ports = ports.flat_map(|(first, last)| first..=last);
@@ -207,17 +257,22 @@ impl Jobs {
     pub(super) fn place(
         &self,
         now: Millis,
+        role: &str,
         runs: &[(JobId, Index)],
         rooms: &[Room],
     ) -> Vec<(JobId, Index, usize)> {
         if runs.is_empty() {
             return Vec::new();
         }
+        let hosts = self.hosts_for(role);
+        let usage = Usage::of(self);
         let mut round = Round {
             jobs: self,
             now,
             hosts: Vec::new(),
-            usage: Usage::of(self),
+            quota: self.quotas.get(role),
+            used: usage.total(role),
+            usage,
             rules: BTreeMap::new(),
         };
         let mut offered = BTreeMap::new();
@@ -226,7 +281,7 @@ impl Jobs {
         }
         let mut ends = self.expected_ends();
         let mut nodes = Vec::new();
-        for (agent, host) in &self.hosts {
+        for (agent, host) in &hosts {
             let room = offered.get(agent).map(|at| &rooms[*at]);
             let free = room.map(|room| room.free.counts()).unwrap_or_default();
             let (unused, attainable) = round.usage.free_on(agent, host);
@@ -238,17 +293,17 @@ impl Jobs {
                 attainable,
                 ends: ends.remove(agent.as_str()).unwrap_or_default(),
             });
-            round.hosts.push((agent.as_str(), host));
+            round.hosts.push((agent.as_str(), &**host));
         }
         let mut items = Vec::new();
         for (id, index) in runs {
             let Some(job) = self.jobs.get(id) else {
                 continue;
             };
-            let rules = round.rules.entry(*id);
-            let rules = rules.or_insert_with(|| JobRules::new(self, job));
-            let spec = &job.spec;
-            let pin = job.pins.get(*index as usize);
+            let (spec, version) = job.target(*index);
+            let rules = round.rules.entry((*id, version));
+            let rules = rules.or_insert_with(|| JobRules::new(self, job, spec));
+            let pin = self.pin(job, *index);
             let node = |pin: &String| round.hosts.binary_search_by_key(&pin.as_str(), |h| h.0);
             let Ok(only) = pin.map(node).transpose() else {
                 continue;
@@ -257,15 +312,16 @@ impl Jobs {
             items.push(Item {
                 job: *id,
                 index: *index,
+                version,
                 priority: spec.priority,
                 expected: self.expected(*id).filter(|_| !job.is_service()),
-                demand: task::demand(spec),
+                demand: self.demand(spec, *index),
                 service: job.is_service(),
                 replacement: run.is_some_and(|run| run.previous.is_some()),
                 constrained: !spec.constraints.is_empty()
                     || !rules.fixed_ports.is_empty()
                     || spec.one_per_agent
-                    || spec.every_agent,
+                    || only.is_some(),
                 only,
             });
         }
@@ -276,6 +332,22 @@ impl Jobs {
             Some((items[item].job, items[item].index, *room))
         };
         starts.into_iter().filter_map(start).collect()
+    }
+
+    /// The agents with the resources that a role can use.
+    pub(super) fn hosts_for(&self, role: &str) -> Vec<(&String, Cow<'_, Host>)> {
+        let is_default = role == self.default_role();
+        let hosts = self.hosts.iter().map(|(agent, host)| match is_default {
+            true => (agent, Cow::Borrowed(host)),
+            false => (agent, host.for_role(role)),
+        });
+        hosts.collect()
+    }
+
+    /// The only agent on which a run can start, if it is tied to one.
+    pub(super) fn pin<'a>(&'a self, job: &'a Job, index: Index) -> Option<&'a String> {
+        let claim = self.binding_claim(job.target(index).0, index);
+        job.pins.get(index as usize).or(claim.map(|it| &it.agent))
     }
 
     /// When the running batch tasks are expected to free their resources, by agent.
@@ -298,7 +370,7 @@ impl Jobs {
 
     /// Whether the rules of a service let a new instance start before an old one stops.
     pub(super) fn can_overlap(&self, job: &Job) -> bool {
-        let rules = JobRules::new(self, job);
+        let rules = JobRules::new(self, job, &job.spec);
         if job.spec.every_agent {
             return false;
         }
@@ -309,7 +381,8 @@ impl Jobs {
         let runs = job.runs.iter();
         let staying = runs.flat_map(|run| run.live.iter().chain(&run.previous));
         let staying: BTreeSet<&String> = staying.map(|live| &live.agent.id).collect();
-        self.hosts.iter().any(|(agent, host)| {
+        let hosts = self.hosts_for(self.role_of(&job.spec));
+        hosts.iter().any(|(agent, host)| {
             host.accepts_tasks()
                 && rules.constraints.matches(&host.attributes)
                 && host.ports.contains(&rules.fixed_ports)

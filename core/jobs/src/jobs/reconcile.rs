@@ -85,6 +85,7 @@ impl Jobs {
             self.record_missed_end(now, &place, &task);
         }
         self.repeat_kills(now);
+        self.review_claims(true);
         self.review_agents(now);
     }
 
@@ -110,6 +111,8 @@ impl Jobs {
             return;
         }
         let live = task.live(place, now);
+        let claim = self.claims.get(&(spec.name.clone(), index));
+        let is_detached = live.has_volumes && claim.is_none_or(|it| it.agent != task.agent.id);
         // A service can have an old instance that outlives newer attempts.
         let is_abandoned =
             place.number <= run.ended && (!is_service || live.unreachable_since.is_some());
@@ -117,10 +120,14 @@ impl Jobs {
         let stops_first = spec
             .service
             .as_ref()
-            .is_none_or(|service| service.stop_first);
+            .is_none_or(|service| service.stop_first || live.has_volumes);
         if is_abandoned {
             self.kill(task_id, &task.agent.id);
-        } else if run.outcome.is_some() || is_misplaced || (live.killed.is_some() && !stops_first) {
+        } else if run.outcome.is_some()
+            || is_misplaced
+            || is_detached
+            || (live.killed.is_some() && !stops_first)
+        {
             self.stop(id, index, live);
         } else if run.live.is_none() {
             run.live = Some(live);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use caprock_model::Millis;
 
-use super::{Common, Jobs, Learnt};
+use super::{Claim, Common, Jobs, Learnt};
 use crate::job::{Job, JobId, Phase, Run, Version};
 use crate::record::{Key, Stored};
 
@@ -103,6 +103,10 @@ impl Jobs {
                 }
                 None => self.delete_orphan(key),
             },
+            Key::Claim(name, index) => {
+                self.claims
+                    .insert((name.clone(), *index), Claim::decode(value)?);
+            }
             Key::Learnt(name) => {
                 self.learnt.insert(name.clone(), Learnt::decode(value)?);
             }

@@ -88,9 +88,10 @@ impl Jobs {
 
     /// Decides between an instance and its replacement.
     fn resolve_replacement(&mut self, now: Millis, id: JobId, index: Index) {
-        let Some(version) = self.jobs.get(&id).map(|job| job.version) else {
+        let Some(job) = self.jobs.get(&id) else {
             return;
         };
+        let (version, keeps_previous) = (job.target(index).1, job.keeps_previous(index));
         let Some(run) = self.run(id, index) else {
             return;
         };
@@ -107,7 +108,7 @@ impl Jobs {
                 (run.live, run.not_before) = (run.previous.take(), None);
                 self.live.insert((id, index));
             }
-        } else if live.is_some_and(|live| live.stable) {
+        } else if live.is_some_and(|live| live.stable) && !keeps_previous {
             self.stop_previous(id, index);
         } else if let Some(live) = live.filter(|live| is_obsolete(live)) {
             if live.is_healthy() && !previous.is_healthy() {
@@ -123,11 +124,14 @@ impl Jobs {
         let Some(job) = self.jobs.get(&id) else {
             return;
         };
-        let is_outdated = |task: &Live| task.version != job.version;
         let mut candidates = Vec::new();
         let mut in_flight = 0;
         for (index, run) in job.used_runs() {
             let live = run.live.as_ref();
+            if job.keeps_previous(index) && run.is_ready(job.version) {
+                continue;
+            }
+            let is_outdated = |task: &Live| task.version != job.target(index).1;
             let live = live.filter(|live| live.killed.is_none() && run.previous.is_none());
             let obsolete = live.filter(|live| is_outdated(live) || live.draining);
             let is_settled = live.is_some_and(|live| live.stable) || obsolete.is_some();
@@ -143,9 +147,14 @@ impl Jobs {
         let mut replacements = Vec::new();
         for (index, live) in candidates {
             // Stopping first frees nothing that a replacement could use on a draining agent.
-            let stop_first = service.stop_first || (cannot_overlap && !live.draining);
+            let stop_first = service.stop_first
+                || (cannot_overlap && !live.draining)
+                || (live.has_volumes && job.target(index).0.is_stateful());
             // These replacements cost no availability, and a drain has a deadline to meet.
-            let is_free = !live.is_healthy() || (live.draining && !stop_first);
+            // An instance whose agent has not reconnected after a failover may still be serving.
+            let may_return = stop_first && live.lost_since().is_some();
+            let is_down = !live.is_healthy() && !may_return;
+            let is_free = is_down || (live.draining && !stop_first);
             if is_free || slots > 0 {
                 slots -= usize::from(!is_free);
                 replacements.push((index, stop_first));
@@ -180,6 +189,12 @@ impl Jobs {
         }
         let runs = job.used_runs();
         let ready = runs.filter(|(_, run)| run.is_ready(job.version)).count();
+        let canaries = job.canaries();
+        if canaries > 0 && job.ready_canaries() == canaries {
+            // No deadline applies while the update waits for promotion.
+            (job.progress.since, job.progress.stalled) = (None, false);
+            return;
+        }
         if ready == job.used_runs().count() {
             (job.progress.since, job.progress.stalled) = (None, false);
             if job.fallback.take().is_some() {

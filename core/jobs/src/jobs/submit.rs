@@ -1,6 +1,6 @@
 //! Submission: validation, the resolution of dependencies, and the lookup of jobs by name.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use caprock_model::Millis;
@@ -67,6 +67,7 @@ impl Jobs {
             positions.entry(&spec.name).or_default().push(at);
         }
         let ids = self.assign_ids(&specs, &positions)?;
+        self.check_roles(&specs)?;
         let dependencies = (0..specs.len()).map(|at| self.resolve(at, &specs, &ids, &positions));
         let dependencies: Vec<Vec<Dependency>> = dependencies.collect::<Result<_, _>>()?;
         if let Some(at) = find_cycle(&ids, &dependencies) {
@@ -129,6 +130,7 @@ impl Jobs {
             if let Some(field) = spec.newer_field() {
                 self.require_upgraded(&format!("the field '{field}'"))?;
             }
+            self.check_claims(spec)?;
             let is_first = positions[spec.name.as_str()].first() == Some(&at);
             if !is_first && (spec.service.is_some() || spec.schedule.is_some()) {
                 return Err(Refusal::Conflict(format!(
@@ -144,9 +146,12 @@ impl Jobs {
         Ok(ids)
     }
 
-    /// The user of the service or schedule that submitting this specification would update.
-    pub fn user_of_replaced(&self, spec: &Spec) -> Option<&str> {
-        Some(&self.updatable_named(&spec.name)?.spec.user)
+    /// The users whose service, schedule or volumes a specification would take over.
+    pub fn users_of_replaced(&self, spec: &Spec) -> BTreeSet<&str> {
+        let job = self.updatable_named(&spec.name).map(|job| &job.spec.user);
+        let claims = self.claims_of(&spec.name).filter(|_| spec.is_stateful());
+        let users = claims.map(|(_, claim)| &claim.user).chain(job);
+        users.map(String::as_str).collect()
     }
 
     /// The service or schedule that a specification updates.
@@ -167,7 +172,7 @@ impl Jobs {
         )))
     }
 
-    fn updatable_named(&self, name: &str) -> Option<&Job> {
+    pub(super) fn updatable_named(&self, name: &str) -> Option<&Job> {
         let job = self.jobs.get(self.updatable.get(name)?);
         job.filter(|job| job.is_updatable())
     }

@@ -1,10 +1,14 @@
 //! Tests of the job runner on an in-memory cluster whose leader can die at any moment.
 
+mod canaries;
 mod lifecycle;
 mod limits;
 mod placement;
+mod plans;
 mod records;
+mod roles;
 mod rollouts;
+mod volumes;
 mod world;
 
 use proptest::prelude::*;
@@ -16,7 +20,7 @@ use crate::view::State;
 use world::World;
 
 #[test]
-fn fifty_jobs_run_once_each_within_what_there_is() {
+fn fifty_jobs_run_once_each_without_overcommitting() {
     let mut world = World::new(&[3, 2]);
     let ids: Vec<JobId> = (0..50)
         .map(|n| world.submit(&format!("job-{n}"), "ok 3", |_| {}))
@@ -45,7 +49,7 @@ fn an_array_counts_its_tasks_and_a_failure_fails_the_job() {
 }
 
 #[test]
-fn attempts_wait_twice_as_long_each_time() {
+fn backoff_doubles_with_each_attempt() {
     let mut world = World::new(&[4]);
     let begun = world.now;
     let id = world.submit("bad", "fail 1", |spec| {
@@ -60,7 +64,7 @@ fn attempts_wait_twice_as_long_each_time() {
 }
 
 #[test]
-fn jobs_wait_for_those_they_name() {
+fn jobs_wait_for_their_dependencies() {
     let mut world = World::new(&[4]);
     world.submit("first", "ok 20", |_| {});
     let second = world.submit("second", "ok 1", |spec| {
@@ -149,7 +153,7 @@ fn a_schedule_follows_steps_of_the_wall_clock() {
 }
 
 #[test]
-fn a_schedule_does_not_overlap_unless_it_may() {
+fn scheduled_runs_overlap_only_if_allowed() {
     let mut world = World::new(&[4]);
     let every_minute = |spec: &mut Spec| spec.schedule = Some("* * * * *".to_owned());
     world.submit("slow", "ok 150", every_minute);
@@ -221,7 +225,7 @@ fn service(spec: &mut Spec) {
 }
 
 #[test]
-fn a_service_is_kept_running_under_every_leader() {
+fn a_service_keeps_running_across_failovers() {
     let mut world = World::new(&[4, 4]);
     let id = world.submit("web", "ok 30", |spec| {
         service(spec);
@@ -240,7 +244,7 @@ fn a_service_is_kept_running_under_every_leader() {
 }
 
 #[test]
-fn an_update_replaces_one_instance_after_another_and_keeps_all_up() {
+fn an_update_replaces_instances_one_by_one_without_downtime() {
     let mut world = World::new(&[8]);
     let id = world.submit("web", "ok 5000", |spec| {
         service(spec);
@@ -344,7 +348,7 @@ fn removed_framework_continues_with_a_new_id() {
 }
 
 #[test]
-fn old_jobs_are_forgotten_and_their_records_too() {
+fn old_jobs_are_deleted_with_their_records() {
     let mut world = World::new(&[1000]);
     let count = FINISHED_JOBS_MAX + 10;
     for _ in 0..count {

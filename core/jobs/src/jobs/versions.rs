@@ -16,6 +16,7 @@ impl Jobs {
     /// Applies a new submission to the service or schedule with the same ID.
     pub(super) fn resubmit(&mut self, now: Millis, new: Job) {
         let id = new.id;
+        self.roles.note(&new);
         self.unlink_dependencies(id);
         let Some(job) = self.jobs.get_mut(&id) else {
             return;
@@ -78,6 +79,8 @@ impl Jobs {
         job.fallback.get_or_insert(Fallback { spec, version });
         job.versions = job.versions.max(version) + 1;
         (job.version, job.update_failed) = (job.versions, String::new());
+        job.unpromoted = job.spec.service.as_ref().is_some_and(|it| it.canaries > 0);
+        self.roles.note(job);
         self.changed.insert(Key::Job(id));
         self.record_version(now, id);
         self.restart_progress(id);
@@ -140,11 +143,17 @@ impl Jobs {
             )));
         };
         let spec = Arc::new(target.with_count(job.spec.count));
+        self.check_claims(&spec)?;
+        // Asking for the version that is being tried must not promote it.
+        let changes_version = !job.spec.has_same_tasks(&spec);
         self.unlink_dependencies(id);
         if let Some(job) = self.jobs.get_mut(&id) {
             job.pending = None;
         }
         self.update_service(now, id, spec);
+        if changes_version {
+            self.skip_canaries(id);
+        }
         Ok(())
     }
 

@@ -7,7 +7,7 @@ use caprock_model::DurationMs;
 use serde::{Deserialize, Serialize};
 
 use super::{Stored, is_default};
-use crate::spec::{Fetch, Health, Megabytes, Service, Span, Spec};
+use crate::spec::{Fetch, File, Health, Megabytes, Service, Span, Spec, Volume};
 
 /// A duration, stored as `90secs` or `1500ms`.
 #[derive(Serialize, Deserialize, Clone, Copy, PartialEq)]
@@ -107,6 +107,40 @@ pub(crate) struct SpecRecord {
     one_per_agent: bool,
     #[serde(default, skip_serializing_if = "is_default")]
     every_agent: bool,
+    /// By position in `fetch`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    fetch_sha256: BTreeMap<usize, String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    role: Option<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    secrets: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    image_secret: Option<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    text_files: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    secret_files: BTreeMap<String, String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    volumes: Vec<VolumeRecord>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    network: Option<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    container_ports: BTreeMap<String, u16>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    stop_signal: Option<String>,
+}
+
+#[derive(Serialize, Deserialize, PartialEq)]
+struct VolumeRecord {
+    path: String,
+    #[serde(default, skip_serializing_if = "is_default")]
+    name: Option<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    size: Option<f64>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    host_path: Option<String>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    read_only: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -123,6 +157,8 @@ struct ServiceRecord {
     progress_deadline: Option<Duration>,
     #[serde(default, skip_serializing_if = "is_default")]
     stop_delay: Option<Duration>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    canaries: u32,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -149,6 +185,16 @@ impl Stored for Arc<Spec> {
         let spec = Spec::clone(self);
         let executable = (0..spec.fetch.len()).filter(|at| spec.fetch[*at].executable);
         let fetch_executable = executable.collect();
+        let checksums = spec.fetch.iter().enumerate();
+        let checksums = checksums.filter_map(|(at, fetch)| Some((at, fetch.sha256.clone()?)));
+        let fetch_sha256 = checksums.collect();
+        let (mut text_files, mut secret_files) = (BTreeMap::new(), BTreeMap::new());
+        for (path, file) in spec.files {
+            match file {
+                File::Text(text) => text_files.insert(path, text),
+                File::Secret(name) => secret_files.insert(path, name),
+            };
+        }
         let ports = spec.named_ports.into_iter();
         let ports = ports.map(|(name, port)| (name, port.fixed().unwrap_or(0)));
         SpecRecord {
@@ -185,6 +231,16 @@ impl Stored for Arc<Spec> {
             spread: spec.spread,
             one_per_agent: spec.one_per_agent,
             every_agent: spec.every_agent,
+            fetch_sha256,
+            role: spec.role,
+            secrets: spec.secrets,
+            image_secret: spec.image_secret,
+            text_files,
+            secret_files,
+            volumes: spec.volumes.into_iter().map(store_volume).collect(),
+            network: spec.network,
+            container_ports: spec.container_ports,
+            stop_signal: spec.stop_signal,
         }
     }
 
@@ -195,6 +251,15 @@ impl Stored for Arc<Spec> {
                 fetch.executable = true;
             }
         }
+        for (at, sha256) in record.fetch_sha256 {
+            if let Some(fetch) = fetch.get_mut(at) {
+                fetch.sha256 = Some(sha256);
+            }
+        }
+        let texts = record.text_files.into_iter();
+        let texts = texts.map(|(path, text)| (path, File::Text(text)));
+        let secrets = record.secret_files.into_iter();
+        let secrets = secrets.map(|(path, name)| (path, File::Secret(name)));
         let ports = record.named_ports.into_iter();
         Arc::new(Spec {
             name: record.name,
@@ -229,7 +294,35 @@ impl Stored for Arc<Spec> {
             spread: record.spread,
             one_per_agent: record.one_per_agent,
             every_agent: record.every_agent,
+            role: record.role,
+            secrets: record.secrets,
+            image_secret: record.image_secret,
+            files: texts.chain(secrets).collect(),
+            volumes: record.volumes.into_iter().map(load_volume).collect(),
+            network: record.network,
+            container_ports: record.container_ports,
+            stop_signal: record.stop_signal,
         })
+    }
+}
+
+fn store_volume(volume: Volume) -> VolumeRecord {
+    VolumeRecord {
+        path: volume.path,
+        name: volume.name,
+        size: volume.size.map(|size| size.0),
+        host_path: volume.host_path,
+        read_only: volume.read_only,
+    }
+}
+
+fn load_volume(record: VolumeRecord) -> Volume {
+    Volume {
+        path: record.path,
+        name: record.name,
+        size: record.size.map(Megabytes),
+        host_path: record.host_path,
+        read_only: record.read_only,
     }
 }
 
@@ -250,6 +343,7 @@ fn store_service(service: Service) -> ServiceRecord {
         min_healthy_time: service.min_healthy_time.map(store),
         progress_deadline: service.progress_deadline.map(store),
         stop_delay: service.stop_delay.map(store),
+        canaries: service.canaries,
     }
 }
 
@@ -270,5 +364,6 @@ fn load_service(record: ServiceRecord) -> Service {
         min_healthy_time: record.min_healthy_time.map(load),
         progress_deadline: record.progress_deadline.map(load),
         stop_delay: record.stop_delay.map(load),
+        canaries: record.canaries,
     }
 }

@@ -129,6 +129,7 @@ impl Restorer {
             Chunk::Quota(config) => self.registry.put_quota(config),
             Chunk::Weight(info) => self.registry.put_weight(info),
             Chunk::Audit(record) => self.registry.put_audit_record(record.clone()),
+            Chunk::Secret(record) => self.registry.put_secret(record),
             Chunk::Job(record) => self.registry.put_job_record(record),
             Chunk::Authorities(_) | Chunk::JoinToken(_) | Chunk::Certificate(_) => {
                 Arc::make_mut(&mut self.registry.identities).add_record(chunk);

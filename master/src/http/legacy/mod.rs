@@ -97,6 +97,8 @@ pub async fn handle(
         | Endpoint::Log
         | Endpoint::AgentProxy
         | Endpoint::Jobs
+        | Endpoint::JobPlan
+        | Endpoint::Secrets
         | Endpoint::JobQueue => reply::status_line(StatusCode::NOT_FOUND),
     }
 }

@@ -112,6 +112,19 @@ fn new_fields_are_stored_and_wait_for_all_masters_to_be_upgraded() {
         r#""command":"x","count":0,"service":{}"#,
         r#""command":"x","service":{"min_healthy_time":"0s"}"#,
         r#""command":"x","service":{"progress_deadline":"1h"}"#,
+        r#""command":"x","service":{"canaries":1}"#,
+        r#""command":"x","role":"ml""#,
+        r#""command":"x","secrets":{"A":"b"}"#,
+        r#""command":"x","image":"i","image_secret":"login""#,
+        r#""command":"x","files":{"a":"text","/b":{"secret":"c"}}"#,
+        r#""command":"x","volumes":{"path":"a","host_path":"/a","read_only":true}"#,
+        r#""command":"x","volumes":{"path":"a","name":"b","size":"1G"},"service":{}"#,
+        r#""command":"x","network":"bridge","named_ports":{"a":0},"container_ports":{"a":80}"#,
+        r#""command":"x","stop_signal":"int""#,
+        &format!(
+            r#""command":"x","fetch":["a",{{"uri":"b","sha256":"{:064}"}}]"#,
+            7
+        ),
     ] {
         let json = format!(r#"{{"name":"a","user":"me",{fields}}}"#);
         let spec: Arc<Spec> = serde_json::from_str(&json).unwrap();

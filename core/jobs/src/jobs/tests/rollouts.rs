@@ -8,7 +8,7 @@ use crate::spec::{Health, Service, Span};
 use crate::view::RolloutState;
 use crate::{Action, JobId, Spec};
 
-fn web(command: &str, count: u32) -> Spec {
+pub(super) fn web(command: &str, count: u32) -> Spec {
     let health = Health {
         command: Some("true".to_owned()),
         ..Health::default()
@@ -24,13 +24,13 @@ fn web(command: &str, count: u32) -> Spec {
     }
 }
 
-fn deploy(world: &mut World, spec: Spec) -> JobId {
+pub(super) fn deploy(world: &mut World, spec: Spec) -> JobId {
     let id = world.submit_all(vec![spec]).unwrap()[0];
     world.run(60);
     id
 }
 
-fn state(world: &World, id: JobId) -> RolloutState {
+pub(super) fn state(world: &World, id: JobId) -> RolloutState {
     world.detail(id).rollout.unwrap().state
 }
 

@@ -47,9 +47,9 @@ pub struct World {
     offers: BTreeMap<String, String>,
     suppressed: bool,
     serial: u64,
-    /// Every task that was ever started, with what its command says.
+    /// Every task that was ever started, with its command.
     pub started: Vec<(String, String)>,
-    /// After so many calls the leader dies, and the rest of a step is lost.
+    /// The leader dies after this many calls, and the rest of the step is lost.
     pub dies_after: Option<usize>,
 }
 
@@ -61,7 +61,7 @@ pub fn spec(name: &str, command: &str) -> Spec {
 
 pub fn host(cpus: u32) -> Host {
     Host {
-        total: Quantities::parse(&format!("cpus:{cpus};mem:1000000;ports:10")).unwrap(),
+        total: Quantities::parse(&format!("cpus:{cpus};mem:1000000;disk:1000;ports:10")).unwrap(),
         ports: Ranges::new([(100, 109)]),
         ..Host::default()
     }
@@ -79,7 +79,10 @@ impl World {
             records: BTreeMap::new(),
             changes: Vec::new(),
             agents: agents.collect(),
-            quota: Quota::default(),
+            quota: Quota {
+                role: "jobs".to_owned(),
+                ..Quota::default()
+            },
             staggered: false,
             lost: BTreeSet::new(),
             tasks: BTreeMap::new(),
@@ -157,7 +160,7 @@ impl World {
         let hosts = self.agents.clone().into_iter();
         self.jobs
             .update_hosts(hosts.map(|(id, host)| (id, Some(host))));
-        self.jobs.set_quota(self.quota.clone());
+        self.jobs.set_quotas([self.quota.clone()]);
     }
 
     pub fn detail(&self, id: JobId) -> Detail {
@@ -260,6 +263,20 @@ impl World {
         self.apply_effects();
     }
 
+    /// Removes an agent with its tasks, and returns it.
+    pub fn remove(&mut self, agent: &str) -> Host {
+        self.tasks.retain(|_, task| task.agent != agent);
+        self.jobs.update_hosts([(agent.to_owned(), None)]);
+        let host = self.agents.remove(agent).unwrap();
+        self.reconcile();
+        host
+    }
+
+    /// Makes a task fail.
+    pub fn crash(&mut self, task: &str) {
+        self.tasks.get_mut(task).unwrap().ends = Some((self.now, TaskState::TaskFailed));
+    }
+
     fn run_tasks(&mut self) {
         let mut news = Vec::new();
         for (id, task) in &mut self.tasks {
@@ -308,8 +325,9 @@ impl World {
     fn share(&self, agent: &str) -> Resources {
         let host = &self.agents[agent];
         let ours = host.total.clone() - &host.foreign;
-        let (cpus, mem) = (ours.get("cpus"), ours.get("mem"));
-        Resources::parse(&format!("cpus:{cpus};mem:{mem};ports:[100-109]"), "*").unwrap()
+        let [cpus, mem, disk] = ["cpus", "mem", "disk"].map(|name| ours.get(name));
+        let text = format!("cpus:{cpus};mem:{mem};disk:{disk};ports:[100-109]");
+        Resources::parse(&text, "*").unwrap() + &host.volumes
     }
 
     /// Like the allocator, cuts an offer down to what the quota allows.
@@ -418,6 +436,12 @@ impl World {
             .offers
             .remove(&accept.offer_ids[0].value)
             .expect("an open offer");
+        for create in accept.operations.iter().flat_map(|it| &it.create) {
+            let volumes = Resources::from_protos(&create.volumes).unwrap();
+            let host = self.agent(&agent);
+            host.total -= &volumes.counts();
+            host.volumes += &volumes;
+        }
         let launches = accept
             .operations
             .into_iter()

@@ -1,0 +1,86 @@
+//! `caprock job plan`: what submitting files would change, and where the tasks would run.
+
+use std::process::ExitCode;
+
+use caprock_jobs::plan::{AgentTasks, Change, Plan, PlannedAction};
+use http::Method;
+
+use super::{Client, file};
+use crate::block_on;
+use crate::cli::PlanFlags;
+use crate::output::{self, Format};
+
+/// The exit status if some tasks cannot start now. 2 is that of a usage error.
+const HAS_TO_WAIT: u8 = 3;
+/// Maximum number of agents in one line.
+const AGENTS_SHOWN: usize = 10;
+
+pub fn run(flags: &PlanFlags) -> anyhow::Result<ExitCode> {
+    let user = flags.user.clone().unwrap_or_else(crate::user::current);
+    let json = serde_json::to_string(&file::read_all(&flags.files, &user)?)?;
+    let client = Client::new(&flags.query.target);
+    let plans: Vec<Plan> = block_on(client.send(Method::POST, "/job-plan", json))??;
+    match flags.query.output {
+        Format::Json => output::print_one(&plans)?,
+        Format::Table => {
+            for line in plans.iter().flat_map(describe) {
+                output::write_out(format!("{}\n", output::visible(&line)).as_bytes())?;
+            }
+        }
+    }
+    Ok(match plans.iter().any(|plan| plan.unplaced > 0) {
+        true => ExitCode::from(HAS_TO_WAIT),
+        false => ExitCode::SUCCESS,
+    })
+}
+
+fn describe(plan: &Plan) -> Vec<String> {
+    let action = match plan.action {
+        PlannedAction::Create => "create",
+        PlannedAction::Update => "update",
+        PlannedAction::Unchanged => "unchanged",
+    };
+    let mut lines = vec![format!("{}: {action}", plan.name)];
+    lines.extend(plan.changes.iter().map(change));
+    for (verb, agents) in [("starts", &plan.starts), ("stops", &plan.stops)] {
+        lines.extend((!agents.is_empty()).then(|| format!("  {verb} {}", tasks_on(agents))));
+    }
+    if plan.unplaced > 0 {
+        lines.push(format!(
+            "  {} cannot start now: {}",
+            tasks(plan.unplaced),
+            plan.reason
+        ));
+    } else if plan.action == PlannedAction::Update && plan.starts.len() + plan.stops.len() == 0 {
+        lines.push("  starts and stops no task".to_owned());
+    }
+    lines.extend(plan.notes.iter().map(|note| format!("  note: {note}")));
+    lines
+}
+
+fn change(Change { field, old, new }: &Change) -> String {
+    match (old.is_null(), new.is_null()) {
+        (true, _) => format!("  + {field}: {new}"),
+        (_, true) => format!("  - {field}: {old}"),
+        _ => format!("  ~ {field}: {old} -> {new}"),
+    }
+}
+
+fn tasks(count: usize) -> String {
+    format!("{count} task{}", if count == 1 { "" } else { "s" })
+}
+
+fn tasks_on(agents: &[AgentTasks]) -> String {
+    let shown = agents.iter().take(AGENTS_SHOWN);
+    let mut shown: Vec<String> = shown
+        .map(|it| format!("{} on {}", it.tasks, it.hostname))
+        .collect();
+    if agents.len() > AGENTS_SHOWN {
+        shown.push(format!(
+            "the rest on {} more agents",
+            agents.len() - AGENTS_SHOWN
+        ));
+    }
+    let total = agents.iter().map(|agent| agent.tasks).sum();
+    format!("{}: {}", tasks(total), shown.join(", "))
+}

@@ -1,0 +1,155 @@
+//! `caprock secret set`, `list` and `delete`.
+
+use std::fs::File;
+use std::io::{self, IsTerminal, Read};
+use std::path::Path;
+use std::process::ExitCode;
+
+use anyhow::{Context, ensure};
+use http::Method;
+use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, tcgetattr, tcsetattr};
+use serde::{Deserialize, Serialize};
+
+use super::job::Client;
+use crate::block_on;
+use crate::cli::{QueryFlags, SecretCommand, SecretFlags};
+use crate::output::{self, Format, Row};
+
+/// The masters' limit. Checking it here keeps a mistaken `--file` from being read to its end.
+const VALUE_BYTES_MAX: u64 = 64 * 1024;
+/// A terminal silently drops the rest of a longer line.
+const LINE_BYTES_MAX: usize = 4095;
+const CTRL_C: u8 = 3;
+
+#[derive(Deserialize, Serialize)]
+struct SecretRow {
+    name: String,
+    version: u64,
+    updated_at: i64,
+    principal: String,
+}
+
+impl Row for SecretRow {
+    const TITLES: &'static [&'static str] = &["NAME", "VERSION", "UPDATED", "BY"];
+
+    fn cells(&self) -> Vec<String> {
+        let (version, updated) = (self.version.to_string(), output::utc(self.updated_at));
+        vec![self.name.clone(), version, updated, self.principal.clone()]
+    }
+}
+
+#[derive(Deserialize, Serialize)]
+struct Changed {
+    name: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    version: Option<u64>,
+    #[serde(skip_serializing)]
+    warning: Option<String>,
+}
+
+pub fn run(flags: &SecretFlags) -> anyhow::Result<ExitCode> {
+    match &flags.command {
+        SecretCommand::Set { name, file, query } => {
+            let value = read_value(name, file.as_deref())?;
+            let (client, path) = (Client::new(&query.target), format!("/secrets/{name}"));
+            report(&block_on(client.put_bytes(&path, value))??, query)?;
+        }
+        SecretCommand::List(query) => {
+            let rows: Vec<SecretRow> = block_on(Client::new(&query.target).get("/secrets"))??;
+            output::print(query.output, &rows, "secrets")?;
+        }
+        SecretCommand::Delete { name, force, query } => {
+            let path = format!("/secrets/{name}?force={force}");
+            let client = Client::new(&query.target);
+            report(
+                &block_on(client.send(Method::DELETE, &path, String::new()))??,
+                query,
+            )?;
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn report(changed: &Changed, query: &QueryFlags) -> anyhow::Result<()> {
+    if let Some(warning) = &changed.warning {
+        eprintln!("warning: {}", output::visible(warning));
+    }
+    let outcome = match changed.version {
+        _ if query.output == Format::Json => return output::print_one(changed),
+        None => "deleted".to_owned(),
+        Some(1) => "created".to_owned(),
+        Some(version) => format!("version {version}; running tasks keep the previous value"),
+    };
+    output::write_out(format!("secret {}: {outcome}\n", changed.name).as_bytes())
+}
+
+fn read_value(name: &str, file: Option<&Path>) -> anyhow::Result<Vec<u8>> {
+    let read = |source: &mut dyn Read| {
+        let mut value = Vec::new();
+        source.take(VALUE_BYTES_MAX + 3).read_to_end(&mut value)?;
+        Ok::<_, io::Error>(value)
+    };
+    let value = match file {
+        Some(path) => File::open(path)
+            .and_then(|mut file| read(&mut file))
+            .with_context(|| format!("cannot read {}", path.display()))?,
+        None if io::stdin().is_terminal() => without_line_break(prompt(name)?),
+        None => without_line_break(read(&mut io::stdin()).context("cannot read standard input")?),
+    };
+    ensure!(
+        !value.is_empty(),
+        "the value is empty: pipe it into this command, or use --file"
+    );
+    ensure!(
+        value.len() as u64 <= VALUE_BYTES_MAX,
+        "the value is larger than {VALUE_BYTES_MAX} bytes, the limit of a secret"
+    );
+    Ok(value)
+}
+
+/// Removes the line break that `echo` adds. Binary data and several lines stay as they are.
+fn without_line_break(value: Vec<u8>) -> Vec<u8> {
+    let text = std::str::from_utf8(&value).ok();
+    let line = text.and_then(|it| it.strip_suffix("\r\n").or(it.strip_suffix('\n')));
+    let line = line.filter(|line| !line.contains(['\n', '\0']));
+    line.map(Vec::from).unwrap_or(value)
+}
+
+/// Reads one line without echo. Ctrl-C ends the line, so that the terminal is always restored.
+fn prompt(name: &str) -> anyhow::Result<Vec<u8>> {
+    let mut stdin = io::stdin();
+    let usual = tcgetattr(&stdin)?;
+    let mut hidden = usual.clone();
+    hidden.local_modes -= LocalModes::ECHO | LocalModes::ISIG;
+    hidden.special_codes[SpecialCodeIndex::VEOL] = CTRL_C;
+    tcsetattr(&stdin, OptionalActions::Flush, &hidden)?;
+    eprint!("Value of {name}: ");
+    let mut line = vec![0; 2 * LINE_BYTES_MAX];
+    let length = stdin.read(&mut line);
+    // Further lines of pasted text must not reach the shell.
+    let is_longer = rustix::io::ioctl_fionread(&stdin).is_ok_and(|pending| pending > 0);
+    tcsetattr(&stdin, OptionalActions::Flush, &usual)?;
+    eprintln!();
+    line.truncate(length?);
+    ensure!(line.last() != Some(&CTRL_C), "interrupted");
+    ensure!(
+        !is_longer && line.len() < LINE_BYTES_MAX,
+        "the value is too long for a prompt, or has several lines: use --file"
+    );
+    Ok(line)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_single_line_of_text_loses_its_line_break() {
+        for line in ["a b ", "a b \n", "a b \r\n"] {
+            assert_eq!(without_line_break(line.into()), b"a b ");
+        }
+        for kept in [&b"a\nb\n"[..], b"\xff\n", b"a\n\n"] {
+            assert_eq!(without_line_break(kept.to_vec()), kept);
+        }
+    }
+}

@@ -1,0 +1,238 @@
+//! Ties the instances of services to the agents that hold their persistent volumes.
+//!
+//! A claim is written before the first launch of an instance. It belongs to the name of the
+//! service, so it outlives scaling and cancellation. The runner never destroys a volume: a claim
+//! ends when an operator has destroyed its volumes, or when a user detaches the instance.
+
+use caprock_model::faults::{self, Fault};
+use caprock_model::{Millis, Quantities, Resource, Scalar};
+use caprock_proto::mesos::v1::TaskState;
+
+use super::end::End;
+use super::submit::invalid;
+use super::{Jobs, Refusal};
+use crate::cluster::Host;
+use crate::job::{Index, JobId, Killed};
+use crate::record::Key;
+use crate::spec::Spec;
+use crate::task::{self, volumes};
+use crate::view::VolumeSummary;
+
+/// Where the volumes of one instance are.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Claim {
+    pub agent: String,
+    pub hostname: String,
+    /// The user whose task last had the volumes.
+    pub user: String,
+    pub role: String,
+    /// The agent has been seen with the volumes. Until then the launch may have been lost.
+    pub created: bool,
+}
+
+impl Claim {
+    fn volumes_on<'a>(
+        &'a self,
+        host: &'a Host,
+        (name, index): &(String, Index),
+    ) -> impl Iterator<Item = (&'a str, &'a Resource)> + use<'a> {
+        volumes::of_instance(&host.volumes, &self.role, name, *index)
+    }
+}
+
+impl Jobs {
+    pub(super) fn claim(&self, name: &str, index: Index) -> Option<&Claim> {
+        self.claims.get(&(name.to_owned(), index))
+    }
+
+    pub(super) fn claims_of(&self, name: &str) -> impl Iterator<Item = (&(String, Index), &Claim)> {
+        let name = name.to_owned();
+        self.claims.range((name.clone(), 0)..=(name, Index::MAX))
+    }
+
+    /// The claim that decides where a run starts.
+    pub(super) fn binding_claim(&self, spec: &Spec, index: Index) -> Option<&Claim> {
+        if !spec.is_stateful() || faults::is(Fault::ForgetClaims) {
+            return None;
+        }
+        let claim = self.claim(&spec.name, index)?;
+        let key = (spec.name.clone(), index);
+        let has_volumes = |host| claim.volumes_on(host, &key).next().is_some();
+        (claim.created || self.hosts.get(&claim.agent).is_some_and(has_volumes)).then_some(claim)
+    }
+
+    /// What the task of a run needs, including disk space for the volumes that it lacks.
+    pub(super) fn demand(&self, spec: &Spec, index: Index) -> Quantities {
+        let mut demand = task::demand(spec);
+        for (_, name, size) in spec.persistent_volumes() {
+            let key = (spec.name.clone(), index);
+            let exists = self.binding_claim(spec, index).is_some_and(|claim| {
+                let host = self.hosts.get(&claim.agent);
+                host.is_some_and(|host| claim.volumes_on(host, &key).any(|it| it.0 == name))
+            });
+            if !exists {
+                demand.put("disk".into(), Scalar::from_f64(size.0));
+            }
+        }
+        demand
+    }
+
+    /// Records that an instance is about to be launched with its volumes on an agent.
+    pub(super) fn claim_agent(&mut self, spec: &Spec, index: Index, agent: &str) {
+        let claim = Claim {
+            agent: agent.to_owned(),
+            hostname: self.hosts.get(agent).map_or("", Host::hostname).to_owned(),
+            user: spec.user.clone(),
+            role: self.role_of(spec).to_owned(),
+            created: self.binding_claim(spec, index).is_some(),
+        };
+        self.set_claim((spec.name.clone(), index), Some(claim));
+    }
+
+    fn set_claim(&mut self, key: (String, Index), claim: Option<Claim>) {
+        if self.claims.get(&key) != claim.as_ref() {
+            self.changed.insert(Key::Claim(key.0.clone(), key.1));
+            match claim {
+                Some(claim) => self.claims.insert(key, claim),
+                None => self.claims.remove(&key),
+            };
+        }
+    }
+
+    /// Compares the claims with the volumes that the agents have. `settled` means that no launch is
+    /// in flight, so volumes that do not exist by now will not be created.
+    pub(super) fn review_claims(&mut self, settled: bool) {
+        if !self.hosts_known {
+            return;
+        }
+        let mut changes = Vec::new();
+        for (key, claim) in &self.claims {
+            let has_volumes = |host| claim.volumes_on(host, key).next().is_some();
+            let holder = match self.hosts.get_key_value(&claim.agent) {
+                Some((agent, host)) => has_volumes(host).then_some(agent),
+                // An agent that registers with a new ID may bring its volumes along.
+                None => self.hosts.iter().find_map(|(agent, host)| {
+                    (host.hostname() == claim.hostname && has_volumes(host)).then_some(agent)
+                }),
+            };
+            let is_known = self.hosts.contains_key(&claim.agent);
+            match holder {
+                Some(agent) if claim.created && *agent == claim.agent => {}
+                Some(agent) => {
+                    let mut claim = claim.clone();
+                    (claim.agent, claim.created) = (agent.clone(), true);
+                    changes.push((key.clone(), Some(claim)));
+                }
+                None if is_known && (claim.created || settled) => changes.push((key.clone(), None)),
+                None => {}
+            }
+        }
+        for (key, claim) in changes {
+            self.set_claim(key, claim);
+            self.revive = true;
+        }
+    }
+
+    /// Rejects a specification that could not use the volumes that its instances already have.
+    pub(super) fn check_claims(&self, spec: &Spec) -> Result<(), Refusal> {
+        if !spec.is_stateful() {
+            return Ok(());
+        }
+        let role = self.role_of(spec);
+        if role == "*" {
+            let text = "persistent volumes cannot be reserved for the role '*': set another role";
+            return Err(invalid(spec, "role", text.to_owned()));
+        }
+        if let Some((_, claim)) = self.claims_of(&spec.name).find(|it| it.1.role != role) {
+            let text = format!(
+                "its volumes are reserved for the role '{}': keep that role, or use another name",
+                claim.role
+            );
+            return Err(invalid(spec, "role", text));
+        }
+        for volume in self.volumes_of(&spec.name) {
+            let mut requested = spec.persistent_volumes();
+            let requested = requested.find(|(_, name, _)| *name == volume.name);
+            if let (Some((.., size)), Some(actual)) = (requested, volume.size_mb)
+                && volume.index < spec.count
+                && Scalar::from_f64(size.0) > Scalar::from_f64(actual)
+            {
+                let text = format!(
+                    "the volume {} on {} has {actual} MB and is not resized: keep its size, or \
+                     enlarge it first with the operator call GROW_VOLUME",
+                    volume.id, volume.hostname
+                );
+                return Err(invalid(spec, "volumes", text));
+            }
+        }
+        Ok(())
+    }
+
+    /// The persistent volumes of a service, including those that no instance uses.
+    pub fn volumes_of_service(&self, id: JobId) -> Vec<VolumeSummary> {
+        let service = self.jobs.get(&id).filter(|job| job.is_service());
+        service.map_or_else(Vec::new, |job| self.volumes_of(&job.spec.name))
+    }
+
+    fn volumes_of(&self, name: &str) -> Vec<VolumeSummary> {
+        let mut summaries = Vec::new();
+        for (key, claim) in self.claims_of(name) {
+            let summary = |volume: &str, size_mb| VolumeSummary {
+                index: key.1,
+                name: volume.to_owned(),
+                id: volumes::id_prefix(name, key.1) + volume,
+                agent_id: claim.agent.clone(),
+                hostname: claim.hostname.clone(),
+                size_mb,
+            };
+            match self.hosts.get(&claim.agent) {
+                Some(host) => {
+                    for (volume, entry) in claim.volumes_on(host, key) {
+                        summaries.push(summary(volume, entry.scalar().map(Scalar::to_f64)));
+                    }
+                }
+                None => summaries.push(summary("*", None)),
+            }
+        }
+        summaries
+    }
+
+    /// Lets an instance whose agent is unavailable start elsewhere with empty volumes.
+    pub(super) fn detach(&mut self, now: Millis, id: JobId, index: Index) -> Result<(), Refusal> {
+        let job = self.jobs.get(&id);
+        let name = job.map(|job| job.spec.name.clone()).unwrap_or_default();
+        let Some(claim) = self.claim(&name, index) else {
+            return Err(Refusal::Conflict(format!(
+                "instance {index} of '{name}' has no volumes: see 'caprock job status {name}'"
+            )));
+        };
+        if !self.hosts_known
+            || self
+                .hosts
+                .get(&claim.agent)
+                .is_some_and(Host::accepts_tasks)
+        {
+            return Err(Refusal::Conflict(format!(
+                "the volumes of instance {index} are available on {}: to move the instance without \
+                 its data, drain or deactivate that agent first",
+                claim.hostname
+            )));
+        }
+        self.set_claim((name, index), None);
+        self.revive = true;
+        let run = self.run_mut(id, index);
+        match run.and_then(|run| run.live.take_if(|live| live.lost_since().is_some())) {
+            Some(live) => {
+                self.live.remove(&(id, index));
+                self.kill(&live.task, &live.agent.id);
+                let end = End {
+                    state: TaskState::TaskUnreachable,
+                    message: "it was detached from its volumes".to_owned(),
+                };
+                self.task_ended(now, id, index, &live, &end);
+            }
+            None => self.kill_live(id, index, Killed::Replaced),
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,218 @@
+//! Predicts a submission by applying it to a copy of the runner. The copy receives offers of all
+//! unused resources, its tasks become ready immediately, and its kills succeed immediately.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use caprock_model::{Amount, Millis, Resource, Resources};
+use caprock_proto::mesos::v1::resource::AllocationInfo;
+use caprock_proto::mesos::v1::{Offer, TaskState, TaskStatus};
+
+use super::placement::Usage;
+use super::{Explainer, Jobs, Refusal, Submission, runs_of};
+use crate::cluster::Host;
+use crate::job::{JobId, Phase, Run};
+use crate::plan::{AgentTasks, Plan, PlannedAction, diff};
+use crate::spec::Spec;
+use crate::task;
+
+/// Limits the steps of a rollout that are simulated, times the number of agents and tasks.
+const WORK_MAX: usize = 500_000;
+const STEPS_MIN: usize = 4;
+
+/// Numbers of tasks by job and agent.
+type Tally = BTreeMap<JobId, BTreeMap<String, usize>>;
+
+impl Jobs {
+    /// Describes what submitting these jobs would do. It consumes a clone of the runner.
+    ///
+    /// # Errors
+    /// The submission would be rejected.
+    pub fn plan(mut self, now: Millis, specs: Vec<Spec>) -> Result<Vec<Plan>, Refusal> {
+        self.planning = true;
+        self.calls.clear();
+        let mut plans: Vec<Plan> = specs.iter().map(|spec| self.compare(spec)).collect();
+        let submission = Submission {
+            specs,
+            ..Submission::default()
+        };
+        let ids = self.submit(now, submission)?;
+        for (id, plan) in ids.iter().zip(&mut plans) {
+            plan.notes.extend(self.skip_waiting(now, *id));
+        }
+        let (mut starts, mut stops) = (Tally::new(), Tally::new());
+        let size = self.hosts.len() + self.unfinished_runs + 1;
+        let mut steps = 0..(WORK_MAX / size).max(STEPS_MIN);
+        let is_complete = steps.any(|_| !self.step(now, &ids, &mut starts, &mut stops));
+        let explainer = Explainer::new(&self);
+        for (id, plan) in ids.iter().zip(&mut plans) {
+            plan.starts = self.by_agent(starts.remove(id));
+            plan.stops = self.by_agent(stops.remove(id));
+            let Some(job) = self.jobs.get(id) else {
+                continue;
+            };
+            if !is_complete && job.fallback.is_some() {
+                plan.notes
+                    .push("only the first steps of the update were simulated".to_owned());
+            } else if self.free_slots(job) > 0 {
+                plan.unplaced = self.ready.range(runs_of(*id)).count();
+                plan.reason = explainer.why_waiting(job).unwrap_or_default();
+                if plan.unplaced == 0 && job.fallback.is_some() {
+                    plan.notes
+                        .push("the update waits for instances that are not healthy".to_owned());
+                }
+            }
+            let is_used = |index, name: &str| {
+                let mut volumes = job.spec.persistent_volumes();
+                index < job.spec.count && volumes.any(|it| name == "*" || it.1 == name)
+            };
+            let volumes = self.volumes_of_service(*id).into_iter();
+            let unused = volumes.filter(|it| !is_used(it.index, &it.name));
+            let note =
+                unused.map(|it| format!("the volume {} on {} is kept unused", it.id, it.hostname));
+            plan.notes.extend(note);
+        }
+        Ok(plans)
+    }
+
+    fn compare(&self, spec: &Spec) -> Plan {
+        let job = self.updatable_named(&spec.name);
+        let changes = job.map(|job| diff(&job.spec, spec));
+        Plan {
+            name: spec.name.clone(),
+            id: job.map(|job| job.id),
+            action: match &changes {
+                None => PlannedAction::Create,
+                Some(changes) if changes.is_empty() => PlannedAction::Unchanged,
+                Some(_) => PlannedAction::Update,
+            },
+            changes: changes.unwrap_or_default(),
+            starts: Vec::new(),
+            stops: Vec::new(),
+            unplaced: 0,
+            reason: String::new(),
+            notes: Vec::new(),
+        }
+    }
+
+    /// Assumes that a job's dependencies succeed and that its canaries are promoted, and says so.
+    fn skip_waiting(&mut self, now: Millis, id: JobId) -> Vec<String> {
+        let mut notes = Vec::new();
+        self.unlink_dependencies(id);
+        let Some(job) = self.jobs.get_mut(&id) else {
+            return notes;
+        };
+        if job.phase == Phase::Blocked || job.pending.is_some() {
+            let spec = job.pending.as_ref().unwrap_or(&job.spec);
+            notes.push(format!("it first waits for {}", spec.after.join(", ")));
+            job.phase = Phase::Active;
+            match job.pending.take() {
+                Some(spec) => self.update_service(now, id, spec),
+                None => self.enqueue(id),
+            }
+            self.wake_service(id);
+        }
+        let canaries = self.jobs.get(&id).map_or(0, |job| job.canaries());
+        if canaries > 0 {
+            notes.push(format!(
+                "the update waits for promotion after its canaries ({canaries})"
+            ));
+        }
+        notes
+    }
+
+    /// Simulates one round of offers and status updates. Returns whether anything happened.
+    fn step(&mut self, now: Millis, ids: &[JobId], starts: &mut Tally, stops: &mut Tally) -> bool {
+        let mut changed = false;
+        for id in ids {
+            let runs = self
+                .jobs
+                .get_mut(id)
+                .into_iter()
+                .flat_map(|job| &mut job.runs);
+            for task in runs.flat_map(Run::tasks_mut).filter(|it| it.is_healthy()) {
+                changed |= !std::mem::replace(&mut task.stable, true);
+            }
+            self.wake_service(*id);
+            changed |= self.promote(*id).is_ok();
+        }
+        self.tick(now);
+        for role in self.waiting_roles() {
+            let offers = self.unused_resources(&role);
+            self.offers(now, offers);
+        }
+        let mut seen = BTreeSet::new();
+        for call in std::mem::take(&mut self.calls) {
+            let operations = call.accept.into_iter().flat_map(|it| it.operations);
+            let launched = operations
+                .filter_map(|it| it.launch)
+                .flat_map(|it| it.task_infos);
+            let launched = launched.map(|it| (it.task_id, it.agent_id, TaskState::TaskRunning));
+            let killed = call.kill.map(|it| {
+                (
+                    it.task_id,
+                    it.agent_id.unwrap_or_default(),
+                    TaskState::TaskKilled,
+                )
+            });
+            for (task_id, agent_id, state) in launched.chain(killed) {
+                let is_new = seen.insert((task_id.value.clone(), state));
+                let Some(place) = task::place(&task_id.value).filter(|_| is_new) else {
+                    continue;
+                };
+                let tally = match state {
+                    TaskState::TaskRunning => &mut *starts,
+                    _ => &mut *stops,
+                };
+                *tally
+                    .entry(place.job)
+                    .or_default()
+                    .entry(agent_id.value)
+                    .or_default() += 1;
+                let status = TaskStatus {
+                    task_id,
+                    state: state as i32,
+                    healthy: Some(true),
+                    ..TaskStatus::default()
+                };
+                self.update(now, &status);
+                changed = true;
+            }
+        }
+        changed
+    }
+
+    fn unused_resources(&self, role: &str) -> Vec<Offer> {
+        let (usage, hosts) = (Usage::of(self), self.hosts_for(role));
+        let active = hosts.iter().filter(|(_, host)| host.accepts_tasks());
+        let offers = active.map(|(agent, host)| {
+            let (free, _) = usage.free_on(agent, host);
+            let scalars = free.iter().filter(|(name, _)| name.as_str() != "ports");
+            let scalars =
+                scalars.map(|(name, it)| Resource::plain(name.clone(), Amount::Scalar(it)));
+            let ports = Resource::plain("ports", Amount::Ranges(usage.free_ports(agent, host)));
+            let resources: Resources = scalars.chain([ports]).collect();
+            Offer {
+                agent_id: agent.as_str().into(),
+                allocation_info: Some(AllocationInfo {
+                    role: Some(role.to_owned()),
+                }),
+                resources: (resources + &host.volumes).to_protos(),
+                ..Offer::default()
+            }
+        });
+        offers.collect()
+    }
+
+    fn by_agent(&self, tally: Option<BTreeMap<String, usize>>) -> Vec<AgentTasks> {
+        let row = |(agent_id, tasks)| AgentTasks {
+            hostname: self
+                .hosts
+                .get(&agent_id)
+                .map_or("", Host::hostname)
+                .to_owned(),
+            agent_id,
+            tasks,
+        };
+        tally.into_iter().flatten().map(row).collect()
+    }
+}

@@ -1,0 +1,106 @@
+//! Updates with canaries.
+
+use super::rollouts::{deploy, state, web};
+use super::world::World;
+use crate::cluster::HostState;
+use crate::view::RolloutState;
+use crate::{Action, JobId, Spec};
+
+const OLD: &str = "ok 90000";
+const NEW: &str = "ok 90001";
+
+pub(super) fn with_canary(command: &str) -> Spec {
+    let mut spec = web(command, 3);
+    spec.service.as_mut().unwrap().canaries = 1;
+    spec
+}
+
+fn awaiting_promotion() -> (World, JobId) {
+    let mut world = World::new(&[8, 8]);
+    let id = deploy(&mut world, with_canary(OLD));
+    assert_eq!(state(&world, id), RolloutState::Complete);
+    deploy(&mut world, with_canary(NEW));
+    assert_eq!(state(&world, id), RolloutState::Canary);
+    (world, id)
+}
+
+/// The numbers of old and of new instances.
+fn versions(world: &World) -> [usize; 2] {
+    [OLD, NEW].map(|command| {
+        world
+            .commands("web")
+            .iter()
+            .filter(|it| **it == command)
+            .count()
+    })
+}
+
+#[test]
+fn update_waits_for_promotion_beyond_its_deadline_and_across_failovers() {
+    let (mut world, id) = awaiting_promotion();
+    world.elect();
+    world.run(700);
+    assert_eq!(versions(&world), [3, 1]);
+    assert!(world.reason(id).contains("caprock job promote web"));
+    assert!(world.act(id, Action::Restart).is_err());
+    world.act(id, Action::Rollback(Some(2))).unwrap();
+    assert_eq!(state(&world, id), RolloutState::Canary);
+    world.act(id, Action::Promote).unwrap();
+    world.elect();
+    for _ in 0..60 {
+        world.run(1);
+        assert!(world.serving("web").len() >= 3);
+    }
+    assert_eq!(versions(&world), [0, 3]);
+    assert!(world.act(id, Action::Promote).is_err());
+}
+
+#[test]
+fn crashes_drains_and_scaling_do_not_spread_an_unpromoted_version() {
+    let (mut world, id) = awaiting_promotion();
+    world.crash("web.1.2.1");
+    world.crash("web.1.0.2");
+    world.act(id, Action::Scale(4)).unwrap();
+    world.run(30);
+    assert_eq!(versions(&world), [4, 1]);
+    for (drained, other) in [("a1", "a2"), ("a2", "a1")] {
+        world.agent(drained).state = HostState::Draining;
+        world.agent(other).state = HostState::Active;
+        world.run(60);
+        assert!(world.places("web").iter().all(|agent| agent == other));
+    }
+    assert_eq!(versions(&world), [3, 1]);
+    assert_eq!(state(&world, id), RolloutState::Canary);
+}
+
+#[test]
+fn rollback_of_canaries_restarts_no_instance() {
+    let (mut world, id) = awaiting_promotion();
+    world.act(id, Action::Rollback(None)).unwrap();
+    world.run(30);
+    assert_eq!((versions(&world), world.starts("web")), ([3, 0], 4));
+}
+
+#[test]
+fn unhealthy_canary_cannot_be_promoted_and_is_rolled_back() {
+    let (mut world, id) = awaiting_promotion();
+    deploy(&mut world, with_canary("sick 90000"));
+    let refusal = world.act(id, Action::Promote).unwrap_err().to_string();
+    assert!(refusal.contains("only 0 of 1"), "{refusal}");
+    world.run(600);
+    assert_eq!(state(&world, id), RolloutState::Failed);
+    assert_eq!(versions(&world), [3, 0]);
+}
+
+#[test]
+fn canary_that_fits_nowhere_does_not_block_other_instances() {
+    let (mut world, _) = awaiting_promotion();
+    let large = Spec {
+        cpus: 100.0,
+        ..with_canary("ok 1")
+    };
+    deploy(&mut world, large);
+    world.crash("web.1.2.1");
+    world.run(10);
+    assert_eq!(versions(&world), [3, 0]);
+}

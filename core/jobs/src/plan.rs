@@ -1,0 +1,90 @@
+//! The response of `POST /job-plan`: what a submission would change. It is a public API.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::job::JobId;
+use crate::spec::Spec;
+
+/// What would happen to one job.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Plan {
+    pub name: String,
+    /// The service or schedule that would be updated.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub id: Option<JobId>,
+    pub action: PlannedAction,
+    pub changes: Vec<Change>,
+    /// The agents on which tasks would start.
+    pub starts: Vec<AgentTasks>,
+    /// The agents on which tasks would be stopped.
+    pub stops: Vec<AgentTasks>,
+    /// The number of tasks that cannot start now.
+    pub unplaced: usize,
+    /// Why they cannot start.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub reason: String,
+    /// What else the user should know, such as a pause for promotion.
+    pub notes: Vec<String>,
+}
+
+/// Whether a submission creates a job or changes one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum PlannedAction {
+    Create,
+    Update,
+    Unchanged,
+}
+
+/// A field that differs. A value is null if the field is absent or has its default.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Change {
+    /// Such as `count` or `env.PORT`.
+    pub field: String,
+    pub old: Value,
+    pub new: Value,
+}
+
+/// A number of tasks on one agent.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AgentTasks {
+    pub agent_id: String,
+    pub hostname: String,
+    pub tasks: usize,
+}
+
+/// The differences between two specifications, ordered by field.
+pub(crate) fn diff(old: &Spec, new: &Spec) -> Vec<Change> {
+    let mut changes = Vec::new();
+    compare(
+        "",
+        &serde_json::json!(old),
+        &serde_json::json!(new),
+        &mut changes,
+    );
+    changes
+}
+
+fn compare(field: &str, old: &Value, new: &Value, changes: &mut Vec<Change>) {
+    if old == new {
+        return;
+    }
+    if ![old, new].iter().all(|it| it.is_object() || it.is_null()) {
+        let (field, old, new) = (field.to_owned(), old.clone(), new.clone());
+        return changes.push(Change { field, old, new });
+    }
+    let objects = [old, new].into_iter().filter_map(Value::as_object);
+    let keys: BTreeSet<&String> = objects.flat_map(|object| object.keys()).collect();
+    for key in keys {
+        let separator = if field.is_empty() { "" } else { "." };
+        compare(
+            &format!("{field}{separator}{key}"),
+            &old[key],
+            &new[key],
+            changes,
+        );
+    }
+}

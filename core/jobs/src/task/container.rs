@@ -1,0 +1,126 @@
+//! The container of a task: its image, network, files and volumes, and references to secrets.
+
+use caprock_model::task::container_of;
+use caprock_proto::mesos::v1::environment::{Variable, variable};
+use caprock_proto::mesos::v1::network_info::PortMapping;
+use caprock_proto::mesos::v1::volume::{Mode, Source, source};
+use caprock_proto::mesos::v1::{self, ContainerInfo, NetworkInfo, Secret, container_info, secret};
+
+use super::{AssignedPorts, volumes};
+use crate::spec::{File, Spec, Volume};
+
+/// The variable from which an agent takes the signal that replaces SIGTERM.
+pub(super) const STOP_SIGNAL: &str = "CAPROCK_STOP_SIGNAL";
+const SIGNALS: [&str; 8] = [
+    "SIGHUP", "SIGINT", "SIGQUIT", "SIGTERM", "SIGUSR1", "SIGUSR2", "SIGWINCH", "SIGPWR",
+];
+
+/// The full name of a stop signal, which may be written in lower case and without `SIG`.
+pub(crate) fn signal_name(text: &str) -> Result<&'static str, String> {
+    let upper = text.to_ascii_uppercase();
+    let short = upper.strip_prefix("SIG").unwrap_or(&upper);
+    let found = SIGNALS.into_iter().find(|name| name[3..] == *short);
+    found.ok_or_else(|| format!("invalid signal '{text}': use one of {}", SIGNALS.join(", ")))
+}
+
+/// None for a task that needs nothing but a sandbox.
+pub(super) fn info(spec: &Spec, ports: &AssignedPorts) -> Option<ContainerInfo> {
+    let plain = ContainerInfo {
+        r#type: container_info::Type::Mesos as i32,
+        ..ContainerInfo::default()
+    };
+    let mut info = spec.image.as_deref().map_or(plain.clone(), container_of);
+    let image = info.mesos.as_mut().and_then(|mesos| mesos.image.as_mut());
+    if let Some(docker) = image.and_then(|image| image.docker.as_mut()) {
+        docker.config = spec.image_secret.as_deref().map(reference);
+    }
+    let files = spec
+        .files
+        .iter()
+        .map(|(path, contents)| file(path, contents));
+    info.volumes = spec.volumes.iter().filter_map(mount).chain(files).collect();
+    info.network_infos
+        .extend(spec.own_network().map(|name| network(spec, name, ports)));
+    (info != plain).then_some(info)
+}
+
+pub(super) fn secret_variables(spec: &Spec) -> impl Iterator<Item = Variable> {
+    spec.secrets.iter().map(|(name, secret)| Variable {
+        name: name.clone(),
+        r#type: Some(variable::Type::Secret as i32),
+        secret: Some(reference(secret)),
+        value: None,
+    })
+}
+
+/// The number of one of the agent's ports inside the container.
+pub(super) fn inner_port(spec: &Spec, (name, number): &(Option<String>, u64)) -> u32 {
+    let mapped = name.as_ref().and_then(|it| spec.container_ports.get(it));
+    mapped.map_or(u32::try_from(*number).unwrap_or_default(), |it| {
+        (*it).into()
+    })
+}
+
+fn reference(name: &str) -> Secret {
+    let name = name.to_owned();
+    Secret {
+        r#type: Some(secret::Type::Reference as i32),
+        reference: Some(secret::Reference { name, key: None }),
+        value: None,
+    }
+}
+
+/// Inline text is passed as a secret by value, which is the only way to pass a file in Mesos' API.
+fn file(path: &str, contents: &File) -> v1::Volume {
+    let secret = match contents {
+        File::Secret(name) => reference(name),
+        File::Text(text) => Secret {
+            r#type: Some(secret::Type::Value as i32),
+            value: Some(secret::Value {
+                data: text.clone().into(),
+            }),
+            reference: None,
+        },
+    };
+    v1::Volume {
+        mode: Mode::Ro as i32,
+        container_path: path.to_owned(),
+        source: Some(Source {
+            r#type: Some(source::Type::Secret as i32),
+            secret: Some(secret),
+            ..Source::default()
+        }),
+        ..v1::Volume::default()
+    }
+}
+
+/// None for a persistent volume whose place in the sandbox is already the requested path.
+fn mount(volume: &Volume) -> Option<v1::Volume> {
+    let in_sandbox = || Some(volumes::sandbox_path(volume)).filter(|path| *path != volume.path);
+    let mode = match volume.read_only {
+        true => Mode::Ro,
+        false => Mode::Rw,
+    };
+    Some(v1::Volume {
+        mode: mode as i32,
+        container_path: volume.path.clone(),
+        host_path: Some(volume.host_path.clone().or_else(in_sandbox)?),
+        ..v1::Volume::default()
+    })
+}
+
+/// A task owns its ports for both protocols, as it does on the host network.
+fn network(spec: &Spec, name: &str, ports: &AssignedPorts) -> NetworkInfo {
+    let mappings = ports.iter().flat_map(|port| {
+        ["tcp", "udp"].map(|protocol| PortMapping {
+            host_port: u32::try_from(port.1).unwrap_or_default(),
+            container_port: inner_port(spec, port),
+            protocol: Some(protocol.to_owned()),
+        })
+    });
+    NetworkInfo {
+        name: Some(name.to_owned()),
+        port_mappings: mappings.collect(),
+        ..NetworkInfo::default()
+    }
+}

@@ -1,0 +1,142 @@
+//! Serves secrets to the agents that run tasks with them, and keys to other masters.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use caprock_model::secrets::HasSecrets;
+use caprock_model::{AgentId, FrameworkId, TaskId};
+use caprock_proto::caprock::secrets::secrets_server::{Secrets, SecretsServer};
+use caprock_proto::caprock::secrets::{
+    FetchKeyResponse, HoldKeyResponse, KeyRequest, ResolveRequest, ResolveResponse,
+};
+use caprock_proto::caprock::session::Attach;
+use caprock_registry::Registry;
+use caprock_tls::Peer;
+use tonic::{Request, Response, Status};
+
+use super::{SecretError, keyring, sharing};
+use crate::access;
+use crate::context::Master;
+use crate::pki::names::member_hosts;
+
+/// Serves `caprock.secrets.Secrets`.
+#[derive(Debug, Clone)]
+pub struct SecretService(Arc<Master>);
+
+pub(crate) fn service(master: &Arc<Master>) -> SecretsServer<SecretService> {
+    SecretsServer::new(SecretService(Arc::clone(master)))
+}
+
+/// The secrets that the unfinished tasks of an executor refer to; none if it has no such task.
+fn granted(registry: &Registry, request: &ResolveRequest) -> Option<BTreeSet<String>> {
+    let agent = registry.agent(&AgentId::from(request.agent_id.as_str()))?;
+    let tasks = agent.tasks.iter();
+    let tasks = tasks.filter(|(framework, _)| framework.as_str() == request.framework_id);
+    let tasks = tasks.filter_map(|(framework, task)| registry.task(framework, task));
+    let tasks =
+        tasks.filter(|it| it.executor_id.as_str() == request.executor_id && !it.has_ended());
+    let names = tasks.map(|task| task.info.without_resources().secret_names());
+    names.reduce(|all, more| &all | &more)
+}
+
+/// Clears the references of reported tasks that the log does not have. The leader adopts such
+/// tasks without an ACL check, so an agent could otherwise obtain any secret by inventing one.
+pub(crate) fn disown_references(registry: &Registry, attach: &mut Attach) {
+    for reported in &mut attach.tasks {
+        let Some(info) = &mut reported.info else {
+            continue;
+        };
+        if info.secret_names().is_empty() {
+            continue;
+        }
+        let framework = registry.framework(&FrameworkId::from(reported.framework_id.as_str()));
+        let id = TaskId::from(&info.task_id);
+        let known = framework.and_then(|it| it.tasks.get(&id).or(it.unreachable_tasks.get(&id)));
+        let is_same = known.is_some_and(|task| task.agent_id.as_str() == attach.agent_id);
+        let logged = known.filter(|_| is_same);
+        let logged = logged.map(|it| it.info.without_resources()).secret_names();
+        info.visit_secrets(&mut |secret| {
+            if let Some(reference) = &mut secret.reference
+                && !logged.contains(&reference.name)
+            {
+                reference.name.clear();
+            }
+        });
+    }
+}
+
+impl SecretService {
+    /// While TLS is not required, the address is all that identifies a member.
+    async fn check_member(&self, peer: Option<&Peer>) -> Result<(), Status> {
+        let peer = peer.ok_or_else(|| Status::internal("the request has no peer"))?;
+        let from = peer.address.ip().to_canonical().to_string();
+        // Members on one machine connect from any of its addresses.
+        let is_known = peer.identity().is_some()
+            || member_hosts(&self.0).await.contains(&from)
+            || (peer.is_local && self.0.config.listen.ip().is_loopback());
+        let unknown = || format!("no member has the address {from}: enable TLS on the masters");
+        is_known
+            .then_some(())
+            .ok_or_else(|| Status::permission_denied(unknown()))
+    }
+}
+
+#[tonic::async_trait]
+impl Secrets for SecretService {
+    /// An agent tries the next master after any status except `NotFound`.
+    async fn resolve(
+        &self,
+        request: Request<ResolveRequest>,
+    ) -> Result<Response<ResolveResponse>, Status> {
+        let (master, peer) = (&*self.0, request.extensions().get::<Peer>());
+        let request = request.get_ref();
+        access::check_registration(master, peer)?;
+        access::check_agent(master, peer, &request.agent_id)?;
+        // A member that has applied the launch also has the values that were set before it.
+        let registry = master.published.registry_to_keep();
+        let granted = granted(&registry, request).unwrap_or_default();
+        let mut values = BTreeMap::new();
+        for name in &request.names {
+            if !granted.contains(name) {
+                let text = format!("no task of this executor refers to the secret '{name}'");
+                return Err(Status::permission_denied(text));
+            }
+            let record = registry.secret(name).ok_or_else(|| {
+                let text =
+                    format!("there is no secret '{name}': create it with 'caprock secret set'");
+                Status::not_found(text)
+            })?;
+            let key = Box::pin(sharing::key(master, &record.key_id)).await;
+            let value = key.and_then(|key| keyring::open(&key, record));
+            let value = value.map_err(|error| {
+                Status::failed_precondition(format!("cannot decrypt the secret '{name}': {error}"))
+            })?;
+            values.insert(name.clone(), value);
+        }
+        Ok(Response::new(ResolveResponse { values }))
+    }
+
+    async fn hold_key(
+        &self,
+        request: Request<KeyRequest>,
+    ) -> Result<Response<HoldKeyResponse>, Status> {
+        self.check_member(request.extensions().get()).await?;
+        match Box::pin(sharing::key(&self.0, &request.get_ref().key_id)).await {
+            Ok(_) => Ok(Response::new(HoldKeyResponse {})),
+            Err(SecretError::KeyMissing) => Err(Status::not_found("it cannot obtain the key")),
+            Err(error) => Err(Status::internal(error.to_string())),
+        }
+    }
+
+    async fn fetch_key(
+        &self,
+        request: Request<KeyRequest>,
+    ) -> Result<Response<FetchKeyResponse>, Status> {
+        self.check_member(request.extensions().get()).await?;
+        let key = self.0.secrets.find_stored(&request.get_ref().key_id);
+        let key = key.ok_or_else(|| Status::not_found("this master does not store that key"))?;
+        let key = Bytes::copy_from_slice(key.as_bytes());
+        Ok(Response::new(FetchKeyResponse { key }))
+    }
+}

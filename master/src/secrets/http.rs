@@ -1,0 +1,198 @@
+//! `GET /secrets`, `PUT /secrets/NAME` and `DELETE /secrets/NAME`. No route returns a value.
+
+use caprock_http::{Reply, path, query, reply};
+use caprock_master_api::headers::idempotency_key;
+use caprock_model::secrets::check_name;
+use caprock_process::clock;
+use caprock_proto::caprock::registry::entry::Command;
+use caprock_proto::caprock::registry::{DeleteSecret, Entry, PutSecret};
+use caprock_registry::SECRETS_REVISION;
+use caprock_tls::Mode;
+use http::request::Parts;
+use http::{Method, StatusCode};
+use percent_encoding::percent_decode_str;
+use serde_json::{Value, json};
+
+use super::{SecretError, keyring, propose, sharing};
+use crate::audit::Requester;
+use crate::context::Master;
+
+/// Every master keeps all secrets in memory.
+const VALUE_BYTES_MAX: usize = 64 * 1024;
+const SECRETS_MAX: usize = 1_000;
+const NO_TLS: &str = "the masters do not run with --tls require, so anybody who can reach them or \
+                      read their traffic can obtain secrets";
+
+type Answered<T> = Result<T, Box<Reply>>;
+
+pub(crate) async fn handle(
+    master: &Master,
+    principal: Option<&str>,
+    parts: &Parts,
+    body: &[u8],
+) -> Answered<Reply> {
+    let request = Request {
+        master,
+        principal,
+        parts,
+    };
+    let answer = match parts.method {
+        Method::PUT => Box::pin(request.set(&request.name()?, body)).await?,
+        Method::DELETE => Box::pin(request.delete(&request.name()?)).await?,
+        _ => request.list(),
+    };
+    Ok(reply::json(&parts.headers, None, answer.to_string()))
+}
+
+fn refuse(status: StatusCode, text: impl Into<String>) -> Box<Reply> {
+    Box::new(reply::text(status, text.into()))
+}
+
+fn failed(name: &str, error: &SecretError) -> Box<Reply> {
+    let status = match error {
+        SecretError::Log(_) => StatusCode::SERVICE_UNAVAILABLE,
+        SecretError::Rejected(_) | SecretError::KeyNotShared(_) => StatusCode::CONFLICT,
+        _ => StatusCode::INTERNAL_SERVER_ERROR,
+    };
+    refuse(
+        status,
+        format!("Cannot change the secret '{name}': {error}"),
+    )
+}
+
+struct Request<'a> {
+    master: &'a Master,
+    principal: Option<&'a str>,
+    parts: &'a Parts,
+}
+
+impl Request<'_> {
+    fn list(&self) -> Value {
+        let (registry, acls) = (self.master.published.registry(), &self.master.acls);
+        let visible = registry.secrets().filter(|secret| {
+            acls.may_use_secret(self.principal, &secret.name)
+                || acls.may_manage_secret(self.principal, &secret.name)
+        });
+        let rows = visible.map(|it| {
+            json!({"name": it.name, "version": it.version, "updated_at": it.updated_ms,
+                   "principal": it.principal})
+        });
+        rows.collect()
+    }
+
+    /// The name in the path, if the caller may manage that secret.
+    fn name(&self) -> Answered<String> {
+        let normal = path::normalize(self.parts.uri.path(), "master").unwrap_or_default();
+        let name = normal.strip_prefix("/secrets/").unwrap_or_default();
+        let name = percent_decode_str(name).decode_utf8_lossy().into_owned();
+        check_name(&name).map_err(|error| refuse(StatusCode::BAD_REQUEST, error.to_string()))?;
+        if !self.master.acls.may_manage_secret(self.principal, &name) {
+            let text = format!(
+                "Not authorized to change the secret '{name}': ask for the ACL action \
+                 'manage_secrets'"
+            );
+            return Err(refuse(StatusCode::FORBIDDEN, text));
+        }
+        Ok(name)
+    }
+
+    async fn set(&self, name: &str, value: &[u8]) -> Answered<Value> {
+        let master = self.master;
+        if !(1..=VALUE_BYTES_MAX).contains(&value.len()) {
+            let size = value.len();
+            let text = format!("The value has {size} bytes: a secret needs 1 to {VALUE_BYTES_MAX}");
+            return Err(refuse(StatusCode::BAD_REQUEST, text));
+        }
+        if master.store.common_revision() < SECRETS_REVISION {
+            let text = "A master runs an older release that does not support secrets: try again \
+                        when all masters are upgraded";
+            return Err(refuse(StatusCode::CONFLICT, text));
+        }
+        let _writing = master.secrets.writing.lock().await;
+        let registry = master.published.registry_to_keep();
+        if registry.secret(name).is_none() && registry.secrets().len() >= SECRETS_MAX {
+            let text = format!("The cluster has {SECRETS_MAX} secrets, the maximum: delete one");
+            return Err(refuse(StatusCode::CONFLICT, text));
+        }
+        let key = sharing::current_key(master).await;
+        let sealed = key.and_then(|key| keyring::seal(&key, name, value));
+        let mut secret = sealed.map_err(|error| failed(name, &error))?;
+        secret.updated_ms = clock::wall().0;
+        self.principal
+            .unwrap_or_default()
+            .clone_into(&mut secret.principal);
+        let secret = Some(secret);
+        let entry = self.entry(name, Command::PutSecret(PutSecret { secret }))?;
+        propose(master, entry)
+            .await
+            .map_err(|error| failed(name, &error))?;
+        let version = master
+            .published
+            .registry()
+            .secret(name)
+            .map(|it| it.version);
+        let mut answer = json!({"name": name, "version": version});
+        if master.tls.mode() != Mode::Require {
+            answer["warning"] = NO_TLS.into();
+        }
+        Ok(answer)
+    }
+
+    async fn delete(&self, name: &str) -> Answered<Value> {
+        let master = self.master;
+        let delete = DeleteSecret {
+            name: name.to_owned(),
+        };
+        let entry = self.entry(name, Command::DeleteSecret(delete))?;
+        let registry = master.published.registry_to_keep();
+        let is_retry = registry.remembered(&entry.idempotency_key).is_some();
+        if registry.secret(name).is_none() && !is_retry {
+            let text = format!("There is no secret '{name}': see 'caprock secret list'");
+            return Err(refuse(StatusCode::NOT_FOUND, text));
+        }
+        let parameters = query::parse(self.parts.uri.query().unwrap_or_default());
+        let is_forced = parameters.get("force").is_some_and(|it| it != "false");
+        if !is_forced && !is_retry {
+            self.check_unused(name).await?;
+        }
+        propose(master, entry)
+            .await
+            .map_err(|error| failed(name, &error))?;
+        Ok(json!({"name": name}))
+    }
+
+    async fn check_unused(&self, name: &str) -> Answered<()> {
+        let secret = name.to_owned();
+        let users = self
+            .master
+            .jobs
+            .ask(move |jobs, _| jobs.users_of_secret(&secret), |_| None);
+        let users = users.await.ok_or_else(|| {
+            refuse(
+                StatusCode::SERVICE_UNAVAILABLE,
+                "The job runner is not ready: try again",
+            )
+        })?;
+        users.first().map_or(Ok(()), |job| {
+            let text = format!(
+                "Job {job} uses the secret '{name}' and could not start tasks without it: change \
+                 or cancel the job first, or use --force"
+            );
+            Err(refuse(StatusCode::CONFLICT, text))
+        })
+    }
+
+    fn entry(&self, name: &str, command: Command) -> Answered<Entry> {
+        let mut entry = caprock_registry::entry(clock::now(), command);
+        self.principal
+            .unwrap_or_default()
+            .clone_into(&mut entry.principal);
+        Requester::current().stamp(&mut entry);
+        if let Some(key) = idempotency_key(&self.parts.headers)? {
+            entry.idempotency_key = format!("secret:{}:{name}:{key}", self.parts.method);
+            // Only the leader's state machine knows which keys are old.
+            entry.forget_keys_to = Some(0);
+        }
+        Ok(entry)
+    }
+}

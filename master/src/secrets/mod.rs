@@ -1,0 +1,58 @@
+//! The secrets of `caprock secret`. The log holds their ciphertext and tasks refer to them by name,
+//! so a value exists in plaintext only on its way in and on its way to a container.
+//!
+//! ```text
+//!   PUT /secrets/NAME ──► http ──► encrypt ──► the log
+//!                                     ▲           │
+//!   other masters ◄──► sharing ──► keyring ──► decrypt ──► grpc ──► the agent of the task
+//! ```
+//!
+//! A key is used only after a majority of the members has stored it, so it is as durable as the
+//! log. `rotation` re-encrypts secrets, and [`restore`] gives a restored member its keys.
+
+pub(crate) mod grpc;
+pub(crate) mod http;
+mod keyring;
+pub mod restore;
+mod rotation;
+mod sharing;
+
+use caprock_identity::IdentityError;
+use caprock_proto::caprock::registry::Entry;
+use caprock_raft_store::ProposeError;
+
+use crate::context::Master;
+pub(crate) use grpc::disown_references;
+pub(crate) use keyring::Keyring;
+pub use keyring::key_id;
+pub(crate) use rotation::{keep, rotate_key};
+pub(crate) use sharing::keys_for_backup;
+
+/// Why a secret cannot be stored or decrypted. No variant contains a value.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum SecretError {
+    #[error(
+        "no reachable master has the key that encrypts it: give the masters the right \
+         --unlock-key-file, or set the secret again"
+    )]
+    KeyMissing,
+    #[error(
+        "the encryption key could not be stored on a majority of the masters ({0}): all masters \
+         need the same --unlock-key-file, or none"
+    )]
+    KeyNotShared(String),
+    #[error("its record is corrupt: set the secret again")]
+    Corrupt,
+    #[error(transparent)]
+    Key(#[from] IdentityError),
+    #[error(transparent)]
+    Log(#[from] ProposeError),
+    #[error("{0}")]
+    Rejected(String),
+}
+
+async fn propose(master: &Master, entry: Entry) -> Result<(), SecretError> {
+    let entry = crate::audit::encode(&master.store, entry);
+    let rejection = master.store.propose(entry).await?.outcome.rejection();
+    rejection.map_or(Ok(()), |text| Err(SecretError::Rejected(text)))
+}

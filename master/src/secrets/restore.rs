@@ -1,0 +1,43 @@
+//! The keys of the secrets in a restored snapshot.
+
+use std::path::Path;
+
+use caprock_identity::{IdentityError, UnlockKey};
+use caprock_registry::Registry;
+
+use super::{key_id, keyring};
+use crate::pki::restore::Keys;
+
+/// A snapshot has secrets that none of the given keys decrypts. Nothing has been written.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the key of the snapshot's secret '{0}' is missing: put the .key file that `caprock snapshot \
+     save` wrote beside the snapshot, or name it or a master's secrets.key in --key-file; if the \
+     masters ran with --unlock-key-file, give that flag. If the key is lost, use \
+     --without-secrets, and set the secrets again"
+)]
+pub struct KeyMissing(String);
+
+/// The saved keys that the restored member needs.
+pub(crate) fn select(registry: &Registry, keys: &Keys) -> Result<Vec<UnlockKey>, KeyMissing> {
+    let given: Vec<_> = keys
+        .saved
+        .iter()
+        .chain(&keys.external)
+        .map(key_id)
+        .collect();
+    let locked = registry.secrets().find(|it| !given.contains(&it.key_id));
+    if let Some(secret) = locked.filter(|_| !keys.without_secrets) {
+        return Err(KeyMissing(secret.name.clone()));
+    }
+    let needed = registry.secret_key_ids();
+    let saved = keys.saved.iter().filter(|it| needed.contains(&key_id(it)));
+    Ok(saved.cloned().collect())
+}
+
+pub(crate) fn write(keys: &[UnlockKey], data_dir: &Path) -> Result<(), IdentityError> {
+    match keys.is_empty() {
+        true => Ok(()),
+        false => UnlockKey::store(keys, &data_dir.join(keyring::FILE)),
+    }
+}
