@@ -63,6 +63,7 @@ impl Jobs {
         // The newest task of a run is its live one, and an older one is being replaced.
         placed.sort_by_key(|(place, _)| (place.job, place.index, u32::MAX - place.number));
         for (place, task) in placed {
+            self.reserve_number(&place);
             if is_terminal(task.state) {
                 let run = (place.job, place.index);
                 terminal.entry(run).or_insert((place, task));
@@ -87,6 +88,18 @@ impl Jobs {
         self.repeat_kills(now);
         self.review_claims(true);
         self.review_agents(now);
+    }
+
+    /// Keeps a later scale-up from reusing the task ID of an instance that was removed before the
+    /// runner knew its task.
+    fn reserve_number(&mut self, place: &Place) {
+        if let Some(job) = self.jobs.get_mut(&place.job)
+            && place.index as usize >= job.runs.len()
+            && place.number > job.number_floor
+        {
+            job.number_floor = place.number;
+            self.changed.insert(crate::record::Key::Job(place.job));
+        }
     }
 
     fn adopt(&mut self, now: Millis, place: &Place, task: &KnownTask) {

@@ -59,6 +59,19 @@ fn scaling_leaves_the_other_instances_alone_and_reuses_no_task_id() {
 }
 
 #[test]
+fn scaling_down_before_reconciliation_reuses_no_task_id() {
+    let mut world = World::new(&[8]);
+    let id = deploy(&mut world, web("ok 9000", 1));
+    world.restore();
+    world.act(id, Action::Scale(0)).unwrap();
+    world.elect();
+    world.run(15);
+    world.act(id, Action::Scale(1)).unwrap();
+    world.run(15);
+    assert_eq!(world.lives(), ["web.1.0.2"]);
+}
+
+#[test]
 fn version_that_crashes_after_a_health_check_is_rolled_back() {
     let mut world = World::new(&[8]);
     let id = deploy(&mut world, web("ok 9000", 2));

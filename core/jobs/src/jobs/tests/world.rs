@@ -188,9 +188,7 @@ impl World {
 
     /// Fails over to a leader that starts from the log and the registry.
     pub fn elect(&mut self) {
-        let records = self.records.iter();
-        let records = records.map(|(key, value)| (key.as_str(), value.as_slice()));
-        self.jobs = Jobs::restore(self.now, records).unwrap();
+        self.restore();
         self.describe_agents();
         self.jobs.subscribed();
         (self.suppressed, self.dies_after) = (false, None);
@@ -202,6 +200,13 @@ impl World {
                 task.unacknowledged = Some(0);
             }
         }
+    }
+
+    /// Starts a new runner that has not subscribed, and so knows no tasks.
+    pub fn restore(&mut self) {
+        let records = self.records.iter();
+        let records = records.map(|(key, value)| (key.as_str(), value.as_slice()));
+        self.jobs = Jobs::restore(self.now, records).unwrap();
     }
 
     pub fn reconcile(&mut self) {
