@@ -124,6 +124,7 @@ async fn session(
 /// How agents connect to the master at this address.
 pub fn endpoint(address: &str) -> Result<Endpoint, transport::Error> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))?
+        .user_agent(concat!("caprock/", env!("CARGO_PKG_VERSION")))?
         .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
         .keep_alive_timeout(KEEPALIVE_TIMEOUT)
         .keep_alive_while_idle(true);

@@ -11,6 +11,7 @@ mod gateway;
 mod identity;
 mod job;
 mod master;
+mod migrate;
 pub mod operate;
 mod own_id;
 mod quorum;
@@ -38,6 +39,7 @@ pub use identity::{
 };
 pub use job::{JobCommand, JobFlags, JobTarget, LogsFlags, PlanFlags, Policy, SubmitFlags};
 pub use master::MasterFlags;
+pub use migrate::{MigrateCommand, MigrateFlags};
 pub use quorum::{QuorumCommand, QuorumFlags, RecoverFlags, ReplaceFlags};
 pub use secret::{SecretCommand, SecretFlags};
 pub use service::{ServiceCommand, ServiceFlags};
@@ -143,6 +145,10 @@ pub enum Command {
     Doctor(diagnose::DoctorFlags),
     /// Save, inspect and restore snapshots of the cluster state
     Snapshot(SnapshotFlags),
+    /// Replace the masters of a running Apache Mesos cluster without restarting its tasks
+    ///
+    /// Run `check`, start Caprock masters, run `import`, stop the Mesos masters, and run `finish`.
+    Migrate(MigrateFlags),
     /// List the agents
     Agents(QueryFlags),
     /// List the frameworks

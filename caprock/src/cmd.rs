@@ -23,6 +23,7 @@ pub mod maintenance;
 pub mod man;
 pub mod manage_agent;
 pub mod master;
+pub mod migrate;
 pub mod offers;
 pub mod patience;
 pub mod quorum;

@@ -112,6 +112,7 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Command::Doctor(flags) => cmd::doctor::run(&flags),
         Command::Cert(flags) => cmd::cert::run(&flags),
         Command::Snapshot(flags) => cmd::snapshot::run(&flags),
+        Command::Migrate(flags) => cmd::migrate::run(&flags),
         Command::Agents(flags) => cmd::agents::run(&flags),
         Command::Frameworks(flags) => cmd::frameworks::run(&flags),
         Command::Tasks(flags) => cmd::tasks::run(&flags),

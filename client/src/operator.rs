@@ -117,6 +117,25 @@ impl Operator {
         body_of(&address, response).await
     }
 
+    /// POSTs a protobuf message to an endpoint for which a repeated request is harmless.
+    ///
+    /// # Errors
+    /// No master responded in time, or the request was rejected.
+    pub async fn post_protobuf(
+        &self,
+        path: &str,
+        body: &impl Message,
+    ) -> Result<Bytes, ClientError> {
+        let request = Request {
+            method: Method::POST,
+            path,
+            headers: headers_for(PROTOBUF),
+            body: Bytes::from(body.encode_to_vec()),
+        };
+        let (address, response) = self.send_request(&request).await?;
+        body_of(&address, response).await
+    }
+
     /// Sends JSON to an endpoint, under a key by which a master knows it again; the answer as it
     /// came.
     ///

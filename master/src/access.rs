@@ -131,15 +131,39 @@ pub fn check_framework_update(
 /// The ACLs deny it.
 pub fn check_registration(master: &Master, peer: Option<&Peer>) -> Result<(), Status> {
     let principal = peer.and_then(Peer::identity).map(Identity::id);
-    if master.acls.may_register_agent(principal) {
+    let refused = if principal.is_none() && master.config.authenticate_agents {
+        "the masters have --authenticate-agents, so a Caprock agent needs a certificate: start \
+         the masters and the agent with --tls allow, and the agent with a join token"
+            .to_owned()
+    } else if master.acls.may_register_agent(principal) {
         return Ok(());
-    }
-    let who = principal.unwrap_or("an agent without a certificate");
-    let refused = format!("the masters' --acls deny register_agents to {who}");
+    } else {
+        let who = principal.unwrap_or("an agent without a certificate");
+        format!("the masters' --acls deny register_agents to {who}")
+    };
     if let Some(peer) = peer {
         master.tls.note_refusal(peer, &refused);
     }
     Err(Status::permission_denied(refused))
+}
+
+/// Checks that a Mesos agent with this CRAM-MD5 proof may register. The proof is empty if the agent
+/// has not authenticated.
+///
+/// # Errors
+/// The reason why it may not.
+pub fn check_mesos_agent(master: &Master, proof: &str) -> Result<(), String> {
+    if master.tls.mode() == caprock_tls::Mode::Require {
+        return Err("Mesos agents are not accepted with --tls require".to_owned());
+    }
+    let principal = master.authenticator.mesos_agent(proof)?;
+    if master.acls.may_register_agent(principal.as_deref()) {
+        return Ok(());
+    }
+    let who = principal
+        .as_deref()
+        .unwrap_or("an agent without --credential");
+    Err(format!("the masters' --acls deny register_agents to {who}"))
 }
 
 /// Checks that an agent uses its own ID. Its certificate names the agent or, if an external PKI

@@ -17,6 +17,7 @@ use crate::config::MasterConfig;
 pub struct Authenticator {
     credentials: Credentials,
     enabled: Vec<Flag>,
+    authenticates_agents: bool,
 }
 
 impl Authenticator {
@@ -28,7 +29,7 @@ impl Authenticator {
             (Flag::HttpFrameworks, config.authenticate_http_frameworks),
             (Flag::Frameworks, config.authenticate_frameworks),
         ];
-        let needs_passwords = flags.iter().any(|(_, is_set)| *is_set);
+        let needs_passwords = config.authenticate_agents || flags.iter().any(|(_, is_set)| *is_set);
         let credentials = Credentials::read(config.credentials.as_deref(), needs_passwords)
             .context("--credentials")?;
         let requires_tls = config.tls.tls == Mode::Require;
@@ -37,6 +38,7 @@ impl Authenticator {
         Ok(Self {
             credentials,
             enabled: enabled.collect(),
+            authenticates_agents: config.authenticate_agents,
         })
     }
 
@@ -93,6 +95,22 @@ impl Authenticator {
         };
         let principal = self.identify(parts);
         principal.map(Some).ok_or_else(|| unauthorized(flag))
+    }
+
+    /// The principal that a Mesos agent's CRAM-MD5 proof establishes.
+    ///
+    /// # Errors
+    /// The proof is wrong, or it is missing although agents must authenticate.
+    pub fn mesos_agent(&self, proof: &str) -> Result<Option<String>, &'static str> {
+        let is_optional = !self.authenticates_agents;
+        match cram_md5::principal(&self.credentials, proof) {
+            Some(principal) => Ok(Some(principal.to_owned())),
+            None if is_optional && (proof.is_empty() || self.credentials.is_empty()) => Ok(None),
+            None if proof.is_empty() => {
+                Err("the masters have --authenticate-agents: start the agent with --credential")
+            }
+            None => Err("its --credential is not in the masters' --credentials"),
+        }
     }
 
     /// As in Mesos, a wrong secret is rejected even if none is required.

@@ -291,6 +291,11 @@ pub struct MasterConfig {
     #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1)]
     #[arg(default_missing_value = "true", help_heading = "Authentication")]
     pub authenticate_frameworks: bool,
+    /// Require agents to authenticate: Mesos agents with a principal of --credentials, and Caprock
+    /// agents with a certificate
+    #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1)]
+    #[arg(default_missing_value = "true", help_heading = "Authentication")]
+    pub authenticate_agents: bool,
     /// Require authentication for reading state
     #[arg(long, default_value_t = false, action = ArgAction::Set, num_args = 0..=1)]
     #[arg(default_missing_value = "true", help_heading = "Authentication")]
@@ -432,6 +437,7 @@ impl MasterConfig {
                 "filter_gpu_resources",
                 self.filter_gpu_resources.to_string(),
             ),
+            ("authenticate_agents", self.authenticate_agents.to_string()),
             (
                 "authenticate_frameworks",
                 self.authenticate_frameworks.to_string(),

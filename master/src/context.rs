@@ -44,6 +44,7 @@ pub struct Master {
     pub acls: Arc<Acls>,
     pub gateway: Gateway,
     pub agent_proxy: Relay,
+    pub agent_versions: crate::grpc::AgentVersions,
     pub identities: Identities,
     pub jobs: JobsHandle,
     pub discovery: Discovery,

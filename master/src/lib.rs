@@ -18,7 +18,7 @@
 //! `grpc`; `jobs` (behind `caprock job`); [`pki`] (the cluster's certificates); [`audit`] and
 //! [`events`]; `reads` and `metrics` (what clients see); [`offline`] (snapshot files and stopped
 //! members). The routes are declared in `caprock-master-api`, and followers forward requests with
-//! `caprock-gateway`.
+//! `caprock-gateway`. `mesos_agents` holds the sessions of Apache Mesos agents.
 
 mod access;
 mod acl;
@@ -40,6 +40,7 @@ mod jobs;
 mod leader_health;
 mod listen;
 mod machine;
+mod mesos_agents;
 mod metrics;
 pub mod node;
 pub mod offline;

@@ -20,12 +20,14 @@ use crate::access;
 use crate::audit::Requester;
 use crate::context::Master;
 use crate::http::Server;
+use crate::mesos_agents::MesosAgents;
 
 /// The service on a master's port.
 #[derive(Debug)]
 pub struct Port {
     pub master: Arc<Master>,
     pub drivers: Arc<Drivers>,
+    pub mesos_agents: Arc<MesosAgents>,
     pub limits: Limits,
     pub http: Server,
     pub grpc: Routes,
@@ -68,7 +70,15 @@ impl Service for Port {
             return reply::text(StatusCode::FORBIDDEN, refused.to_string()).map(any_body);
         }
         if caprock_libprocess::is_message(&request) {
-            return self.drivers.handle(request).await.map(any_body);
+            let (agents, drivers) = (Arc::clone(&self.mesos_agents), Arc::clone(&self.drivers));
+            let take = |letter| async move {
+                match agents.is_from_agent(&letter) {
+                    true => agents.take(letter).await,
+                    false => drivers.take(letter).await,
+                }
+            };
+            let answer = caprock_libprocess::receive(request, self.limits.clone(), take);
+            return answer.await.map(any_body);
         }
         let requester = Requester::of(&request, self.master.identity.member_id);
         let answer = requester.scope(self.http.handle(request));

@@ -18,6 +18,7 @@ use caprock_process::{clock, open_files};
 use caprock_proto::caprock::admin::admin_server::AdminServer;
 use caprock_proto::caprock::identity::identities_server::IdentitiesServer;
 use caprock_proto::caprock::session::agent_session_server::AgentSessionServer;
+use caprock_proto::caprock::session::mesos_agent_session_server::MesosAgentSessionServer;
 use caprock_raft_store::{OpenError, Options, Store, wait_for_free_space};
 use caprock_tls::{Role as Peer, Tls};
 use futures::future::BoxFuture;
@@ -39,6 +40,7 @@ use crate::jobs::{self, JobsHandle};
 use crate::leader_health::{self, Limits};
 use crate::listen::Port;
 use crate::machine::{RegistryMachine, RegistryStore};
+use crate::mesos_agents::MesosAgents;
 use crate::metrics::Traffic;
 use crate::pki::{self, Identities};
 use crate::published::{Published, Shown};
@@ -157,6 +159,7 @@ async fn run_until_disk_full(
         config.data_dir.join("drivers"),
         advertised,
     )?;
+    let mesos_agents = MesosAgents::start(Arc::clone(&master), advertised);
     let own = SocketAddr::new(master.identity.ip, master.identity.port);
     let announcement =
         config
@@ -185,6 +188,7 @@ async fn run_until_disk_full(
     ));
     let port = Port {
         drivers,
+        mesos_agents: Arc::clone(&mesos_agents),
         limits: master.config.limits.clone(),
         master: Arc::clone(&master),
         http: Server::new(Arc::clone(&master)),
@@ -230,6 +234,7 @@ async fn run_until_disk_full(
     jobs.abort();
     discovery.shutdown().await;
     drop(driver_sessions);
+    mesos_agents.stop().await;
     drop(stopping);
     serving.await.context("the server failed")?;
     master.store.clone().shutdown().await;
@@ -287,6 +292,7 @@ async fn assemble(
         acls: Arc::new(acls),
         gateway,
         agent_proxy,
+        agent_versions: Default::default(),
         identities,
         jobs,
         discovery: Discovery::default(),
@@ -311,10 +317,13 @@ async fn assemble(
 fn routes(master: &Arc<Master>) -> Routes {
     let agents = AgentSessionServer::new(AgentService::new(Arc::clone(master)))
         .max_decoding_message_size(AGENT_MESSAGE_BYTES_MAX);
+    let mesos_agents = MesosAgentSessionServer::new(AgentService::new(Arc::clone(master)))
+        .max_decoding_message_size(AGENT_MESSAGE_BYTES_MAX);
     let admin = AdminServer::new(AdminService::new(Arc::clone(master)));
     let identities = IdentitiesServer::new(IdentityService::new(Arc::clone(master)));
     let routes = master.store.routes().add_service(agents);
     let routes = routes.add_service(secrets::grpc::service(master));
+    let routes = routes.add_service(mesos_agents);
     routes.add_service(admin).add_service(identities)
 }
 

@@ -209,6 +209,7 @@ fn noun(chunk: &Chunk) -> Option<&'static str> {
         Chunk::Header(_)
         | Chunk::Trailer(_)
         | Chunk::Maintenance(_)
+        | Chunk::Migration(_)
         | Chunk::Authorities(_)
         | Chunk::Audit(_) => {
             return None;

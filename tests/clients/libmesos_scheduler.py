@@ -1,9 +1,9 @@
 """A framework on the real driver of Mesos, for Python 2.7.
 
-    libmesos_scheduler.py MASTER [id=ID] [secret=SECRET] [explicit=1]
+    libmesos_scheduler.py MASTER [id=ID] [secret=SECRET] [explicit=1] [role=ROLE]
 
 Prints a line for each callback, and takes a command from each line of its input. It holds its
-offers until a task waits for one.
+offers until a task waits for one. With a role, it uses only that role's reservations.
 """
 
 import sys
@@ -13,6 +13,7 @@ from mesos.interface import Scheduler, mesos_pb2
 from mesos.scheduler import MesosSchedulerDriver
 
 OPTIONS = dict(word.split("=", 1) for word in sys.argv[2:])
+ROLE = OPTIONS.get("role", "*")
 
 
 def say(*words):
@@ -22,7 +23,8 @@ def say(*words):
 
 def add_resources(resources):
     for name, amount in ("cpus", 0.1), ("mem", 64):
-        resources.add(name=name, type=mesos_pb2.Value.SCALAR).scalar.value = amount
+        resource = resources.add(name=name, type=mesos_pb2.Value.SCALAR, role=ROLE)
+        resource.scalar.value = amount
 
 
 class Framework(Scheduler):
@@ -51,6 +53,12 @@ class Framework(Scheduler):
         say("disconnected")
 
     def resourceOffers(self, driver, offers):
+        for offer in list(offers):
+            if all(resource.role != ROLE for resource in offer.resources):
+                driver.declineOffer(offer.id, mesos_pb2.Filters(refuse_seconds=600))
+                offers.remove(offer)
+        if not offers:
+            return
         with self.lock:
             self.agent = offers[0].slave_id
             self.offers.update(offer.id.value for offer in offers)
@@ -108,6 +116,7 @@ def obey(driver, framework, verb, name="", rest=""):
 def main():
     info = mesos_pb2.FrameworkInfo(user="", name="old", checkpoint=True)
     info.failover_timeout = 600
+    info.role = ROLE
     if "id" in OPTIONS:
         info.id.value = OPTIONS["id"]
     arguments = [info, sys.argv[1], "explicit" not in OPTIONS]

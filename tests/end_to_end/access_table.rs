@@ -42,7 +42,9 @@ fn only_known_rows_are_public_and_every_change_has_an_acl() {
     for row in &reference.rows {
         let path = row.name.rsplit(' ').next().unwrap_or_default();
         let needs_certificate = is_grpc(row) && row.last != "not needed";
-        let is_public = row.realm == "public" && !needs_certificate;
+        // `--tls require` rejects these, as the tests in `migration` check.
+        let is_refused = row.section == "Messages of Mesos agents";
+        let is_public = row.realm == "public" && !needs_certificate && !is_refused;
         assert!(!is_public || PUBLIC.contains(&path), "{row:?}");
         let changes = ["readwrite", "scheduler", "jobs", "identity"].contains(&&*row.realm);
         let is_checked = row.acl.starts_with("requires") || row.acl.starts_with("per ");

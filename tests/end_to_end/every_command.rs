@@ -18,9 +18,9 @@ enum Case {
     StartSpareMaster,
 }
 
-/// The cluster itself consists of the first two. The others start clusters of their own, and have
-/// their own tests.
-const WITHOUT_CASE: [&str; 4] = ["master", "gateway", "dev", "bench"];
+/// The cluster itself consists of the first two. The others start or need clusters of their own,
+/// and have their own tests.
+const WITHOUT_CASE: [&str; 5] = ["master", "gateway", "dev", "bench", "migrate"];
 
 /// The cases run in this order on one cluster.
 #[rustfmt::skip]
@@ -131,6 +131,8 @@ const CASES: &[Case] = &[
     Prints("caprock debug bundle.tgz && tar tzf bundle.tgz", "member-3/log.txt"),
     Prints("caprock doctor master --data-dir . | grep -c 'clock of.* ok '", "3"),
 
+    Prints("caprock migrate status", "none"),
+    Fails("caprock migrate finish", "No migration has begun"),
     Prints("caprock snapshot save backup", ""),
     Prints("caprock snapshot inspect backup", "agents"),
     Prints("caprock snapshot restore backup --data-dir restored --listen $SPARE", ""),

@@ -16,10 +16,14 @@ fn libmesos() -> Option<PathBuf> {
 }
 
 /// `clients/libmesos_scheduler.py`
-struct Driver(Program);
+pub struct Driver(Program);
 
 impl Driver {
     fn start(libmesos: &Path, cluster: &Cluster, arguments: &[&str]) -> Result<Self> {
+        Self::start_in(libmesos, cluster.dir.path(), arguments)
+    }
+
+    pub fn start_in(libmesos: &Path, dir: &Path, arguments: &[&str]) -> Result<Self> {
         let port = free_ports(1)?[0];
         let mut command = Command::new(libmesos.join("python2"));
         command
@@ -29,14 +33,10 @@ impl Driver {
             .env("PYTHONPATH", libmesos.join("site"))
             .env("LIBPROCESS_IP", "127.0.0.1")
             .env("LIBPROCESS_PORT", port.to_string());
-        Program::start(
-            &mut command,
-            cluster.dir.path().join(format!("driver-{port}.log")),
-        )
-        .map(Self)
+        Program::start(&mut command, dir.join(format!("driver-{port}.log"))).map(Self)
     }
 
-    fn order(&mut self, line: &str) -> Result<()> {
+    pub fn order(&mut self, line: &str) -> Result<()> {
         Ok(writeln!(
             self.0.child.stdin.as_mut().context("no input")?,
             "{line}"
@@ -52,7 +52,7 @@ impl Driver {
         rests.map(|rest| rest.trim().to_owned()).collect()
     }
 
-    async fn hears(&self, start: &str) -> String {
+    pub async fn hears(&self, start: &str) -> String {
         eventually(start, async || {
             self.callbacks(start).pop().ok_or_else(|| self.0.output())
         })
@@ -60,7 +60,7 @@ impl Driver {
     }
 
     /// Repeats an order that may get lost, as in Mesos, until it has its effect.
-    async fn insist(&mut self, order: &str, effect: &str) {
+    pub async fn insist(&mut self, order: &str, effect: &str) {
         let before = self.callbacks(effect).len();
         eventually(effect, async || {
             self.order(order)?;
@@ -70,7 +70,7 @@ impl Driver {
         .await;
     }
 
-    async fn runs(&mut self, task: &str) -> Result<()> {
+    pub async fn runs(&mut self, task: &str) -> Result<()> {
         self.order(&format!("run {task} true"))?;
         self.hears(&format!("update {task} TASK_FINISHED")).await;
         Ok(())

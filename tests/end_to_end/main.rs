@@ -47,6 +47,7 @@ mod logging;
 mod membership;
 mod metrics;
 mod metrics_page;
+mod migration;
 mod missed_events;
 mod open_files;
 mod output;

@@ -1,12 +1,14 @@
 //! `caprock agents`.
 
+use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 use caprock_client::Operator;
 use caprock_proto::mesos::v1::master::{call, response};
 use caprock_proto::mesos::v1::{DrainState, Resource, value};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
+use super::lookup::Named;
 use crate::block_on;
 use crate::cli::QueryFlags;
 use crate::output::{self, Row, ago, now_ms, number};
@@ -19,6 +21,10 @@ struct AgentRow {
     address: String,
     state: &'static str,
     version: String,
+    /// `caprock` or `mesos`.
+    kind: String,
+    /// The version of that software. `version` is that of the Mesos API.
+    software_version: Option<String>,
     total: String,
     allocated: String,
     registered_ns: Option<i64>,
@@ -30,6 +36,8 @@ impl Row for AgentRow {
         "HOSTNAME",
         "ADDRESS",
         "STATE",
+        "KIND",
+        "VERSION",
         "ALLOCATED",
         "TOTAL",
         "AGE",
@@ -44,6 +52,8 @@ impl Row for AgentRow {
             self.hostname.clone(),
             self.address.clone(),
             self.state.to_owned(),
+            self.kind.clone(),
+            self.software_version.as_deref().unwrap_or("-").to_owned(),
             self.allocated.clone(),
             self.total.clone(),
             age,
@@ -53,14 +63,31 @@ impl Row for AgentRow {
 
 pub fn run(flags: &QueryFlags) -> anyhow::Result<ExitCode> {
     let operator = Operator::new(flags.target.masters.clone(), flags.target.timeout);
-    let response = block_on(operator.get(call::Type::GetAgents))??;
+    let (response, software) = block_on(async {
+        let response = operator.get(call::Type::GetAgents).await?;
+        anyhow::Ok((response, operator.get_path("/agent-versions").await))
+    })??;
     let agents = response.get_agents.map(|a| a.agents).unwrap_or_default();
-    let rows: Vec<AgentRow> = agents.iter().map(row).collect();
+    // Masters before 0.3.0 have no such endpoint, and no Mesos agents.
+    let software: BTreeMap<String, Software> = match software {
+        Ok(body) => serde_json::from_slice(&body)?,
+        Err(error) if super::run::output::is_not_found(&error) => BTreeMap::new(),
+        Err(error) => return Err(error.into()),
+    };
+    let rows: Vec<AgentRow> = agents.iter().map(|agent| row(agent, &software)).collect();
     output::print(flags.output, &rows, "agents")?;
     Ok(ExitCode::SUCCESS)
 }
 
-fn row(agent: &response::get_agents::Agent) -> AgentRow {
+/// An entry of `/agent-versions`.
+#[derive(Deserialize)]
+struct Software {
+    kind: String,
+    version: Option<String>,
+}
+
+fn row(agent: &response::get_agents::Agent, software: &BTreeMap<String, Software>) -> AgentRow {
+    let software = software.get(agent.id());
     let info = &agent.agent_info;
     let address = agent
         .pid
@@ -77,6 +104,8 @@ fn row(agent: &response::get_agents::Agent) -> AgentRow {
         address: address.unwrap_or("-").to_owned(),
         state: state(agent),
         version: agent.version.clone(),
+        kind: software.map_or("caprock", |it| &it.kind).to_owned(),
+        software_version: software.and_then(|it| it.version.clone()),
         total: summary(&agent.total_resources),
         allocated: summary(&agent.allocated_resources),
         registered_ns: agent.registered_time.as_ref().map(|t| t.nanoseconds),

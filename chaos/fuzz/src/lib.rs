@@ -9,8 +9,8 @@
 //! ```
 //!
 //! Reading order: [`TARGETS`], then one file per target: [`recordio`], [`calls`], [`texts`],
-//! [`entries`], [`snapshots`], [`leader`], [`agent`], [`zookeeper`], [`libprocess`]; [`pieces`]
-//! cuts one input into several, and [`examples`] are what seeds are made of.
+//! [`entries`], [`snapshots`], [`leader`], [`agent`], [`zookeeper`], [`libprocess`],
+//! [`mesos_agent`]; [`pieces`] cuts one input into several, and [`examples`] has parts for seeds.
 
 pub mod agent;
 pub mod calls;
@@ -18,6 +18,7 @@ pub mod entries;
 pub mod examples;
 pub mod leader;
 pub mod libprocess;
+pub mod mesos_agent;
 pub mod pieces;
 pub mod recordio;
 pub mod snapshots;
@@ -36,7 +37,7 @@ pub struct Target {
 }
 
 /// All fuzz targets.
-pub const TARGETS: [Target; 10] = [
+pub const TARGETS: [Target; 11] = [
     Target {
         name: "recordio",
         run: recordio::run,
@@ -86,5 +87,10 @@ pub const TARGETS: [Target; 10] = [
         name: "libprocess",
         run: libprocess::run,
         seeds: libprocess::seeds,
+    },
+    Target {
+        name: "mesos_agent",
+        run: mesos_agent::run,
+        seeds: mesos_agent::seeds,
     },
 ];

@@ -142,5 +142,6 @@ hammered!(
     leader,
     agent,
     zookeeper,
-    libprocess
+    libprocess,
+    mesos_agent
 );

@@ -128,7 +128,7 @@ where
         Ok(Err(refused)) => {
             let status = refused.status();
             let text = reply::into_text(*refused).await;
-            tracing::warn!(name = logged, text, "dropping libmesos message");
+            tracing::warn!(name = logged, text, "dropping libprocess message");
             reply::text(status, text)
         }
         Err(error) => reply::text(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),

@@ -16,6 +16,16 @@ pub struct Pid {
 }
 
 impl Pid {
+    /// Returns the address of its process.
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// Returns whether this is a Mesos agent, such as `slave(1)`.
+    pub fn is_agent(&self) -> bool {
+        self.id.starts_with("slave(")
+    }
+
     /// Returns a hash for use in file names and keys. The PID itself would let others impersonate
     /// its owner.
     pub fn fingerprint(&self) -> String {

@@ -33,6 +33,8 @@ impl Entry {
             "hostname": self.hostname,
             "version": self.version,
             "address": {"hostname": self.hostname, "ip": ip.to_string(), "port": port},
+            // An agent whose resources or attributes have changed exits without this.
+            "capabilities": [{"type": "AGENT_UPDATE"}],
         })
         .to_string()
     }

@@ -138,6 +138,12 @@ pub enum Input {
         principal: Option<String>,
         kill: RequestKill,
     },
+    /// A step of a migration from Mesos. The shell has checked that the principal is authorized.
+    Migrate {
+        request: RequestId,
+        principal: Option<String>,
+        step: crate::MigrationStep,
+    },
     /// An agent opened a session stream with this master.
     AgentConnected {
         session: AgentSessionId,

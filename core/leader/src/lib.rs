@@ -25,6 +25,7 @@
 //! | `operations` | reservations and volumes: orders to agents, status and reconciliation |
 //! | `allocate` | scheduling of allocation runs, the allocator's view and quota accounting |
 //! | `operator` | the operator API calls that modify state |
+//! | `migration` | imports from a Mesos cluster, and the wait for its agents |
 //!
 //! `call` validates a scheduler call and dispatches it. Modules that need only part of the state
 //! have a handler, such as `TaskHandler`, that borrows just those fields. All orders to agents are
@@ -44,6 +45,7 @@ mod input;
 mod invariants;
 mod log_age;
 mod metrics;
+mod migration;
 mod offers;
 mod operations;
 mod operator;
@@ -67,6 +69,7 @@ pub use input::{
     AgentSessionId, Applied, Caller, Input, Now, ProposalFailure, ProposalId, ProposedEntry,
     RequestId, SessionId, Term, TimerKey,
 };
+pub use migration::{MigrationStep, imported_report};
 pub use operator::caller::was_carried_out;
 pub use tasks::stop_delay::{STOP_DELAY_LABEL, STOP_DELAY_MAX};
 pub use view::{
@@ -238,6 +241,11 @@ impl LeaderState {
                 self.task_handler()
                     .kill_for_operator(cx, request, principal, kill);
             }
+            Input::Migrate {
+                request,
+                principal,
+                step,
+            } => self.migrate(cx, OperatorCaller::new(request, principal, None), step),
             Input::AgentConnected { session, hello } => {
                 self.agent_connected(cx, session, &hello);
             }
@@ -285,6 +293,7 @@ fn refuse(cx: &mut StepContext<'_>, input: &Input) {
         Input::Subscribe { request, .. }
         | Input::Call { request, .. }
         | Input::KillTask { request, .. }
+        | Input::Migrate { request, .. }
         | Input::Operator { request, .. } => cx.reply(*request, unavailable),
         Input::Elected { .. }
         | Input::Deposed

@@ -74,6 +74,9 @@ pub(crate) enum Pending {
     Weights(PendingWeights),
     AgentCall(PendingAgentCall),
     FinishDrain(AgentId),
+    Migration {
+        request: RequestId,
+    },
     Maintenance {
         request: RequestId,
     },
@@ -93,7 +96,7 @@ impl Pending {
             | Self::Revive { request, .. } => Some(*request),
             Self::Kill(pending) => Some(pending.request),
             Self::AgentCall(pending) => Some(pending.request),
-            Self::Maintenance { request } => Some(*request),
+            Self::Maintenance { request } | Self::Migration { request } => Some(*request),
             Self::RemoveAgent(pending) => pending.request,
             Self::RemoveFramework(pending) => pending.request,
             Self::Quota(pending) => Some(pending.request),
@@ -388,6 +391,7 @@ impl LeaderState {
             Pending::AgentCall(pending) => self.agent_call_applied(cx, &pending, &verdict),
             Pending::FinishDrain(agent) => self.drain_finished(cx, &agent, &verdict),
             Pending::Maintenance { request } => self.maintenance_applied(cx, request, &verdict),
+            Pending::Migration { request } => self.migration_applied(cx, request, &verdict),
             Pending::Quota(pending) => self.quota_applied(cx, &pending, &verdict),
             Pending::Weights(pending) => self.weights_applied(cx, &pending, &verdict),
             Pending::Barrier => {}

@@ -69,6 +69,8 @@ pub(crate) struct LeaderState {
     pub windows: Windows,
     pub inverse: InverseOffers,
     pub removal_limit: RemovalLimit,
+    /// When this leader last saw that no imported agent had switched yet.
+    pub unswitched_at: Millis,
     pub new_ids: NewIds,
 }
 
@@ -80,6 +82,7 @@ impl LeaderState {
         Self {
             term,
             elected_at: now,
+            unswitched_at: now,
             master: Arc::new(master),
             sessions: Sessions::default(),
             unresolved: BTreeMap::new(),

@@ -18,6 +18,7 @@ impl LeaderState {
         self.task_handler().sweep_exits(cx);
         self.sweep_streams(cx);
         self.sweep_subscriptions(cx);
+        self.sweep_imported(cx);
         self.sweep_agents(cx);
         self.sweep_unresolved(cx);
         self.look_at_machines(cx);

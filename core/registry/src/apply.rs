@@ -13,6 +13,7 @@ mod jobs;
 mod launch;
 mod loss;
 mod maintenance;
+mod migration;
 mod operation;
 mod quota;
 mod secrets;
@@ -66,6 +67,8 @@ pub(crate) fn command(registry: &mut Registry, moment: Moment, command: &Command
         Command::StopMaintenance(call) => maintenance::stop(registry, call),
         Command::UpdateQuotas(update) => quota::update_quotas(registry, update),
         Command::UpdateWeights(update) => quota::update_weights(registry, update),
+        Command::Import(import) => migration::import(registry, now, import),
+        Command::FinishMigration(_) => migration::finish(registry),
         Command::WriteJobs(write) => jobs::write(registry, write),
         Command::ReplaceAuthorities(replace) => identities::replace(registry, replace),
         Command::CreateJoinToken(create) => identities::create_token(registry, now, create),

@@ -17,7 +17,10 @@ impl Registry {
     /// this registry's value first.
     pub fn diff(&self, other: &Registry) -> Vec<String> {
         let mut lines = Vec::new();
-        let cluster = |registry: &Registry| vec![text("id", &registry.cluster_id)];
+        let cluster = |registry: &Registry| {
+            let migration = text("migration", &registry.migration);
+            vec![text("id", &registry.cluster_id), migration]
+        };
         compare_fields("cluster", &cluster(self), &cluster(other), &mut lines);
         let maintenance = |registry: &Registry| {
             let down: Vec<_> = registry.maintenance.down.iter().collect();

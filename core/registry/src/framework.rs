@@ -107,6 +107,13 @@ impl Framework {
         }
     }
 
+    /// Replaces the info and what is derived from it.
+    pub(crate) fn describe(&mut self, info: FrameworkInfo) {
+        self.roles = roles_of(&info);
+        self.capabilities = Capabilities::from(&info);
+        self.info = Arc::new(info);
+    }
+
     /// Applies the scheduler's settings, except `user` and `checkpoint`, which cannot change
     /// (Mesos: Framework::update in src/master/framework.cpp).
     pub(crate) fn update(&mut self, subscription: &Subscription<'_>) {
@@ -114,9 +121,7 @@ impl Framework {
             let mut info = given.clone();
             info.user.clone_from(&self.info.user);
             info.checkpoint = self.info.checkpoint;
-            self.roles = roles_of(&info);
-            self.capabilities = Capabilities::from(&info);
-            self.info = Arc::new(info);
+            self.describe(info);
         }
         self.suppressed = subscription
             .suppressed_roles

@@ -45,6 +45,7 @@ mod jobs;
 mod journal;
 mod limits;
 mod maintenance;
+mod migration;
 mod operation;
 mod outcome;
 mod quota;
@@ -74,6 +75,7 @@ pub use identities::Identities;
 pub use journal::{Changes, JournalMark};
 pub use limits::Limits;
 pub use maintenance::{Machine, Maintenance};
+pub use migration::{IMPORTED_REGISTRATION, MESOS_REGISTRATION};
 pub use operation::{Operation, OperationUuid};
 pub use outcome::{Outcome, Rejection};
 pub use quota::{DEFAULT_WEIGHT, Quota, amounts_text};
@@ -114,6 +116,9 @@ pub const AUDIT_TIME_REVISION: u32 = 5;
 
 /// The first revision whose members keep the details of events, and record task failures.
 pub const EVENTS_REVISION: u32 = 5;
+
+/// The first revision whose members know Mesos agents, imports and the state of a migration.
+pub const MIGRATION_REVISION: u32 = 5;
 
 /// Persistent ordered map: its clone costs O(1).
 pub type Map<K, V> = rpds::RedBlackTreeMapSync<K, V>;

@@ -78,6 +78,13 @@ impl From<Result<Outcome, Rejection>> for Outcome {
 pub enum Rejection {
     #[error("The log belongs to cluster {0}")]
     ClusterExists(Arc<str>),
+    #[error(
+        "Mesos agents have already switched to this cluster; an import needs masters with empty \
+         data directories"
+    )]
+    AlreadySwitched,
+    #[error("No migration has begun: nothing was imported, and no Mesos agent has switched")]
+    NoMigration,
 
     #[error("Agent {0} is unknown")]
     UnknownAgent(AgentId),

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use caprock_model::faults::{self, Fault};
 use caprock_model::{AgentId, DurationMs, FrameworkId, Millis, Role, TaskId};
-use caprock_proto::caprock::registry::Entry;
 use caprock_proto::caprock::registry::entry::Command;
+use caprock_proto::caprock::registry::{Entry, MigrationRecord};
 
 use crate::Maintenance;
 use crate::audit::AuditTrail;
@@ -31,6 +31,7 @@ pub struct Registry {
     pub(crate) registrations: Map<Arc<str>, AgentId>,
     pub(crate) removed_agents: RemovedAgents,
     pub(crate) maintenance: Maintenance,
+    pub(crate) migration: Arc<MigrationRecord>,
     pub(crate) frameworks: Map<FrameworkId, Arc<Framework>>,
     pub(crate) completed_frameworks: History<Arc<Framework>>,
     pub(crate) idempotency: Idempotency,
@@ -65,6 +66,7 @@ impl Registry {
             registrations: Map::new_sync(),
             removed_agents: RemovedAgents::new(),
             maintenance: Maintenance::default(),
+            migration: Arc::default(),
             frameworks: Map::new_sync(),
             completed_frameworks: History::default(),
             idempotency: Idempotency::new(),

@@ -64,6 +64,7 @@ impl Registry {
         let jobs = jobs.map(|(key, value)| Chunk::Job(jobs::to_record(key, value)));
         Box::new(
             maintenance
+                .chain(self.migration_record().map(Chunk::Migration))
                 .chain(removed_agents)
                 .chain(agents)
                 .chain(frameworks)

@@ -45,6 +45,7 @@ pub(crate) fn check_entry(entry: &Entry) -> Result<(), Unsupported> {
 /// | 5 | `scheduler_id` and `resumes` of a subscription |
 /// | 5 | wall-clock times in audit records; names in join tokens, not proposed before |
 /// | 5 | event details in audit records, and `failure_time_ms`; secrets are not proposed before |
+/// | 5 | imports and Mesos agents; not proposed before |
 pub fn to_revision(entry: &mut Entry, revision: u32) {
     if revision < crate::EVENTS_REVISION {
         entry.failure_time_ms = 0;

@@ -101,7 +101,11 @@ impl Drivers {
         caprock_libprocess::receive(request, limits, |letter| drivers.take(letter)).await
     }
 
-    async fn take(self: Arc<Self>, letter: Letter) -> Result<(), Box<Reply>> {
+    /// Handles a message that has been read.
+    ///
+    /// # Errors
+    /// The message is rejected.
+    pub async fn take(self: Arc<Self>, letter: Letter) -> Result<(), Box<Reply>> {
         letter.admit(MESSAGES)?;
         let message = scheduler::read(&letter.message, &self.gateway.settings.limits)?;
         let extensions = &letter.parts.extensions;

@@ -2,7 +2,7 @@
 
 use caprock_auth::policy::reference;
 
-use crate::table::{CALLS, GATEWAY_ROUTES, GRPC, MESSAGES, ROUTES};
+use crate::table::{AGENT_MESSAGES, CALLS, GATEWAY_ROUTES, GRPC, MESSAGES, ROUTES};
 
 /// Renders the access table as Markdown.
 pub fn api_reference() -> String {
@@ -13,6 +13,10 @@ pub fn api_reference() -> String {
         ("Master calls", reference::calls("Call", CALLS)),
         ("Master gRPC methods", reference::grpc(GRPC)),
         ("Master messages", reference::calls("Message", MESSAGES)),
+        (
+            "Messages of Mesos agents",
+            reference::calls("Message", AGENT_MESSAGES),
+        ),
         ("Gateway routes", reference::routes(of_gateway)),
     ]
     .map(|(title, table)| format!("## {title}\n\n{table}"))

@@ -59,6 +59,10 @@ pub enum Endpoint {
     KillTask,
     Log,
     AgentProxy,
+    AgentVersions,
+    Migration,
+    MigrationImport,
+    MigrationFinish,
     Console(ConsoleEndpoint),
 }
 

@@ -158,6 +158,15 @@ pub const ROUTES: &[Route] = &[
     leader(POST, "/quorum/transfer-leader", E::Console(C::TransferLeader), ReadWrite,
         Require(ManageMembers), "Transfer leadership to the member in `{\"to\": ID}`"),
 
+    leader(GET, "/agent-versions", E::AgentVersions, ReadOnly, Open,
+        "Kind (Caprock or Mesos) and version of each agent"),
+    leader(GET, "/migration", E::Migration, Query, Require(ManageMembers),
+        "State of the migration from Mesos"),
+    leader(POST, "/migration-import", E::MigrationImport, Identity, Require(ManageMembers),
+        "Import agents, frameworks and tasks of a Mesos cluster"),
+    leader(POST, "/migration-finish", E::MigrationFinish, Identity, Require(ManageMembers),
+        "Declare the migration finished"),
+
     leader(GET, "/weights", E::Weights, Query, Filter(&[ViewRoles]), "Weights of roles"),
     leader(PUT, "/weights", E::Weights, ReadWrite, PerObject(&[UpdateWeights]), "Set weights"),
     leader(GET, "/quota", E::Quota, Query, Filter(&[GetQuotas]), "Quotas of roles"),
@@ -253,6 +262,8 @@ pub const GRPC: &[Grpc] = &[
     grpc("/caprock.raft.Raft/Join", MASTERS, Public, Open),
 
     grpc("/caprock.session.AgentSession/Open", AGENTS, Public, PerObject(&[RegisterAgents])),
+    // The leader verifies the Mesos agent's proof, and applies `register_agents` to its principal.
+    grpc("/caprock.session.MesosAgentSession/Open", MASTERS, Public, Open),
 
     grpc("/caprock.secrets.Secrets/Resolve", AGENTS, Public, PerObject(&[RegisterAgents])),
     grpc("/caprock.secrets.Secrets/HoldKey", MASTERS, Public, Open),
@@ -293,6 +304,27 @@ pub const MESSAGES: &[Call] = &[
     call("AuthenticationStepMessage", Public, Open),
     call("mesos.scheduler.Call", Driver, FRAMEWORK),
     call("DeactivateFrameworkMessage", Driver, Open),
+];
+
+/// Messages of Mesos agents. A registration is subject to `--authenticate-agents`, and the other
+/// messages count only if their sender has registered.
+pub const AGENT_MESSAGES: &[Call] = &[
+    call("AuthenticateMessage", Public, Open),
+    call("AuthenticationStartMessage", Public, Open),
+    call("AuthenticationStepMessage", Public, Open),
+    call("RegisterSlaveMessage", Public, PerObject(&[RegisterAgents])),
+    call(
+        "ReregisterSlaveMessage",
+        Public,
+        PerObject(&[RegisterAgents]),
+    ),
+    call("UnregisterSlaveMessage", Public, Open),
+    call("UpdateSlaveMessage", Public, Open),
+    call("PongSlaveMessage", Public, Open),
+    call("StatusUpdateMessage", Public, Open),
+    call("UpdateOperationStatusMessage", Public, Open),
+    call("ExecutorToFrameworkMessage", Public, Open),
+    call("ExitedExecutorMessage", Public, Open),
 ];
 
 /// The routes that a gateway answers itself. It forwards the other [`ROUTES`] to the leader,

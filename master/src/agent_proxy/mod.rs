@@ -241,8 +241,12 @@ impl Proxied<'_> {
         }
         let query = self.parts.uri.query().map(|query| format!("?{query}"));
         let (address, endpoint) = (address_of(self.master, self.agent)?, self.endpoint);
+        // A Mesos agent gives masters no rights, and checks the caller's password itself.
+        let known = self.master.published.registry().agent(self.agent).cloned();
+        let is_mesos = known.is_some_and(|agent| agent.is_mesos());
+        let prefix = if is_mesos { "" } else { ON_BEHALF };
         let url = format!(
-            "http://{address}{ON_BEHALF}{endpoint}{}",
+            "http://{address}{prefix}{endpoint}{}",
             query.unwrap_or_default()
         );
         let relay = &self.master.agent_proxy;

@@ -22,6 +22,7 @@ pub enum Kind {
     Job,
     Maintenance,
     Member,
+    Migration,
     Quota,
     Reservation,
     Secret,
@@ -120,6 +121,16 @@ pub(super) fn changes(command: &Command) -> Vec<Change> {
             (Kind::Secret, format!("set {}", list(names)))
         }
         Command::DeleteSecret(delete) => (Kind::Secret, format!("deleted {}", delete.name)),
+        Command::Import(it) => (
+            Kind::Migration,
+            format!(
+                "imported {} agents and {} frameworks from {}",
+                it.agents.len(),
+                it.frameworks.len(),
+                it.source
+            ),
+        ),
+        Command::FinishMigration(_) => (Kind::Migration, "finished".to_owned()),
         Command::CreateCluster(_)
         | Command::AttachAgent(_)
         | Command::FinishDrain(_)

@@ -269,6 +269,7 @@ impl Driver {
             Command::Subscribe { requester, .. }
             | Command::Call { requester, .. }
             | Command::KillTask { requester, .. }
+            | Command::Migrate { requester, .. }
             | Command::Operator { requester, .. } => Some(Arc::clone(requester)),
             Command::AgentMessage { session, .. } => self.agents.requester(*session),
             _ => None,
@@ -309,6 +310,7 @@ impl Driver {
             Command::Subscribe { answer, .. }
             | Command::Call { answer, .. }
             | Command::KillTask { answer, .. }
+            | Command::Migrate { answer, .. }
             | Command::Operator { answer, .. }
                 if self.term.is_none() =>
             {
@@ -345,6 +347,20 @@ impl Driver {
                 answer,
                 ..
             } => self.kill_task(principal, kill, &event, answer),
+            Command::Migrate {
+                principal,
+                step,
+                answer,
+                ..
+            } => {
+                let request = self.request();
+                self.sessions.wait(request, answer);
+                self.step(Input::Migrate {
+                    request,
+                    principal,
+                    step,
+                });
+            }
             Command::Operator {
                 principal,
                 idempotency_key,

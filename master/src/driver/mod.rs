@@ -65,6 +65,12 @@ pub(crate) enum Command {
         requester: Arc<Requester>,
         answer: oneshot::Sender<Answer>,
     },
+    Migrate {
+        principal: Option<String>,
+        step: caprock_leader::MigrationStep,
+        requester: Arc<Requester>,
+        answer: oneshot::Sender<Answer>,
+    },
     /// Requests the allocator's view, which is `None` if this member is not the leader.
     ClusterView(oneshot::Sender<Option<Box<ClusterView>>>),
     AgentOpened {
@@ -167,6 +173,21 @@ impl DriverHandle {
             principal,
             kill,
             event: Box::new(event),
+            requester: Requester::current(),
+            answer,
+        })
+        .await
+    }
+
+    /// Performs a step of a migration from Mesos.
+    pub async fn migrate(
+        &self,
+        principal: Option<String>,
+        step: caprock_leader::MigrationStep,
+    ) -> Answer {
+        self.ask(|answer| Command::Migrate {
+            principal,
+            step,
             requester: Requester::current(),
             answer,
         })

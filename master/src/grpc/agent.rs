@@ -7,7 +7,9 @@ use std::sync::Arc;
 use caprock_http::backlog;
 use caprock_leader::AgentSessionId;
 use caprock_proto::caprock::session::agent_session_server::AgentSession;
+use caprock_proto::caprock::session::mesos_agent_session_server::MesosAgentSession;
 use caprock_proto::caprock::session::{FromAgent, FromMaster, from_agent};
+use caprock_registry::{IMPORTED_REGISTRATION, MESOS_REGISTRATION, MIGRATION_REVISION};
 use caprock_tls::Peer;
 use futures::Stream;
 use futures::StreamExt;
@@ -15,6 +17,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
 
+use super::AgentVersions;
 use crate::access;
 use crate::context::Master;
 
@@ -34,22 +37,73 @@ impl AgentService {
     }
 }
 
+type Orders = Pin<Box<dyn Stream<Item = Result<FromMaster, Status>> + Send>>;
+
+/// The other end of a stream.
+struct Origin {
+    /// The agent. It is absent if a master holds the stream for a Mesos agent.
+    peer: Option<Peer>,
+    is_mesos: bool,
+    version: Option<Arc<str>>,
+}
+
 #[tonic::async_trait]
 impl AgentSession for AgentService {
-    type OpenStream = Pin<Box<dyn Stream<Item = Result<FromMaster, Status>> + Send>>;
+    type OpenStream = Orders;
 
     async fn open(
         &self,
         request: Request<Streaming<FromAgent>>,
-    ) -> Result<Response<Self::OpenStream>, Status> {
-        let peer = request.extensions().get::<Peer>().cloned();
-        access::check_registration(&self.master, peer.as_ref())?;
+    ) -> Result<Response<Orders>, Status> {
+        let origin = Origin {
+            peer: request.extensions().get::<Peer>().cloned(),
+            is_mesos: false,
+            version: AgentVersions::of_stream(request.metadata()),
+        };
+        access::check_registration(&self.master, origin.peer.as_ref())?;
+        self.accept(origin, request).await
+    }
+}
+
+#[tonic::async_trait]
+impl MesosAgentSession for AgentService {
+    type OpenStream = Orders;
+
+    async fn open(
+        &self,
+        request: Request<Streaming<FromAgent>>,
+    ) -> Result<Response<Orders>, Status> {
+        let proof = request.metadata().get_bin(crate::mesos_agents::PROOF);
+        let proof = proof
+            .and_then(|proof| proof.to_bytes().ok())
+            .unwrap_or_default();
+        access::check_mesos_agent(&self.master, &String::from_utf8_lossy(&proof))
+            .map_err(Status::permission_denied)?;
+        if self.master.store.common_revision() < MIGRATION_REVISION {
+            let text = "Mesos agents require that all masters run Caprock 0.3.0 or newer";
+            return Err(Status::failed_precondition(text));
+        }
+        let origin = Origin {
+            peer: None,
+            is_mesos: true,
+            version: None,
+        };
+        self.accept(origin, request).await
+    }
+}
+
+impl AgentService {
+    async fn accept(
+        &self,
+        origin: Origin,
+        request: Request<Streaming<FromAgent>>,
+    ) -> Result<Response<Orders>, Status> {
         let mut from_agent = request.into_inner();
         let first = from_agent.message().await?.and_then(|first| first.message);
         let Some(from_agent::Message::Hello(hello)) = first else {
             return Err(Status::invalid_argument("the first message must be Hello"));
         };
-        access::check_agent(&self.master, peer.as_ref(), &hello.agent_id)?;
+        access::check_agent(&self.master, origin.peer.as_ref(), &hello.agent_id)?;
         let (orders, outgoing) = mpsc::channel(backlog::capacity(ORDER_BUFFER));
         let opened = self.master.driver.agent_opened(hello, orders).await;
         let Some((session, ended)) = opened else {
@@ -57,7 +111,7 @@ impl AgentSession for AgentService {
         };
         tokio::spawn(read(
             Arc::clone(&self.master),
-            peer,
+            origin,
             session,
             ended,
             from_agent,
@@ -71,11 +125,12 @@ impl AgentSession for AgentService {
 /// Forwards the agent's messages to the driver until either side closes the stream.
 async fn read(
     master: Arc<Master>,
-    peer: Option<Peer>,
+    origin: Origin,
     session: AgentSessionId,
     mut ended: oneshot::Receiver<()>,
     mut from_agent: Streaming<FromAgent>,
 ) {
+    let peer = &origin.peer;
     loop {
         let received = tokio::select! {
             _ = &mut ended => return,
@@ -86,12 +141,17 @@ async fn read(
                 message: Some(mut message),
             })) => {
                 // The driver closes the session when it is notified that the stream has ended.
-                if access::check_agent(&master, peer.as_ref(), agent_id(&message)).is_err() {
+                if access::check_agent(&master, peer.as_ref(), agent_id(&message)).is_err()
+                    || !is_of_kind(&message, origin.is_mesos)
+                {
                     break;
                 }
                 if let from_agent::Message::Attach(attach) = &mut message {
                     attach.certified_id = certified_id(&master, peer.as_ref());
                     crate::secrets::disown_references(&master.published.registry(), attach);
+                }
+                if let Some(version) = &origin.version {
+                    note_version(&master, &message, version);
                 }
                 count(&master, &message);
                 if !master.driver.agent_message(session, message).await {
@@ -108,6 +168,32 @@ async fn read(
         }
     }
     master.driver.agent_closed(session).await;
+}
+
+/// Returns whether a message fits its stream. Each kind of agent authenticates in its own way, so
+/// neither may register as the other.
+fn is_of_kind(message: &from_agent::Message, is_mesos: bool) -> bool {
+    match message {
+        from_agent::Message::Attach(attach) => {
+            attach.registration_id.starts_with(MESOS_REGISTRATION) == is_mesos
+                && !attach.registration_id.starts_with(IMPORTED_REGISTRATION)
+        }
+        from_agent::Message::Confirm(_) => !is_mesos,
+        _ => true,
+    }
+}
+
+fn note_version(master: &Master, message: &from_agent::Message, version: &Arc<str>) {
+    match message {
+        from_agent::Message::Attach(attach) => master.agent_versions.note(&attach.address, version),
+        from_agent::Message::Confirm(confirm) => {
+            let registry = master.published.registry();
+            if let Some(agent) = registry.agent(&confirm.agent_id.as_str().into()) {
+                master.agent_versions.note(&agent.address, version);
+            }
+        }
+        _ => {}
+    }
 }
 
 /// The ID that a certificate from this cluster's CA assigns to a new agent. External certificates

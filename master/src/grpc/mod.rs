@@ -2,8 +2,10 @@
 
 mod admin;
 mod agent;
+mod agent_versions;
 mod identity;
 
 pub use admin::AdminService;
 pub use agent::AgentService;
+pub use agent_versions::AgentVersions;
 pub use identity::IdentityService;

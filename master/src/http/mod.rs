@@ -10,6 +10,7 @@ mod kill_task;
 mod leadership;
 mod legacy;
 mod log;
+mod migration;
 mod operator;
 mod scheduler;
 mod server;

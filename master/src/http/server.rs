@@ -163,6 +163,13 @@ impl Server {
                 let body = body::read(&parts.headers, body, limits).await?;
                 jobs::http::handle(master, endpoint, principal, parts, body).await
             }
+            endpoint @ (Endpoint::AgentVersions
+            | Endpoint::Migration
+            | Endpoint::MigrationImport
+            | Endpoint::MigrationFinish) => {
+                let body = body::read(&parts.headers, body, limits).await?;
+                super::migration::handle(master, endpoint, principal, parts, body).await
+            }
             endpoint => {
                 let body = body::read(&parts.headers, body, limits).await?;
                 legacy::handle(master, endpoint, principal, parts, body).await

@@ -12,7 +12,7 @@ use caprock_proto::caprock::registry::{
 };
 use caprock_proto::caprock::session::{Attach, Refused, ReportedTask, from_master};
 use caprock_proto::mesos::v1::{Attribute, TaskState};
-use caprock_registry::{Agent, Outcome, Registry, Rejection};
+use caprock_registry::{Agent, MESOS_REGISTRATION, Outcome, Registry, Rejection};
 
 use crate::Effect;
 use crate::agents::Presence;
@@ -22,6 +22,7 @@ use crate::agents::resync::{LaunchLimit, Report, awaits_launch};
 use crate::context::StepContext;
 use crate::input::{AgentSessionId, TimerKey};
 use crate::metrics;
+use crate::operations::status::expected_of;
 use crate::proposals::{Pending, Verdict};
 use crate::state::LeaderState;
 
@@ -291,7 +292,13 @@ impl LeaderState {
                     Outcome::Attached { returned, skipped } => (&returned[..], &skipped[..]),
                     _ => (&[][..], &[][..]),
                 };
-                for (framework, task, rejection) in skipped {
+                // An imported task with a requested kill keeps its record.
+                let is_kept = |framework, task| {
+                    let known = cx.registry.task(framework, task);
+                    is_mesos(&attach) && known.is_some_and(|known| known.agent_id == agent)
+                };
+                let skipped = skipped.iter().filter(|(f, task, _)| !is_kept(f, task));
+                for (framework, task, rejection) in skipped.collect::<Vec<_>>() {
                     let text =
                         format!("Cannot adopt task {task} of framework {framework}: {rejection}");
                     cx.warn(text);
@@ -334,6 +341,13 @@ fn description(agent: &AgentId, attach: &Attach) -> AgentDescription {
 /// the previous one: the second process may run on a copy of the work directory. The agent retries,
 /// and is accepted once the previous connection has closed.
 fn conflict(known: &Agent, attach: &Attach, has_other_session: bool) -> Option<String> {
+    if known.is_mesos() != is_mesos(attach) {
+        return Some(format!(
+            "agent {} cannot change between Mesos and Caprock and keep its ID; start it with an \
+             empty work directory",
+            known.id
+        ));
+    }
     let has_moved = *known.address != *attach.address;
     (has_moved && has_other_session).then(|| {
         format!(
@@ -379,27 +393,44 @@ fn compare(
     limit: LaunchLimit,
 ) -> Comparison {
     let known = registry.agent(agent);
-    let mut command = AttachAgent {
-        agent: Some(description(agent, attach)),
-        unknown_tasks: unknown_tasks(registry, agent, attach),
-        unknown_executors: unknown_executors(registry, agent, attach),
-        unknown_frameworks: Vec::new(),
-        lost_executors: Vec::new(),
-        checkpointed_resources: attach.checkpointed_resources.clone(),
-    };
-    command.unknown_frameworks = unknown_frameworks(registry, attach);
-    if let Some(known) = known {
+    let mut command = adoption(registry, agent, attach);
+    if let Some(known) = known.filter(|known| !known.is_imported()) {
         command.lost_executors = lost_executors(registry, known, attach, limit);
     }
-    let as_known =
-        known.is_some_and(|known| known.is_reachable() && same_description(known, attach));
+    let as_known = known.is_some_and(|known| {
+        // The log follows the resources that a Mesos agent reports.
+        let same_total =
+            !known.is_mesos() || expected_of(known, attach) == Some(known.total.clone());
+        known.is_reachable() && same_description(known, attach) && same_total
+    });
     let nothing_new = command.unknown_tasks.is_empty()
         && command.unknown_executors.is_empty()
-        && command.lost_executors.is_empty();
+        && command.lost_executors.is_empty()
+        && (command.unknown_frameworks.is_empty() || !is_mesos(attach));
     Comparison {
         agrees: as_known && nothing_new,
         command,
     }
+}
+
+/// Builds the command that adopts the part of a report that the log does not have.
+pub(crate) fn adoption(registry: &Registry, agent: &AgentId, attach: &Attach) -> AttachAgent {
+    AttachAgent {
+        agent: Some(description(agent, attach)),
+        unknown_tasks: unknown_tasks(registry, agent, attach),
+        unknown_executors: unknown_executors(registry, agent, attach),
+        unknown_frameworks: unknown_frameworks(registry, attach),
+        lost_executors: Vec::new(),
+        checkpointed_resources: attach.checkpointed_resources.clone(),
+        applied_operations: match is_mesos(attach) {
+            true => attach.applied_operations.clone(),
+            false => Vec::new(),
+        },
+    }
+}
+
+fn is_mesos(attach: &Attach) -> bool {
+    attach.registration_id.starts_with(MESOS_REGISTRATION)
 }
 
 fn unknown_frameworks(
@@ -423,8 +454,11 @@ fn unknown_frameworks(
         .collect()
 }
 
-/// Returns the reported active tasks that are missing from the log or recorded as unreachable.
+/// Returns the reported active tasks that are missing from the log, recorded as unreachable, or
+/// only imported.
 fn unknown_tasks(registry: &Registry, agent: &AgentId, attach: &Attach) -> Vec<TaskRecord> {
+    // The log cannot have seen an acknowledgement for an agent that comes from a Mesos master.
+    let is_switching = is_mesos(attach) && registry.agent(agent).is_none_or(|it| it.is_imported());
     let is_unknown = |reported: &&ReportedTask| {
         let Some(info) = &reported.info else {
             return false;
@@ -432,6 +466,7 @@ fn unknown_tasks(registry: &Registry, agent: &AgentId, attach: &Attach) -> Vec<T
         let framework = FrameworkId::from(reported.framework_id.as_str());
         let task = TaskId::from(&info.task_id);
         match registry.framework(&framework) {
+            Some(_) if is_switching => true,
             Some(framework) => match framework.task(&task) {
                 Some(known) => known.agent_id != *agent,
                 // A terminal task that is missing from the log was already acknowledged. The agent
@@ -500,7 +535,7 @@ pub(crate) fn reported_executors(attach: &Attach) -> BTreeSet<(FrameworkId, Exec
 }
 
 fn unknown_executors(registry: &Registry, agent: &AgentId, attach: &Attach) -> Vec<ExecutorRecord> {
-    let known = registry.agent(agent);
+    let known = registry.agent(agent).filter(|known| !known.is_imported());
     let is_unknown = |framework: &FrameworkId, executor: &ExecutorId| {
         registry.completed_framework(framework).is_none()
             && known.is_none_or(|known| known.executor(framework, executor).is_none())

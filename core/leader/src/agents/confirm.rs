@@ -76,6 +76,9 @@ impl LeaderState {
     fn agree(&self, cx: &StepContext<'_>, agent: &AgentId, digest: &[u8]) -> Option<Unseen> {
         let registry = cx.registry;
         let known = registry.agent(agent).filter(|known| known.is_reachable())?;
+        if known.is_mesos() {
+            return None;
+        }
         let hostname = &known.info.hostname;
         if registry.maintenance().forbids(hostname, &known.address) {
             return None;

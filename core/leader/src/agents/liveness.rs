@@ -151,6 +151,10 @@ impl LeaderState {
         match peer.presence {
             Presence::Attached(_) => {}
             Presence::Recovered if away(self.elected_at) => {
+                let due = self.expected_since(cx, agent) + timeout;
+                if cx.now < due {
+                    return cx.wake(due, TimerKey::AgentDeadline(agent.to_string()));
+                }
                 self.give_up_agent(cx, agent, RemovalReason::MissingSinceElection(timeout));
             }
             Presence::Disconnected { since, .. } if away(since) => {
@@ -182,7 +186,8 @@ impl LeaderState {
             tasks_lost: true,
         };
         self.agents.set_presence(agent, presence);
-        let Some(known) = cx.registry.agent(agent) else {
+        // The stream of a Mesos agent also breaks when the master that holds it stops.
+        let Some(known) = cx.registry.agent(agent).filter(|known| !known.is_mesos()) else {
             return;
         };
         let message = format!("Agent {} disconnected", known.info.hostname);

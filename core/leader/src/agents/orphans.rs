@@ -26,7 +26,11 @@ pub(crate) fn unlisted(registry: &Registry, command: &AttachAgent) -> Vec<(Frame
         let id = TaskId::from(&task.info.as_ref()?.task_id);
         let known = registry.framework(&framework);
         let returns = known.is_some_and(|known| known.unreachable_tasks.contains_key(&id));
-        (!returns).then_some((framework, id))
+        let was_imported = registry.task(&framework, &id).is_some_and(|task| {
+            let agent = registry.agent(&task.agent_id);
+            agent.is_some_and(|agent| agent.is_imported())
+        });
+        (!returns && !was_imported).then_some((framework, id))
     };
     command.unknown_tasks.iter().filter_map(key).collect()
 }
@@ -80,9 +84,14 @@ impl LeaderState {
 
     /// Starts the deadline for a framework that is known only from agent reports. If its scheduler
     /// does not subscribe in time, the framework and its tasks are removed. The deadline is not
-    /// replicated, so it restarts under the next leader.
+    /// replicated, so it restarts under the next leader. During a migration from Mesos there is no
+    /// deadline.
     pub(crate) fn await_scheduler(&mut self, cx: &mut StepContext<'_>, framework: &Framework) {
         let id = &framework.id;
+        if cx.registry.is_migrating() {
+            self.awaited.remove(id);
+            return;
+        }
         if let Some(until) = self.awaited.get(id) {
             if cx.now >= *until {
                 self.propose_disconnect(cx, id, cx.now);

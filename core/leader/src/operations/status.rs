@@ -261,7 +261,7 @@ pub(crate) fn count_operation(cx: &mut StepContext<'_>, kind: Type) {
 }
 
 /// What the agent will have when it has done what it has missed; none if it does not say.
-fn expected_of(known: &Agent, attach: &Attach) -> Option<Resources> {
+pub(crate) fn expected_of(known: &Agent, attach: &Attach) -> Option<Resources> {
     let reported = match attach.checkpointed_resources.is_empty() {
         true => &attach.info.as_ref()?.resources,
         false => &attach.checkpointed_resources,

@@ -148,13 +148,18 @@ pub(crate) fn shut_down_executor(
     send(cx, agents, agent, Order::ShutdownExecutor(order));
 }
 
-/// Shuts down all executors and tasks of a removed framework.
+/// Shuts down all executors and tasks of a removed framework. During a migration from Mesos, a
+/// framework that is merely unknown is left alone.
 pub(crate) fn shut_down_framework(
     cx: &mut StepContext<'_>,
     agents: &Agents,
     agent: &AgentId,
     framework: &FrameworkId,
 ) {
+    let registry = cx.registry;
+    if registry.is_migrating() && registry.completed_framework(framework).is_none() {
+        return;
+    }
     let framework_id = framework.to_string();
     let order = ShutdownFramework { framework_id };
     send(cx, agents, agent, Order::ShutdownFramework(order));

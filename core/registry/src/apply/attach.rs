@@ -10,7 +10,7 @@ use caprock_proto::caprock::registry::{
 };
 use caprock_proto::mesos::v1::FrameworkInfo;
 
-use super::{agent, executor};
+use super::{agent, executor, migration};
 use crate::outcome::{Outcome, Rejection};
 use crate::{Agent, Executor, Framework, Reachability, Registry, Task};
 
@@ -71,16 +71,26 @@ fn describe(
     let Some(before) = registry.agent(id).cloned() else {
         let mut agent = Agent::new(description, now)?;
         agent.restore_total(&attach.checkpointed_resources)?;
+        if agent.is_mesos() && !agent.is_imported() {
+            migration::note_switch(registry);
+        }
         registry.add_agent(agent);
         return Ok(None);
     };
     let mut after = Agent::clone(&before);
     after.describe(description)?;
+    if after.is_mesos() && !attach.checkpointed_resources.is_empty() {
+        after.total = migration::reported_total(&after, attach)?;
+    }
     after.reachability = Reachability::Reachable;
     after.reregistered_at = Some(now);
     registry.unindex_registration(&before);
     registry.index_registration(&after);
     registry.put_agent(after);
+    if before.is_imported() {
+        migration::drop_imported_state(registry, id);
+        migration::note_switch(registry);
+    }
     Ok(before.unreachable_since())
 }
 
@@ -120,7 +130,7 @@ fn return_tasks(
 
 /// Adds a framework that is known only from the agent's report. It has no stream or deadline until
 /// it subscribes (Mesos: Master::recoverFramework). A completed framework stays completed.
-fn recover_framework(registry: &mut Registry, now: Millis, info: &FrameworkInfo) {
+pub(super) fn recover_framework(registry: &mut Registry, now: Millis, info: &FrameworkInfo) {
     let Some(id) = info.id.as_ref().filter(|id| !id.value.is_empty()) else {
         return;
     };

@@ -103,6 +103,7 @@ impl Restorer {
             Chunk::Maintenance(record) => {
                 self.registry.maintenance = Maintenance::from_record(record);
             }
+            Chunk::Migration(record) => self.registry.migration = Arc::new(record.clone()),
             Chunk::RemovedAgent(record) => self.add_removed_agent(record)?,
             Chunk::Agent(record) => self.registry.add_agent(Agent::from_record(record)?),
             Chunk::Framework(record) => {

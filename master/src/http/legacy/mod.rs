@@ -95,6 +95,10 @@ pub async fn handle(
         | Endpoint::Events
         | Endpoint::KillTask
         | Endpoint::Log
+        | Endpoint::AgentVersions
+        | Endpoint::Migration
+        | Endpoint::MigrationImport
+        | Endpoint::MigrationFinish
         | Endpoint::AgentProxy
         | Endpoint::Jobs
         | Endpoint::JobPlan

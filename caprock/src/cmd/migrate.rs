@@ -1,0 +1,198 @@
+//! `caprock migrate`: replaces the masters of a running Mesos cluster.
+
+mod mesos;
+
+use std::process::ExitCode;
+
+use anyhow::{Context, ensure};
+use caprock_auth::acl::Action;
+use caprock_client::Operator;
+use caprock_mesos::migrate::{self, Assessment, Finding, Level, Progress, Source};
+use caprock_proto::mesos::v1::master::{Call, call};
+use indicatif::ProgressBar;
+use serde_json::json;
+
+use super::interaction::{confirm, report};
+use super::lookup;
+use crate::block_on;
+use crate::cli::{MigrateCommand, MigrateFlags, QueryFlags};
+use crate::output::{self, Fact, Format, Row, visible};
+use mesos::Mesos;
+
+pub fn run(flags: &MigrateFlags) -> anyhow::Result<ExitCode> {
+    match &flags.command {
+        MigrateCommand::Check { from, output } => block_on(check(&from.from, *output))?,
+        MigrateCommand::Import { from, query } => block_on(import(&from.from, query))?,
+        MigrateCommand::Status(query) => block_on(status(query))?,
+        MigrateCommand::Finish { yes, query } => block_on(finish(*yes, query))?,
+    }
+}
+
+impl Row for Finding {
+    const TITLES: &'static [&'static str] = &["RESULT", "SUBJECT", "DETAILS"];
+
+    fn cells(&self) -> Vec<String> {
+        let level = format!("{:?}", self.level).to_lowercase();
+        vec![level, self.subject.to_owned(), self.message.clone()]
+    }
+}
+
+async fn check(from: &str, format: Format) -> anyhow::Result<ExitCode> {
+    let mut mesos = Mesos::new(from)?;
+    let mut source = mesos.state().await?;
+    let flags = mesos.flags().await.map(|flags| source.flags = flags);
+    let actions: Vec<&str> = Action::ALL.iter().map(|action| action.name()).collect();
+    let mut assessment = migrate::check(&source, &actions);
+    if let Err(error) = flags {
+        let text = format!("flags, modules and ACLs were not checked: {error:#}");
+        assessment.note(Level::Blocker, "flags", text);
+    }
+    match format {
+        Format::Json => output::print_one(&assessment)?,
+        Format::Table => print_assessment(&assessment)?,
+    }
+    Ok(ExitCode::from(u8::from(!assessment.is_ready())))
+}
+
+fn print_assessment(assessment: &Assessment) -> anyhow::Result<()> {
+    output::print(Format::Table, &assessment.findings, "findings")?;
+    let text = format!(
+        "\n# For `caprock master --config FILE`. Add id, advertise, quorum and data-dir.\n{}",
+        toml::to_string(&assessment.config)?
+    );
+    output::write_out(output::visible_lines(&text).as_bytes())
+}
+
+async fn progress(operator: &Operator) -> anyhow::Result<Progress> {
+    let body = operator.get_path("/migration").await?;
+    serde_json::from_slice(&body).context("the masters sent an invalid migration state")
+}
+
+async fn import(from: &str, query: &QueryFlags) -> anyhow::Result<ExitCode> {
+    let operator = lookup::operator(&query.target);
+    let previous = progress(&operator).await?;
+    let source = Mesos::new(from)?.state().await?;
+    let plan = migrate::plan(&source, &previous);
+    let agents = plan.batches.iter().flat_map(|batch| &batch.agents);
+    let tasks = agents.clone().filter_map(|agent| agent.report.as_ref());
+    let tasks: usize = tasks.map(|report| report.unknown_tasks.len()).sum();
+    let agents = agents.count();
+    // The leader rejects the first batch after the switch, before any setting is overwritten.
+    let bar = ProgressBar::new(agents as u64);
+    for batch in &plan.batches {
+        let sent = operator.post_protobuf("/migration-import", batch).await;
+        sent.context("cannot import agents and tasks")?;
+        bar.inc(batch.agents.len() as u64);
+    }
+    bar.finish_and_clear();
+    import_settings(&operator, &source).await?;
+    let counts = [
+        ("agents", agents),
+        ("frameworks", source.frameworks.frameworks.len()),
+        ("tasks", tasks),
+        ("quotas", migrate::quotas(&source, &[]).len()),
+        ("weights", source.weights.len()),
+        ("maintenance_windows", source.schedule.windows.len()),
+    ];
+    match query.output {
+        Format::Json => {
+            let fields = counts.map(|(name, count)| (name.to_owned(), json!(count)));
+            output::print_one(&serde_json::Map::from_iter(fields))?;
+        }
+        Format::Table => {
+            let facts = counts.map(|(name, count)| Fact::new(&name.replace('_', " "), &count));
+            output::print(Format::Table, &facts, "counts")?;
+        }
+    }
+    for (hostname, reason) in &plan.skipped {
+        eprintln!(
+            "caprock: {}",
+            visible(&format!("skipped {hostname}: {reason}"))
+        );
+    }
+    ensure!(
+        plan.skipped.is_empty(),
+        "some agents were not imported: see `caprock migrate check`"
+    );
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Makes the quotas, weights and maintenance schedule equal to those of Mesos.
+async fn import_settings(operator: &Operator, source: &Source) -> anyhow::Result<()> {
+    let of_type = |kind: call::Type| Call {
+        r#type: Some(kind.into()),
+        ..Call::default()
+    };
+    let current = operator.get(call::Type::GetQuota).await?.get_quota;
+    let quota_configs = migrate::quotas(source, &current.unwrap_or_default().status.configs);
+    if !quota_configs.is_empty() {
+        let call = Call {
+            update_quota: Some(call::UpdateQuota {
+                force: Some(true),
+                quota_configs,
+            }),
+            ..of_type(call::Type::UpdateQuota)
+        };
+        operator.call(call).await.context("cannot import quotas")?;
+    }
+    let current = operator.get(call::Type::GetWeights).await?.get_weights;
+    let weight_infos = migrate::weights(source, &current.unwrap_or_default().weight_infos);
+    let call = Call {
+        update_weights: Some(call::UpdateWeights { weight_infos }),
+        ..of_type(call::Type::UpdateWeights)
+    };
+    operator.call(call).await.context("cannot import weights")?;
+    let schedule = source.schedule.clone();
+    let call = Call {
+        update_maintenance_schedule: Some(call::UpdateMaintenanceSchedule { schedule }),
+        ..of_type(call::Type::UpdateMaintenanceSchedule)
+    };
+    let result = operator.call(call).await;
+    result.context("cannot import the maintenance schedule")?;
+    Ok(())
+}
+
+async fn status(query: &QueryFlags) -> anyhow::Result<ExitCode> {
+    let progress = progress(&lookup::operator(&query.target)).await?;
+    if matches!(query.output, Format::Json) {
+        output::print_one(&progress)?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    let mut facts = vec![Fact::new("phase", &progress.phase)];
+    if !progress.source.is_empty() {
+        facts.push(Fact::new("imported from", &progress.source));
+    }
+    facts.extend(
+        progress
+            .awaited_agents
+            .iter()
+            .map(|id| Fact::new("missing agent", id)),
+    );
+    facts.extend(progress.awaited_frameworks.iter().map(|it| {
+        let text = format!("{} ({}), tasks: {}", it.id, it.name, it.tasks);
+        Fact::new("missing framework", &text)
+    }));
+    output::print(Format::Table, &facts, "facts")?;
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn finish(yes: bool, query: &QueryFlags) -> anyhow::Result<ExitCode> {
+    let operator = lookup::operator(&query.target);
+    let progress = progress(&operator).await?;
+    let (agents, frameworks) = (&progress.awaited_agents, &progress.awaited_frameworks);
+    let is_running = matches!(progress.phase.as_str(), "imported" | "switched");
+    if is_running && !(agents.is_empty() && frameworks.is_empty()) {
+        let action = format!(
+            "finish although {} agents and {} frameworks are missing (see `caprock migrate \
+             status`); their {} tasks are killed unless the frameworks subscribe in time",
+            agents.len(),
+            frameworks.len(),
+            frameworks.iter().map(|it| it.tasks).sum::<usize>()
+        );
+        confirm(yes, &action)?;
+    }
+    operator
+        .post_path("/migration-finish", String::new())
+        .await?;
+    report(query.output, "migration", "migration", "finished")
+}

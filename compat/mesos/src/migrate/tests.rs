@@ -1,0 +1,171 @@
+//! Tests of the check, and of imports into a real leader.
+
+#![allow(clippy::unwrap_used, reason = "a failure is a failed test")]
+
+use caprock_leader::{Input, MigrationStep, Reply, RequestId};
+use caprock_model::AgentCapabilities;
+use caprock_proto::mesos::v1::master::response::{get_agents, get_frameworks};
+use caprock_proto::mesos::v1::quota::{QuotaConfig, QuotaInfo};
+use caprock_registry::Registry;
+use serde_json::json;
+
+use super::*;
+use crate::agent::tests::{
+    AGENT, Rig, framework, info, reregistration, reserved, resources, running,
+};
+
+fn source(tasks: &[&str]) -> Source {
+    let mut source = Source::default();
+    source.agents.agents.push(get_agents::Agent {
+        agent_info: info(),
+        version: "1.11.0".to_owned(),
+        pid: Some("slave(1)@10.0.0.1:5051".to_owned()),
+        capabilities: AgentCapabilities::ALL.to_protos(),
+        total_resources: [reserved("cpus:1"), resources("cpus:3;mem:1024")].concat(),
+        ..get_agents::Agent::default()
+    });
+    source
+        .frameworks
+        .frameworks
+        .push(get_frameworks::Framework {
+            framework_info: framework(),
+            ..get_frameworks::Framework::default()
+        });
+    source.tasks.tasks = tasks.iter().map(|id| running(id)).collect();
+    source
+}
+
+fn import(rig: &mut Rig, source: &Source, previous: &Progress) -> Reply {
+    let mut plan = plan(source, previous);
+    assert_eq!((plan.batches.len(), plan.skipped.len()), (1, 0));
+    let request = RequestId(rig.leader.fresh());
+    rig.leader.step(Input::Migrate {
+        request,
+        principal: None,
+        step: MigrationStep::Import(Box::new(plan.batches.remove(0))),
+    });
+    rig.leader.reply_to(request)
+}
+
+#[test]
+fn import_is_repeatable_until_the_agent_replaces_it() {
+    let mut rig = Rig::new();
+    let none = Progress::default();
+    assert_eq!(import(&mut rig, &source(&["a", "b"]), &none), Reply::Ok);
+    assert_eq!(import(&mut rig, &source(&["b", "c"]), &none), Reply::Ok);
+    assert_eq!((rig.tasks(), &*rig.reserved()), (vec!["b", "c"], "1"));
+    let restored = Registry::restore(rig.leader.registry.chunks()).unwrap();
+    assert_eq!(restored.diff(&rig.leader.registry), [""; 0]);
+
+    // Nothing expires while the agent is still with its Mesos master.
+    rig.leader.pass(700_000);
+    assert_eq!((rig.leader.unreachable_agents(), rig.tasks().len()), (0, 2));
+
+    // Task b has finished since the import, and must not be reported as lost.
+    rig.reregister(&reregistration(&[running("c"), running("d")], &[]), &[]);
+    assert_eq!(rig.sent(), ["SlaveReregistered", "UpdateFramework"]);
+    assert_eq!((rig.tasks(), &*rig.reserved()), (vec!["c", "d"], "0"));
+    assert!(matches!(
+        import(&mut rig, &source(&[]), &none),
+        Reply::Conflict(_)
+    ));
+}
+
+#[test]
+fn import_drops_what_the_mesos_master_no_longer_has() {
+    let mut rig = Rig::new();
+    import(&mut rig, &source(&["a"]), &Progress::default());
+    let previous = Progress {
+        awaited_agents: vec![AGENT.to_owned()],
+        awaited_frameworks: vec![AwaitedFramework {
+            id: "f".to_owned(),
+            ..AwaitedFramework::default()
+        }],
+        ..Progress::default()
+    };
+    import(&mut rig, &Source::default(), &previous);
+    let registry = &rig.leader.registry;
+    assert_eq!(registry.agents().count() + registry.frameworks().count(), 0);
+    // Both may still come back.
+    rig.reregister(&reregistration(&[running("a")], &[]), &[]);
+    assert_eq!(rig.tasks(), ["a"]);
+}
+
+#[test]
+fn imported_agent_that_never_switches_becomes_unreachable() {
+    let mut rig = Rig::new();
+    let mut source = source(&[]);
+    let mut other = source.agents.agents[0].clone();
+    other.agent_info.id = Some("other".into());
+    other.pid = Some("slave(1)@10.0.0.2:5051".to_owned());
+    source.agents.agents.push(other);
+    import(&mut rig, &source, &Progress::default());
+    rig.leader.pass(590_000);
+    rig.reregister(&reregistration(&[], &[]), &[]);
+    rig.leader.pass(590_000);
+    assert_eq!(rig.leader.unreachable_agents(), 0);
+    rig.leader.pass(20_000);
+    assert_eq!(rig.leader.unreachable_agents(), 1);
+}
+
+#[test]
+fn quotas_of_both_forms_replace_the_current_ones() {
+    let mut source = Source::default();
+    source.quotas.infos.push(QuotaInfo {
+        role: Some("db".to_owned()),
+        guarantee: resources("cpus:2"),
+        ..QuotaInfo::default()
+    });
+    let mut current = quotas(&source, &[]);
+    assert_eq!(current[0].limits["cpus"].value, 2.0);
+    current[0].role = "gone".to_owned();
+    let unset = QuotaConfig {
+        role: "gone".to_owned(),
+        ..QuotaConfig::default()
+    };
+    assert_eq!(quotas(&source, &current)[1], unset);
+}
+
+#[test]
+fn check_translates_flags_and_names_blockers() {
+    let acls = "permissive: false\nrun_tasks {\n  principals {\n    values: \"j\\303\\274: \\\"x\"\n  \
+                }\n  users {\n    type: ANY\n  }\n}\nother_action {\n}\n";
+    let mut source = source(&[]);
+    source.flags = [
+        ("slave_ping_timeout", "20secs"),
+        ("allocation_interval", "1secs"),
+        ("zk", "zk://a:2181/mesos"),
+        ("acls", acls),
+    ]
+    .map(|(name, value)| (name.to_owned(), value.to_owned()))
+    .into();
+    let found = check(&source, &["run_tasks"]);
+    assert!(found.is_ready());
+    let flags: Vec<&String> = found.config.keys().collect();
+    assert_eq!(
+        flags,
+        ["acls", "agent-ping-timeout", "listen", "zk-announce"]
+    );
+    let acls: serde_json::Value = serde_json::from_str(&found.config["acls"]).unwrap();
+    let entry = json!({"principals": {"values": ["jü: \"x"]}, "users": {"type": "ANY"}});
+    assert_eq!(
+        (&acls["permissive"], &acls["run_tasks"]),
+        (&json!(false), &json!([entry]))
+    );
+    let mut messages = found.findings.iter().map(|finding| &finding.message);
+    assert!(messages.any(|text| text == "the list other_action is ignored"));
+
+    source.agents.agents[0].capabilities.truncate(5);
+    source
+        .flags
+        .insert("authorizers".to_owned(), "com_example".to_owned());
+    let found = check(&source, &[]);
+    let blockers = found
+        .findings
+        .iter()
+        .take_while(|it| it.level == Level::Blocker);
+    assert_eq!(
+        blockers.map(|it| it.subject).collect::<Vec<_>>(),
+        ["flags", "agents"]
+    );
+}

@@ -1,0 +1,104 @@
+//! The leader's part in a migration from Apache Mesos: it commits imports, and waits for imported
+//! agents for as long as they are still connected to their Mesos masters.
+
+use caprock_model::{AgentId, Millis};
+use caprock_proto::caprock::registry::migration_record::Phase;
+use caprock_proto::caprock::registry::{AttachAgent, FinishMigration, Import, entry::Command};
+use caprock_proto::caprock::session::Attach;
+use caprock_registry::{Limits, Registry};
+
+use crate::agents::Presence;
+use crate::context::StepContext;
+use crate::effect::Reply;
+use crate::input::{RequestId, TimerKey};
+use crate::operator::caller::OperatorCaller;
+use crate::proposals::{Pending, Verdict};
+use crate::state::LeaderState;
+
+/// A step of a migration that an operator requests.
+#[derive(Debug, Clone)]
+pub enum MigrationStep {
+    Import(Box<Import>),
+    Finish,
+}
+
+/// Builds the command that imports an agent with everything in its report.
+pub fn imported_report(attach: &Attach) -> AttachAgent {
+    let empty = Registry::new(Limits::default());
+    let id = AgentId::from(attach.agent_id.as_str());
+    crate::agents::attach::adoption(&empty, &id, attach)
+}
+
+impl LeaderState {
+    pub(crate) fn migrate(
+        &mut self,
+        cx: &mut StepContext<'_>,
+        caller: OperatorCaller,
+        step: MigrationStep,
+    ) {
+        let command = match step {
+            MigrationStep::Import(import) => Command::Import(*import),
+            MigrationStep::Finish => Command::FinishMigration(FinishMigration {}),
+        };
+        let pending = Pending::Migration {
+            request: caller.request,
+        };
+        self.proposals
+            .propose_operator_call(cx, caller, command, pending);
+    }
+
+    pub(crate) fn migration_applied(
+        &mut self,
+        cx: &mut StepContext<'_>,
+        request: RequestId,
+        verdict: &Verdict,
+    ) {
+        self.sweep_imported(cx);
+        match verdict {
+            Verdict::Applied(_) => cx.reply(request, Reply::Ok),
+            Verdict::Rejected(rejection) => {
+                cx.reply(request, Reply::Conflict(rejection.to_string()));
+            }
+            Verdict::NotCommitted | Verdict::Unknown => cx.unavailable(request),
+        }
+    }
+
+    /// Makes the in-memory state follow the agents that imports have added and dropped.
+    pub(crate) fn sweep_imported(&mut self, cx: &mut StepContext<'_>) {
+        let registry = cx.registry;
+        if !registry.is_migrating() {
+            return;
+        }
+        if registry.migration().phase() == Phase::Imported {
+            self.unswitched_at = cx.now;
+        }
+        for agent in registry.agents() {
+            if agent.is_imported() && agent.is_reachable() && self.agents.peer(&agent.id).is_none()
+            {
+                self.agents.index(agent);
+                self.agents.peer_or_new(&agent.id);
+                let at = cx.now + cx.config.agent_reregister_timeout;
+                cx.wake(at, TimerKey::AgentDeadline(agent.id.to_string()));
+            }
+        }
+        let dropped = self.agents.peers().filter(|(id, peer)| {
+            let is_idle = !peer.removing && peer.attachments == 0;
+            is_idle && peer.presence == Presence::Recovered && registry.agent(id).is_none()
+        });
+        let dropped: Vec<AgentId> = dropped.map(|(id, _)| id.clone()).collect();
+        for id in &dropped {
+            self.agents.remove(id);
+        }
+    }
+
+    /// Returns the time from which an agent is expected to attach to this leader. For an imported
+    /// agent, that is when the first agent switched.
+    pub(crate) fn expected_since(&self, cx: &StepContext<'_>, agent: &AgentId) -> Millis {
+        let is_imported = cx.registry.agent(agent).is_some_and(|it| it.is_imported());
+        match cx.registry.migration().phase() {
+            _ if !is_imported => self.elected_at,
+            Phase::Imported => cx.now,
+            _ => self.unswitched_at,
+        }
+    }
+}

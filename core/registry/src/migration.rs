@@ -1,0 +1,41 @@
+//! The state of a migration from Apache Mesos, and how the log marks Mesos agents.
+
+use caprock_proto::caprock::registry::MigrationRecord;
+use caprock_proto::caprock::registry::migration_record::Phase;
+
+use crate::{Agent, Registry};
+
+/// The registration ID of every Mesos agent starts with this. Caprock agents use UUIDs.
+pub const MESOS_REGISTRATION: &str = "mesos:";
+/// The registration ID of a Mesos agent that was imported and has not attached yet starts with this.
+pub const IMPORTED_REGISTRATION: &str = "mesos:imported:";
+
+impl Agent {
+    /// Returns whether this is an Apache Mesos agent, for which a master holds the session.
+    pub fn is_mesos(&self) -> bool {
+        self.registration_id.starts_with(MESOS_REGISTRATION)
+    }
+
+    /// Returns whether the agent is known only from an import.
+    pub fn is_imported(&self) -> bool {
+        self.registration_id.starts_with(IMPORTED_REGISTRATION)
+    }
+}
+
+impl Registry {
+    /// Returns the state of the migration.
+    pub fn migration(&self) -> &MigrationRecord {
+        &self.migration
+    }
+
+    /// Returns whether a migration has begun and is not finished. Until it is, no task is killed
+    /// for being unknown.
+    pub fn is_migrating(&self) -> bool {
+        matches!(self.migration.phase(), Phase::Imported | Phase::Switched)
+    }
+
+    /// Returns the record for a snapshot. A cluster that never migrated has none.
+    pub(crate) fn migration_record(&self) -> Option<MigrationRecord> {
+        (*self.migration != MigrationRecord::default()).then(|| (*self.migration).clone())
+    }
+}

@@ -1,0 +1,85 @@
+//! Runs the adapter of one Mesos agent, for as long as the connection to the agent's port lasts.
+
+use std::io;
+use std::time::Duration;
+
+use caprock_libprocess::{Link, Pid};
+use caprock_mesos::agent::{Adapter, Effect, FromMesos, Input, ping};
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep_until, timeout};
+
+use super::MesosAgents;
+use super::upstream::Upstream;
+
+/// An agent that wants to register retries at least once a minute. A silent one has moved to
+/// another master.
+const SILENCE_MAX: Duration = Duration::from_secs(150);
+const SEND_TIMEOUT: Duration = Duration::from_secs(60);
+/// The last messages of an agent that exits arrive on another connection than the one that closes.
+const LAST_MESSAGES: Duration = Duration::from_millis(200);
+
+pub(super) async fn run(
+    agents: &MesosAgents,
+    agent: &Pid,
+    master_pid: &str,
+    proof: String,
+    mut inbox: mpsc::Receiver<FromMesos>,
+) -> io::Result<()> {
+    let master = &agents.master;
+    let Some(registration) = inbox.recv().await else {
+        return Ok(());
+    };
+    let link = Link::open(master_pid, agent).await?;
+    tracing::info!(%agent, master_pid, "Mesos agent connected");
+    let mut adapter = Adapter::default();
+    let mut effects = adapter.step(Input::Agent(registration));
+    let mut upstream = Upstream::open(master, agent, proof, adapter.hello());
+    let mut heard_at = Instant::now();
+    loop {
+        let mut is_session_lost = false;
+        for effect in effects {
+            match effect {
+                Effect::ToAgent(message) => {
+                    timeout(SEND_TIMEOUT, link.send(super::message(message))).await??;
+                }
+                Effect::ToLeader(message) => is_session_lost |= !upstream.send(*message),
+                Effect::Reconnect => upstream.reopen(master, adapter.hello()),
+                Effect::Warn(notice) => tracing::warn!(%agent, %notice, "Mesos agent is limited"),
+            }
+        }
+        let input = tokio::select! {
+            biased;
+            () = agents.stopping.cancelled() => {
+                return timeout(SEND_TIMEOUT, link.send(super::message(ping(false)))).await?;
+            }
+            () = std::future::ready(()), if is_session_lost => Input::SessionClosed,
+            error = link.closed() => {
+                let deadline = Instant::now() + LAST_MESSAGES;
+                while let Ok(Some(message)) = tokio::time::timeout_at(deadline, inbox.recv()).await {
+                    for effect in adapter.step(Input::Agent(message)) {
+                        if let Effect::ToLeader(message) = effect {
+                            upstream.send(*message);
+                        }
+                    }
+                }
+                inbox.close();
+                upstream.finish().await;
+                return Err(error);
+            }
+            message = upstream.next() => message.map_or(Input::SessionClosed, Input::Master),
+            Some(message) = inbox.recv() => {
+                heard_at = Instant::now();
+                Input::Agent(message)
+            }
+            () = sleep_until(heard_at + SILENCE_MAX), if !adapter.is_attached() => return Ok(()),
+        };
+        if !matches!(input, Input::Agent(_)) {
+            let term = master.store.watch().borrow().term;
+            adapter.raise_fence(master.store.epoch(), term);
+        }
+        if matches!(input, Input::SessionClosed) {
+            upstream.reopen(master, adapter.hello());
+        }
+        effects = adapter.step(input);
+    }
+}

@@ -1,0 +1,98 @@
+//! Prompts Mesos agents to reregister. An agent with a fixed master address does not notice that
+//! its master was replaced until pings have been missing for over a minute.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use caprock_libprocess::{Link, Pid};
+use caprock_model::AgentId;
+use caprock_proto::caprock::registry::migration_record::Phase;
+use caprock_registry::Agent;
+use caprock_tls::Mode;
+use futures::StreamExt;
+use tokio::time::{Instant, timeout};
+
+use super::MesosAgents;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+/// After an election, the master that holds an agent's session prompts it first.
+const DELAY: Duration = Duration::from_secs(2);
+const RETRY: Duration = Duration::from_secs(10);
+const PING_TIMEOUT: Duration = Duration::from_secs(2);
+const CONCURRENT_PINGS: usize = 128;
+
+pub(super) async fn run(agents: Arc<MesosAgents>) {
+    let master = &agents.master;
+    if master.tls.mode() == Mode::Require {
+        return;
+    }
+    let own = SocketAddr::new(master.identity.ip, master.identity.port);
+    let own = agents.advertised.unwrap_or(own).to_string();
+    let master_pid = format!("master@{own}");
+    // When each missing agent is pinged next. One ping is enough, because the agent then retries by
+    // itself, and more would interrupt an agent that has returned to a Mesos master.
+    let mut due: BTreeMap<AgentId, Option<Instant>> = BTreeMap::new();
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+        let now = Instant::now();
+        let mut before = std::mem::take(&mut due);
+        let mut pings = Vec::new();
+        for (agent, delay) in missing(&agents, &own) {
+            let at = before.remove(&agent.id).unwrap_or(Some(now + delay));
+            if at.is_some_and(|at| at <= now) {
+                pings.push(ping(master_pid.clone(), Arc::clone(&agent)));
+            }
+            due.insert(agent.id.clone(), at);
+        }
+        let mut results = futures::stream::iter(pings).buffer_unordered(CONCURRENT_PINGS);
+        while let Some((agent, is_delivered)) = results.next().await {
+            due.insert(agent, (!is_delivered).then(|| Instant::now() + RETRY));
+        }
+    }
+}
+
+/// Returns the agents that this master should prompt, each with the time to wait first.
+fn missing(agents: &MesosAgents, own_address: &str) -> Vec<(Arc<Agent>, Duration)> {
+    let master = &agents.master;
+    let (registry, view) = (master.published.registry(), master.published.view());
+    let migration = registry.migration();
+    // The Mesos master must have stopped if this master listens at its address.
+    let has_replaced_source = registry.is_migrating() && migration.source == own_address;
+    let leads = master.leads();
+    if !leads && !has_replaced_source {
+        return Vec::new();
+    }
+    let delay_of = |agent: &Agent| match agent.is_imported() {
+        true if has_replaced_source => Some(Duration::ZERO),
+        true => (leads && migration.phase() != Phase::Imported).then_some(DELAY),
+        false => (leads && !view.connected_agents.contains_key(&agent.id)).then_some(DELAY),
+    };
+    let candidates = registry
+        .agents()
+        .filter(|it| it.is_mesos() && it.is_reachable());
+    candidates
+        .filter_map(|it| Some((Arc::clone(it), delay_of(it)?)))
+        .collect()
+}
+
+async fn ping(master_pid: String, agent: Arc<Agent>) -> (AgentId, bool) {
+    let send = async {
+        let pid: Pid = crate::reads::pid(&agent)
+            .parse()
+            .map_err(io::Error::other)?;
+        let link = Link::open(&master_pid, &pid).await?;
+        link.send(super::message(caprock_mesos::agent::ping(false)))
+            .await
+    };
+    let result = timeout(PING_TIMEOUT, send)
+        .await
+        .map_err(io::Error::from)
+        .flatten();
+    if let Err(error) = &result {
+        tracing::debug!(agent = %agent.id, %error, "cannot ping a Mesos agent");
+    }
+    (agent.id.clone(), result.is_ok())
+}

@@ -1,0 +1,341 @@
+//! Caprock masters replace the master of a real Mesos cluster, and give it back.
+
+mod mesos;
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use caprock_client::Operator;
+use caprock_proto::mesos::v1::master::{self, response::get_agents};
+use caprock_proto::mesos::v1::scheduler::{Call, call};
+use caprock_proto::mesos::v1::{AgentId, Offer, OperationState, TaskState};
+use caprock_tests::cluster::{free_ports, test_dir};
+use caprock_tests::framework::{command_task, scalar};
+use caprock_tests::{Cluster, Framework, eventually, operations, wire};
+use serde_json::{Value, json};
+
+use crate::command::{failure, output};
+use crate::libmesos::Driver;
+use mesos::Mesos;
+
+/// Waits until these agents, sorted by host name, are the active ones.
+async fn active(operator: &Operator, hostnames: &[&str]) -> Vec<get_agents::Agent> {
+    eventually("active agents", async || {
+        let response = operator.get(master::call::Type::GetAgents).await?;
+        let mut agents = response.get_agents.unwrap_or_default().agents;
+        agents.retain(|agent| agent.active);
+        agents.sort_by(|a, b| a.agent_info.hostname.cmp(&b.agent_info.hostname));
+        let found: Vec<&str> = agents.iter().map(|it| &*it.agent_info.hostname).collect();
+        ensure!(found == hostnames, "{found:?}");
+        Ok(agents)
+    })
+    .await
+}
+
+fn ids(agents: &[get_agents::Agent]) -> Vec<AgentId> {
+    let ids = agents.iter().map(|agent| agent.agent_info.id.clone());
+    ids.flatten().collect()
+}
+
+async fn json_of(arguments: &[&str]) -> Result<Value> {
+    let text = output(&[arguments, &["-o", "json"]].concat()).await?;
+    Ok(serde_json::from_str(&text)?)
+}
+
+async fn offer_on(framework: &mut Framework, agent: &AgentId) -> Result<Offer> {
+    loop {
+        let fits = |it: &Offer| it.agent_id == *agent && scalar(&it.resources, "cpus") >= 1.0;
+        if let Some(at) = framework.offers.iter().position(fits) {
+            return Ok(framework.offers.remove(at));
+        }
+        framework.next().await?;
+    }
+}
+
+async fn start(framework: &mut Framework, agent: &AgentId, id: &str, command: &str) -> Result<()> {
+    let offer = offer_on(framework, agent).await?;
+    let task = command_task(id, command, &offer);
+    framework.accept(&offer, vec![task]).await?;
+    framework.wait_for(id, TaskState::TaskRunning).await?;
+    Ok(())
+}
+
+async fn kill(framework: &mut Framework, id: &str) -> Result<()> {
+    let call = Call {
+        r#type: Some(call::Type::Kill.into()),
+        kill: Some(call::Kill {
+            task_id: id.into(),
+            ..call::Kill::default()
+        }),
+        ..Call::default()
+    };
+    framework.call(&call).await?;
+    framework.wait_for(id, TaskState::TaskKilled).await?;
+    Ok(())
+}
+
+async fn reserve(framework: &mut Framework, agent: &AgentId, what: &str) -> Result<()> {
+    let offer = offer_on(framework, agent).await?;
+    operations::accept(framework, &offer, vec![operations::reserve(what, what)]).await?;
+    let status = operations::finished(framework, what).await?;
+    ensure!(
+        status.state() == OperationState::OperationFinished,
+        "{status:?}"
+    );
+    Ok(())
+}
+
+/// A command that appends its process ID to a file and keeps running.
+fn sleeper(dir: &Path, name: &str) -> String {
+    format!(
+        "echo {name} is up; echo $$ >> {}/{name}.pid; exec sleep 1000",
+        dir.display()
+    )
+}
+
+/// Checks that each task was started exactly once, and that this process still runs.
+fn assert_same_processes(dir: &Path, names: &[&str]) -> Result<()> {
+    for name in names {
+        let pids = std::fs::read_to_string(dir.join(format!("{name}.pid")))?;
+        let command = std::fs::read(format!("/proc/{}/cmdline", pids.trim()));
+        ensure!(
+            command.is_ok_and(|it| it.starts_with(b"sleep")),
+            "{name}: {pids}"
+        );
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn mesos_cluster_switches_to_caprock_masters_and_back() -> Result<()> {
+    let Some(mesos) = Mesos::new()? else {
+        return Ok(());
+    };
+    let (dir, ports) = (mesos.dir.path(), free_ports(3)?);
+    let address = format!("127.0.0.1:{}", ports[0]);
+    let at_address = Operator::new(address.parse()?, Duration::from_secs(20));
+    let driver_of = |id: &str| {
+        let arguments = [&address, "role=old", &format!("id={id}")];
+        Driver::start_in(
+            &mesos.library,
+            dir,
+            &arguments[..2 + usize::from(!id.is_empty())],
+        )
+    };
+
+    // A Mesos cluster with two frameworks. Agent b is reserved for the one on libmesos.
+    let mut mesos_master = mesos.master(ports[0])?;
+    let mut agent_a = mesos.agent("a", &address, &[])?;
+    let reserved = [("RESOURCES", "cpus(old):4;mem(old):4096;disk:1")];
+    let _agent_b = mesos.agent("b", &address, &reserved)?;
+    let agents = ids(&active(&at_address, &["a", "b"]).await);
+    let a = &agents[0];
+    let mut driver = driver_of("")?;
+    let driver_id = driver.hears("registered").await;
+    driver.order(&format!("run kept {}", sleeper(dir, "kept")))?;
+    let mut web = Framework::subscribe(address.parse()?, "web").await?;
+    reserve(&mut web, a, "disk:100").await?;
+    let (offer, volume) = (
+        offer_on(&mut web, a).await?,
+        operations::volume(100, "data"),
+    );
+    let create = operations::create(volume.clone(), "");
+    let launch = operations::launch("db", &sleeper(dir, "db"), &offer, volume);
+    operations::accept(&web, &offer, vec![create, launch]).await?;
+    web.wait_for("db", TaskState::TaskRunning).await?;
+    start(&mut web, a, "doomed", "exec sleep 1000").await?;
+    start(&mut web, a, "stale", "exec sleep 1000").await?;
+    driver.hears("update kept TASK_RUNNING").await;
+
+    // Master 1 cannot start yet, because Mesos has its port. The other two form a quorum.
+    let mut cluster = Cluster::start_masters(test_dir()?, &ports, &["--orphan-task-grace=1ms"])?;
+    ensure!(!cluster.masters[0].ended().await.success());
+    let others = format!(
+        "--masters={},{}",
+        cluster.masters[1].address(),
+        cluster.masters[2].address()
+    );
+    let check = json_of(&["migrate", "check", "--from", &address]).await?;
+    assert_eq!(check["config"]["allocation-interval"], "100ms");
+    let import = [
+        "migrate",
+        "import",
+        "--from",
+        &address,
+        &others,
+        "--timeout=1mins",
+    ];
+    for _ in 0..2 {
+        let counts = json_of(&import).await?;
+        assert_eq!(
+            [&counts["agents"], &counts["frameworks"], &counts["tasks"]],
+            [2, 2, 4]
+        );
+    }
+    let weights = json_of(&["weight", "list", &others]).await?;
+    assert_eq!(weights, json!([{"role": "test", "weight": 2.5}]));
+    kill(&mut web, "stale").await?;
+
+    // The switch. A driver with a fixed address never subscribes again, so it is restarted.
+    mesos_master.kill()?;
+    drop(driver);
+    cluster.masters[0].start_again()?;
+    assert_eq!(ids(&active(&cluster.operator(), &["a", "b"]).await), agents);
+    let status = json_of(&["migrate", "status", &others]).await?;
+    assert_eq!(
+        (&status["phase"], &status["awaited_agents"]),
+        (&json!("switched"), &json!([]))
+    );
+    assert!(
+        failure(&["migrate", "finish", &others])
+            .await?
+            .contains("2 frameworks are missing")
+    );
+    let mut driver = driver_of(&driver_id)?;
+    driver.hears("registered").await;
+    web.connect().await?;
+    assert_eq!(web.reconcile("db").await?.state(), TaskState::TaskRunning);
+    kill(&mut web, "doomed").await?;
+    reserve(&mut web, a, "mem:64").await?;
+    assert!(
+        output(&["task", "logs", "db", &others])
+            .await?
+            .contains("db is up")
+    );
+
+    for round in 0..5 {
+        let killed = cluster.kill_leader().await;
+        cluster.masters[killed].start_again()?;
+        cluster.wait_until_caught_up(killed).await;
+        web.connect().await?;
+        let id = format!("short-{round}");
+        start(&mut web, a, &id, "true").await?;
+        web.wait_for(&id, TaskState::TaskFinished).await?;
+    }
+    active(&cluster.operator(), &["a", "b"]).await;
+    driver
+        .insist("reconcile", "reconciled kept TASK_RUNNING")
+        .await;
+    driver.runs("new").await?;
+
+    agent_a.kill()?;
+    active(&cluster.operator(), &["b"]).await;
+    agent_a.start_again()?;
+    cluster.start_agent(&[])?;
+    let all = ids(&active(&cluster.operator(), &["a", "b", "localhost"]).await);
+    assert_eq!(all[..2], agents);
+    web.connect().await?;
+    start(&mut web, a, "late", &sleeper(dir, "late")).await?;
+    start(&mut web, &all[2], "native", "true").await?;
+    web.wait_for("native", TaskState::TaskFinished).await?;
+    let listed = json_of(&["agents", &others]).await?;
+    let listed = listed.as_array().context("not a list")?.iter();
+    let kinds: BTreeSet<_> = listed
+        .map(|it| format!("{} {}", it["kind"], it["software_version"]))
+        .collect();
+    let own = format!("\"caprock\" \"{}\"", env!("CARGO_PKG_VERSION"));
+    assert_eq!(
+        kinds,
+        BTreeSet::from([own, "\"mesos\" \"1.11.0\"".to_owned()])
+    );
+    output(&["migrate", "finish", &others]).await?;
+    cluster.assert_members_agree().await;
+    assert_same_processes(dir, &["kept", "db"])?;
+
+    // Back to the Mesos master, which learns the new task and reservation from the agent.
+    cluster
+        .masters
+        .iter()
+        .for_each(|master| master.tell_to_stop());
+    for master in &mut cluster.masters {
+        master.ended().await;
+    }
+    drop(driver);
+    mesos_master.start_again()?;
+    let back = active(&at_address, &["a", "b"]).await;
+    assert_eq!(ids(&back), agents);
+    let mut reserved = back[0].total_resources.clone();
+    reserved.retain(|resource| !resource.reservations.is_empty());
+    assert_eq!(
+        [scalar(&reserved, "disk"), scalar(&reserved, "mem")],
+        [100.0, 64.0]
+    );
+    assert_same_processes(dir, &["kept", "db", "late"])?;
+    web.connect().await?;
+    kill(&mut web, "late").await?;
+    kill(&mut web, "db").await?;
+    operations::offer_with(&mut web, "data").await?;
+    let lost = [
+        TaskState::TaskLost,
+        TaskState::TaskDropped,
+        TaskState::TaskUnreachable,
+    ];
+    let mut statuses = web.statuses.values().flatten();
+    assert_eq!(statuses.find(|status| lost.contains(&status.state())), None);
+    Ok(())
+}
+
+#[tokio::test]
+async fn mesos_agents_authenticate_and_obey_drains() -> Result<()> {
+    let Some(mesos) = Mesos::new()? else {
+        return Ok(());
+    };
+    let login = |secret: &str| json!({"principal": "node", "secret": secret});
+    let credentials = format!("--credentials={}", json!({"credentials": [login("right")]}));
+    let mut cluster = Cluster::start_with(1, 0, &["--authenticate-agents", &credentials]).await?;
+    let address = cluster.addresses();
+    let with = |secret| {
+        let credential = login(secret).to_string();
+        mesos.agent(secret, &address, &[("CREDENTIAL", &credential)])
+    };
+    let (mut right, mut wrong) = (with("right")?, with("wrong")?);
+    let _anonymous = mesos.agent("anonymous", &address, &[])?;
+    cluster.start_agent(&[])?;
+    for refusal in [
+        "start the agent with --credential",
+        "is not in the masters'",
+        "needs a certificate",
+    ] {
+        let is_logged = async || {
+            cluster.masters[0]
+                .log()
+                .contains(refusal)
+                .then_some(())
+                .ok_or(())
+        };
+        eventually(refusal, is_logged).await;
+    }
+    let agent = ids(&active(&cluster.operator(), &["right"]).await).remove(0);
+    assert_eq!(wrong.take_end()?, None, "a refused agent keeps running");
+
+    let mut web = Framework::subscribe(cluster.target(), "web").await?;
+    start(&mut web, &agent, "task", "exec sleep 1000").await?;
+    let masters = format!("--masters={address}");
+    output(&["agent", "drain", "right", "--yes", &masters]).await?;
+    web.wait_for("task", TaskState::TaskKilled).await?;
+    output(&["agent", "gone", "right", "--yes", &masters]).await?;
+    let is_logged = async || {
+        right
+            .log()
+            .contains("asked to shut down")
+            .then_some(())
+            .ok_or(())
+    };
+    eventually("the agent to shut down", is_logged).await;
+    right.kill()?;
+
+    cluster.masters[0].kill();
+    cluster.masters[0].set_flag("--tls=require");
+    cluster.masters[0].start_again()?;
+    let sender = [("Libprocess-From", "slave(1)@127.0.0.1:1")];
+    let path = "/master/mesos.internal.RegisterSlaveMessage";
+    let post = async || wire::post(&address, path, &sender, b"").await;
+    let refused = eventually("the master to restart", post).await;
+    assert!(
+        refused.status >= 400 && refused.text().to_lowercase().contains("tls"),
+        "{refused:?}"
+    );
+    Ok(())
+}

@@ -1,0 +1,113 @@
+//! Starts the processes of a real Mesos 1.11.0 cluster, out of the library that `bench/mesos/fetch`
+//! installs.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::Result;
+use caprock_local_cluster::{Process, Signal, Spec, signal_process};
+use caprock_tests::cluster::{free_ports, test_dir};
+use tempfile::TempDir;
+
+use crate::program::given;
+
+/// The installation and a directory for its processes. Executors and tasks are killed on drop.
+pub struct Mesos {
+    pub library: PathBuf,
+    pub dir: TempDir,
+}
+
+impl Mesos {
+    pub fn new() -> Result<Option<Self>> {
+        let Some(library) = given("CAPROCK_TEST_LIBMESOS") else {
+            return Ok(None);
+        };
+        let dir = test_dir()?;
+        Ok(Some(Self { library, dir }))
+    }
+
+    pub fn master(&self, port: u16) -> Result<Process> {
+        let flags = [("ALLOCATION_INTERVAL", "100ms"), ("WEIGHTS", "test=2.5")];
+        self.start("master", port, None, &flags)
+    }
+
+    /// Starts an agent. Its host name is `name`.
+    pub fn agent(&self, name: &str, master: &str, flags: &[(&str, &str)]) -> Result<Process> {
+        let common = [
+            ("HOSTNAME", name),
+            ("CONTAINERIZERS", "mesos"),
+            ("LAUNCHER", "posix"),
+            ("ISOLATION", "posix/cpu,posix/mem,filesystem/posix"),
+            ("SYSTEMD_ENABLE_SUPPORT", "false"),
+            ("SWITCH_USER", "false"),
+            ("REGISTRATION_BACKOFF_FACTOR", "100ms"),
+            ("EXECUTOR_REREGISTRATION_TIMEOUT", "4secs"),
+            ("RESOURCES", "cpus:4;mem:4096;disk:4096"),
+        ];
+        let flags = [&common[..], flags].concat();
+        self.start(name, free_ports(1)?[0], Some(master), &flags)
+    }
+
+    fn start(
+        &self,
+        name: &str,
+        port: u16,
+        master: Option<&str>,
+        flags: &[(&str, &str)],
+    ) -> Result<Process> {
+        let scripts = Path::new(env!("CARGO_MANIFEST_DIR")).join("../bench/mesos");
+        let work = self.dir.path().join(name);
+        let text = |path: PathBuf| path.display().to_string();
+        let is_durable = master.is_none() && self.library.join("svn").exists();
+        let registry = if is_durable {
+            "replicated_log"
+        } else {
+            "in_memory"
+        };
+        let environment = [
+            ("LD_LIBRARY_PATH", text(self.library.join("lib"))),
+            ("PYTHONPATH", text(self.library.join("site"))),
+            ("LIBPROCESS_IP", "127.0.0.1".to_owned()),
+            ("LIBPROCESS_PORT", port.to_string()),
+            ("MESOS_HOSTNAME", "127.0.0.1".to_owned()),
+            ("MESOS_REGISTRY", registry.to_owned()),
+            ("MESOS_LAUNCHER_DIR", text(scripts.clone())),
+            ("MESOS_APPC_STORE_DIR", text(work.join("appc"))),
+            ("MESOS_DOCKER_STORE_DIR", text(work.join("docker"))),
+            ("MESOS_WORK_DIR", text(work)),
+        ];
+        let environment = environment.map(|(name, value)| (name.to_owned(), value));
+        let flags = flags.iter();
+        let flags = flags.map(|(name, value)| (format!("MESOS_{name}"), (*value).to_owned()));
+        let role = master.map_or("master", |_| "agent").to_owned();
+        let mut arguments = vec![
+            text(scripts.join("node.py")),
+            role,
+            text(self.library.clone()),
+        ];
+        arguments.extend(master.map(str::to_owned));
+        let spec = Spec {
+            program: self.library.join("python2"),
+            arguments,
+            environment: environment.into_iter().chain(flags).collect(),
+            log: self.dir.path().join(format!("{name}.log")),
+            own_group: false,
+        };
+        Process::start(name, spec)
+    }
+}
+
+impl Drop for Mesos {
+    fn drop(&mut self) {
+        // Executors and tasks have their own sessions, but their sandbox shows whose they are.
+        let mark = format!("MESOS_SANDBOX={}/", self.dir.path().display());
+        for entry in std::fs::read_dir("/proc").into_iter().flatten().flatten() {
+            let environment = std::fs::read(entry.path().join("environ")).unwrap_or_default();
+            if String::from_utf8_lossy(&environment).contains(&mark)
+                && let Ok(pid) = entry.file_name().to_string_lossy().parse()
+            {
+                // It may have exited in the meantime.
+                drop(signal_process(pid, Signal::KILL));
+            }
+        }
+    }
+}
