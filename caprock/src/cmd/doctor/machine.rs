@@ -101,7 +101,8 @@ pub(super) fn cgroups() -> Check {
 }
 
 pub(super) fn runtime() -> Check {
-    let version = Runtime::find(None, PathBuf::new()).and_then(|runtime| {
+    let found = Runtime::find(None, PathBuf::new()).map_err(|error| error.to_string());
+    let version = found.and_then(|runtime| {
         let name = runtime.program.display();
         let output = std::process::Command::new(&runtime.program)
             .arg("--version")
