@@ -15,6 +15,7 @@ use tokio::task::{AbortHandle, JoinSet};
 
 use crate::containerizer::Containerizer;
 use crate::inbox::Inbox;
+use crate::secrets;
 use judge::{CheckJudge, HealthJudge};
 use probe::Probe;
 
@@ -110,7 +111,7 @@ async fn repeat(
     containerizer: Containerizer,
     inbox: Inbox,
     container: ContainerId,
-    probe: Probe,
+    mut probe: Probe,
     pace: Pace,
     mut judge: impl Judge,
 ) {
@@ -118,8 +119,14 @@ async fn repeat(
     // Dropping this scope cleans up after the probe if the check is aborted.
     let mut scope = JoinSet::new();
     loop {
-        let attempt = probe.clone().run(containerizer.clone(), container.clone());
-        scope.spawn(attempt);
+        match probe.resolve_secrets(&containerizer, &container).await {
+            Ok(()) => scope.spawn(probe.clone().run(containerizer.clone(), container.clone())),
+            // An outage of the masters says nothing about the task.
+            Err(secrets::Error::Unavailable(_)) => continue,
+            Err(error) => scope.spawn(std::future::ready(probe::Outcome::Failed(
+                error.to_string(),
+            ))),
+        };
         let outcome = match pace.timeout {
             None => scope.join_next().await,
             Some(limit) => tokio::time::timeout(limit, scope.join_next())

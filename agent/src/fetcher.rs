@@ -2,11 +2,12 @@
 //! task's user, so that it has no root privileges and can be killed if it hangs (Mesos:
 //! src/launcher/fetcher.cpp).
 //!
-//! Reading order: `source`, `download` with `http` and `ftp`, `archive` with `sparse` and
-//! `merge`.
+//! Reading order: `source`, `download` with `http` and `ftp`, `checksum`, `archive` with `sparse`
+//! and `merge`.
 
 mod archive;
 pub mod cache;
+mod checksum;
 mod download;
 mod error;
 mod ftp;
@@ -74,7 +75,7 @@ impl From<&Uri> for Item {
 pub fn fetch(spec: &FetchSpec) -> Result<(), FetchError> {
     for item in &spec.items {
         fetch_item(spec, item).map_err(|source| FetchError {
-            uri: source::without_password(&item.uri),
+            uri: source::without_password(checksum::split(&item.uri).1),
             source,
         })?;
     }
@@ -82,15 +83,23 @@ pub fn fetch(spec: &FetchSpec) -> Result<(), FetchError> {
 }
 
 fn fetch_item(spec: &FetchSpec, item: &Item) -> Result<(), Error> {
-    let source = Source::parse(&item.uri, spec.frameworks_home.as_deref())?;
-    let target = spec.directory.join(output_name(item)?);
+    let (checksum, uri) = checksum::split(&item.uri);
+    let source = Source::parse(uri, spec.frameworks_home.as_deref())?;
+    let target = spec.directory.join(output_name(item, uri)?);
     if let Some(dir) = target.parent() {
         fs::create_dir_all(dir).map_err(|error| Error::file("create", dir, error))?;
     }
     match source {
-        Source::Local(path) => copy(&path, &target)?,
+        Source::Local(path) => {
+            copy(&path, &target)?;
+            checksum::verify(&target, checksum)?;
+        }
         Source::Remote(url) => {
-            let download = |path: &Path| download::download(url, path, spec.stall_timeout);
+            // A download is verified before it enters the cache, whose key includes the checksum.
+            let download = |path: &Path| {
+                download::download(url, path, spec.stall_timeout)?;
+                checksum::verify(path, checksum)
+            };
             match spec.cache.as_ref().filter(|_| item.cache) {
                 Some(directory) => cache::fetch(directory, &item.uri, &target, download)?,
                 None => download(&target)?,
@@ -107,10 +116,10 @@ fn fetch_item(spec: &FetchSpec, item: &Item) -> Result<(), Error> {
 }
 
 /// The item's path relative to the sandbox, which it must not leave.
-fn output_name(item: &Item) -> Result<PathBuf, Error> {
+fn output_name(item: &Item, uri: &str) -> Result<PathBuf, Error> {
     let name = match &item.output_file {
         Some(name) => name,
-        None => source::base_name(&item.uri)?,
+        None => source::base_name(uri)?,
     };
     let path = PathBuf::from(name);
     let inside = path

@@ -12,7 +12,7 @@
 //! Reading order: [`node`] puts it together; `driver`, `inbox`, `timers`, `links` and `connections`
 //! are the loop; `checkpoint_store` is what survives, with `disk_reserve`; `master_link` and `http`
 //! (with `auth` and `acl`) are the network interfaces; `containerizer` with [`launcher`],
-//! `container`, `fetcher` and `checks` runs the tasks.
+//! `container`, `fetcher`, `secrets` and `checks` runs the tasks.
 //!
 //! [`master_link`], [`inbox`], [`links`] and [`timers`] are also used by the simulated agents of
 //! `caprock-bench`, which are another shell around the same state machine.
@@ -40,6 +40,7 @@ pub mod master_link;
 mod mounts;
 pub mod node;
 mod processes;
+mod secrets;
 pub mod signals;
 pub mod timers;
 mod volumes;

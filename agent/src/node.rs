@@ -29,6 +29,7 @@ use crate::containerizer::{CollectionPolicy, Containerizer, Settings, environmen
 use crate::driver::{Driver, Ended};
 use crate::http::Context as HttpContext;
 use crate::inbox::Inbox;
+use crate::secrets::Resolver;
 use crate::signals::{Signal, Signals};
 use crate::{address, disk_reserve, libmesos, machine, master_link};
 
@@ -74,13 +75,15 @@ async fn serve(mut config: AgentConfig, mut signals: Signals) -> anyhow::Result<
     let acls = acl::read(config.acls.as_deref())?;
 
     let (inbox, messages) = Inbox::new();
-    let mut settings = settings(&config, &advertised, tools);
+    let tls = config.tls.start()?;
+    let known_masters = MasterList::new(config.masters.clone());
+    let secrets = Resolver::new(known_masters.clone(), tls.link(Role::Master));
+    let mut settings = settings(&config, &advertised, tools, secrets);
     settings.environment.executor_key = authenticator.executor_key().cloned();
     let containerizer = Containerizer::new(settings, inbox.clone())
         .with_context(|| format!("cannot use {}", config.work_dir.display()))?;
     let recovered = Arc::new(AtomicBool::new(false));
     let mut tasks = JoinSet::new();
-    let tls = config.tls.start()?;
     let http = HttpContext {
         tls: tls.clone(),
         inbox: inbox.clone(),
@@ -103,7 +106,7 @@ async fn serve(mut config: AgentConfig, mut signals: Signals) -> anyhow::Result<
     tracing::info!(address = %config.listen, %advertised, "listening on the HTTP port");
 
     let (restored, survivors) = restore(&store, &containerizer).await?;
-    let identity = own_identity(&config, &restored, &advertised)?;
+    let identity = own_identity(&config, &restored, &advertised, known_masters)?;
     let (masters, followed) = mpsc::unbounded_channel();
     let followed = identity.masters.watch(followed);
     let driver = Driver {
@@ -162,6 +165,7 @@ fn own_identity(
     config: &AgentConfig,
     restored: &Recovered,
     advertised: &str,
+    masters: MasterList,
 ) -> anyhow::Result<Start> {
     let hostname = config.hostname.clone().unwrap_or_else(machine::hostname);
     let (host, _) = advertised.rsplit_once(':').unwrap_or((advertised, ""));
@@ -175,7 +179,7 @@ fn own_identity(
             id,
             names: vec![hostname, host.trim_matches(['[', ']']).to_owned()],
         },
-        masters: MasterList::new(config.masters.clone()),
+        masters,
         is_certified: config.tls.tls_cert.is_some(),
     })
 }
@@ -224,7 +228,7 @@ fn core_config(config: &AgentConfig, advertised: &str, gpus: usize) -> anyhow::R
     })
 }
 
-fn settings(config: &AgentConfig, advertised: &str, tools: Tools) -> Settings {
+fn settings(config: &AgentConfig, advertised: &str, tools: Tools, secrets: Resolver) -> Settings {
     Settings {
         work_dir: config.work_dir.clone(),
         environment: environment::Settings {
@@ -250,6 +254,7 @@ fn settings(config: &AgentConfig, advertised: &str, tools: Tools) -> Settings {
         image_gc_delay: config.containers.image_gc_delay,
         image_gc: config.containers.image_gc_config.clone(),
         tools,
+        secrets,
     }
 }
 

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
 
 use caprock_model::ContainerId;
+use caprock_model::secrets::HasSecrets;
 use caprock_process::open_files;
 use caprock_proto::mesos::v1::network_info::Protocol;
 use caprock_proto::mesos::v1::{CheckInfo, CommandInfo, HealthCheck, check_info, health_check};
@@ -16,9 +17,11 @@ use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 
+use crate::container::sandbox::Owner;
 use crate::container::signal::kill_session;
-use crate::containerizer::Containerizer;
 use crate::containerizer::exec::CheckInside;
+use crate::containerizer::{Containerizer, environment};
+use crate::secrets;
 
 /// Runs a program with the soft limit of open files that tasks have; the agent's own is higher.
 const LIMITED: &str = r#"ulimit -S -n "$0"; exec "$@""#;
@@ -87,6 +90,30 @@ impl Probe {
                 (None, None) => None,
             },
         }
+    }
+
+    /// Replaces the references to secrets in a command with their values.
+    pub async fn resolve_secrets(
+        &mut self,
+        containerizer: &Containerizer,
+        container: &ContainerId,
+    ) -> Result<(), secrets::Error> {
+        let Probe::Command(command) = self else {
+            return Ok(());
+        };
+        if command.secret_names().is_empty() {
+            return Ok(());
+        }
+        let settings = containerizer.settings();
+        let sandbox = containerizer.spec(container).ok().map(|it| it.directory);
+        // If the container has exited, the probe itself fails.
+        let Some(owner) = sandbox.and_then(|it| Owner::of_sandbox(&settings.work_dir, &it)) else {
+            return Ok(());
+        };
+        let mut resolved = command.clone();
+        settings.secrets.resolve(owner, &mut resolved).await?;
+        *command = resolved;
+        Ok(())
     }
 
     /// Runs the probe once.
@@ -217,15 +244,10 @@ async fn run_command(
     } else {
         process.arg(value).args(command.arguments.iter().skip(1));
     }
-    let own = command
-        .environment
-        .iter()
-        .flat_map(|environment| &environment.variables);
-    let own = own.filter_map(|variable| Some((variable.name.clone(), variable.value.clone()?)));
     process
         .env_clear()
         .envs(spec.environment)
-        .envs(own)
+        .envs(environment::values_of(command))
         .current_dir(spec.directory)
         .stdin(Stdio::null())
         .stdout(Stdio::null())

@@ -45,6 +45,9 @@ const STANDALONE: &str = "standalone";
 /// Holds the run directories of nested containers.
 const BELOW: &str = "containers";
 
+/// The path of the directory with a plain container's secret files.
+const SECRETS: &str = "secrets.json";
+
 /// The disk limit of a container with its own sandbox.
 pub const DISK: &str = "disk.json";
 /// The GPUs that are assigned to the container.
@@ -243,6 +246,22 @@ impl RunDir {
         self.write_atomically(SANDBOX, text)
     }
 
+    /// Records the directory of the secret files, which is deleted with the launcher's files.
+    pub fn record_secrets(&self, directory: &Path) -> io::Result<()> {
+        self.write_record(SECRETS, &directory)
+    }
+
+    /// Deletes the secret files of this container and of those nested in it.
+    fn remove_secrets(&self) -> io::Result<()> {
+        for name in self.names_below() {
+            self.below(&name).remove_secrets()?;
+        }
+        match self.read_record::<PathBuf>(SECRETS).map(fs::remove_dir_all) {
+            Some(Err(error)) if error.kind() != io::ErrorKind::NotFound => Err(error),
+            _ => Ok(()),
+        }
+    }
+
     /// Marks a container that has no parent and that the state machine does not know.
     pub fn mark_standalone(&self) -> io::Result<()> {
         self.make()?;
@@ -297,6 +316,7 @@ impl RunDir {
 
     /// Removes the launcher's files. The others stay for garbage collection.
     pub fn clear(&self) -> io::Result<()> {
+        self.remove_secrets()?;
         self.remove_files(&[
             SPEC,
             PROCESSES,
@@ -325,6 +345,7 @@ impl RunDir {
 
     /// Removes the run directory.
     pub fn remove(&self) -> io::Result<()> {
+        self.remove_secrets()?;
         match fs::remove_dir_all(&self.path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             other => other,

@@ -95,6 +95,37 @@ impl Sandbox {
     }
 }
 
+/// The executor that a container belongs to.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Owner {
+    pub agent: String,
+    pub framework: String,
+    pub executor: String,
+}
+
+impl Owner {
+    /// The owner of a container that is launched.
+    pub fn of(spec: &LaunchSpec) -> Self {
+        Self {
+            agent: spec.agent_id.clone(),
+            framework: spec.framework_id.clone(),
+            executor: spec.executor_id.clone(),
+        }
+    }
+
+    /// The owner of a running container, which the path of its sandbox names.
+    pub fn of_sandbox(work_dir: &Path, sandbox: &Path) -> Option<Self> {
+        let inner = sandbox.strip_prefix(work_dir.join("slaves")).ok()?;
+        let mut ids = inner.iter().step_by(2);
+        let mut next = || ids.next()?.to_str().map(String::from);
+        Some(Self {
+            agent: next()?,
+            framework: next()?,
+            executor: next()?,
+        })
+    }
+}
+
 /// The directory that holds all runs of an executor.
 pub fn runs_dir(
     work_dir: &Path,
@@ -181,6 +212,18 @@ mod tests {
     use super::*;
     use crate::container::run_dir::RunDir;
     use crate::container::test_support::launch_spec;
+
+    #[test]
+    fn a_sandbox_names_its_owner() {
+        let work_dir = Path::new("/work");
+        let path = run_path(work_dir, "a", "f", "e", &ContainerId::from("c")).unwrap();
+        let owner = Owner::of_sandbox(work_dir, &path.join("containers/d")).unwrap();
+        assert_eq!(
+            [owner.agent, owner.framework, owner.executor],
+            ["a", "f", "e"]
+        );
+        assert_eq!(Owner::of_sandbox(work_dir, Path::new("/work/other")), None);
+    }
 
     #[test]
     fn task_sandbox_has_the_mesos_layout_and_a_latest_link() {

@@ -8,12 +8,32 @@ use std::time::{Duration, Instant};
 use caprock_runtime::Bundle;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
-use super::run_dir::Processes;
+use super::run_dir::{Processes, RunDir};
 use crate::processes::{self, Process};
 
 /// How long to wait for a killed process. Only an uninterruptible system call can delay it.
 const END_TIMEOUT: Duration = Duration::from_secs(10);
 const END_POLL: Duration = Duration::from_millis(5);
+
+/// A task's variable that names the signal that replaces SIGTERM.
+const STOP_SIGNAL: &str = "CAPROCK_STOP_SIGNAL";
+
+/// The signal that a container's environment chooses for a graceful stop, if any.
+pub fn chosen_to_stop(run: &RunDir) -> Option<Signal> {
+    let environment = run.read_spec().ok()?.environment;
+    let (_, name) = environment.iter().rfind(|(name, _)| name == STOP_SIGNAL)?;
+    match name.strip_prefix("SIG").unwrap_or(name) {
+        "HUP" => Some(Signal::HUP),
+        "INT" => Some(Signal::INT),
+        "QUIT" => Some(Signal::QUIT),
+        "TERM" => Some(Signal::TERM),
+        "USR1" => Some(Signal::USR1),
+        "USR2" => Some(Signal::USR2),
+        "WINCH" => Some(Signal::WINCH),
+        "PWR" => Some(Signal::POWER),
+        _ => None,
+    }
+}
 
 /// Signals all processes of a container except its launcher. Returns false if one could not be
 /// signalled.

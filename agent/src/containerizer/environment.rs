@@ -146,8 +146,7 @@ fn executor_variables(
     }
 }
 
-/// The variables that have a value. Like Mesos' default resolver, this resolves only secrets of
-/// type VALUE.
+/// The variables that have a value. References to secrets must have been resolved before.
 fn plain_values(given: &Environment) -> impl Iterator<Item = (String, String)> {
     given.variables.iter().filter_map(|variable| {
         let value = match variable.r#type() {

@@ -56,9 +56,12 @@ pub enum Error {
     MissingField(&'static str),
     #[error("the command has no value")]
     EmptyCommand,
-    #[error("the variable '{0}' refers to a secret, but there is no secret resolver")]
+    #[error("the variable '{0}' refers to a secret, which only tasks and executors can do")]
     SecretReference(String),
-    #[error("the secret for the variable '{0}' is not UTF-8: use a volume for binary data")]
+    #[error(
+        "the secret for the variable '{0}' is not UTF-8 or contains NUL: use a volume for binary \
+         data"
+    )]
     SecretEncoding(String),
     #[error("'ContainerInfo.tty_info' cannot be set on a pod, which has no process")]
     PodTerminal,
@@ -121,6 +124,8 @@ pub enum Error {
     // A step of the launch failed.
     #[error("Failed to create the sandbox: {0}")]
     Sandbox(#[source] io::Error),
+    #[error("Failed to resolve secrets: {0}")]
+    Secrets(#[from] crate::secrets::Error),
     #[error("Failed to create the cgroup: {0}")]
     Cgroup(#[source] io::Error),
     #[error("Failed to mount persistent volumes: {0}")]

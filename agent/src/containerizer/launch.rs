@@ -20,6 +20,7 @@ use super::prepare::Prepared;
 use super::rootfs::Provided;
 use super::state::Containerizer;
 use crate::container::run_dir::{Processes, RunDir};
+use crate::container::sandbox::Owner;
 use crate::container::signal;
 
 /// Pulls that finish faster than this are not reported to the state machine.
@@ -42,7 +43,11 @@ impl Containerizer {
     pub(super) async fn run(self, spec: LaunchSpec, signals: Signals) {
         let container = spec.container.clone();
         // The launch is boxed, because its future is much larger than that of the wait.
-        let started = Box::pin(self.start(|this| this.config_of(spec), signals)).await;
+        let started = Box::pin(async {
+            let spec = self.with_secrets(spec, signals.clone()).await?;
+            self.start(|this| this.config_of(spec), signals).await
+        })
+        .await;
         match started {
             Ok(Started {
                 child,
@@ -69,6 +74,21 @@ impl Containerizer {
                     .await;
             }
         }
+    }
+
+    /// Replaces the references to secrets with their values.
+    async fn with_secrets(
+        &self,
+        mut spec: LaunchSpec,
+        mut signals: Signals,
+    ) -> Result<LaunchSpec, Error> {
+        let resolver = &self.settings().secrets;
+        tokio::select! {
+            biased;
+            resolved = resolver.resolve(Owner::of(&spec), &mut spec) => resolved?,
+            _ = signals.wait_for(Option::is_some) => return Err(Error::Killed),
+        }
+        Ok(spec)
     }
 
     /// Starts a container. `describe` runs on a blocking thread, because it does file I/O.

@@ -18,6 +18,7 @@ use crate::container::account::Account;
 use crate::container::run_dir::{GroupPaths, GroupRecord, LaunchInfo, RunDir};
 use crate::container::sandbox::Sandbox;
 use crate::volumes;
+use crate::volumes::described::SecretFiles;
 
 /// The pod that a container belongs to.
 #[derive(Debug, Clone)]
@@ -100,7 +101,11 @@ impl Containerizer {
         }
         let info = spec.pod_container_info.clone().unwrap_or_else(plain);
         supported::pod(&info)?;
-        let described = volumes::described::attach(&info, &sandbox.path, None, account)?;
+        let secrets = SecretFiles {
+            directory: &self.settings().secrets_dir(pod.as_str()),
+            run: &run,
+        };
+        let described = volumes::described::attach(&info, &sandbox.path, None, account, secrets)?;
         let read_only = volumes::read_only(work_dir, spec.pod_volumes.iter(), &described);
         let mounts = [spec.pod_volumes.as_slice(), &spec.volumes].concat();
         self.record_disk_limit(&run, &spec.pod_resources, &mounts)?;

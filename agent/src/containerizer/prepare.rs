@@ -16,6 +16,7 @@ use crate::container::rlimit;
 use crate::container::run_dir::{GroupPaths, LaunchInfo, RunDir};
 use crate::fetcher::Item;
 use crate::volumes;
+use crate::volumes::described::SecretFiles;
 
 /// A container that can start once its URIs, images and networks are ready.
 #[derive(Debug)]
@@ -71,8 +72,12 @@ impl Containerizer {
             let work_dir = &self.settings().work_dir;
             volumes::link(work_dir, &sandbox.path, &config.persistent_volumes, account)?;
             let parent = config.parent_sandbox.as_deref();
+            let secrets = SecretFiles {
+                directory: &self.settings().secrets_dir(&config.id),
+                run: &config.run,
+            };
             let described =
-                volumes::described::attach(&config.info, &sandbox.path, parent, account)?;
+                volumes::described::attach(&config.info, &sandbox.path, parent, account, secrets)?;
             launch_info.read_only = [config.read_only.as_slice(), &described].concat();
             launch_info.environment = environment::complete(config.environment.clone());
             launch_info

@@ -8,6 +8,7 @@ use caprock_model::DurationMs;
 use super::environment;
 use super::tools::Tools;
 use crate::config::ImageGc;
+use crate::secrets::Resolver;
 
 /// The containerizer's settings.
 #[derive(Debug, Clone)]
@@ -29,12 +30,19 @@ pub struct Settings {
     /// `--image_gc_config`
     pub image_gc: Option<ImageGc>,
     pub tools: Tools,
+    pub secrets: Resolver,
 }
 
 impl Settings {
     /// The parent of all run directories.
     pub fn containers_dir(&self) -> PathBuf {
         self.work_dir.join("containers")
+    }
+
+    /// The directory for the secret files of a plain container. It is outside the sandbox, which
+    /// operators can browse and which outlives the container.
+    pub fn secrets_dir(&self, container: &str) -> PathBuf {
+        self.work_dir.join("secrets").join(container)
     }
 }
 

@@ -130,11 +130,17 @@ impl Containerizer {
         // Walks /proc.
         tokio::task::spawn_blocking(move || {
             let bundle = run.bundle().ok().flatten().map(|record| record.bundle);
+            let chosen = (signal == Signal::TERM).then(|| signal::chosen_to_stop(&run));
+            let chosen = chosen.flatten();
             match bundle.filter(|bundle| bundle.root != Root::Host) {
-                Some(bundle) if signal != Signal::KILL => {
+                Some(mut bundle) if signal != Signal::KILL => {
+                    if let Some(chosen) = chosen {
+                        bundle.container.stop_signal = Some(chosen.as_raw());
+                    }
                     signal::send_to_main(&bundle, processes, signal);
                 }
                 _ => {
+                    let signal = chosen.unwrap_or(signal);
                     if !signal::send(processes, signal) && signal == Signal::KILL {
                         counts.destroy_errors.add_one();
                     }

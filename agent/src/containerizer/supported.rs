@@ -124,7 +124,7 @@ pub(super) fn command(command: &CommandInfo) -> Result<(), Error> {
         let Some(value) = value else {
             return Err(Error::SecretReference(name.clone()));
         };
-        if str::from_utf8(&value.data).is_err() {
+        if str::from_utf8(&value.data).is_err() || value.data.contains(&0) {
             return Err(Error::SecretEncoding(name.clone()));
         }
     }

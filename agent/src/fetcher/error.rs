@@ -48,6 +48,8 @@ pub enum Error {
         path: PathBuf,
         source: io::Error,
     },
+    #[error("its SHA-256 checksum is {actual}, not {expected}")]
+    Checksum { expected: String, actual: String },
     #[error("Error downloading resource: {0}")]
     Download(#[from] DownloadError),
     #[error("Failed to extract {}: {}", name.display(), with_causes(source))]

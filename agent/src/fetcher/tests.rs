@@ -53,6 +53,22 @@ fn a_local_file_is_copied_and_made_executable() {
 }
 
 #[test]
+fn a_checksum_is_verified() {
+    const OF_ABC: &str = "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad";
+    let (sandbox, source) = sandbox_and_source();
+    let file = source.path().join("a");
+    fs::write(&file, "abc").unwrap();
+    let with = |checksum: &str| {
+        let wanted = item(format!("sha256:{checksum}:file://{}", file.display()));
+        fetch_into(sandbox.path(), &[wanted])
+    };
+    with(&OF_ABC.to_uppercase()).unwrap();
+    assert_eq!(fs::read(sandbox.path().join("a")).unwrap(), b"abc");
+    let error = with(&"0".repeat(64)).unwrap_err().to_string();
+    assert!(error.contains(OF_ABC), "{error}");
+}
+
+#[test]
 fn output_files_stay_inside() {
     let (sandbox, source) = sandbox_and_source();
     let file = source.path().join("a");

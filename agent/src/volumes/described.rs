@@ -3,9 +3,9 @@
 //! src/slave/containerizer/mesos/isolators/volume/{host_path,sandbox_path,secret}.cpp).
 
 use std::collections::BTreeMap;
-use std::fs::{self, OpenOptions};
+use std::fs::{self, OpenOptions, Permissions};
 use std::io::{self, Write};
-use std::os::unix::fs::OpenOptionsExt;
+use std::os::unix::fs::{OpenOptionsExt, PermissionsExt};
 use std::path::{Component, Path, PathBuf};
 
 use caprock_proto::mesos::v1::mount_propagation::Mode as Propagation;
@@ -15,7 +15,16 @@ use caprock_proto::mesos::v1::{ContainerInfo, Secret, Volume, secret};
 
 use super::{MountError, link_one};
 use crate::container::account::Account;
+use crate::container::run_dir::RunDir;
 use crate::container::sandbox::{make_owned, own, unique_sibling};
+
+/// Where a container's secret files go.
+#[derive(Debug, Clone, Copy)]
+pub struct SecretFiles<'a> {
+    pub directory: &'a Path,
+    /// Records the directory, so that it is deleted with the container.
+    pub run: &'a RunDir,
+}
 
 /// Links the volumes into a sandbox, and returns the directories that must be read-only. `parent`
 /// is the sandbox of the parent container.
@@ -24,11 +33,13 @@ pub fn attach(
     sandbox: &Path,
     parent: Option<&Path>,
     account: Option<&Account>,
+    secrets: SecretFiles<'_>,
 ) -> Result<Vec<PathBuf>, MountError> {
     let place = Place {
         sandbox,
         parent,
         account,
+        secrets,
     };
     let mut dirs = BTreeMap::new();
     for volume in &info.volumes {
@@ -51,6 +62,7 @@ struct Place<'a> {
     sandbox: &'a Path,
     parent: Option<&'a Path>,
     account: Option<&'a Account>,
+    secrets: SecretFiles<'a>,
 }
 
 impl Place<'_> {
@@ -123,8 +135,14 @@ impl Place<'_> {
         let value = secret.filter(|secret| secret.r#type() == secret::Type::Value);
         let value = value.and_then(|secret| secret.value.as_ref());
         let value = value.ok_or_else(|| unsupported("only secrets by value are supported"))?;
-        // The file is in the sandbox, and only the task's user can read it.
-        let file = unique_sibling(&self.sandbox.join("secret"));
+        let SecretFiles { directory, run } = self.secrets;
+        run.record_secrets(directory)?;
+        fs::create_dir_all(directory)?;
+        // The task's user can open its files, but cannot list or add any, whatever the umask is.
+        for directory in directory.ancestors().take(2) {
+            fs::set_permissions(directory, Permissions::from_mode(0o711))?;
+        }
+        let file = unique_sibling(&directory.join("secret"));
         let mut options = OpenOptions::new();
         let mut opened = options
             .write(true)
@@ -177,6 +195,10 @@ mod tests {
 
     use super::*;
 
+    fn run_dir(sandbox: &Path) -> RunDir {
+        RunDir::new(&sandbox.join(".work/containers"), &"c".into())
+    }
+
     fn attach_json(
         json: &str,
         sandbox: &Path,
@@ -184,7 +206,11 @@ mod tests {
     ) -> Result<Vec<PathBuf>, String> {
         let info = format!(r#"{{"type":"MESOS","volumes":[{json}]}}"#);
         let info = ContainerInfo::from_json(info.as_bytes()).unwrap();
-        attach(&info, sandbox, parent, None)
+        let secrets = SecretFiles {
+            directory: &sandbox.join(".work/secrets/c"),
+            run: &run_dir(sandbox),
+        };
+        attach(&info, sandbox, parent, None, secrets)
     }
 
     #[test]
@@ -224,6 +250,8 @@ mod tests {
         attach_json(json, sandbox.path(), None).unwrap();
         let read = fs::read_to_string(sandbox.path().join("key")).unwrap();
         assert_eq!(read, "sesame");
+        run_dir(sandbox.path()).clear().unwrap();
+        assert!(!sandbox.path().join("key").exists());
     }
 
     #[test]

@@ -1,9 +1,12 @@
 //! The effects that the agent asks the I/O shell to perform. They are performed in order, and those
 //! after an [`Effect::Checkpoint`] only once it is on disk.
 
+use caprock_model::secrets::HasSecrets;
 use caprock_model::{ContainerId, DurationMs, Millis};
 use caprock_proto::caprock::session::from_agent;
-use caprock_proto::mesos::v1::{CheckInfo, CommandInfo, ContainerInfo, HealthCheck, executor};
+use caprock_proto::mesos::v1::{
+    CheckInfo, CommandInfo, ContainerInfo, HealthCheck, Secret, executor,
+};
 
 use crate::checkpoint::Write;
 use crate::container_resources::ContainerResources;
@@ -118,6 +121,14 @@ pub struct LaunchSpec {
     pub pod_container_info: Option<ContainerInfo>,
     /// The combined resources of all containers in the pod.
     pub pod_resources: ContainerResources,
+}
+
+impl HasSecrets for LaunchSpec {
+    fn visit_secrets(&mut self, visit: &mut dyn FnMut(&mut Secret)) {
+        self.command.visit_secrets(visit);
+        self.container_info.visit_secrets(visit);
+        self.pod_container_info.visit_secrets(visit);
+    }
 }
 
 /// The answer to an executor's call.
