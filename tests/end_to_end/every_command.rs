@@ -59,6 +59,7 @@ const CASES: &[Case] = &[
     Prints("caprock service resolve web", ""),
     Prints(r#"echo '{"id": "/a/b", "cmd": "true"}' | caprock job convert --strict - > app.yaml \
               && caprock job submit --dry-run app.yaml"#, "a-b"),
+    Prints("caprock job schema", "named_ports"),
     Prints("caprock job policy", "backfill"),
     Until("caprock task logs web --stderr", "oops"),
     Prints("caprock task status web", "node-"),

@@ -38,6 +38,8 @@ pub enum JobCommand {
     ///
     /// Changes nothing. Exits with 0 if all tasks can start now, and with 3 if some have to wait.
     Plan(PlanFlags),
+    /// Print the JSON Schema of job files, for editors and linters
+    Schema,
     /// List unfinished jobs
     List {
         /// Include finished jobs

@@ -8,6 +8,7 @@ mod list;
 mod logs;
 mod plan;
 mod policy;
+mod schema;
 mod status;
 mod submit;
 mod wait;
@@ -46,6 +47,7 @@ pub fn run(flags: &JobFlags) -> anyhow::Result<ExitCode> {
         JobCommand::Submit(flags) => submit::run(flags),
         JobCommand::Convert(flags) => convert::run(flags),
         JobCommand::Plan(flags) => plan::run(flags),
+        JobCommand::Schema => schema::run(),
         JobCommand::List { all, query } => list::run(*all, query),
         JobCommand::Status { job, query } => status::run(job, query),
         JobCommand::Logs(flags) => logs::run(flags),

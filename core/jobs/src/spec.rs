@@ -7,6 +7,7 @@ use serde::de::Deserializer;
 use crate::fields::{self, number};
 pub use crate::fields::{Megabytes, Span, parse_cpus};
 pub use crate::options::{Fetch, File, Port, Volume};
+use crate::schema;
 
 /// A job as it is submitted.
 #[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
@@ -413,70 +414,16 @@ pub fn read<'de, D: Deserializer<'de>>(deserializer: D) -> Result<(Spec, Vec<Str
     Ok((spec, unknown))
 }
 
-const FIELDS: [&str; 40] = [
-    "name",
-    "command",
-    "image",
-    "user",
-    "cpus",
-    "mem",
-    "disk",
-    "gpus",
-    "ports",
-    "count",
-    "env",
-    "fetch",
-    "labels",
-    "priority",
-    "retries",
-    "backoff",
-    "time_limit",
-    "duration",
-    "lost_after",
-    "after",
-    "schedule",
-    "time_zone",
-    "overlap",
-    "service",
-    "args",
-    "named_ports",
-    "stop_grace",
-    "max_running",
-    "constraints",
-    "spread",
-    "one_per_agent",
-    "every_agent",
-    "role",
-    "secrets",
-    "image_secret",
-    "files",
-    "volumes",
-    "network",
-    "container_ports",
-    "stop_signal",
-];
-const SERVICE_FIELDS: [&str; 7] = [
-    "health",
-    "parallel",
-    "canaries",
-    "stop_first",
-    "min_healthy_time",
-    "progress_deadline",
-    "stop_delay",
-];
-const HEALTH_FIELDS: [&str; 8] = [
-    "http", "tcp", "command", "interval", "timeout", "grace", "failures", "port",
-];
-
 /// Describes an unknown field and suggests the closest known one.
 pub fn say_unknown(path: &str) -> String {
     let (parent, name) = path.rsplit_once('.').unwrap_or(("", path));
     // serde_ignored marks optional fields by a question mark.
-    let known: &[&str] = match parent.replace('?', "").trim_matches('.') {
-        "" => &FIELDS,
-        "service" => &SERVICE_FIELDS,
-        _ => &HEALTH_FIELDS,
+    let fields = match parent.replace('?', "").trim_matches('.') {
+        "" => schema::JOB,
+        "service" => schema::SERVICE,
+        _ => schema::HEALTH,
     };
+    let known: Vec<&str> = fields.iter().map(|(name, ..)| *name).collect();
     let close = known.iter().min_by_key(|field| distance(field, name));
     match close.filter(|field| distance(field, name) <= 2) {
         Some(field) => format!("there is no field '{name}': did you mean '{field}'?"),
@@ -594,20 +541,20 @@ mod tests {
         let names = |value: &serde_json::Value| -> Vec<String> {
             value.as_object().unwrap().keys().cloned().collect()
         };
-        let sorted = |fields: &[&str]| {
-            let mut fields: Vec<String> = fields.iter().map(ToString::to_string).collect();
+        let sorted = |fields: &[schema::Field]| {
+            let mut fields: Vec<String> = fields.iter().map(|it| it.0.to_owned()).collect();
             fields.sort();
             fields
         };
         let mut top = names(&json);
         top.sort();
-        assert_eq!(top, sorted(&FIELDS));
+        assert_eq!(top, sorted(schema::JOB));
         let mut service = names(&json["service"]);
         service.sort();
-        assert_eq!(service, sorted(&SERVICE_FIELDS));
+        assert_eq!(service, sorted(schema::SERVICE));
         let mut health = names(&json["service"]["health"]);
         health.sort();
-        assert_eq!(health, sorted(&HEALTH_FIELDS));
+        assert_eq!(health, sorted(schema::HEALTH));
     }
 
     #[test]

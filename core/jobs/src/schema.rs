@@ -1,0 +1,231 @@
+//! The fields of a job file with their forms, and the JSON Schema that is generated from them.
+//!
+//! The schema accepts every form that the parser accepts. It also accepts some values that
+//! [`crate::check`] rejects, because only that knows the rules between fields.
+
+use serde_json::{Map, Value, json};
+
+use crate::spec::{Health, Service, Spec};
+use Form::*;
+
+/// How the value of a field is written.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Form {
+    Text,
+    Flag,
+    Count,
+    Signed,
+    Cpus,
+    Size,
+    Duration,
+    Port,
+    /// A list of this form, or a single value.
+    List(&'static Form),
+    /// A map from names to values of this form.
+    Named(&'static Form),
+    /// A map with the fields of this definition.
+    Fields(&'static str),
+    Either(&'static Form, &'static Form),
+}
+
+/// A field's name, form and description.
+pub(crate) type Field = (&'static str, Form, &'static str);
+
+/// YAML 1.2 reads these as text, but the parser also accepts them as booleans.
+const FLAG: &str = "([Yy](es|ES)?|[Nn][Oo]?|[Oo](n|N|ff|FF)|[Tt](rue|RUE)|[Ff](alse|ALSE))";
+const TEXTS: Form = List(&Text);
+/// A map, or a list of `NAME=value`.
+const PAIRS: Form = Either(&Named(&Text), &TEXTS);
+
+#[rustfmt::skip]
+pub(crate) const JOB: &[Field] = &[
+    ("name", Text, "Letters, digits, '-' and '_'."),
+    ("command", TEXTS, "A shell command, or a program and its arguments as a list."),
+    ("image", Text, "The container image, such as debian:13."),
+    ("user", Text, "The user that runs the tasks. The default is the submitter."),
+    ("cpus", Cpus, "CPUs per task, such as 2, 0.5 or 500m."),
+    ("mem", Size, "Memory per task, in MB or with a unit."),
+    ("disk", Size, "Disk space per task, in MB or with a unit."),
+    ("gpus", Count, "GPUs per task."),
+    ("ports", Count, "The number of unnamed ports, available as $PORT0, $PORT1."),
+    ("count", Count, "The number of tasks of a batch job, or of instances of a service."),
+    ("env", PAIRS, "Environment variables."),
+    ("fetch", List(&Either(&Text, &Fields("Fetch"))), "URIs to download into the sandbox."),
+    ("labels", PAIRS, "Labels of the tasks."),
+    ("priority", Signed, "Higher values go first."),
+    ("retries", Count, "The number of retries for a failed task."),
+    ("backoff", Duration, "The delay before the first retry. It doubles with each failure."),
+    ("time_limit", Duration, "A task that runs longer fails."),
+    ("duration", Duration, "The expected run time of a task, used to order the queue."),
+    ("lost_after", Duration, "A task is replaced after this long without contact with its agent."),
+    ("after", TEXTS, "Jobs that must succeed first. NAME:any only has to finish."),
+    ("schedule", Text, "A cron expression, such as '0 3 * * *'."),
+    ("time_zone", Text, "The time zone of the schedule. The default is UTC."),
+    ("overlap", Flag, "Starts a scheduled run even if the previous one has not finished."),
+    ("service", Either(&Flag, &Fields("Service")), "Keeps the tasks running."),
+    ("args", TEXTS, "Arguments for the entrypoint of the image."),
+    ("named_ports", Named(&Port), "Ports of the agent, available as $PORT_NAME."),
+    ("stop_grace", Duration, "The time between the stop signal and SIGKILL."),
+    ("max_running", Count, "The maximum number of tasks of a batch job that run concurrently."),
+    ("constraints", TEXTS, "Conditions on the agent, such as 'rack == r1, r2'."),
+    ("spread", Text, "The agent attribute over whose values the tasks are distributed."),
+    ("one_per_agent", Flag, "Never runs two tasks of the job on one agent."),
+    ("every_agent", Flag, "Runs one instance of a service on each suitable agent."),
+    ("role", Text, "The role whose share and quota the tasks use. The default is jobs."),
+    ("secrets", PAIRS, "Environment variables, each with the name of its secret."),
+    ("image_secret", Text, "The secret with the Docker configuration for pulling the image."),
+    ("files", Named(&Either(&Text, &Fields("SecretFile"))), "Files by path: text or a secret."),
+    ("volumes", List(&Fields("Volume")), "Persistent volumes and directories of the host."),
+    ("network", Text, "host (the default), bridge, or the name of a CNI network."),
+    ("container_ports", Named(&Count), "The ports in the container that named ports map to."),
+    ("stop_signal", Text, "The signal that stops a task instead of SIGTERM, such as SIGINT."),
+];
+
+#[rustfmt::skip]
+pub(crate) const SERVICE: &[Field] = &[
+    ("health", Fields("Health"), "The health check. Without one, a running instance is healthy."),
+    ("parallel", Count, "The number of instances that an update replaces at a time."),
+    ("stop_first", Flag, "Stops an old instance before its replacement starts."),
+    ("min_healthy_time", Duration, "How long a new instance must stay healthy to count as ready."),
+    ("progress_deadline", Duration, "An update without progress for this long is rolled back."),
+    ("stop_delay", Duration, "The time between leaving service discovery and being stopped."),
+    ("canaries", Count, "An update starts this many instances, then waits to be promoted."),
+];
+
+#[rustfmt::skip]
+pub(crate) const HEALTH: &[Field] = &[
+    ("http", Text, "A path that must respond with 2xx or 3xx."),
+    ("tcp", Flag, "The port must accept connections."),
+    ("command", Text, "A shell command that must exit with 0."),
+    ("interval", Duration, "The time between two checks."),
+    ("timeout", Duration, "A check that takes longer fails."),
+    ("grace", Duration, "Failures are ignored for this long, or until the first success."),
+    ("failures", Count, "The number of consecutive failures after which an instance is replaced."),
+    ("port", Text, "The named port to check instead of the first port."),
+];
+
+#[rustfmt::skip]
+const FETCH: &[Field] = &[
+    ("uri", Text, "The URI of a file or an archive."),
+    ("executable", Flag, "Makes the file executable."),
+    ("sha256", Text, "The task fails unless the file has this checksum."),
+];
+
+#[rustfmt::skip]
+const VOLUME: &[Field] = &[
+    ("path", Text, "The path in the sandbox, or the absolute path in the container."),
+    ("name", Text, "Identifies a persistent volume across the versions of a service."),
+    ("size", Size, "The size of a persistent volume, in MB or with a unit."),
+    ("host_path", Text, "An existing absolute path on the agent."),
+    ("read_only", Flag, "Prevents writes to a directory of the host."),
+];
+
+const SECRET_FILE: &[Field] = &[("secret", Text, "The secret that holds the contents.")];
+
+/// Returns the JSON Schema of one document of a job file. It uses draft 7, which editors support.
+pub fn json_schema() -> Value {
+    let mut job = definition(JOB, &["name"], &json!(Spec::new("", "")));
+    job["anyOf"] = json!([{"required": ["command"]}, {"required": ["image"]}]);
+    let one = Fields("Job").schema();
+    json!({
+        "$schema": "http://json-schema.org/draft-07/schema#",
+        "title": "Caprock job file",
+        "description": "A job or a list of jobs. Generated by `caprock job schema`.",
+        "anyOf": [one, {"type": "array", "items": one}, {"type": "null"}],
+        "definitions": {
+            "Job": job,
+            "Service": definition(SERVICE, &[], &json!(Service::default())),
+            "Health": definition(HEALTH, &[], &json!(Health::default())),
+            "Fetch": definition(FETCH, &["uri"], &Value::Null),
+            "Volume": definition(VOLUME, &["path"], &Value::Null),
+            "SecretFile": definition(SECRET_FILE, &["secret"], &Value::Null),
+            "Text": {"type": ["string", "number", "boolean"]},
+            "Flag": with_text("boolean", FLAG),
+            "Count": with_text("integer", r"\+?[0-9]+"),
+            "Signed": with_text("integer", "[-+]?[0-9]+"),
+            "Cpus": with_text("number", r"[-+0-9.eE]+\s*m?"),
+            "Size": with_text("number", r"[+0-9.]+\s*([KkMmGgTt][Ii]?[Bb]?)?"),
+            "Duration": {
+                "type": "string",
+                "pattern": r"^\s*(([0-9]+-)?[0-9]+:[0-9]+:[0-9]+\s*|([+0-9.]+\s*[A-Za-z]+\s*)+)$",
+                "examples": ["90s", "1h30m", "01:30:00"],
+            },
+            "Port": with_text("integer", r"(auto|\+?[0-9]+)"),
+        },
+    })
+}
+
+/// A value of this type, or text that matches the pattern.
+fn with_text(kind: &str, pattern: &str) -> Value {
+    json!({"type": [kind, "string"], "pattern": format!(r"^\s*{pattern}\s*$")})
+}
+
+fn definition(fields: &[Field], required: &[&str], defaults: &Value) -> Value {
+    let property = |(name, form, description): &Field| {
+        let mut schema = json!({"description": description, "anyOf": form.or_null()});
+        if let Some(default) = defaults.get(name).filter(|default| *default != "") {
+            schema["default"] = default.clone();
+        }
+        ((*name).to_owned(), schema)
+    };
+    json!({
+        "type": "object",
+        "properties": fields.iter().map(property).collect::<Map<_, _>>(),
+        "required": required,
+        "additionalProperties": false,
+    })
+}
+
+impl Form {
+    fn schema(self) -> Value {
+        let reference = |name: &str| json!({"$ref": format!("#/definitions/{name}")});
+        match self {
+            Text | Flag | Count | Signed | Cpus | Size | Duration | Port => {
+                reference(&format!("{self:?}"))
+            }
+            Fields(name) => reference(name),
+            Named(value) => {
+                json!({"type": "object", "additionalProperties": {"anyOf": value.or_null()}})
+            }
+            List(_) | Either(..) => json!({"anyOf": self.alternatives()}),
+        }
+    }
+
+    fn alternatives(self) -> Vec<Value> {
+        match self {
+            List(item) => {
+                let list = json!({"type": "array", "items": {"anyOf": item.or_null()}});
+                [item.alternatives(), vec![list]].concat()
+            }
+            Either(one, other) => [one.alternatives(), other.alternatives()].concat(),
+            _ => vec![self.schema()],
+        }
+    }
+
+    /// In YAML, a name without a value is null.
+    fn or_null(self) -> Vec<Value> {
+        [self.alternatives(), vec![json!({"type": "null"})]].concat()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Serde lists the fields of a strict type when it meets an unknown one.
+    #[test]
+    fn nested_definitions_have_the_fields_of_the_parser() {
+        for (field, value, fields) in [
+            ("fetch", json!([{"?": 1}]), FETCH),
+            ("volumes", json!([{"?": 1}]), VOLUME),
+            ("files", json!({"a": {"?": 1}}), SECRET_FILE),
+        ] {
+            let error = crate::read(json!({ field: value }))
+                .unwrap_err()
+                .to_string();
+            let expected: Vec<&str> = error.split('`').skip(3).step_by(2).collect();
+            let names: Vec<&str> = fields.iter().map(|(name, ..)| *name).collect();
+            assert_eq!(names, expected, "{error}");
+        }
+    }
+}
