@@ -15,6 +15,7 @@ mod restore;
 mod roles;
 mod rollout;
 mod schedules;
+mod smallest;
 mod status;
 mod submit;
 mod versions;
@@ -23,7 +24,7 @@ mod wall_clock;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
-use caprock_model::{DurationMs, Millis};
+use caprock_model::{DurationMs, Millis, Quantities};
 use caprock_proto::mesos::v1::scheduler::{Call, call};
 
 use crate::cluster::{Host, Quota};
@@ -102,6 +103,8 @@ pub struct Jobs {
 
     // Indexes over `jobs`, so that no step has to scan all jobs for each job that it touches.
     names: BTreeMap<String, BTreeSet<JobId>>,
+    /// Pairs of the idempotency key of a job's last submission and the job.
+    keys: BTreeSet<(String, JobId)>,
     /// The last service or schedule of each name.
     updatable: BTreeMap<String, JobId>,
     /// Unfinished services.
@@ -115,6 +118,8 @@ pub struct Jobs {
     unfinished_runs: usize,
     /// Runs that can start now.
     ready: BTreeSet<(JobId, Index)>,
+    /// A lower bound of what the runs in `ready` need; none after `ready` has changed.
+    smallest: Option<Quantities>,
     /// Runs that wait for the end of a backoff.
     delayed: BTreeSet<(Millis, JobId, Index)>,
     /// Runs that have a live task.
@@ -272,6 +277,7 @@ impl Jobs {
     fn insert(&mut self, job: Job) {
         let (id, name) = (job.id, &job.spec.name);
         self.roles.note(&job);
+        self.keys.insert((job.key.clone(), id));
         self.names.entry(name.clone()).or_default().insert(id);
         if job.is_updatable() {
             self.updatable.insert(name.clone(), id);
@@ -303,7 +309,7 @@ impl Jobs {
                 }
                 None => {
                     self.ready.insert((id, index));
-                    self.revive = true;
+                    (self.revive, self.smallest) = (true, None);
                 }
             }
         }
@@ -311,12 +317,13 @@ impl Jobs {
 
     fn make_ready(&mut self, id: JobId, index: Index) {
         self.ready.insert((id, index));
-        self.revive = true;
+        (self.revive, self.smallest) = (true, None);
     }
 
     /// Removes a run from the queue.
     fn dequeue(&mut self, id: JobId, index: Index) {
         self.ready.remove(&(id, index));
+        self.smallest = None;
         if let Some(at) = self.run(id, index).and_then(|run| run.not_before) {
             self.delayed.remove(&(at, id, index));
         }

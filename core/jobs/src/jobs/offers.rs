@@ -72,7 +72,10 @@ impl Jobs {
     }
 
     fn use_offers(&mut self, now: Millis, role: &str, mut rooms: Vec<Room>) {
-        let runs = self.startable(role);
+        let runs = match self.may_fit(&rooms) {
+            true => self.startable(role),
+            false => Vec::new(),
+        };
         for (id, index) in &runs {
             if let Some(run) = self.run_mut(*id, *index) {
                 run.considered_at.get_or_insert(now);
@@ -161,6 +164,7 @@ impl Jobs {
         let live = task::live(&info, &place, room.agent(), now);
         room.tasks.push(info);
         self.ready.remove(&(id, index));
+        self.smallest = None;
         self.live.insert((id, index));
         if let Some(run) = self.run_mut(id, index) {
             (run.live, run.considered_at, run.not_before) = (Some(live), None, None);

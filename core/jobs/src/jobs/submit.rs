@@ -109,7 +109,9 @@ impl Jobs {
             return None;
         }
         let mut known: BTreeMap<&str, VecDeque<JobId>> = BTreeMap::new();
-        for job in self.jobs.values().filter(|job| job.key == submission.key) {
+        let key = |id| (submission.key.clone(), id);
+        let earlier = self.keys.range(key(0)..=key(JobId::MAX));
+        for job in earlier.filter_map(|(_, id)| self.jobs.get(id)) {
             known.entry(&job.spec.name).or_default().push_back(job.id);
         }
         let specs = submission.specs.iter();

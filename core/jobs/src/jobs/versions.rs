@@ -21,6 +21,8 @@ impl Jobs {
         let Some(job) = self.jobs.get_mut(&id) else {
             return;
         };
+        self.keys.remove(&(job.key.clone(), id));
+        self.keys.insert((new.key.clone(), id));
         (job.key, job.principal, job.after) = (new.key, new.principal, new.after);
         (job.pending, job.update_failed) = (None, String::new());
         self.changed.insert(Key::Job(id));

@@ -101,3 +101,15 @@ fn fields_are_accepted_at_their_maximum_and_rejected_above_it() {
         assert!(check(&spec).is_err(), "{maximum}");
     }
 }
+
+#[test]
+fn small_job_starts_after_offers_were_too_small_for_the_whole_queue() {
+    let mut world = World::new(&[2]);
+    world.submit("wide", "ok 1", |spec| spec.cpus = 3.0);
+    world.submit("tall", "ok 1", |spec| (spec.cpus, spec.mem.0) = (4.0, 1.0));
+    world.run(3);
+    assert_eq!(world.started.len(), 0);
+    let small = world.submit("small", "ok 1", |spec| spec.cpus = 1.0);
+    world.run_until_over(small);
+    assert_eq!(world.state(small), State::Succeeded);
+}
