@@ -48,3 +48,9 @@ def test_scheduler_example_runs(cluster: Cluster) -> None:
         answer = operator.get("GET_TASKS")["get_tasks"]
     states = {task["task_id"]["value"]: task["state"] for task in answer["completed_tasks"]}
     assert states["hello-1"] == "TASK_FINISHED"
+
+
+def test_jobs(cluster: Cluster) -> None:
+    command = program("import caprock", **{"10.0.0.1:5050": cluster.masters[0]})
+    printed = subprocess.check_output(command, text=True, timeout=90)
+    assert re.fullmatch(r"\[\('127.0.0.1', \d+\)\]\n", printed)

@@ -4,7 +4,7 @@
     masters, recordio                                    blocking      threads
     delivery      one call, until it is answered    ◄──  nonblocking   asyncio
     subscription  one event stream, over failovers
-    scheduler, executor, operator: what the calls say
+    scheduler, executor, operator, job_requests: the contents of calls
 
 The core consists of generators that ask for one step of I/O after another (steps); each shell
 carries the steps out in its own way.
@@ -15,27 +15,41 @@ from .errors import (
     BadAddress,
     BadAnswer,
     CaprockError,
+    JobFailed,
     NotAnExecutor,
     Refused,
     SubscriptionEnded,
     Unreachable,
+    WaitTimeout,
 )
+from .job_types import Instance, Job, JobStatus, JobSummary
+from .jobs import AsyncJobs, AsyncServices, Jobs, Services
 from .nonblocking import AsyncEventStream, AsyncExecutor, AsyncOperator, AsyncScheduler
 
 __all__ = [
     "AsyncEventStream",
     "AsyncExecutor",
+    "AsyncJobs",
     "AsyncOperator",
     "AsyncScheduler",
+    "AsyncServices",
     "BadAddress",
     "BadAnswer",
     "CaprockError",
     "EventStream",
     "Executor",
+    "Instance",
+    "Job",
+    "JobFailed",
+    "JobStatus",
+    "JobSummary",
+    "Jobs",
     "NotAnExecutor",
     "Operator",
     "Refused",
     "Scheduler",
+    "Services",
     "SubscriptionEnded",
     "Unreachable",
+    "WaitTimeout",
 ]

@@ -42,11 +42,14 @@ class Call:
     headers: Mapping[str, str] = field(default_factory=dict)
     # If False, the call is not idempotent, and is retried only if no server has received it.
     repeatable: bool = True
+    method: str = "POST"
+    # If it is set, it is sent instead of the message.
+    body: bytes | None = None
 
     def request(self, url: str, headers: Mapping[str, str]) -> Request:
         json_type = {"Content-Type": "application/json", "Accept": "application/json"}
-        body = json.dumps({**self.ids, **self.message}).encode()
-        return Request("POST", url + self.path, {**json_type, **self.headers, **headers}, body)
+        body = json.dumps({**self.ids, **self.message}).encode() if self.body is None else self.body
+        return Request(self.method, url + self.path, {**json_type, **self.headers, **headers}, body)
 
 
 @dataclass(frozen=True)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from .job_types import JobStatus
+
 
 class CaprockError(Exception):
     """The base class of this package's errors."""
@@ -34,3 +36,25 @@ class Refused(CaprockError):
 
 class SubscriptionEnded(CaprockError):
     """The event stream has ended permanently, and no more calls can be made."""
+
+
+class JobFailed(CaprockError):
+    """A job has failed or was cancelled, or the update of a service has failed."""
+
+    def __init__(self, status: JobStatus) -> None:
+        outcome = "was cancelled" if status["state"] == "cancelled" else "failed"
+        super().__init__(_describe(status, outcome))
+        self.status = status
+
+
+class WaitTimeout(CaprockError, TimeoutError):
+    """A job has not finished or become ready in time. It keeps running."""
+
+    def __init__(self, status: JobStatus, seconds: float) -> None:
+        super().__init__(_describe(status, f"is still {status['state']} after {seconds:g} s"))
+        self.status = status
+
+
+def _describe(status: JobStatus, outcome: str) -> str:
+    reason = f": {status['reason']}" if "reason" in status else ""
+    return f"job {status['id']} ({status['name']}) {outcome}{reason}"

@@ -1,0 +1,219 @@
+"""The JSON of the jobs API and of service discovery, as typed dicts.
+
+A job has the fields of a job file. Responses of a newer cluster may have more fields.
+"""
+
+from __future__ import annotations
+
+from typing import Any, Literal, TypedDict, Union
+
+# A number with a unit, such as "90s" or "1h30m".
+Duration = str
+# A number, or text with a unit, such as "500m" or "2GB".
+Amount = Union[float, str]
+
+
+class Health(TypedDict, total=False):
+    http: str
+    tcp: bool
+    command: str
+    port: str
+    interval: Duration
+    timeout: Duration
+    grace: Duration
+    failures: int
+
+
+class ServiceSettings(TypedDict, total=False):
+    health: Health
+    parallel: int
+    canaries: int
+    stop_first: bool
+    min_healthy_time: Duration
+    progress_deadline: Duration
+    stop_delay: Duration
+
+
+class Fetch(TypedDict, total=False):
+    uri: str
+    executable: bool
+    sha256: str
+
+
+class Volume(TypedDict, total=False):
+    path: str
+    name: str
+    size: Amount
+    host_path: str
+    read_only: bool
+
+
+class SecretFile(TypedDict):
+    secret: str
+
+
+class _Named(TypedDict):
+    name: str
+
+
+class Job(_Named, total=False):
+    """A batch job, a service or a schedule."""
+
+    command: str | list[str]
+    image: str
+    image_secret: str
+    args: list[str]
+    user: str
+    role: str
+    cpus: Amount
+    mem: Amount
+    disk: Amount
+    gpus: int
+    count: int
+    max_running: int
+    network: str
+    ports: int
+    named_ports: dict[str, int | Literal["auto"]]
+    container_ports: dict[str, int]
+    env: dict[str, str]
+    secrets: dict[str, str]
+    files: dict[str, str | SecretFile]
+    volumes: list[Volume]
+    fetch: list[str | Fetch]
+    labels: dict[str, str]
+    priority: int
+    retries: int
+    backoff: Duration
+    time_limit: Duration
+    duration: Duration
+    lost_after: Duration
+    stop_grace: Duration
+    stop_signal: str
+    after: list[str]
+    schedule: str
+    time_zone: str
+    overlap: bool
+    constraints: list[str]
+    spread: str
+    one_per_agent: bool
+    every_agent: bool
+    service: bool | ServiceSettings
+
+
+class TaskCounts(TypedDict):
+    waiting: int
+    running: int
+    succeeded: int
+    failed: int
+    cancelled: int
+
+
+class _Summary(TypedDict):
+    id: int
+    name: str
+    kind: Literal["batch", "service", "scheduled"]
+    state: Literal[
+        "blocked",
+        "queued",
+        "running",
+        "scheduled",
+        "cancelling",
+        "succeeded",
+        "failed",
+        "cancelled",
+    ]
+    user: str
+    priority: int
+    submitted_at: int
+    tasks: TaskCounts
+
+
+class JobSummary(_Summary, total=False):
+    """One job in a list. Times are milliseconds since 1970."""
+
+    ended_at: int
+    reason: str
+    next_start: int
+    started_by: int
+    labels: dict[str, str]
+
+
+class Rollout(TypedDict):
+    state: Literal["blocked", "progressing", "canary", "complete", "failed"]
+    ready: int
+    desired: int
+
+
+class _Run(TypedDict):
+    index: int
+    state: str
+    failures: int
+
+
+class Run(_Run, total=False):
+    """One element of an array or one instance of a service, with its latest task."""
+
+    id: str
+    agent: dict[str, str]
+    ports: list[int]
+    named_ports: dict[str, int]
+    started_at: int
+    ended_at: int
+    healthy: bool
+    message: str
+    version: int
+
+
+class _Status(JobSummary):
+    version: int
+    spec: Job
+    runs: list[Run]
+
+
+class JobStatus(_Status, total=False):
+    """One job with its tasks."""
+
+    rollout: Rollout
+    history: list[dict[str, Any]]
+    schedule: dict[str, Any]
+
+
+class Change(TypedDict):
+    field: str
+    old: Any
+    new: Any
+
+
+class Plan(TypedDict):
+    """What submitting one job would do."""
+
+    name: str
+    action: Literal["create", "update", "unchanged"]
+    changes: list[Change]
+
+
+class Port(TypedDict):
+    name: str | None
+    number: int
+    protocol: str | None
+
+
+class Instance(TypedDict):
+    """One task of a service."""
+
+    task_id: str
+    framework: str
+    agent_id: str
+    hostname: str
+    address: str
+    ports: list[Port]
+    state: Literal["starting", "healthy", "unhealthy", "stopping"]
+    labels: dict[str, str]
+
+
+class ServiceSummary(TypedDict):
+    name: str
+    framework: str
+    dns_name: str
+    healthy: int
+    total: int

@@ -1,0 +1,195 @@
+"""Clients for `caprock job` and for service discovery, blocking and with asyncio."""
+
+from __future__ import annotations
+
+import os
+import time
+
+from . import blocking, nonblocking
+from .errors import BadAddress
+from .job_requests import JobRef, JobRequests
+from .job_types import Instance, Job, JobStatus, JobSummary, Plan, ServiceSummary
+from .masters import Addresses
+from .transport import File, Tls
+
+
+class _Client:
+    def __init__(
+        self,
+        masters: Addresses | None = None,
+        *,
+        credentials: tuple[str, str] | None = None,
+        ca_file: File | None = None,
+        cert_file: File | None = None,
+        key_file: File | None = None,
+        patience_seconds: float = 30,
+    ) -> None:
+        """`masters` defaults to $CAPROCK_MASTERS, and in a job's task to its cluster."""
+        tls = Tls(ca_file, cert_file, key_file)
+        urls = tls.urls(_masters_of_environment() if masters is None else masters)
+        self._requests = JobRequests(urls, credentials, patience_seconds, time.monotonic)
+        self._connect(tls)
+
+    def _connect(self, tls: Tls) -> None:
+        raise NotImplementedError
+
+
+def _masters_of_environment() -> Addresses:
+    urls = os.getenv("CAPROCK_DISCOVERY", "").split()
+    masters = os.getenv("CAPROCK_MASTERS") or [url.removesuffix("/services") for url in urls]
+    if not masters:
+        raise BadAddress("no masters given: pass their addresses, or set CAPROCK_MASTERS")
+    return masters
+
+
+class _Blocking(_Client, blocking._Closing):
+    def _connect(self, tls: Tls) -> None:
+        self._caller = blocking._Caller(tls)
+
+    def close(self) -> None:
+        self._caller.close()
+
+
+class _Async(_Client, nonblocking._Closing):
+    def _connect(self, tls: Tls) -> None:
+        self._caller = nonblocking._Caller(tls)
+
+    async def close(self) -> None:
+        await self._caller.close()
+
+
+class Jobs(_Blocking):
+    """Submits and controls jobs. Methods that change a job return its ID."""
+
+    def submit(self, *jobs: Job) -> list[int]:
+        """Submits all jobs or none, and returns their IDs. A known service is updated."""
+        return self._caller.run(self._requests.submit(jobs))
+
+    def plan(self, *jobs: Job) -> list[Plan]:
+        """Returns what `submit` would change."""
+        return self._caller.run(self._requests.plan(jobs))
+
+    def summaries(self, *, finished: bool = False) -> list[JobSummary]:
+        """Lists the unfinished jobs, and with `finished` also the others."""
+        return self._caller.run(self._requests.summaries(finished))
+
+    def status(self, job: JobRef) -> JobStatus:
+        return self._caller.run(self._requests.status(job))
+
+    def wait(self, job: JobRef, timeout_seconds: float | None = None) -> JobStatus:
+        """Waits until a batch job has succeeded, or a service or its canaries are ready.
+
+        Raises `JobFailed` or `WaitTimeout`.
+        """
+        return self._caller.run(self._requests.wait(job, timeout_seconds))
+
+    def cancel(self, job: JobRef) -> int:
+        return self._caller.run(self._requests.cancel(job))
+
+    def scale(self, job: JobRef, count: int) -> int:
+        return self._caller.run(self._requests.act(job, "scale", {"count": count}))
+
+    def restart(self, job: JobRef) -> int:
+        return self._caller.run(self._requests.act(job, "restart"))
+
+    def rollback(self, job: JobRef, version: int | None = None) -> int:
+        """Returns a service to a version; by default to the last one that was deployed."""
+        return self._caller.run(self._requests.act(job, "rollback", {"version": version}))
+
+    def promote(self, job: JobRef) -> int:
+        """Continues an update whose canaries are ready."""
+        return self._caller.run(self._requests.act(job, "promote"))
+
+    def run(self, job: JobRef) -> int:
+        """Starts a run of a schedule now, and returns the ID of that run."""
+        return self._caller.run(self._requests.act(job, "run"))
+
+    def pause(self, job: JobRef) -> int:
+        return self._caller.run(self._requests.act(job, "pause"))
+
+    def resume(self, job: JobRef) -> int:
+        return self._caller.run(self._requests.act(job, "resume"))
+
+    def set_secret(self, name: str, value: str | bytes) -> None:
+        self._caller.run(self._requests.set_secret(name, value))
+
+    def delete_secret(self, name: str) -> None:
+        self._caller.run(self._requests.delete_secret(name))
+
+
+class AsyncJobs(_Async):
+    """Like `Jobs`, in an event loop."""
+
+    async def submit(self, *jobs: Job) -> list[int]:
+        return await self._caller.run(self._requests.submit(jobs))
+
+    async def plan(self, *jobs: Job) -> list[Plan]:
+        return await self._caller.run(self._requests.plan(jobs))
+
+    async def summaries(self, *, finished: bool = False) -> list[JobSummary]:
+        return await self._caller.run(self._requests.summaries(finished))
+
+    async def status(self, job: JobRef) -> JobStatus:
+        return await self._caller.run(self._requests.status(job))
+
+    async def wait(self, job: JobRef, timeout_seconds: float | None = None) -> JobStatus:
+        return await self._caller.run(self._requests.wait(job, timeout_seconds))
+
+    async def cancel(self, job: JobRef) -> int:
+        return await self._caller.run(self._requests.cancel(job))
+
+    async def scale(self, job: JobRef, count: int) -> int:
+        return await self._caller.run(self._requests.act(job, "scale", {"count": count}))
+
+    async def restart(self, job: JobRef) -> int:
+        return await self._caller.run(self._requests.act(job, "restart"))
+
+    async def rollback(self, job: JobRef, version: int | None = None) -> int:
+        return await self._caller.run(self._requests.act(job, "rollback", {"version": version}))
+
+    async def promote(self, job: JobRef) -> int:
+        return await self._caller.run(self._requests.act(job, "promote"))
+
+    async def run(self, job: JobRef) -> int:
+        return await self._caller.run(self._requests.act(job, "run"))
+
+    async def pause(self, job: JobRef) -> int:
+        return await self._caller.run(self._requests.act(job, "pause"))
+
+    async def resume(self, job: JobRef) -> int:
+        return await self._caller.run(self._requests.act(job, "resume"))
+
+    async def set_secret(self, name: str, value: str | bytes) -> None:
+        await self._caller.run(self._requests.set_secret(name, value))
+
+    async def delete_secret(self, name: str) -> None:
+        await self._caller.run(self._requests.delete_secret(name))
+
+
+class Services(_Blocking):
+    """Finds instances by the name of a job, or by TASK.FRAMEWORK. It needs no leader."""
+
+    def summaries(self) -> list[ServiceSummary]:
+        """Lists the services of all frameworks."""
+        return self._caller.run(self._requests.services())
+
+    def instances(self, name: str, *, unhealthy: bool = False) -> list[Instance]:
+        """Returns the healthy instances, and with `unhealthy` also the others."""
+        return self._caller.run(self._requests.instances(name, unhealthy))
+
+    def endpoints(self, name: str, port: str | None = None) -> list[tuple[str, int]]:
+        """Returns the address and the named or first port of each healthy instance."""
+        return self._caller.run(self._requests.endpoints(name, port))
+
+
+class AsyncServices(_Async):
+    """Like `Services`, in an event loop."""
+
+    async def summaries(self) -> list[ServiceSummary]:
+        return await self._caller.run(self._requests.services())
+
+    async def instances(self, name: str, *, unhealthy: bool = False) -> list[Instance]:
+        return await self._caller.run(self._requests.instances(name, unhealthy))
+
+    async def endpoints(self, name: str, port: str | None = None) -> list[tuple[str, int]]:
+        return await self._caller.run(self._requests.endpoints(name, port))

@@ -1,0 +1,131 @@
+"""The jobs API and service discovery against real clusters."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import sys
+from pathlib import Path
+
+import httpx
+import pytest
+from cluster import Cluster
+
+from caprock import (
+    AsyncJobs,
+    AsyncServices,
+    CaprockError,
+    Job,
+    JobFailed,
+    Jobs,
+    Refused,
+    Services,
+    WaitTimeout,
+    job_types,
+)
+
+SCHEMA = Path(__file__).parents[2] / "docs" / "reference" / "job.schema.json"
+
+
+def web(name: str) -> Job:
+    return {
+        "name": name,
+        "command": f"exec {sys.executable} -m http.server $PORT_HTTP",
+        "named_ports": {"admin": "auto", "http": "auto"},
+        "service": {
+            "health": {"http": "/", "port": "http", "interval": "200ms", "grace": "1m"},
+            "min_healthy_time": "0s",
+            "stop_delay": "0s",
+        },
+    }
+
+
+def test_types_have_the_fields_of_the_schema() -> None:
+    definitions = json.loads(SCHEMA.read_text())["definitions"]
+    for name, typed in [
+        ("Job", job_types.Job),
+        ("Service", job_types.ServiceSettings),
+        ("Health", job_types.Health),
+        ("Volume", job_types.Volume),
+    ]:
+        assert set(typed.__annotations__) == set(definitions[name]["properties"]), name
+
+
+def test_batch_jobs_succeed_fail_and_time_out(cluster: Cluster) -> None:
+    with Jobs(cluster.masters) as jobs:
+        jobs.set_secret("python/word", "größe")
+        first, second, third = jobs.submit(
+            {"name": "good", "command": 'test "$W" = größe', "secrets": {"W": "python/word"}},
+            {"name": "bad", "command": "exit 3", "after": ["good"]},
+            {"name": "huge", "command": "true", "cpus": 9999},
+        )
+        assert jobs.wait(first, 60)["tasks"]["succeeded"] == 1
+        with pytest.raises(JobFailed, match="status 3") as failed:
+            jobs.wait("bad", 60)
+        assert failed.value.status["id"] == second
+        with pytest.raises(WaitTimeout, match="large enough"):
+            jobs.wait(third, 0)
+        assert third in [job["id"] for job in jobs.summaries()]
+        assert jobs.cancel("huge") == third
+        assert first in [job["id"] for job in jobs.summaries(finished=True)]
+        jobs.delete_secret("python/word")
+        with pytest.raises(Refused, match="cpus"):
+            jobs.submit({"name": "wrong", "command": "true", "cpus": "many"})
+        with pytest.raises(CaprockError, match="invalid name"):
+            jobs.status("")
+
+
+def test_schedule_is_paused_and_run(cluster: Cluster) -> None:
+    with Jobs(cluster.masters) as jobs:
+        (schedule,) = jobs.submit({"name": "yearly", "command": "true", "schedule": "@yearly"})
+        jobs.pause(schedule)
+        assert jobs.status(schedule)["schedule"]["paused"]
+        jobs.resume(schedule)
+        assert jobs.wait(jobs.run(schedule), 60)["started_by"] == schedule
+        with pytest.raises(CaprockError, match="is a schedule"):
+            jobs.wait(schedule)
+        jobs.cancel(schedule)
+
+
+def test_service_is_found_by_a_task_and_across_a_failover(quorum: Cluster) -> None:
+    masters = quorum.leader_first()
+    with Jobs(masters) as jobs, Services(masters) as services:
+        assert services.endpoints("web") == []
+        jobs.submit(web("web"))
+        jobs.wait("web", 60)
+        lookup = "import caprock; assert caprock.Services().endpoints('web')"
+        source = str(Path(job_types.__file__).parents[1])
+        command = [sys.executable, "-c", lookup]
+        jobs.submit({"name": "lookup", "command": command, "env": {"PYTHONPATH": source}})
+        jobs.wait("lookup", 60)
+        quorum.kill(masters[0])
+        ((host, port),) = services.endpoints("web", "http")
+        assert httpx.get(f"http://{host}:{port}/", trust_env=False).status_code == 200
+        jobs.scale("web", 2)
+        assert jobs.wait("web", 60)["rollout"]["ready"] == 2
+        assert [(each["name"], each["total"]) for each in services.summaries()] == [("web", 2)]
+        jobs.cancel("web")
+        with pytest.raises(JobFailed, match="cancelled"):
+            jobs.wait("web", 60)
+
+
+def test_update_with_asyncio(cluster: Cluster) -> None:
+    async def update() -> None:
+        async with AsyncJobs(cluster.masters) as jobs, AsyncServices(cluster.masters) as services:
+
+            async def labels() -> list[str | None]:
+                await jobs.wait("site", 60)
+                return [each["labels"].get("tier") for each in await services.instances("site")]
+
+            changed = web("site")
+            changed["labels"] = {"tier": "new"}
+            await jobs.submit(web("site"))
+            assert await labels() == [None]
+            assert [plan["action"] for plan in await jobs.plan(changed)] == ["update"]
+            await jobs.submit(changed)
+            assert "new" in await labels()
+            await jobs.rollback("site")
+            assert None in await labels()
+            await jobs.cancel("site")
+
+    asyncio.run(update())
