@@ -29,6 +29,7 @@ mod failover;
 mod fixtures;
 mod full_disk;
 mod gateway;
+mod guestbook;
 mod health;
 mod hold;
 mod http;

@@ -116,6 +116,9 @@ impl Cluster {
             "--resources=cpus:8;mem:8192;disk:8192;ports:[31000-32000]".to_owned(),
             "--executor-reregistration-timeout=4secs".to_owned(),
         ];
+        if flags.iter().any(|flag| flag.starts_with("--resources=")) {
+            arguments.retain(|flag| !flag.starts_with("--resources="));
+        }
         arguments.extend(flags.iter().map(ToString::to_string));
         self.agents
             .push(Process::start(self.dir.path(), &name, port, arguments)?);

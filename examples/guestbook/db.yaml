@@ -1,0 +1,11 @@
+# yaml-language-server: $schema=../../docs/reference/job.schema.json
+name: db
+command: exec python3 guestbook.py db
+fetch: http://127.0.0.1:8000/guestbook.py
+named_ports: {http: auto}
+secrets: {DB_PASSWORD: db-password}
+volumes:
+  - {name: data, path: data, size: 100MB}
+service:
+  health: {http: /, interval: 500ms, grace: 1m}
+  min_healthy_time: 1s
