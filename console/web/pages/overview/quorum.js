@@ -18,7 +18,7 @@ import { h } from "../../lib/dom.js";
 import { dateTime, duration, number, plural } from "../../lib/format.js";
 import { liveJson } from "../../lib/live.js";
 
-const ELECTIONS_SHOWN = 20;
+const EVENTS_LOADED = 24;
 const ELECTIONS_LISTED = 4;
 const COLOURS = 8;
 
@@ -27,6 +27,8 @@ const CAUSES = {
   started: "the cluster started",
   leader_exited: "the leader exited",
   leader_timeout: "the leader stopped responding",
+  leader_disconnected: "the leader disconnected",
+  quorum_regained: "the quorum was regained",
   transfer: "leadership was transferred",
 };
 
@@ -136,10 +138,11 @@ export function electionsCard() {
   /** @type {import("../../lib/live.js").Live<EventPage>} */
   const source = liveJson(
     "events",
-    { kind: "election", limit: ELECTIONS_SHOWN },
+    { kind: "election", limit: EVENTS_LOADED },
     { name: "elections" },
   );
-  const body = loaded(source, ({ events }) => {
+  const body = loaded(source, (page) => {
+    const events = page.events.filter(({ action }) => action === "elected");
     if (events.length === 0)
       return empty("No elections recorded", "The next one will appear here.");
     return [
