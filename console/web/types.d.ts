@@ -8,7 +8,7 @@ interface VNode {
 }
 type Query = Record<string, string | number | undefined>;
 type Counts = Record<string, number>;
-type Tone = "ok" | "info" | "warning" | "error" | "neutral";
+type Tone = "ok" | "done" | "info" | "warning" | "error" | "neutral";
 
 interface Route {
   /** The decoded segments of the path. */
@@ -190,11 +190,21 @@ interface JobDetail extends Job {
   principal?: string;
   after?: number[];
   version: number;
+  volumes?: {
+    index: number;
+    name: string;
+    agent_id: string;
+    hostname: string;
+    size_mb: number | null;
+  }[];
   spec: {
+    name: string;
+    role?: string;
+    gpus?: number;
     command: string;
     image?: string;
     cpus: number;
-    mem: number | string;
+    mem: number;
     count: number;
     schedule?: string;
     time_zone?: string;
@@ -262,10 +272,15 @@ interface Reason {
   agents: number;
   examples: string[];
 }
+interface OfferObstacles {
+  refused: Reason[];
+  suppressed: boolean;
+  connected?: boolean;
+}
 interface Explanation {
   summary: string;
-  roles?: { role: string; share: number; suppressed: boolean; refused: Reason[] }[];
-  frameworks?: { framework_id: string; name: string; share: number; refused: Reason[] }[];
+  roles?: (OfferObstacles & { role: string; share: number })[];
+  frameworks?: (OfferObstacles & { framework_id: string; name: string; share: number })[];
   candidates?: {
     framework_id: string;
     name: string;
@@ -273,4 +288,15 @@ interface Explanation {
     resources: string;
     text: string;
   }[];
+}
+
+interface Plan {
+  name: string;
+  action: "create" | "update" | "unchanged";
+  changes: { field: string; old: unknown; new: unknown }[];
+  starts: { tasks: number }[];
+  stops: { tasks: number }[];
+  unplaced: number;
+  reason?: string;
+  notes: string[];
 }

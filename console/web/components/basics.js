@@ -15,6 +15,7 @@ const TONES = [
   ["warning", ["degraded", "unhealthy", "queued", "waiting", "blocked", "paused", "disconnected"]],
   ["warning", ["deactivated", "at limit", "candidate", "rolled back"]],
   ["error", ["failed", "lost", "unreachable"]],
+  ["done", ["succeeded", "finished"]],
 ];
 const ORDER = TONES.flatMap(([, states]) => states);
 
@@ -71,7 +72,7 @@ export function card(title, body, aside) {
   return h("section.card", { "aria-label": title }, header, body);
 }
 
-/** @param {Exclude<Tone, "neutral">} tone @param {...Child} text */
+/** @param {Exclude<Tone, "done" | "neutral">} tone @param {...Child} text */
 export const notice = (tone, ...text) =>
   h("div.notice", { class: tone }, icon(tone), h("div", null, text));
 

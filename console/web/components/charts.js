@@ -82,7 +82,10 @@ export function capacityBar(name, { total, allocated, used }) {
 
 /** @param {string} name @param {number[]} values @param {number} limit @param {string} limitName */
 function lineChart(name, values, limit, limitName) {
-  const top = Math.max(limit, ...values) * 1.1 || 1;
+  // Use that is far below the limit would be a flat line on the limit's scale.
+  const peak = Math.max(name === "cpus" ? 0.05 : 1, ...values);
+  const scale = peak * 4 < limit ? peak * 2 : Math.max(limit, peak);
+  const top = scale * 1.04;
   const y = (/** @type {number} */ value) => 100 - (value / top) * 100;
   const step = 100 / Math.max(values.length - 1, 1);
   const points = values.map((value, index) => `${index * step},${y(value)}`).join(" ");
@@ -101,10 +104,11 @@ function lineChart(name, values, limit, limitName) {
         muted(` of ${amount(name, limit)} ${limitName}`),
       ),
     ),
+    h("small", null, amount(name, scale)),
     h(
       "svg",
       { viewBox: "0 0 100 100", preserveAspectRatio: "none", "aria-hidden": "true" },
-      h("line", { x1: 0, x2: 100, y1: y(limit), y2: y(limit) }),
+      [scale, scale / 2].map((level) => h("line", { x1: 0, x2: 100, y1: y(level), y2: y(level) })),
       values.length > 1 && [
         h("polygon", { points: `0,100 ${points} 100,100` }),
         h("polyline", { points }),
@@ -126,7 +130,7 @@ export function usageCard(agentId, limits, limitName, isWanted) {
     "usage",
     agentId,
     (signal, previous) => extendHistory(agentId, signal, previous ?? [], isWanted),
-    { isOptional: true },
+    { isOptional: true, intervalMs: 2000 },
   );
   const charts = loaded(history, (samples) => {
     if (samples.at(-1)?.containers.length === 0) {

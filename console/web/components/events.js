@@ -39,7 +39,7 @@ const COLUMNS = [
   },
   { title: "Kind", cell: (event) => h("span.tag", null, event.kind) },
   { title: "Message", kind: "wrap", cell: (event) => event.message },
-  { title: "By", cell: (event) => muted(event.who) },
+  { title: "By", cell: (event) => h("span.muted.name.short", { title: event.who }, event.who) },
   { title: "Related", cell: subjects },
 ];
 

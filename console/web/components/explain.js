@@ -9,8 +9,10 @@ import { table } from "./table.js";
 /** An explanation runs the allocator, so it is requested less often than other data. */
 const INTERVAL_MS = 10_000;
 
-/** @param {{refused: Reason[]}} subject */
-function reasons({ refused }) {
+/** @param {OfferObstacles} subject */
+function reasons({ refused, suppressed, connected }) {
+  if (connected === false) return "Its scheduler is disconnected.";
+  if (suppressed) return "It has suppressed offers.";
   if (refused.length === 0) return muted("nothing");
   return refused.map(({ text, advice, agents, examples }) =>
     h(
@@ -37,7 +39,7 @@ function details({ roles, frameworks, candidates }) {
       [
         {
           title: "Role",
-          cell: (it) => [link(it.role, ["roles", it.role]), it.suppressed && muted(" suppressed")],
+          cell: (it) => link(it.role, ["roles", it.role]),
         },
         ...common,
       ],

@@ -78,3 +78,9 @@ export function dateTime(timeMs) {
   const date = [time.getFullYear(), time.getMonth() + 1, time.getDate()].map(pad).join("-");
   return `${date} ${timeOfDay(timeMs)}`;
 }
+
+/** `[80-80, 90-99]` becomes `80, 90–99`. @param {string} text */
+export const ranges = (text) =>
+  [...text.matchAll(/(\d+)-(\d+)/g)]
+    .map(([, from, to]) => (from === to ? from : `${from}–${to}`))
+    .join(", ");

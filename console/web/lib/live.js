@@ -7,9 +7,9 @@ import { redraw } from "./redraw.js";
 import { withQuery } from "./router.js";
 
 const INTERVAL_MS = 2000;
-/** A slow request is repeated less often, so one page takes at most 5 % of a core. */
+/** A slow request is repeated less often, to leave the leader's CPU to its other work. */
 const PAUSE_PER_MS = 20;
-const INTERVAL_MAX_MS = 15_000;
+const INTERVAL_MAX_MS = 10_000;
 /** Data is stale if its update is this late. */
 const LATENESS_MAX_MS = 4000;
 
@@ -30,7 +30,8 @@ const LATENESS_MAX_MS = 4000;
  * @property {boolean} [isGlobal] it is kept when another page is opened
  */
 
-/** @typedef {Live<unknown> & Options & {key: string, isUsed: boolean, loading?: AbortController}} Slot */
+/** @typedef {{key: string, isUsed: boolean, tookMs?: number, loading?: AbortController}} Polling */
+/** @typedef {Live<unknown> & Options & Polling} Slot */
 
 /** @type {Map<string, Slot>} */
 const slots = new Map();
@@ -81,10 +82,12 @@ async function update(slot, load) {
     const data = await load(loading.signal);
     if (loading.signal.aborted) return;
     Object.assign(slot, { data, error: undefined, updatedAt: Date.now() });
-    // A response that was held during an election says nothing about its cost.
+    // One slow response may have been held during an election, so the faster of two counts.
     const tookMs = Date.now() - startedAt;
-    if (slot.intervalMs === undefined && tookMs * PAUSE_PER_MS < INTERVAL_MAX_MS) {
-      pauseMs = Math.max(pauseMs, tookMs * PAUSE_PER_MS);
+    const costMs = Math.min(tookMs, slot.tookMs ?? 0);
+    slot.tookMs = tookMs;
+    if (slot.intervalMs === undefined) {
+      pauseMs = Math.min(Math.max(pauseMs, costMs * PAUSE_PER_MS), INTERVAL_MAX_MS);
     }
   } catch (error) {
     if (loading.signal.aborted) return;

@@ -20,7 +20,7 @@ import { eventCard } from "../components/events.js";
 import { explainCard } from "../components/explain.js";
 import { operatorCall } from "../lib/api.js";
 import { h } from "../lib/dom.js";
-import { dateTime, plural, resources } from "../lib/format.js";
+import { dateTime, plural, ranges, resources } from "../lib/format.js";
 import { liveJson } from "../lib/live.js";
 import { taskList } from "./tasks.js";
 
@@ -118,9 +118,9 @@ function details(agent) {
       null,
       facts([
         ["Address", agent.address],
-        ["Version", agent.version],
+        ["API version", agent.version],
         ["Registered", ago(agent.registered_ms)],
-        ["Ports", agent.ports],
+        ["Ports", ranges(agent.ports)],
         ["Attributes", agent.attributes.length > 0 && tags(agent.attributes)],
         ["Reserved", reserved.length > 0 && reserved],
         ["ID", code(id)],

@@ -7,7 +7,7 @@ import { fieldValue, h } from "../lib/dom.js";
 import { setQuery } from "../lib/router.js";
 
 const KINDS =
-  "agent alarm certificate deployment drain election framework job maintenance member quota reservation task token volume weight".split(
+  "agent alarm certificate deployment drain election framework job maintenance member quota reservation secret task token volume weight".split(
     " ",
   );
 

@@ -34,12 +34,12 @@ const roleLinks = ({ roles }) =>
 export const FRAMEWORK_COLUMNS = [
   { title: "Framework", sort: "name", cell: (it) => link(it.name || it.id, ["frameworks", it.id]) },
   { title: "State", sort: "state", cell: (it) => badge(it.state) },
-  { title: "Roles", kind: "wrap", cell: roleLinks },
   { title: "User", cell: (it) => it.user },
   { title: "Tasks", sort: "-tasks", kind: "number", cell: (it) => number(it.task_count) },
   { title: "CPUs", sort: "-cpus", kind: "number", cell: (it) => amount("cpus", it.allocated.cpus) },
   { title: "Memory", sort: "-mem", kind: "number", cell: (it) => amount("mem", it.allocated.mem) },
   { title: "Registered", sort: "-registered", cell: (it) => ago(it.registered_ms) },
+  { title: "Roles", kind: "wrap", cell: roleLinks },
 ];
 
 /** @returns {View} */

@@ -22,9 +22,10 @@ import { legend, share, stateBar, width } from "../components/charts.js";
 import { eventCard } from "../components/events.js";
 import { list, listQuery, table } from "../components/table.js";
 import { h } from "../lib/dom.js";
-import { amount, dateTime, number, plural, relative } from "../lib/format.js";
+import { amount, dateTime, number, plural, relative, resources } from "../lib/format.js";
 import { liveJson } from "../lib/live.js";
 import { actionsOf, rollBack } from "./job/actions.js";
+import { definitionOf } from "./job/review.js";
 
 /** @typedef {import("../lib/live.js").Live<Page<Run> & {job: JobDetail}>} LiveJob */
 
@@ -105,6 +106,26 @@ function versions(job) {
 }
 
 /** @param {JobDetail} job */
+function volumes(job) {
+  return h(
+    "section.card",
+    { "aria-label": "volumes" },
+    table(
+      [
+        { title: "Instance", cell: (it) => it.index },
+        { title: "Volume", cell: (it) => it.name },
+        {
+          title: "Size",
+          cell: (it) => (it.size_mb === null ? muted("–") : amount("disk", it.size_mb)),
+        },
+        { title: "Agent", kind: "wrap", cell: (it) => link(it.hostname, ["agents", it.agent_id]) },
+      ],
+      job.volumes ?? [],
+    ),
+  );
+}
+
+/** @param {JobDetail} job */
 function progress({ kind, tasks, rollout, version, ended_at, schedule }) {
   if (kind === "scheduled") {
     const starts = schedule?.paused ? [] : (schedule?.next_starts ?? []);
@@ -147,7 +168,6 @@ function progress({ kind, tasks, rollout, version, ended_at, schedule }) {
 /** @param {JobDetail} job @param {LiveJob} source */
 function details(job, source) {
   const { spec } = job;
-  const memory = typeof spec.mem === "number" ? amount("mem", spec.mem) : spec.mem;
   const runs = link("Show its runs", ["jobs"], { q: job.name });
   return [
     pageHeader(job.name, {
@@ -162,7 +182,8 @@ function details(job, source) {
       facts([
         ["ID", `#${job.id}`],
         ["Kind", job.kind],
-        ["Each task", `${plural(spec.cpus, "CPU")}, ${memory}`],
+        ["Each task", resources({ cpus: spec.cpus, mem: spec.mem, disk: 0, gpus: spec.gpus ?? 0 })],
+        ["Role", spec.role && link(spec.role, ["roles", spec.role])],
         ["User", job.user],
         ["Submitted", [ago(job.submitted_at), job.principal && ` by ${job.principal}`]],
         ["Ended", job.ended_at && ago(job.ended_at)],
@@ -195,12 +216,13 @@ function details(job, source) {
             layout: runColumns(job),
           })),
       Versions: job.kind === "service" && (() => versions(job)),
+      Volumes: job.volumes ? () => volumes(job) : false,
       Events: () => eventCard({ job: job.id }),
       Definition: () =>
         h(
           "section.card",
           null,
-          h("div.terminal", { tabindex: 0 }, h("pre", null, JSON.stringify(spec, null, 2))),
+          h("div.terminal", { tabindex: 0 }, h("pre", null, definitionOf(job))),
         ),
     }),
   ];

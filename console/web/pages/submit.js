@@ -1,12 +1,14 @@
 // Submits a job from a form or from JSON, or edits an existing one.
 
-import { link, loaded, pageHeader, tabs } from "../components/basics.js";
-import { confirm, field, toast } from "../components/dialog.js";
-import { getJson, messageOf, send } from "../lib/api.js";
+import { link, loaded, notice, pageHeader, tabs } from "../components/basics.js";
+import { field } from "../components/dialog.js";
+import { getJson, messageOf } from "../lib/api.js";
 import { h, submitted } from "../lib/dom.js";
 import { live } from "../lib/live.js";
-import { href, withQuery } from "../lib/router.js";
+import { redraw } from "../lib/redraw.js";
+import { withQuery } from "../lib/router.js";
 import { session } from "../lib/session.js";
+import { definitionOf, review } from "./job/review.js";
 
 const EXAMPLE = {
   name: "web",
@@ -19,24 +21,8 @@ const EXAMPLE = {
   service: { health: { http: "/" } },
 };
 
-/** @param {unknown} jobs one job or a list */
-function review(jobs) {
-  const names = [jobs]
-    .flat()
-    .map((job) => Object(job).name)
-    .join(", ");
-  confirm({
-    title: `Submit ${names}`,
-    text: "If a service or a schedule with this name exists, it is updated to this definition.",
-    verb: "Submit",
-    done: `${names} was submitted.`,
-    run: async () => {
-      /** @type {{ids: number[]}} */
-      const { ids } = await send("POST", "jobs", jobs);
-      location.hash = href(ids.length === 1 ? ["jobs", ids[0]] : ["jobs"]);
-    },
-  });
-}
+/** Why the last submission was rejected. @type {{page: string, text: string} | undefined} */
+let rejection;
 
 /** @param {Record<string, string>} values */
 function jobOf({
@@ -71,18 +57,22 @@ function jobOf({
 
 /** @param {(values: Record<string, string>) => unknown} read @param {...Child} fields */
 function form(read, ...fields) {
-  const onsubmit = (/** @type {Event} */ event) => {
+  const onsubmit = async (/** @type {Event} */ event) => {
     const values = submitted(event);
+    rejection = undefined;
     try {
-      review(read(values));
+      await review(read(values));
     } catch (error) {
-      toast("error", messageOf(error));
+      rejection = { page: location.hash, text: messageOf(error) };
     }
+    redraw();
   };
+  const problem = rejection?.page === location.hash && notice("error", rejection.text);
   return h(
     "form.card.padded.form",
     { onsubmit },
     fields,
+    problem && h("div", { role: "alert" }, problem),
     h("footer", null, h("button.button.primary", null, "Review and submit")),
   );
 }
@@ -152,13 +142,13 @@ function fieldsForm() {
   );
 }
 
-/** @param {unknown} job */
-function jsonForm(job) {
+/** @param {string} definition */
+function jsonForm(definition) {
   const editor = h("textarea", {
     name: "text",
     rows: 22,
     spellcheck: "false",
-    value: JSON.stringify(job, null, 2),
+    value: definition,
   });
   return form(
     ({ text }) => JSON.parse(text),
@@ -174,7 +164,10 @@ export function submitPage({ query: { from } }) {
   if (!from)
     return {
       title: "Submit",
-      body: [header, tabs({ Form: fieldsForm, JSON: () => jsonForm(EXAMPLE) })],
+      body: [
+        header,
+        tabs({ Form: fieldsForm, JSON: () => jsonForm(JSON.stringify(EXAMPLE, null, 2)) }),
+      ],
     };
   // The definition is loaded once, because an update would overwrite the user's edits.
   /** @type {import("../lib/live.js").Live<{job: JobDetail}>} */
@@ -184,5 +177,8 @@ export function submitPage({ query: { from } }) {
     async (signal, previous) =>
       previous ?? getJson(withQuery("console/jobs", { id: from, limit: 1 }), { signal }),
   );
-  return { title: "Edit", body: [header, loaded(source, ({ job }) => jsonForm(job.spec))] };
+  return {
+    title: "Edit",
+    body: [header, loaded(source, ({ job }) => jsonForm(definitionOf(job)))],
+  };
 }

@@ -23,7 +23,7 @@ import { eventCard } from "../components/events.js";
 import { table } from "../components/table.js";
 import { send } from "../lib/api.js";
 import { h } from "../lib/dom.js";
-import { dateTime, duration, resources } from "../lib/format.js";
+import { dateTime, duration, ranges, resources } from "../lib/format.js";
 import { liveJson } from "../lib/live.js";
 import { filesTab } from "./task/files.js";
 import { logsTab } from "./task/logs.js";
@@ -87,6 +87,7 @@ function details(task) {
   const cause = [last?.message, last?.reason && `(${words(last.reason)})`]
     .filter(Boolean)
     .join(" ");
+  const labels = task.labels.filter((label) => !label.startsWith("caprock_"));
   const canBeKilled = ["starting", "running", "killing"].includes(task.state);
   return [
     pageHeader(task.id, {
@@ -104,13 +105,13 @@ function details(task) {
         ["Framework", link(task.framework, ["frameworks", task.framework_id])],
         ["Agent", agentLink(task)],
         ["Resources", resources(task.resources)],
-        ["Ports", task.ports !== "[]" && task.ports],
+        ["Ports", ranges(task.ports)],
         ["Role", task.role && link(task.role, ["roles", task.role])],
         ["User", task.user],
         ["Launched", ago(task.launched_ms)],
         ["Ran for", task.ended_ms && duration(task.ended_ms - task.launched_ms)],
         ["Image", task.image && code(task.image)],
-        ["Labels", task.labels.length > 0 && tags(task.labels)],
+        ["Labels", labels.length > 0 && tags(labels)],
       ]),
     ),
     tabs(

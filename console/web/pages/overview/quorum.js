@@ -64,7 +64,7 @@ const COLUMNS = [
   {
     title: "Fsync p99",
     kind: "number",
-    cell: ({ status }) => (status ? `${number(status.fsync_p99_ms ?? 0)} ms` : "–"),
+    cell: ({ status }) => (status ? `${status.fsync_p99_ms || "<1"} ms` : "–"),
   },
   { title: "Version", cell: ({ status }) => status?.version ?? "–" },
 ];

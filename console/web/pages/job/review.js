@@ -1,0 +1,68 @@
+// Shows what a submission would change before it is sent.
+
+import { code, muted, notice } from "../../components/basics.js";
+import { confirm } from "../../components/dialog.js";
+import { table } from "../../components/table.js";
+import { send } from "../../lib/api.js";
+import { h } from "../../lib/dom.js";
+import { plural } from "../../lib/format.js";
+import { href } from "../../lib/router.js";
+
+const ACTIONS = { create: "is created", update: "is updated", unchanged: "is unchanged" };
+
+/** @param {unknown} value */
+const shown = (value) => (value === null ? muted("default") : code(JSON.stringify(value)));
+
+/** @param {string} verb @param {{tasks: number}[]} agents */
+function placement(verb, agents) {
+  const tasks = agents.reduce((total, agent) => total + agent.tasks, 0);
+  return tasks > 0 && ` ${verb} ${plural(tasks, "task")} on ${plural(agents.length, "agent")}.`;
+}
+
+/** @param {Plan} plan */
+function describe({ name, action, changes, starts, stops, unplaced, reason, notes }) {
+  const columns = [
+    { title: "Field", cell: (/** @type {Plan["changes"][0]} */ change) => change.field },
+    { title: "Old", cell: (/** @type {Plan["changes"][0]} */ change) => shown(change.old) },
+    { title: "New", cell: (/** @type {Plan["changes"][0]} */ change) => shown(change.new) },
+  ];
+  return [
+    h(
+      "p",
+      null,
+      h("strong", null, name),
+      ` ${ACTIONS[action]}.`,
+      placement("Starts", starts),
+      placement("Stops", stops),
+    ),
+    action === "update" && changes.length > 0 && h("div.card", null, table(columns, changes)),
+    unplaced > 0 && notice("warning", `${plural(unplaced, "task")} cannot start now: ${reason}`),
+    notes.map((note) => notice("info", note)),
+  ];
+}
+
+/**
+ * @param {unknown} jobs one job or a list
+ * @throws if the master rejects them
+ */
+export async function review(jobs) {
+  /** @type {Plan[]} */
+  const plans = await send("POST", "job-plan", jobs);
+  const subject = plans.length === 1 ? plans[0].name : plural(plans.length, "job");
+  confirm({
+    title: `Submit ${subject}`,
+    text: h("div.stack", null, plans.map(describe)),
+    verb: "Submit",
+    done: `Submitted ${subject}.`,
+    run: async () => {
+      /** @type {{ids: number[]}} */
+      const { ids } = await send("POST", "jobs", jobs);
+      location.hash = href(ids.length === 1 ? ["jobs", ids[0]] : ["jobs"]);
+    },
+  });
+}
+
+/** The definition of a job as JSON, with its name first. @param {JobDetail} job */
+export function definitionOf({ spec: { name, ...rest } }) {
+  return JSON.stringify({ name, ...rest }, null, 2);
+}
