@@ -237,6 +237,7 @@ fn describe(masters: &str, members: &[Member], dir: &Path, tls: bool) {
     }
     println!("  caprock run --name hello --command 'echo hi'");
     println!("  caprock quorum status");
+    println!("  caprock ui");
     println!("  kill -9 <pid of the leader>\n\nCtrl-C stops the cluster.");
 }
 

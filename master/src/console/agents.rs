@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use caprock_auth::acl::Action;
 use caprock_model::{AgentId, Millis, Ranges};
 use caprock_proto::mesos::v1::{Attribute, value};
 use caprock_registry::Agent;
@@ -39,6 +40,7 @@ pub(super) fn show(reader: &Reader) -> Built {
     detail["unreachable_ms"] = json!(agent.unreachable_since());
     detail["drain_started_ms"] = json!(agent.drain.map(|drain| drain.started_at));
     let window = snapshot.registry.maintenance().window_of(agent);
+    let window = window.filter(|_| reader.allows_all(Action::GetMaintenanceSchedules));
     detail["maintenance_ms"] = json!(window.map(|window| Millis::from(&window.start)));
     Ok(detail)
 }
