@@ -96,6 +96,8 @@ async fn followers_see_every_event_once_across_a_failover_and_history_survives()
         1
     );
 
+    assert!(find(&before, "framework", "disconnected").is_err());
+
     for place in (0..3).filter(|place| *place != killed) {
         cluster.masters[place].kill();
     }
@@ -134,6 +136,8 @@ async fn a_dead_member_is_replaced_and_a_bundle_needs_no_leader() -> Result<()> 
     cluster
         .fails("caprock quorum replace 3 --with $SPARE", "--yes")
         .await?;
+    let script = "caprock quorum replace 3 --with ${MASTERS%%,*} --yes";
+    cluster.fails(script, "already has a vote").await?;
     // This is where an interrupted replacement leaves the cluster.
     cluster
         .output("caprock quorum add 4=$SPARE --learner")

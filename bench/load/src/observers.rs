@@ -4,9 +4,8 @@
 use std::process::Stdio;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use caprock_client::Operator;
-use caprock_client::lines::Lines;
 use caprock_tests::process::binary;
 
 use crate::bench::{Bench, Kind};
@@ -14,7 +13,12 @@ use crate::figures::Figures;
 use crate::throughput::Load;
 
 /// What a browser polls that shows the console's overview in one tab and its tasks in another.
-const POLLED: [&str; 3] = ["/console/members", "/console/overview", "/console/tasks"];
+const POLLED: [&str; 4] = [
+    "/events?limit=10",
+    "/console/members?probe=1",
+    "/console/overview",
+    "/console/tasks",
+];
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -83,12 +87,10 @@ async fn observe(address: &str) -> Result<()> {
         .kill_on_drop(true)
         .spawn()?;
     let operator = Operator::new(address.parse()?, TIMEOUT);
-    let mut stream = Lines::open(address, "/events?follow", TIMEOUT).await?;
     let mut polls = tokio::time::interval(POLL_INTERVAL);
     loop {
         tokio::select! {
             status = command.wait() => anyhow::bail!("caprock events exited: {}", status?),
-            line = stream.next() => ensure!(line?.is_some(), "the event stream ended"),
             _ = polls.tick() => for path in POLLED {
                 operator.get_path(path).await?;
             },

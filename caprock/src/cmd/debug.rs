@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
 use caprock_client::{Admin, ClientError, Masters, Operator};
 use caprock_proto::caprock::admin::QuorumStatusResponse;
 use flate2::Compression;
@@ -18,9 +18,9 @@ use flate2::write::GzEncoder;
 use serde::Serialize;
 use serde_json::json;
 
+use crate::block_on;
 use crate::cli::diagnose::DebugFlags;
 use crate::output::{self, Format, visible};
-use crate::{block_on, connection};
 
 /// The files of each member, and the routes that they come from.
 const FILES: [(&str, &str); 8] = [
@@ -79,7 +79,7 @@ pub fn run(flags: &DebugFlags) -> anyhow::Result<ExitCode> {
     let written = || format!("cannot write {shown}");
     block_on(Box::pin(bundle.collect(&flags.query.target.masters)))?.with_context(written)?;
     if let (0, Some(error)) = (bundle.collected, bundle.last_error.take()) {
-        bail!(connection::explain(error.into()).context("no master gave any information"));
+        return Err(error).context("no master gave any information");
     }
     let manifest = serde_json::to_vec_pretty(&bundle.manifest)?;
     bundle
@@ -195,7 +195,7 @@ impl Bundle {
     fn note_missing(&mut self, name: String, error: ClientError) {
         self.manifest.missing.insert(name, error.to_string());
         let is_denied = |it: &ClientError| it.access_problem().is_some();
-        if !self.last_error.as_ref().is_some_and(is_denied) {
+        if is_denied(&error) || !self.last_error.as_ref().is_some_and(is_denied) {
             self.last_error = Some(error);
         }
     }

@@ -65,7 +65,8 @@ fn print(format: Format, events: &[Event]) -> anyhow::Result<()> {
     let mut text = String::new();
     for event in events {
         let mut message = event.message.clone();
-        if !event.who.is_empty() {
+        // An agent's principal is its ID.
+        if !event.who.is_empty() && event.attributes.get("agent_id") != Some(&event.who) {
             message += &format!(" (by {})", event.who);
         }
         let (time, severity) = (output::utc(event.time_ms), event.severity.to_string());
@@ -189,7 +190,8 @@ fn is_passing(error: &ClientError) -> bool {
 
 /// Prints new events, and continues at the next master whenever a stream ends.
 async fn follow(flags: &EventsFlags, mut last: Page) -> anyhow::Result<()> {
-    let mut is_current = last.has_leader;
+    // An outage is reported once, and a master that was down from the start not at all.
+    let (mut is_current, mut has_streamed) = (last.has_leader, false);
     for address in flags.query.target.masters.addresses().iter().cycle() {
         let position = format!("follow&after={}&epoch={}", last.index, last.epoch);
         let mut lines = Lines::open(address, &path(flags, vec![position]), SILENCE_MAX).await;
@@ -206,6 +208,7 @@ async fn follow(flags: &EventsFlags, mut last: Page) -> anyhow::Result<()> {
             if last.has_leader && !std::mem::replace(&mut is_current, true) {
                 eprintln!("continuing with member {}", last.member);
             }
+            has_streamed = true;
             last.incomplete.iter().for_each(warn_of_evictions);
             print(flags.query.output, &last.events)?;
             if output::is_closed() {
@@ -217,7 +220,7 @@ async fn follow(flags: &EventsFlags, mut last: Page) -> anyhow::Result<()> {
             Some(error) => error.to_string(),
             None => format!("{address} has ended the stream"),
         };
-        if std::mem::take(&mut is_current) {
+        if has_streamed && std::mem::take(&mut is_current) {
             eprintln!("reconnecting: {}", visible(&cause));
         }
         tokio::time::sleep(PAUSE).await;

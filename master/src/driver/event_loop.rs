@@ -54,6 +54,8 @@ pub struct Driver {
     term: Option<Term>,
     /// The serial number of the last leadership of this member.
     serial: u64,
+    /// Whether this member was elected in the current turn.
+    is_new_leader: bool,
     effects: Effects,
 
     sessions: Sessions,
@@ -112,6 +114,7 @@ impl Driver {
             followed: Leadership::default(),
             term: None,
             serial: 0,
+            is_new_leader: false,
             effects: Effects::new(),
             agents: Agents::default(),
             members: Arc::new(session::Members { addresses }),
@@ -233,6 +236,7 @@ impl Driver {
                 self.carry_out(effect);
             }
         }
+        self.is_new_leader = false;
         self.proposer.flush();
         self.published.set_open(Open {
             scheduler_streams: self.sessions.len(),
@@ -492,6 +496,7 @@ impl Driver {
         tracing::info!(term, "this member leads");
         self.term = Some(term);
         self.serial = serial;
+        self.is_new_leader = true;
         let master = self.identity.master_info();
         self.step(Input::Elected { term, master });
         self.published.set_view(self.leader.view());
@@ -584,7 +589,13 @@ impl Driver {
                     term: self.known_term(),
                 };
                 let registry = self.published.registry();
-                let command = audit::encode_with_events(&self.store, &registry, *entry);
+                // A new leader disconnects every framework. The election is the event for that.
+                let command = match entry.command {
+                    Some(entry::Command::DisconnectFramework(_)) if self.is_new_leader => {
+                        audit::encode(&self.store, *entry)
+                    }
+                    _ => audit::encode_with_events(&self.store, &registry, *entry),
+                };
                 self.proposer.propose(leadership, proposal, command);
             }
             Effect::Reply { request, reply } => self.sessions.reply(request, reply),

@@ -97,7 +97,7 @@ fn admit(
     let agent = registry.agent(&task.agent_id);
     let hostname = agent.map_or(task.agent_id.as_str(), |agent| &agent.info.hostname);
     let name = &framework.info.name;
-    let message = format!("task {id} of {name} on {hostname} was killed by an operator");
+    let message = format!("killed task {id} of {name} on {hostname}");
     let notice = Notice::new("task", "killed", message)
         .with("task_id", &id)
         .with("task", &task.info.name())

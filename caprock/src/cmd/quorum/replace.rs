@@ -33,8 +33,16 @@ pub async fn run(flags: &ReplaceFlags) -> anyhow::Result<Vec<Member>> {
          and a --quorum that lists the current members and itself"
     );
     let old = find_old(&leader.members, &flags.old, id)?;
+    let voters = leader.members.iter().filter(|member| member.voter);
+    let has_vote = voters.clone().any(|member| member.member_id == id);
     if let Some(old) = old {
         let (old, at) = (old.member_id, &old.address);
+        // An interrupted replacement leaves one voter more than the usual odd number.
+        ensure!(
+            !has_vote || voters.count().is_multiple_of(2),
+            "member {id} at {address} already has a vote, so this would only shrink the quorum. \
+             Name a new master, or run `caprock quorum remove {old}`"
+        );
         let action = format!("replace member {old} at {at} with member {id} at {address}");
         confirm(flags.confirmation.yes, &action)?;
     }
@@ -50,7 +58,10 @@ pub async fn run(flags: &ReplaceFlags) -> anyhow::Result<Vec<Member>> {
         );
         members::remove(target, old.member_id, false).await?;
     }
-    let added = members::add(target, (id, address), Some(flags.wait)).await;
+    let added = match has_vote {
+        true => Ok(leader.members.clone()),
+        false => members::add(target, (id, address), Some(flags.wait)).await,
+    };
     let added = added.context("the replacement is not complete; run this again to resume it")?;
     let Some(old) = last else {
         return Ok(added);
