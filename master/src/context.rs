@@ -44,6 +44,8 @@ pub struct Master {
     pub acls: Arc<Acls>,
     pub gateway: Gateway,
     pub agent_proxy: Relay,
+    /// Like `agent_proxy`, for Mesos agents.
+    pub mesos_proxy: Relay,
     pub agent_versions: crate::grpc::AgentVersions,
     pub identities: Identities,
     pub jobs: JobsHandle,

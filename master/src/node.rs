@@ -278,6 +278,11 @@ async fn assemble(
     });
     let gateway = gateway(&config, &store, &tls);
     let agent_proxy = Relay::new(tls.link(Peer::Agent));
+    // A Mesos agent drops a TLS handshake without the response that would allow a fallback.
+    let mesos_proxy = match tls.mode() {
+        caprock_tls::Mode::Require => agent_proxy.clone(),
+        _ => Relay::new(Tls::new(caprock_tls::Mode::Off)?.link(Peer::Agent)),
+    };
     let (jobs, job_requests) = JobsHandle::new();
     let master = Arc::new(Master {
         config,
@@ -292,6 +297,7 @@ async fn assemble(
         acls: Arc::new(acls),
         gateway,
         agent_proxy,
+        mesos_proxy,
         agent_versions: Default::default(),
         identities,
         jobs,

@@ -10,6 +10,7 @@ use anyhow::{Context, Result, ensure};
 use caprock_client::Operator;
 use caprock_proto::mesos::v1::master::{self, response::get_agents};
 use caprock_proto::mesos::v1::scheduler::{Call, call};
+use caprock_proto::mesos::v1::task_status::Reason;
 use caprock_proto::mesos::v1::{AgentId, Offer, OperationState, TaskState};
 use caprock_tests::cluster::{free_ports, test_dir};
 use caprock_tests::framework::{command_task, scalar};
@@ -55,11 +56,18 @@ async fn offer_on(framework: &mut Framework, agent: &AgentId) -> Result<Offer> {
 }
 
 async fn start(framework: &mut Framework, agent: &AgentId, id: &str, command: &str) -> Result<()> {
-    let offer = offer_on(framework, agent).await?;
-    let task = command_task(id, command, &offer);
-    framework.accept(&offer, vec![task]).await?;
-    framework.wait_for(id, TaskState::TaskRunning).await?;
-    Ok(())
+    loop {
+        let offer = offer_on(framework, agent).await?;
+        let task = command_task(id, command, &offer);
+        framework.accept(&offer, vec![task]).await?;
+        let started = framework.wait_for(id, TaskState::TaskRunning).await;
+        // An agent that reregisters twice loses the offers that were made in between.
+        let mut statuses = framework.statuses.get(id).into_iter().flatten();
+        if !statuses.any(|status| status.reason() == Reason::InvalidOffers) {
+            return started.map(drop);
+        }
+        framework.statuses.remove(id);
+    }
 }
 
 async fn kill(framework: &mut Framework, id: &str) -> Result<()> {
@@ -150,7 +158,13 @@ async fn mesos_cluster_switches_to_caprock_masters_and_back() -> Result<()> {
     driver.hears("update kept TASK_RUNNING").await;
 
     // Master 1 cannot start yet, because Mesos has its port. The other two form a quorum.
-    let mut cluster = Cluster::start_masters(test_dir()?, &ports, &["--orphan-task-grace=1ms"])?;
+    let flags = [
+        "--orphan-task-grace=1ms",
+        "--election-timeout-min=1secs",
+        "--election-timeout-max=2secs",
+        "--leader-min-tenure=1hrs",
+    ];
+    let mut cluster = Cluster::start_masters(test_dir()?, &ports, &flags)?;
     ensure!(!cluster.masters[0].ended().await.success());
     let others = format!(
         "--masters={},{}",
@@ -287,8 +301,9 @@ async fn mesos_agents_authenticate_and_obey_drains() -> Result<()> {
     let mut cluster = Cluster::start_with(1, 0, &["--authenticate-agents", &credentials]).await?;
     let address = cluster.addresses();
     let with = |secret| {
-        let credential = login(secret).to_string();
-        mesos.agent(secret, &address, &[("CREDENTIAL", &credential)])
+        let file = format!("{}/{secret}.json", mesos.dir.path().display());
+        std::fs::write(&file, login(secret).to_string())?;
+        mesos.agent(secret, &address, &[("CREDENTIAL", &file)])
     };
     let (mut right, mut wrong) = (with("right")?, with("wrong")?);
     let _anonymous = mesos.agent("anonymous", &address, &[])?;

@@ -244,12 +244,14 @@ impl Proxied<'_> {
         // A Mesos agent gives masters no rights, and checks the caller's password itself.
         let known = self.master.published.registry().agent(self.agent).cloned();
         let is_mesos = known.is_some_and(|agent| agent.is_mesos());
-        let prefix = if is_mesos { "" } else { ON_BEHALF };
+        let (relay, prefix) = match is_mesos {
+            true => (&self.master.mesos_proxy, ""),
+            false => (&self.master.agent_proxy, ON_BEHALF),
+        };
         let url = format!(
             "http://{address}{prefix}{endpoint}{}",
             query.unwrap_or_default()
         );
-        let relay = &self.master.agent_proxy;
         let sent = relay.send(&self.parts.method, &url, headers, body, timeout);
         match sent.await {
             Ok(response) => Ok(relay::from_agent(response)),
