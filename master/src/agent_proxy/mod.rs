@@ -10,6 +10,7 @@
 //!
 //! Reading order: this file, `permission` (the ACLs), `caprock_gateway::relay` (the connection).
 
+mod mesos;
 mod permission;
 
 use std::time::Duration;
@@ -239,7 +240,6 @@ impl Proxied<'_> {
         if self.master.tls.mode() != Mode::Require {
             headers.extend(relay::only(&self.parts.headers, &[header::AUTHORIZATION]));
         }
-        let query = self.parts.uri.query().map(|query| format!("?{query}"));
         let (address, endpoint) = (address_of(self.master, self.agent)?, self.endpoint);
         // A Mesos agent gives masters no rights, and checks the caller's password itself.
         let known = self.master.published.registry().agent(self.agent).cloned();
@@ -248,6 +248,14 @@ impl Proxied<'_> {
             true => (&self.master.mesos_proxy, ""),
             false => (&self.master.agent_proxy, ON_BEHALF),
         };
+        let query = self.parts.uri.query().map(|text| match is_mesos {
+            true => {
+                let registry = self.master.published.registry();
+                let adapted = mesos::query(&registry, self.agent, query::parse(text));
+                format!("?{adapted}")
+            }
+            false => format!("?{text}"),
+        });
         let url = format!(
             "http://{address}{prefix}{endpoint}{}",
             query.unwrap_or_default()

@@ -174,7 +174,7 @@ impl<'a> Permission<'a> {
 }
 
 /// The framework, the executor and, unless it is the latest, the run of a virtual sandbox path.
-fn sandbox_of(path: &str) -> Option<(&str, &str, Option<&str>)> {
+pub(super) fn sandbox_of(path: &str) -> Option<(&str, &str, Option<&str>)> {
     let parts: Vec<&str> = path.split('/').collect();
     if parts.contains(&"..") {
         return None;
@@ -202,7 +202,7 @@ fn root_of(mut container: &ContainerId) -> &str {
     &container.value
 }
 
-fn runs_in(task: &Task, container: &str) -> bool {
+pub(super) fn runs_in(task: &Task, container: &str) -> bool {
     let statuses = task.statuses.iter();
     statuses
         .filter_map(|status| status.container_status.as_ref()?.container_id.as_ref())
