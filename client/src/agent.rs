@@ -3,12 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use caprock_proto::mesos::v1::agent::{Call, call};
 use caprock_proto::mesos::v1::{CommandInfo, ContainerId, TtyInfo};
-use http::{HeaderMap, Response, StatusCode};
+use http::{Response, StatusCode};
 use hyper::body::Incoming;
 use percent_encoding::utf8_percent_encode;
-use prost::Message;
 use serde::de::DeserializeOwned;
 
 use crate::http::{ANSWER_TIMEOUT, Http, body_of, expect_status, in_time, next_piece};
@@ -126,27 +124,6 @@ impl Agent {
         terminal: Option<TtyInfo>,
     ) -> Result<Session, ClientError> {
         Session::open(&self.route().await?, container, command, terminal).await
-    }
-
-    /// Sends a signal to the processes of a container.
-    ///
-    /// # Errors
-    /// Fails if the agent is unreachable, access is denied, or the container has exited (404).
-    pub async fn signal(&mut self, container: ContainerId, signal: i32) -> Result<(), ClientError> {
-        let call = Call {
-            r#type: Some(call::Type::KillContainer.into()),
-            kill_container: Some(call::KillContainer {
-                container_id: container,
-                signal: Some(signal),
-            }),
-            ..Call::default()
-        };
-        let (route, headers) = (self.route().await?, HeaderMap::new());
-        let body = call.encode_to_vec().into();
-        let sent = self.http.post(&route, "/api/v1", &headers, body);
-        let (address, response) = in_time(&route, TIMEOUT, sent).await?;
-        expect_status(&address, response, &[StatusCode::OK]).await?;
-        Ok(())
     }
 
     async fn get(&mut self, path: &str) -> Result<(String, Response<Incoming>), ClientError> {
