@@ -70,6 +70,8 @@ test("an operator's day", async (context) => {
     await page.keyboard.type("gj");
     await follow(page, "Submit job");
     await page.getByLabel("Name", { exact: true }).fill("web");
+    await page.getByRole("button", { name: "Review and submit" }).click();
+    await page.locator("form").getByRole("alert").waitFor();
     await page.getByLabel("Run as user").fill(USER);
     const loop = "for n in $(seq 900); do echo tick $n; sleep 0.2; done";
     await page.getByLabel("Command").fill(`echo "$GREETING" | tee page.html; ${loop}`);

@@ -21,8 +21,11 @@ const EXAMPLE = {
   service: { health: { http: "/" } },
 };
 
-/** Why the last submission was rejected. @type {{page: string, text: string} | undefined} */
-let rejection;
+/** Why the last submission was rejected. */
+let rejection = "";
+addEventListener("hashchange", () => {
+  rejection = "";
+});
 
 /** @param {Record<string, string>} values */
 function jobOf({
@@ -59,15 +62,15 @@ function jobOf({
 function form(read, ...fields) {
   const onsubmit = async (/** @type {Event} */ event) => {
     const values = submitted(event);
-    rejection = undefined;
+    rejection = "";
     try {
       await review(read(values));
     } catch (error) {
-      rejection = { page: location.hash, text: messageOf(error) };
+      rejection = messageOf(error);
     }
     redraw();
   };
-  const problem = rejection?.page === location.hash && notice("error", rejection.text);
+  const problem = rejection && notice("error", rejection);
   return h(
     "form.card.padded.form",
     { onsubmit },
