@@ -203,7 +203,7 @@ mod tests {
         json: &str,
         sandbox: &Path,
         parent: Option<&Path>,
-    ) -> Result<Vec<PathBuf>, String> {
+    ) -> Result<Vec<PathBuf>, MountError> {
         let info = format!(r#"{{"type":"MESOS","volumes":[{json}]}}"#);
         let info = ContainerInfo::from_json(info.as_bytes()).unwrap();
         let secrets = SecretFiles {
