@@ -61,10 +61,10 @@ pub(crate) fn convert(mut app: Source<'_>, id: &str, name: &str) -> Job {
 
     let mut container = app.object("container");
     let mut docker = container.object("docker");
-    let ports = ports::read(&mut app, &mut container, &mut docker, &mut job);
+    let mut ports = ports::read(&mut app, &mut container, &mut docker, &mut job);
     container::convert(container, docker, &secrets, &mut job);
     let mut service = rollout(&mut app, count);
-    let check = health::read(&mut app, &ports);
+    let check = health::read(&mut app, &mut ports);
     let needs_names = check.as_ref().is_some_and(health::Check::needs_port_name);
     let mut variables = Variables::new(id, &ports, ports.write(needs_names, &mut job), &job);
     if let Some(check) = check {

@@ -24,7 +24,7 @@ pub(crate) struct Check {
 }
 
 /// Reads the first check that a job can have.
-pub(crate) fn read(app: &mut Source<'_>, ports: &Ports) -> Option<Check> {
+pub(crate) fn read(app: &mut Source<'_>, ports: &mut Ports) -> Option<Check> {
     let mut found = None;
     for mut source in app.objects("healthChecks") {
         if found.is_some() {
@@ -39,7 +39,7 @@ pub(crate) fn read(app: &mut Source<'_>, ports: &Ports) -> Option<Check> {
     found
 }
 
-fn one(source: &mut Source<'_>, ports: &Ports) -> Result<Check, String> {
+fn one(source: &mut Source<'_>, ports: &mut Ports) -> Result<Check, String> {
     let protocol = source.text("protocol").unwrap_or_else(|| "HTTP".to_owned());
     let path = source.text("path").unwrap_or_default();
     let (index, number) = (source.integer("portIndex"), source.integer::<u16>("port"));
@@ -62,9 +62,8 @@ fn one(source: &mut Source<'_>, ports: &Ports) -> Result<Check, String> {
         _ => return Err(format!("unknown protocol '{protocol}'")),
     }
     if command.is_none() {
-        let mut all = ports.all.iter();
         let index = match number.filter(|number| *number != 0) {
-            Some(number) => all.position(|it| it.container.or(it.host) == Some(number)),
+            Some(number) => ports.with_number(number),
             None => Some(index.unwrap_or(0)),
         };
         let named = index.and_then(|index| Some((index, ports.all.get(index)?.name.clone())));

@@ -29,6 +29,7 @@ pub(crate) struct Ports {
     pub all: Vec<Port>,
     /// The app declares none, so it has Marathon's default port.
     pub is_default: bool,
+    has_network: bool,
 }
 
 /// Sets the job's network, and returns its ports.
@@ -86,8 +87,13 @@ pub(crate) fn read(
     for (index, port) in all.iter_mut().enumerate().filter(|(_, it)| !it.is_named) {
         port.name = format!("port{index}");
     }
+    let has_network = network.is_some();
     set(job, "network", network);
-    Ports { all, is_default }
+    Ports {
+        all,
+        is_default,
+        has_network,
+    }
 }
 
 /// The name of the network; none for the host's.
@@ -173,6 +179,23 @@ fn mapped(mapping: &mut Source<'_>) -> Port {
 }
 
 impl Ports {
+    /// Returns the index of the port with this number. A container with its own network can listen
+    /// on any port without declaring it, so such a port is added.
+    pub fn with_number(&mut self, number: u16) -> Option<usize> {
+        let mut all = self.all.iter();
+        let found = all.position(|port| port.container.or(port.host) == Some(number));
+        if found.is_some() || !self.has_network {
+            return found;
+        }
+        let index = self.all.len();
+        self.all.push(Port {
+            name: format!("port{index}"),
+            container: Some(number),
+            ..Port::default()
+        });
+        Some(index)
+    }
+
     /// Sets the job's ports, and returns whether they have names there.
     pub fn write(&self, needs_names: bool, job: &mut Job) -> bool {
         let is_plain = |port: &Port| !port.is_named && port.host.or(port.container).is_none();

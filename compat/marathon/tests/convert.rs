@@ -66,6 +66,9 @@ fn old_and_new_network_syntax_give_the_same_job() {
     let new = json!({"id": "a", "cmd": "x", "networks": [{"name": "overlay"}]});
     assert_eq!(one(&old), one(&new));
     assert_eq!(one(&old).0["network"], "overlay");
+    let checked = json!({"id": "a", "cmd": "x", "networks": [{"name": "overlay"}],
+        "healthChecks": [{"port": 80}]});
+    assert_eq!(one(&checked).0["container_ports"], json!({"port0": 80}));
 }
 
 #[test]
