@@ -1,7 +1,7 @@
 //! Service discovery over HTTP and over DNS, with `dig` as the client.
 
 use anyhow::{Context, Result, ensure};
-use caprock_tests::cluster::free_ports;
+use caprock_tests::cluster::{LASTING_LEADER, free_ports};
 use caprock_tests::{Cluster, Framework, eventually, wire};
 use serde_json::{Value, json};
 
@@ -42,7 +42,8 @@ async fn endpoints(master: &str, count: usize) -> Vec<String> {
 
 #[tokio::test]
 async fn every_master_answers_over_http_and_dns_even_without_a_leader() -> Result<()> {
-    let mut cluster = Cluster::start_with(3, 0, &[CREDENTIALS, ACLS]).await?;
+    let flags = [[CREDENTIALS, ACLS], LASTING_LEADER].concat();
+    let mut cluster = Cluster::start_with(3, 0, &flags).await?;
     let ports = free_ports(3)?;
     for (at, master) in cluster.masters.iter_mut().enumerate() {
         master.kill();

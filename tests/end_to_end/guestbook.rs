@@ -4,6 +4,7 @@ use std::path::Path;
 use std::process::Stdio;
 
 use anyhow::{Context, Result};
+use caprock_tests::cluster::LASTING_LEADER;
 use caprock_tests::{Cluster, eventually};
 use serde_json::Value;
 
@@ -28,7 +29,7 @@ async fn greeted(log: &Path, greeting: &str) -> Result<()> {
 
 #[tokio::test]
 async fn client_sees_no_failure_during_an_update_a_rollback_a_drain_and_a_failover() -> Result<()> {
-    let mut cluster = Cluster::start(3, 0).await?;
+    let mut cluster = Cluster::start_with(3, 0, &LASTING_LEADER).await?;
     // The agents share one host, so their ports must not overlap. These are above the ports of
     // other tests, and below those of outgoing connections.
     for first in [32_100, 32_200] {
