@@ -1,6 +1,7 @@
 //! Service discovery over HTTP and over DNS, with `dig` as the client.
 
 use anyhow::{Context, Result, ensure};
+use caprock_proto::mesos::v1::TaskState;
 use caprock_tests::cluster::{LASTING_LEADER, free_ports};
 use caprock_tests::{Cluster, Framework, eventually, wire};
 use serde_json::{Value, json};
@@ -63,6 +64,8 @@ async fn every_master_answers_over_http_and_dns_even_without_a_leader() -> Resul
     job(&cluster, &["submit", "--wait", &file.display().to_string()]);
     let mut framework = Framework::subscribe(cluster.target(), "Marathon").await?;
     framework.launch("search.prod", "exec sleep 900").await?;
+    let running = TaskState::TaskRunning;
+    framework.wait_for("search.prod", running).await?;
     let (master, dns) = (cluster.masters[0].address(), ports[0]);
     endpoints(&master, 2).await;
     dig(dns, "search-prod.marathon.mesos +short", "127.0.0.1").await;

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::Stdio;
 
 use anyhow::{Context, Result};
-use caprock_tests::cluster::LASTING_LEADER;
+use caprock_tests::cluster::{LASTING_LEADER, free_ports};
 use caprock_tests::{Cluster, eventually};
 use serde_json::Value;
 
@@ -30,10 +30,10 @@ async fn greeted(log: &Path, greeting: &str) -> Result<()> {
 #[tokio::test]
 async fn client_sees_no_failure_during_an_update_a_rollback_a_drain_and_a_failover() -> Result<()> {
     let mut cluster = Cluster::start_with(3, 0, &LASTING_LEADER).await?;
-    // The agents share one host, so their ports must not overlap. These are above the ports of
-    // other tests, and below those of outgoing connections.
-    for first in [32_100, 32_200] {
-        let ports = format!("ports:[{first}-{}]", first + 99);
+    for _ in 0..2 {
+        // The agents share one host with each other and with other tests.
+        let ports = free_ports(8)?.into_iter().map(|it| format!("{it}-{it}"));
+        let ports = format!("ports:[{}]", ports.collect::<Vec<_>>().join(","));
         cluster.start_agent(&[&format!("--resources=cpus:4;mem:4096;disk:1024;{ports}")])?;
     }
     cluster.wait_for_agents(2).await;
