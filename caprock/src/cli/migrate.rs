@@ -27,8 +27,8 @@ pub enum MigrateCommand {
     },
     /// Copy quotas, weights, maintenance schedules, frameworks, agents and tasks from Mesos
     ///
-    /// Only reads from the Mesos master, and does not contact its agents. Each run replaces what the
-    /// previous one copied. Repeat it just before you stop the Mesos masters.
+    /// Only reads from the Mesos master, and does not contact its agents. Each run replaces what
+    /// the previous one copied. Repeat it just before you stop the Mesos masters.
     Import {
         #[command(flatten)]
         from: MesosFlags,

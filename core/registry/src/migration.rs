@@ -7,7 +7,7 @@ use crate::{Agent, Registry};
 
 /// The registration ID of every Mesos agent starts with this. Caprock agents use UUIDs.
 pub const MESOS_REGISTRATION: &str = "mesos:";
-/// The registration ID of a Mesos agent that was imported and has not attached yet starts with this.
+/// The registration ID of an imported Mesos agent that has not attached yet starts with this.
 pub const IMPORTED_REGISTRATION: &str = "mesos:imported:";
 
 impl Agent {

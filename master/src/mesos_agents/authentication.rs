@@ -40,7 +40,7 @@ pub(super) async fn take(
     agents.spawn(async move {
         let exchange = exchange(&shared, &master_pid, &helper, &agent, steps);
         let result = tokio::time::timeout(EXCHANGE_TIMEOUT, exchange).await;
-        // A restarted agent reuses the helper's name, so a newer exchange may have replaced this one.
+        // A restarted agent reuses the helper's name, so the entry may belong to a newer exchange.
         lock(&shared.authentications).retain(|_, inbox| !inbox.is_closed());
         drop(place);
         match result.context("timed out").flatten() {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use caprock_libprocess::{Link, Pid};
 use caprock_mesos::agent::{Adapter, Effect, FromMesos, Input, ping};
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use super::MesosAgents;
 use super::upstream::Upstream;
@@ -55,7 +55,7 @@ pub(super) async fn run(
             () = std::future::ready(()), if is_session_lost => Input::SessionClosed,
             error = link.closed() => {
                 let deadline = Instant::now() + LAST_MESSAGES;
-                while let Ok(Some(message)) = tokio::time::timeout_at(deadline, inbox.recv()).await {
+                while let Ok(Some(message)) = timeout_at(deadline, inbox.recv()).await {
                     for effect in adapter.step(Input::Agent(message)) {
                         if let Effect::ToLeader(message) = effect {
                             upstream.send(*message);

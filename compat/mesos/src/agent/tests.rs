@@ -154,7 +154,10 @@ impl Rig {
     /// Passes on what the leader has sent on the current session.
     fn deliver(&mut self) {
         let session = self.session;
-        let is_due = |effect: &LeaderEffect| matches!(effect, LeaderEffect::ToAgent { session: to, .. } if *to == session);
+        let is_due = |effect: &LeaderEffect| match effect {
+            LeaderEffect::ToAgent { session: to, .. } => *to == session,
+            _ => false,
+        };
         if let Some(at) = self.leader.effects.iter().position(is_due)
             && let LeaderEffect::ToAgent { message, .. } = self.leader.effects.remove(at)
         {

@@ -1,5 +1,5 @@
-//! The messages between Mesos masters and agents, as far as Caprock uses them. Their version 0 types
-//! equal the version 1 types on the wire. Those that executors also use are in `caprock-proto`.
+//! The messages between Mesos masters and agents, as far as Caprock uses them. Their v0 types
+//! equal the v1 types on the wire. Those that executors also use are in `caprock-proto`.
 //!
 //! Incoming messages keep their parts as bytes, so that `decode` can check each part's required
 //! fields and its decoded size.

@@ -128,7 +128,8 @@ fn quotas_of_both_forms_replace_the_current_ones() {
 
 #[test]
 fn check_translates_flags_and_names_blockers() {
-    let acls = "permissive: false\nrun_tasks {\n  principals {\n    values: \"j\\303\\274: \\\"x\"\n  \
+    let acls = "permissive: false\nrun_tasks {\n  principals {\n    \
+                values: \"j\\303\\274: \\\"x\"\n  \
                 }\n  users {\n    type: ANY\n  }\n}\nother_action {\n}\n";
     let mut source = source(&[]);
     source.flags = [
