@@ -87,7 +87,7 @@ impl Machine {
         info: &str,
         script: &str,
         change: impl FnOnce(&mut Resolved),
-    ) -> Result<Running, caprock_runtime::Error> {
+    ) -> Result<Running, Box<dyn std::error::Error + Send + Sync>> {
         let info = ContainerInfo::from_json(info.as_bytes()).unwrap();
         let command = CommandInfo {
             value: Some(script.into()),
@@ -144,7 +144,7 @@ impl Machine {
             }),
             Err(error) => {
                 bundle.delete().unwrap();
-                Err(error)
+                Err(error.into())
             }
         }
     }
