@@ -61,7 +61,8 @@ async fn serve(mut config: AgentConfig, mut signals: Signals) -> anyhow::Result<
         advertised = address::advertised(&config, &store) => advertised?,
         () = signals.stop_requested() => return Ok(()),
     };
-    let tools = Tools::find(&config).map_err(|message| anyhow!(message))?;
+    // The message includes its causes, which anyhow would print a second time.
+    let tools = Tools::find(&config).map_err(|error| anyhow!("{error}"))?;
     tools.log_missing();
     config.containers.launcher = Some(match tools.groups {
         Ok(_) => Launcher::Linux,
