@@ -55,7 +55,6 @@ pids_limit = 0
 shm_size = "67108864"
 init_path = "/usr/bin/tini-static"
 http_proxy = false
-cgroupns = "private"
 default_capabilities = ["AUDIT_WRITE", "CHOWN", "DAC_OVERRIDE", "FOWNER", "FSETID", "KILL",
   "MKNOD", "NET_BIND_SERVICE", "NET_RAW", "SETFCAP", "SETGID", "SETPCAP", "SETUID", "SYS_CHROOT"]
 [engine]
@@ -135,6 +134,8 @@ impl Podman {
     fn run(&self, image: &str, options: &[(&str, &str)]) -> String {
         let mut command = self.command();
         command.args(["run", "--rm", "--quiet", "--read-only-tmpfs=false"]);
+        // With cgroup v1, podman would share the host's namespace. A later option overrides this.
+        command.arg("--cgroupns=private");
         if options.iter().all(|(name, _)| *name != "network") {
             command.arg("--network=host");
         }
