@@ -26,7 +26,7 @@ echo "root-mode $((0$(stat -c %a /) | 0200))"
 grep _allowed_list /proc/self/status
 stat -Lc 'mode %n %a %u' /tmp /dev/shm /etc/hosts /etc/resolv.conf /data /data/seed \
     /var/seeded /var/seeded/seed 2>/dev/null
-for path in / /tmp /run /data /dev/shm /proc/sys/kernel /sys /srv /mnt /var/seeded; do
+for path in / /tmp /run /data /dev/shm /proc/sys/kernel /sys /srv /opt /var/seeded; do
     echo "writable $path $(file=$(mktemp -p $path 2>/dev/null) && rm $file && echo yes)"
 done
 awk '$2 ~ /^\/(data|run|dev|dev\/(shm|pts|mqueue)|proc|sys)$/ { print "mount", $2 }' /proc/mounts
@@ -34,7 +34,7 @@ echo "shm $(df -k /dev/shm | awk 'END { print $2 }')"; stat -c "fuse %t:%T" /dev
 echo "oom $(cat /proc/self/oom_score_adj)"; echo "stdout $(stat -Lc %F /dev/stdout)"
 [ $(ulimit -Hn) -lt 4096 ] && echo "nofile $(ulimit -n) $(ulimit -Hn)"
 cd /proc/sys; grep . kernel/msgmax kernel/domainname net/ipv4/ip_unprivileged_port_start
-echo "host-files $(cat /srv/file /mnt/file 2>/dev/null)"
+echo "host-files $(cat /srv/file /opt/file 2>/dev/null)"
 if grep -E ':memory:|^0::' /proc/self/cgroup | head -1 | grep -q ':/$'; then
     cd /sys/fs/cgroup; echo "own cgroup namespace"
     grep -s . cpu.max cpu/cpu.cfs_quota_us cpu/cpu.cfs_period_us pids.max pids/pids.max
@@ -72,8 +72,9 @@ const SKIPPED: [(&str, &str); 2] = [
 ];
 
 /// Options that hide the effect of others, or conflict with them.
-const ALONE: [&str; 7] = [
+const ALONE: [&str; 8] = [
     "cgroupns",
+    "domainname",
     "cpus",
     "ipc",
     "pid",
@@ -287,7 +288,7 @@ fn network_and_volume_options_have_the_same_effect_as_under_podman() {
         fs::write(host.path().join("file"), "x").unwrap();
         let source = host.path().display();
         let volume = format!("{source}:/srv:ro");
-        let mount = format!("type=bind,source={source},target=/mnt");
+        let mount = format!("type=bind,source={source},target=/opt");
         let mut options: Vec<(&str, &str)> = examples(|handling| match handling {
             Handling::Network(example, _) => Some(example),
             _ => None,
