@@ -10,7 +10,9 @@ use crate::jobs::job;
 
 /// `free_ports` holds the UDP ports of 127.0.0.1.
 const DNS_HOST: &str = "127.0.0.2";
-const CREDENTIALS: &str = r#"--credentials={"credentials":[{"principal":"bob","secret":"b"}]}"#;
+const CREDENTIALS: &str = r#"--credentials={"credentials":[
+    {"principal":"ann","secret":"a"}, {"principal":"bob","secret":"b"}]}"#;
+const ANN: (&str, &str) = ("Authorization", "Basic YW5uOmE=");
 const BOB: (&str, &str) = ("Authorization", "Basic Ym9iOmI=");
 const ACLS: &str = r#"--acls={"view_tasks":[
     {"principals":{"values":["bob"]},"users":{"type":"NONE"}},
@@ -92,6 +94,20 @@ async fn every_master_answers_over_http_and_dns_even_without_a_leader() -> Resul
     let targets: Value = serde_json::from_slice(&targets.body)?;
     assert_eq!(targets[0]["targets"], json!([endpoint]));
     assert_eq!(targets[0]["labels"]["__meta_caprock_service"], "web");
+
+    // ACLs apply where callers have to authenticate.
+    cluster.masters[2].kill();
+    cluster.masters[2].set_flag("--authenticate-http-readonly");
+    cluster.masters[2].start_again()?;
+    let guarded = cluster.masters[2].address();
+    eventually("the restarted master", async || {
+        let answer = wire::get_with(&guarded, "/services/web", &[ANN]).await?;
+        assert_ne!(answer.status, 404, "it answered before it had caught up");
+        ensure!(answer.status == 200, "{}", answer.text());
+        Ok(())
+    })
+    .await;
+    assert_eq!(wire::get(&guarded, "/services").await?.status, 401);
     for (path, status, text) in [
         ("/services", 200, r#"{"services":[]}"#),
         ("/services/web", 404, "No service named 'web'"),
@@ -102,7 +118,7 @@ async fn every_master_answers_over_http_and_dns_even_without_a_leader() -> Resul
             "use json, text or prometheus",
         ),
     ] {
-        let answer = wire::get_with(&master, path, &[BOB]).await?;
+        let answer = wire::get_with(&guarded, path, &[BOB]).await?;
         assert_eq!(answer.status, status, "{path}");
         assert!(answer.text().contains(text), "{path}: {}", answer.text());
     }
