@@ -69,7 +69,7 @@ def test_batch_jobs_succeed_fail_and_time_out(cluster: Cluster) -> None:
         assert jobs.cancel("huge") == third
         assert first in [job["id"] for job in jobs.summaries(finished=True)]
         jobs.delete_secret("python/word")
-        with pytest.raises(Refused, match="cpus"):
+        with pytest.raises(Refused, match="number of CPUs"):
             jobs.submit({"name": "wrong", "command": "true", "cpus": "many"})
         with pytest.raises(CaprockError, match="invalid name"):
             jobs.status("")

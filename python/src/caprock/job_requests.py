@@ -122,11 +122,11 @@ def _encode(jobs: Iterable[Job]) -> bytes:
 
 def _has_succeeded(status: JobStatus) -> bool:
     """Raises an error if the job can no longer succeed."""
+    if status["state"] == "cancelling":
+        return False
     rollout = status["rollout"]["state"] if "rollout" in status else None
     if status["state"] in ("failed", "cancelled") or rollout == "failed":
         raise JobFailed(status)
     if status["kind"] == "scheduled":
         raise CaprockError(f"job {status['name']} is a schedule: wait for one of its runs")
-    if status["state"] == "cancelling":
-        return False
     return status["state"] == "succeeded" or rollout in ("complete", "canary")
