@@ -1,6 +1,7 @@
 //! Master configuration, with the defaults of Mesos (Mesos: src/master/flags.cpp).
 
 mod backups;
+mod dns;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -14,9 +15,9 @@ use caprock_proto::MesosMessage as _;
 use caprock_proto::mesos::v1::DomainInfo;
 use clap::{ArgAction, Args, FromArgMatches};
 
-pub use crate::discovery::dns::DnsFlags;
 pub use backups::BackupFlags;
 pub use caprock_gateway::zookeeper::ZooKeeperFlags;
+pub use dns::DnsFlags;
 
 /// The ID of a quorum member.
 pub type MemberId = u64;
