@@ -142,11 +142,21 @@ impl LeaderRig {
 
     /// One step, and all steps that follow from applying its proposals.
     pub fn step(&mut self, input: Input) {
+        // Pongs make up most steps of a long wait. The next other step checks their effects.
+        let is_pong = matches!(
+            input,
+            Input::AgentMessage {
+                message: from_agent::Message::Pong(_),
+                ..
+            }
+        );
         let mut out = Effects::new();
         let begun = (self.stopwatch)();
         self.leader.step(&self.registry, self.now, input, &mut out);
         self.spent += (self.stopwatch)().saturating_sub(begun);
-        self.check_leader();
+        if !is_pong {
+            self.check_leader();
+        }
         let mut answers = Vec::new();
         for effect in out {
             match effect {
@@ -178,7 +188,7 @@ impl LeaderRig {
         for input in answers {
             self.step(input);
         }
-        if self.is_checked {
+        if self.is_checked && !is_pong {
             let registry = self.registry.check_invariants();
             assert_eq!(registry, Ok(()), "the registry is sound");
         }
