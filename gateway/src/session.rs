@@ -281,7 +281,7 @@ impl Session {
                     mark.changed_or(Duration::from_millis(50)).await;
                 }
                 Err(Refused::TryAgain) => {
-                    tracing::warn!(stream = %self.stream_id, "timed out waiting for a leader; closing the scheduler's stream");
+                    tracing::warn!(stream = %self.stream_id, "timed out waiting for a leader");
                     return None;
                 }
             }
@@ -311,7 +311,7 @@ impl Session {
                 Err(Refused::TryAgain)
             }
             (status, _) => {
-                tracing::warn!(stream = %self.stream_id, %status, "the leader rejected the resubscription");
+                tracing::warn!(stream = %self.stream_id, %status, "resubscription rejected");
                 Err(Refused::Final)
             }
         }

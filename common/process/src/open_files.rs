@@ -78,8 +78,8 @@ pub fn raise() -> io::Result<()> {
     let limit = limit();
     if limit < MIN_LIMIT {
         return Err(io::Error::other(format!(
-            "the open file limit is {limit}, but at least {MIN_LIMIT} is needed: raise the hard limit \
-             (ulimit -Hn, or LimitNOFILE= in a systemd unit)"
+            "the open file limit is {limit}, below the minimum of {MIN_LIMIT}: raise the hard \
+             limit (ulimit -Hn, or LimitNOFILE= in a systemd unit)"
         )));
     }
     let connections = limit - Rank::Client.reserve();

@@ -54,7 +54,7 @@ pub struct Drivers {
 /// Resolves `--advertise` to the address that drivers connect to.
 pub fn advertised(flag: Option<&str>) -> Option<SocketAddr> {
     let found = flag?.to_socket_addrs().inspect_err(|error| {
-        tracing::warn!(%error, "cannot resolve --advertise; libmesos drivers must connect to --listen");
+        tracing::warn!(%error, "cannot resolve --advertise; drivers must connect to --listen");
     });
     found.ok()?.find(SocketAddr::is_ipv4)
 }
@@ -88,7 +88,7 @@ impl Drivers {
                 .open((pid, address.ip()), record, session::run)
                 .is_err()
             {
-                tracing::warn!(%address, "not resuming a driver: --max-connections-per-address is reached");
+                tracing::warn!(%address, "driver not resumed (--max-connections-per-address)");
             }
         }
         let guard = drivers.stopping.clone().drop_guard();

@@ -25,7 +25,7 @@ impl HeldOffers {
     pub fn load(path: PathBuf) -> Self {
         let text = fs::read_to_string(&path).unwrap_or_else(|error| {
             if error.kind() != ErrorKind::NotFound {
-                tracing::warn!(?path, %error, "cannot read a driver's offers; they will not be rescinded");
+                tracing::warn!(?path, %error, "cannot read a driver's offers to rescind them");
             }
             String::new()
         });
