@@ -39,7 +39,9 @@ def echo(task_id: str, kind: str, ended: Path) -> Message:
 
 
 @pytest.mark.parametrize("kind", ["blocking", "asyncio"])
-def test_executor_runs_a_task_and_exchanges_messages(cluster: Cluster, tmp_path: Path, kind: str) -> None:
+def test_executor_runs_a_task_and_exchanges_messages(
+    cluster: Cluster, tmp_path: Path, kind: str
+) -> None:
     ended = tmp_path / "ended"
     with Scheduler(cluster.masters, FRAMEWORK) as scheduler:
         offers = await_event(scheduler, is_offer)["offers"]["offers"]
