@@ -351,7 +351,7 @@ mod tests {
         assert_eq!(flags["recovery_timeout"], "15mins");
         assert_eq!(flags["gc_delay"], "1weeks");
         assert!(!flags.contains_key("attributes"));
-        assert_eq!(AgentConfig::default().validate(), Ok(()));
+        AgentConfig::default().validate().unwrap();
     }
 
     #[test]

@@ -326,10 +326,10 @@ mod tests {
 
     #[test]
     fn cgroups_root_cannot_escape_the_hierarchy() {
-        assert_eq!(group_name("/mesos"), Ok("mesos".into()));
+        assert_eq!(group_name("/mesos").ok(), Some("mesos".into()));
         assert_eq!(
-            group_name("machine//caprock/"),
-            Ok("machine/caprock".into())
+            group_name("machine//caprock/").ok(),
+            Some("machine/caprock".into())
         );
         for bad in ["", "/", "..", "a/../b", "."] {
             assert!(group_name(bad).is_err(), "{bad:?}");

@@ -149,6 +149,8 @@ mod tests {
         let error = |text: &str| text.parse::<Isolation>().unwrap_err().to_string();
         assert!(error("cgroups/cpu,disk/xfs").contains("'disk/xfs'"));
         let unknown = error("cgroup/cpu");
-        assert!(unknown.contains("'cgroup/cpu' is unknown") && unknown.contains("cgroups/cpu"));
+        assert!(
+            unknown.contains("unknown isolator 'cgroup/cpu'") && unknown.contains("cgroups/cpu")
+        );
     }
 }

@@ -117,7 +117,7 @@ mod tests {
 
     use super::*;
 
-    fn limits(json: &str) -> Result<Vec<ResourceLimit>, RlimitError> {
+    fn limits(json: &str) -> Result<Vec<ResourceLimit>, DescribeError> {
         let info = RLimitInfo::from_json(format!(r#"{{"rlimits":[{json}]}}"#).as_bytes()).unwrap();
         limits_of(Some(&info))
     }

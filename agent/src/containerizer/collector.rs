@@ -147,7 +147,13 @@ impl Queue {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+    use std::path::Path;
+
+    use caprock_model::DurationMs;
+
     use super::*;
+    use crate::container::removal::remove_all;
     use crate::container::sandbox::Sandbox;
     use crate::container::test_support::launch_spec;
 
@@ -248,7 +254,7 @@ mod tests {
     fn a_container_without_sandbox_leaves_nothing() {
         let work = tempfile::tempdir().unwrap();
         let run = RunDir::new(work.path(), &ContainerId::from("c1"));
-        run.record_processes(1, 2).unwrap_err().to_string();
+        run.record_processes(1, 2).unwrap_err();
         assert!(!run.record_end(Millis(5)).unwrap());
         assert_eq!(run.collect_after(), None);
     }

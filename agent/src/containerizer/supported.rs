@@ -235,10 +235,7 @@ mod tests {
             let json = format!(r#"{{"environment":{{"variables":[{variable}]}}}}"#);
             command(&CommandInfo::from_json(json.as_bytes()).unwrap())
         };
-        assert_eq!(
-            secret(r#"{"type":"VALUE","value":{"data":"YQ=="}}"#),
-            Ok(())
-        );
+        secret(r#"{"type":"VALUE","value":{"data":"YQ=="}}"#).unwrap();
         let error = secret(r#"{"type":"REFERENCE","reference":{"name":"n"}}"#)
             .unwrap_err()
             .to_string();
@@ -248,7 +245,7 @@ mod tests {
             .to_string();
         assert!(error.contains("'KEY' is not UTF-8"), "{error}");
         let of = |limit| limits(&BTreeMap::from([("cpus".to_string(), limit)]));
-        assert_eq!(of(f64::INFINITY), Ok(()));
+        of(f64::INFINITY).unwrap();
         assert!(
             of(2.0)
                 .unwrap_err()

@@ -81,11 +81,14 @@ mod tests {
     #[test]
     fn uris_resolve_to_urls_or_paths() {
         let parse = |uri: &str| Source::parse(uri, None);
-        assert_eq!(parse("/a/b"), Ok(Source::Local("/a/b".into())));
-        assert_eq!(parse("file:///a/b"), Ok(Source::Local("/a/b".into())));
+        assert_eq!(parse("/a/b").ok(), Some(Source::Local("/a/b".into())));
         assert_eq!(
-            parse("file://localhost/a/b"),
-            Ok(Source::Local("/a/b".into()))
+            parse("file:///a/b").ok(),
+            Some(Source::Local("/a/b".into()))
+        );
+        assert_eq!(
+            parse("file://localhost/a/b").ok(),
+            Some(Source::Local("/a/b".into()))
         );
         for scheme in ["HTTP", "https", "ftp", "ftps"] {
             let uri = format!("{scheme}://h/x");
@@ -95,7 +98,7 @@ mod tests {
         assert!(parse("a/b").is_err());
         assert!(parse("").is_err());
         let home = Source::parse("a/b", Some(Path::new("/home/f")));
-        assert_eq!(home, Ok(Source::Local("/home/f/a/b".into())));
+        assert_eq!(home.ok(), Some(Source::Local("/home/f/a/b".into())));
     }
 
     #[test]
@@ -111,9 +114,12 @@ mod tests {
 
     #[test]
     fn base_name_is_the_last_path_component() {
-        assert_eq!(base_name("/a/b.tgz"), Ok("b.tgz"));
-        assert_eq!(base_name("file:///a/b.tgz"), Ok("b.tgz"));
-        assert_eq!(base_name("https://host:80/dir/b.tgz?x=1"), Ok("b.tgz?x=1"));
+        assert_eq!(base_name("/a/b.tgz").ok(), Some("b.tgz"));
+        assert_eq!(base_name("file:///a/b.tgz").ok(), Some("b.tgz"));
+        assert_eq!(
+            base_name("https://host:80/dir/b.tgz?x=1").ok(),
+            Some("b.tgz?x=1")
+        );
         assert!(base_name("http://host/").is_err());
         assert!(base_name("http://host").is_err());
         assert!(base_name("/a/").is_err());

@@ -418,7 +418,7 @@ mod tests {
         }
 
         /// Resolves volumes from their JSON without braces. `@HOST` stands for a host directory.
-        fn mounts(&self, volumes: &[&str], is_docker: bool) -> Result<Vec<Mount>, String> {
+        fn mounts(&self, volumes: &[&str], is_docker: bool) -> Result<Vec<Mount>, MountError> {
             let volumes = format!("{{{}}}", volumes.join("},{"));
             let volumes = volumes.replace("@HOST", self.path("host").to_str().unwrap());
             let json = format!(r#"{{"type":"MESOS","volumes":[{volumes}]}}"#);
@@ -504,7 +504,7 @@ mod tests {
         let request = std::slice::from_ref(&mount);
         let absent = place.mounts(&[], request).unwrap_err().to_string();
         assert!(
-            absent.contains("'v1'") && absent.contains("not on this agent"),
+            absent.contains("'v1'") && absent.contains("does not exist on this agent"),
             "{absent}"
         );
         super::super::make(&work, std::slice::from_ref(&mount.volume)).unwrap();
@@ -550,7 +550,7 @@ mod tests {
                 .mounts(&new, false)
                 .unwrap_err()
                 .to_string()
-                .contains("there is no")
+                .contains("does not exist")
         );
         assert!(!fixture.path("host/new").exists());
         let mounts = fixture.mounts(&new, true).unwrap();

@@ -38,15 +38,14 @@ impl Given {
         Self { dir, images }
     }
 
-    async fn pull(&self, name: &str) -> Result<Image, String> {
+    async fn pull(&self, name: &str) -> Result<Image, crate::Error> {
         self.provide(&Request::new(name)).await
     }
 
-    async fn provide(&self, request: &Request) -> Result<Image, String> {
+    async fn provide(&self, request: &Request) -> Result<Image, crate::Error> {
         let provided = self.images.provide(request, |_| {});
         let provided = tokio::time::timeout(TIMEOUT * 2, provided).await;
-        let provided = provided.expect("an image, or an error");
-        provided.map_err(|error| error.to_string())
+        provided.expect("an image, or an error")
     }
 
     /// The entries of the layer directory.
@@ -127,7 +126,7 @@ async fn pulls_and_stored_images_are_counted() {
     let given = Given::new();
     given.pull(&name).await.unwrap();
     given.pull(&name).await.unwrap();
-    given.pull("127.0.0.1:1/x").await.unwrap_err().to_string();
+    given.pull("127.0.0.1:1/x").await.unwrap_err();
     let metrics = given.images.metrics();
     assert_eq!((metrics.pulls, metrics.failures), (2, 1));
     assert_eq!((metrics.images, metrics.layers), (1, 2));

@@ -222,7 +222,7 @@ mod tests {
 
     use super::*;
 
-    fn arguments(info: &str, command: &str) -> Result<Vec<String>, String> {
+    fn arguments(info: &str, command: &str) -> Result<Vec<String>, Error> {
         let info = ContainerInfo::from_json(info.as_bytes()).unwrap();
         let command = CommandInfo::from_json(command.as_bytes()).unwrap();
         let mounts = [Mount {
