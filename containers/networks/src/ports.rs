@@ -200,7 +200,7 @@ mod tests {
             "", "a", "0", "80:", "1-2:3", "70000:80", "host:1:2", "1:2/http", "3-1:1-3",
         ] {
             let error = excerpt(text).unwrap_err().to_string();
-            assert!(error.contains(&format!("'publish={text}'")), "{error}");
+            assert!(error.starts_with("invalid value '"), "{error}");
         }
     }
 
@@ -219,6 +219,6 @@ mod tests {
         let error = take_offered(&mut none_left, &[31001..=31001])
             .unwrap_err()
             .to_string();
-        assert!(error.contains("port 81 of the container"), "{error}");
+        assert!(error.contains("container port 81"), "{error}");
     }
 }

@@ -141,7 +141,7 @@ async fn only_the_operators_configuration_runs_credential_helpers() {
         .await
         .unwrap_err()
         .to_string();
-    assert!(path.contains("'x/y'"), "{path}");
+    assert!(path.contains("docker-credential-x/y"), "{path}");
 }
 
 proptest! {

@@ -47,7 +47,7 @@ fn a_faulty_plugin_is_named_and_leaves_nothing() {
             assert!(error_of("true").await.contains("no output"));
             let sleeper = fixture.dir.path().join("sleeper");
             let asleep = format!("sleep 1000 & echo $! > {}; wait", sleeper.display());
-            assert!(error_of(&asleep).await.contains("2 seconds"));
+            assert!(error_of(&asleep).await.contains("timed out after 2s"));
             // The output exceeds the limit.
             assert!(error_of("yes").await.contains(r"y\ny"));
             let lie = r#"echo '{"ips":[{"address":"somewhere"}]}'"#;
