@@ -6,7 +6,7 @@ groups:
   - name: caprock
     rules:
       - alert: CaprockNoLeader
-        # Also true when no master answers at all: then only `up` still has series.
+        # Also fires when no master responds at all, in which case only `up` has series.
         expr: >-
           count by (cluster) (up{job="caprock-masters"})
           unless on (cluster) caprock_master_elected == 1
@@ -21,7 +21,7 @@ groups:
           runbook: docs/operating/troubleshooting.md#:~:text=no%20member%20leads
 
       - alert: CaprockMasterDown
-        # A master whose disk is full closes its port, so this is how it shows.
+        # A master with a full disk closes its port, so it also triggers this alert.
         expr: up{job="caprock-masters"} == 0
         for: 2m
         labels:
@@ -88,8 +88,8 @@ groups:
           runbook: docs/operating/troubleshooting.md#:~:text=this%20leader's%20disk%20is%20slow
 
       - alert: CaprockLeaderDiskSlow
-        # The limit is the default of --leader-max-fsync. A leader that exceeds it hands over if
-        # another member is much better off, so whoever led lately counts as well.
+        # The limit is the default of --leader-max-fsync. A leader that exceeds it steps down if
+        # another member is much healthier, so recent leaders count as well.
         expr: caprock_hygiene_fsync_p99_ms > 500 and max_over_time(caprock_master_elected[15m]) == 1
         for: 1m
         labels:
@@ -111,7 +111,7 @@ groups:
             The network between masters and agents has probably failed. Until it is repaired, no
             agent is marked unreachable and no task is reported as lost. Mark agents that will not
             return as gone.
-          runbook: docs/operating/troubleshooting.md#:~:text=ALARM%3A%2012%20of%2040%20agents%20are%20missing
+          runbook: docs/operating/troubleshooting.md#:~:text=ALARM%3A%20too%20many%20agents%20are%20missing
 
       - alert: CaprockAgentMissing
         expr: >-
@@ -128,7 +128,7 @@ groups:
           runbook: docs/operating/troubleshooting.md#:~:text=An%20agent%20is%20away
 
       - alert: CaprockFrameworkWithoutOffers
-        # Connected, wants offers in some role, and has got none for half an hour.
+        # The framework is connected and wants offers, but has received none for half an hour.
         expr: >-
           count by (cluster, framework, framework_id) (caprock_master_framework_role_suppressed == 0)
           and on (cluster, framework_id) caprock_master_framework_subscribed == 1
@@ -158,8 +158,8 @@ groups:
           runbook: docs/guides/jobs.md#if-the-job-runner-crashes
 
       - alert: CaprockSandboxDiskFull
-        # How long sandboxes of ended tasks are kept shrinks as the disk fills, and is 0 when less
-        # than --gc-disk-headroom (a tenth) is free.
+        # The retention time of finished tasks' sandboxes shrinks as the disk fills, and is 0 when
+        # less than --gc-disk-headroom (a tenth) is free.
         expr: caprock_slave_executor_directory_max_allowed_age_secs == 0
         for: 5m
         labels:
@@ -184,7 +184,7 @@ groups:
           runbook: docs/operating/deploying.md#open-files
 
       - alert: CaprockCertificateEnds
-        # Those of the cluster are renewed 15 days before their end; 0 stands for none.
+        # The cluster's certificates are renewed 15 days before they expire. 0 means no certificate.
         expr: (caprock_certificate_end_secs > 0) - time() < 7 * 86400
         for: 5m
         labels:

@@ -14,7 +14,7 @@ use http::{Extensions, HeaderMap};
 
 use crate::config::AgentConfig;
 
-/// Who sends a request.
+/// The sender of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Caller {
     /// With a principal if authentication is on.
@@ -61,7 +61,7 @@ impl ExecutorIdentity {
     }
 }
 
-/// Checks who sends a request.
+/// Authenticates the sender of a request.
 #[derive(Debug, Default)]
 pub struct Authenticator {
     credentials: Credentials,

@@ -76,7 +76,7 @@ pub async fn run(link: LinkId, address: String, connector: Connector, inbox: Inb
     run_over(link, &address, connect, inbox).await;
 }
 
-/// As [`run`], over the connections that `connect` gives.
+/// Like [`run`], but over the connections that `connect` returns.
 pub async fn run_over<F>(link: LinkId, address: &str, connect: impl Fn() -> F, inbox: Inbox)
 where
     F: Future<Output = Result<Channel, SessionError>>,

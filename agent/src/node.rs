@@ -161,7 +161,7 @@ async fn serve(mut config: AgentConfig, mut signals: Signals) -> anyhow::Result<
     }
 }
 
-/// How the agent proves who it is.
+/// Sets up the certificate with which the agent authenticates.
 fn own_identity(
     config: &AgentConfig,
     restored: &Recovered,

@@ -58,7 +58,7 @@ impl Resolver {
         Self { masters, connector }
     }
 
-    /// Resolves all references in a message. Without references, it contacts nobody.
+    /// Resolves all references in a message. Without references, it makes no request.
     pub async fn resolve(&self, owner: Owner, message: &mut impl HasSecrets) -> Result<(), Error> {
         let names = message.secret_names();
         if names.is_empty() {

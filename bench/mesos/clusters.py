@@ -11,7 +11,7 @@ import urllib.request
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 RESOURCES = 'cpus:1000;mem:1000000;disk:1000000;ports:[20000-60000]'
-PATIENCE = 60
+WAIT_TIMEOUT = 60
 
 
 def free_ports(count):
@@ -64,7 +64,7 @@ class Cluster:
                 start_new_session=True))
 
     def wait_for(self, agents):
-        deadline = time.monotonic() + PATIENCE
+        deadline = time.monotonic() + WAIT_TIMEOUT
         while True:
             try:
                 url = f'http://{self.masters[0]}/slaves'
@@ -80,7 +80,7 @@ class Cluster:
 
     def leader(self):
         """Returns the leader's address."""
-        connection = socket.create_connection(self.masters[0].split(':'), PATIENCE)
+        connection = socket.create_connection(self.masters[0].split(':'), WAIT_TIMEOUT)
         with connection, connection.makefile('rb') as answer:
             connection.sendall(b'GET /redirect HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n')
             for line in answer:

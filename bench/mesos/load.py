@@ -19,7 +19,7 @@ CPUS, MEMORY = 0.01, 1
 EXECUTOR_MEMORY = 32
 # The minimum interval between REVIVE calls of a framework that is short of offers.
 REVIVE_PAUSE = 0.005
-PATIENCE = 60
+WAIT_TIMEOUT = 60
 ENDS = {'TASK_FINISHED', 'TASK_FAILED', 'TASK_KILLED', 'TASK_ERROR', 'TASK_LOST', 'TASK_DROPPED',
         'TASK_GONE'}
 
@@ -31,7 +31,7 @@ def head(host, path, headers=''):
 
 def connect(host):
     name, port = host.rsplit(':', 1)
-    connection = socket.create_connection((name, int(port)), PATIENCE)
+    connection = socket.create_connection((name, int(port)), WAIT_TIMEOUT)
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     return connection
 
@@ -126,7 +126,7 @@ class Scheduler:
         self.calls = Calls(host, path, f'Mesos-Stream-Id: {stream}\r\n')
         self.id, self.early = None, []
         while self.id is None:
-            self.early += self.next(PATIENCE)
+            self.early += self.next(WAIT_TIMEOUT)
             for event in self.early:
                 if event['type'] == 'SUBSCRIBED':
                     self.id = event['subscribed']['framework_id']['value']
@@ -239,7 +239,7 @@ class Scheduler:
             if free > 0 and not self.offers and now - revived > REVIVE_PAUSE:
                 self.call('REVIVE')
                 revived = now
-            if now - last > PATIENCE:
+            if now - last > WAIT_TIMEOUT:
                 raise OSError(f'{tasks - ended} tasks have not ended')
         rate = tasks / (last - begun)
         return {'rate': rate, 'accepts': accepts, 'running': statistics.median(running)}

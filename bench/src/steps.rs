@@ -14,7 +14,7 @@ pub const STEPS: [(&str, &str); 5] = [
         "first entry committed",
         "this member is now the leader member=",
     ),
-    ("cluster taken over", "Leading since term"),
+    ("cluster taken over", "took over the cluster"),
 ];
 
 /// The times since the kill in the order of [`STEPS`], with `None` for steps that were not logged.
@@ -43,7 +43,7 @@ mod tests {
         let logs = [
             "1970-01-01T00:00:00.9Z INFO starting an election\n\
              1970-01-01T00:00:01.3Z INFO starting an election\n\
-             no time: Leading since term 2\n",
+             no time: took over the cluster\n",
             "1970-01-01T00:00:01.1Z INFO starting an election\n",
         ];
         let kill = SystemTime::UNIX_EPOCH + Duration::from_secs(1);

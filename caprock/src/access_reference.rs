@@ -1,5 +1,5 @@
 //! `docs/reference/api.md` and `docs/reference/acls.md` end with tables that are generated from the
-//! access tables of master and agent. The text above the marker is written by hand.
+//! access tables of master and agent. The text above the marker is not generated.
 
 use std::path::{Path, PathBuf};
 

@@ -328,10 +328,10 @@ pub struct ExecFlags {
     /// Allocate a terminal for the command
     #[arg(short, long)]
     pub tty: bool,
-    /// Id or name of the framework, if several have such a task
+    /// ID or name of the framework, if several have a task with this name
     #[arg(long, value_name = "FRAMEWORK")]
     pub framework: Option<String>,
-    /// Id, name or unique id prefix of the task
+    /// ID, name or unique ID prefix of the task
     #[arg(value_name = "TASK")]
     pub task: String,
     /// Command to run, and its arguments

@@ -71,7 +71,7 @@ fn with_environment(command: clap::Command) -> clap::Command {
             // Kubernetes sets CAPROCK_PORT in every pod in the namespace of a service named
             // caprock.
             None | Some("port") => argument,
-            // Scripts would never return.
+            // An inherited variable would make scripts hang.
             Some("watch") => argument,
             // For `dev` these are a count and a switch. The variables are meant for the other
             // commands.
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flag_wins_over_the_file() {
+    fn flag_overrides_the_file() {
         let cli = parse("id = 3\nhostname = 'h'\n", &["--id", "2"]).unwrap();
         let Command::Master(flags) = cli.command else {
             panic!("not a master")
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flag_without_a_value_is_as_if_not_given() {
+    fn flag_with_an_empty_value_is_ignored() {
         let file = "\u{feff}id = 3\r\nhostname = ''\r\n";
         let cli = parse(file, &["--hostname=", "--id", "", "--work_dir", "/d"]).unwrap();
         let Command::Master(flags) = cli.command else {
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_quorum_forms_no_cluster_of_its_own() {
+    fn empty_quorum_is_an_error() {
         for (file, flags) in [
             ("quorum = ''", &[][..]),
             ("", &["--quorum="]),
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_value_that_is_no_flag_stays() {
+    fn empty_positional_argument_is_kept() {
         let command = with_mesos_spelling(Cli::command());
         let line = |words: &[&str]| {
             let words = words.iter().map(OsString::from);

@@ -117,7 +117,7 @@ pub fn add_flags(command: Command) -> Command {
             path(
                 "ca_file",
                 "FILE",
-                "CA certificates of the masters, in PEM; turns TLS on",
+                "PEM file with the masters' CA certificates; enables TLS",
             ),
             path("client_cert", "FILE", "Client certificate, in PEM"),
             path(
@@ -149,7 +149,7 @@ impl<'a> Given<'a> {
         Self(levels)
     }
 
-    /// The value of a flag on the command line or, if that counts, in the environment.
+    /// Returns a flag's value from the command line or, where allowed, from the environment.
     fn get<T: Clone + Send + Sync + 'static>(&self, id: &str, environment: bool) -> Option<T> {
         let from = |source| {
             self.0.iter().find_map(|matches| {
@@ -214,7 +214,7 @@ pub fn parse(command: Command, words: &[OsString], matches: &ArgMatches) -> Resu
     Ok(cli)
 }
 
-/// The current context does not apply to other masters than its own: they must not receive its
+/// The current context applies only to its own masters, so that other masters never receive its
 /// password.
 fn choose(
     all: &Contexts,
@@ -261,7 +261,7 @@ pub fn hide_password(mut error: clap::Error) -> clap::Error {
     error
 }
 
-/// Puts what the user has to do in front of an authentication or TLS error.
+/// Prefixes an authentication or TLS error with advice for the user.
 pub fn explain(error: anyhow::Error) -> anyhow::Error {
     let problem = error.chain().find_map(|cause| {
         let cause = cause.downcast_ref::<ClientError>()?;

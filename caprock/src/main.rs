@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn every_command_explains_itself() {
+    fn every_command_has_help_text() {
         for command in Cli::command().get_subcommands() {
             assert!(
                 command.get_about().is_some(),

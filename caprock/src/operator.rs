@@ -15,7 +15,7 @@ use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
 use crate::cli::Target;
-use crate::cmd::patience::until_answered;
+use crate::cmd::retry::until_answered;
 use crate::connection::{self, Connection};
 use crate::{block_on, contexts};
 

@@ -109,7 +109,7 @@ struct RunFlags {
     /// Launches per second of each of the four schedulers
     #[arg(long, default_value_t = 4.0)]
     rate: f64,
-    /// Writes and reads of weights and quotas per second
+    /// Number of weight and quota reads and writes per second
     #[arg(long, default_value_t = 20.0)]
     register_rate: f64,
     /// TLS mode of masters, agents and gateways

@@ -136,8 +136,7 @@ impl Operator {
         body_of(&address, response).await
     }
 
-    /// Sends JSON to an endpoint, under a key by which a master knows it again; the answer as it
-    /// came.
+    /// Sends JSON to an endpoint with an idempotency key, and returns the raw response body.
     ///
     /// # Errors
     /// Fails if no master responds in time, or if the request is rejected.

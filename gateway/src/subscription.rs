@@ -73,7 +73,7 @@ pub enum EventKind {
     /// The framework was removed: the stream ends after this event.
     Removed,
     Heartbeat,
-    /// State for the view, which is not meant for the scheduler.
+    /// State for the gateway's record of the scheduler's tasks. It is not forwarded.
     Baseline,
     /// Anything else.
     Ordinary,

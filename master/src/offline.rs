@@ -112,7 +112,7 @@ pub fn restore(
 /// Returns the allocator's view of a snapshot file; see `caprock_leader::cluster_view_of`.
 ///
 /// # Errors
-/// As [`contents`].
+/// Fails like [`contents`].
 pub fn cluster_view(file: &SnapshotFile) -> anyhow::Result<ClusterView> {
     let (mut machine, published) = machine();
     machine.restore(&mut file.chunks.iter().map(|chunk| Ok(chunk.clone())))?;
@@ -139,7 +139,7 @@ pub fn examine(data_dir: &Path) -> anyhow::Result<(Survey, Contents)> {
 /// Makes the member of this directory the only one of its cluster, in a new epoch.
 ///
 /// # Errors
-/// As for [`examine`]. The directory is then unchanged.
+/// Fails like [`examine`], and then leaves the directory unchanged.
 pub fn recover(data_dir: &Path, epoch: u64) -> anyhow::Result<Recovered> {
     let (machine, _) = machine();
     Ok(caprock_raft_store::offline::recover(
@@ -225,7 +225,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_entry_is_named_after_its_command() {
+    fn entry_description_is_the_name_of_its_command() {
         let create = CreateCluster::default();
         let entry = Entry {
             format: FORMAT,

@@ -183,8 +183,8 @@ mod tests {
         assert!(told(&|o| o.data_dir = PathBuf::new()).contains("data directory"));
         assert!(told(&|o| o.address = "here".to_owned()).contains("host:port"));
         assert!(told(&|o| o.address = "http://a:1".to_owned()).contains("host:port"));
-        assert!(told(&|o| o.heartbeat_ms = 200).contains("timing"));
-        assert!(told(&|o| o.election_timeout_ms = (300, 300)).contains("timing"));
+        assert!(told(&|o| o.heartbeat_ms = 200).contains("timeouts"));
+        assert!(told(&|o| o.election_timeout_ms = (300, 300)).contains("timeouts"));
         let others = BTreeMap::from([(2, "127.0.0.1:5150".to_owned())]);
         assert!(told(&|o| o.members = others.clone()).contains("not in the quorum"));
     }

@@ -52,7 +52,7 @@ impl Disk {
         Some(self.0.upgrade()?.path().to_owned())
     }
 
-    /// Writes what is not synced, as an operating system may do at any time.
+    /// Flushes unsynced writes, as an operating system may do at any time.
     #[cfg(any(test, feature = "simulation"))]
     pub fn write_back(&self) -> io::Result<()> {
         match self.0.upgrade() {
@@ -87,8 +87,8 @@ thread_local! {
     static RANDOM: Cell<Option<SplitMix64>> = const { Cell::new(None) };
 }
 
-/// Makes this thread a simulated one: the seed decides every random choice of the members on it,
-/// and they do their disk work on it.
+/// Puts this thread into simulation mode: the seed determines every random choice of its members,
+/// and they do their disk work on this thread.
 #[cfg(any(test, feature = "simulation"))]
 pub fn enter(seed: u64) {
     RANDOM.set(Some(SplitMix64::new(seed)));

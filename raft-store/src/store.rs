@@ -27,7 +27,7 @@ pub struct Proposed<O> {
     pub index: LogIndex,
     /// The term of the leader that logged it.
     pub term: u64,
-    /// What the state machine answered.
+    /// The state machine's result.
     pub outcome: O,
 }
 

@@ -73,7 +73,7 @@ async fn without_a_leader_streams_get_heartbeats_and_calls_time_out() -> Result<
     let mut cluster = Cluster::start(3, 1).await?;
     let gateway = cluster.start_gateway(&["--hold=500ms"]).await?;
     let info = framework::info("patient");
-    // It holds SUBSCRIBE no longer than other calls, and may not have found the leader yet.
+    // It holds SUBSCRIBE only as long as other calls, and may not have found the leader yet.
     let mut scheduler = eventually("a gateway that has found the leader", async || {
         WireScheduler::subscribe(&gateway.address(), MediaType::Json, info.clone()).await
     })
@@ -200,7 +200,7 @@ async fn a_scheduler_that_reads_gets_all_of_a_large_reconciliation() -> Result<(
     Ok(())
 }
 
-/// Has events sent to a scheduler that reads none, until it is cut off.
+/// Generates events for a scheduler that reads none, until it is disconnected.
 async fn flood(slow: &WireScheduler, log: impl Fn() -> String) -> Result<()> {
     eventually("the slow scheduler is cut off", async || {
         let refused = match slow.call(reconcile(4_000)).await {
@@ -226,7 +226,7 @@ async fn read_out(mut slow: WireScheduler) -> Result<usize> {
 async fn slow_and_quick(address: &str, cluster: &Cluster, cutting: &Process) -> Result<()> {
     let file = cluster.dir.path().join("quick");
     let quick = Steady::start(address, "quick", file).await?;
-    // It has no role and is offered nothing, so that the other one has everything.
+    // It has no role and gets no offers, so the other framework gets them all.
     let info = FrameworkInfo {
         roles: Vec::new(),
         ..framework::info("slow")

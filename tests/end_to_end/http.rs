@@ -37,7 +37,7 @@ impl World {
         })
     }
 
-    /// All that speak for the leader, and the leader.
+    /// Returns the addresses of the leader and of the processes that forward to it.
     fn masters(&self) -> [String; 3] {
         let gateway = self.gateway.address();
         [self.leader.clone(), self.follower.clone(), gateway]
@@ -92,7 +92,7 @@ async fn paths_headers_and_records_are_as_in_mesos() -> Result<()> {
         let (length, rest) = record(&stream.body)?;
         assert_eq!(length, rest, "a record is one chunk");
     }
-    // It tells of all frameworks, so that it is longer than what is read at once anywhere.
+    // The response lists all frameworks, so that it is larger than any read buffer.
     for address in world.masters() {
         let body = br#"{"type":"SUBSCRIBE"}"#;
         let asked = wire::ask(&address, "/api/v1", &JSON, body).await?;
@@ -142,7 +142,8 @@ async fn pass(mut client: TcpStream, to: &str) -> Result<()> {
     Ok(())
 }
 
-/// What a page reads, as it names it: `get("state-summary")`, get(`files/browse?path=...`).
+/// Extracts the paths that a page fetches, such as `get("state-summary")` and
+/// get(`files/browse?path=...`).
 fn read_by(page: &str) -> Vec<&str> {
     let calls = page.split("get(").skip(1);
     let names = calls.filter_map(|call| call.strip_prefix(['"', '`']));
@@ -174,7 +175,7 @@ async fn pages_work_below_the_path_of_a_proxy() -> Result<()> {
     assert!(read.len() >= 3, "{read:?}");
     for name in read {
         let answer = wire::get(&proxy, &format!("{BELOW}/{name}")).await?;
-        // Some want to know more, such as which file.
+        // Some endpoints need parameters, such as a file name.
         assert!([200, 400].contains(&answer.status), "{name}: {answer:?}");
         assert!(
             !answer.text().starts_with("<!doctype"),

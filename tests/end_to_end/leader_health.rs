@@ -48,7 +48,7 @@ async fn follower_returning_from_a_long_pause_causes_no_election() -> Result<()>
     cluster.wait_until_caught_up(follower).await;
     steady.goes_on(5).await;
     assert_eq!(standings(&cluster).await, before, "term and leader");
-    // Its stream is the leader's own: it would have ended with the leadership.
+    // Its stream comes from the leader itself, and would have closed with a leader change.
     steady.stop().await?;
     Ok(())
 }
@@ -89,7 +89,8 @@ async fn gives_way(cluster: &Cluster, leader: usize, complaint: &str) {
 async fn leader_with_a_slow_disk_transfers_leadership() -> Result<()> {
     let flags = [
         "--leader-max-fsync=150ms",
-        // An event loop that waits for the disk is late, too; here the disk is to be named.
+        // An event loop that waits for the disk is late too. Disable that check, so that the disk
+        // is reported.
         "--leader-max-loop-delay=0ms",
         "--leader-min-tenure=1secs",
     ];
@@ -112,7 +113,7 @@ async fn leader_with_a_slow_disk_transfers_leadership() -> Result<()> {
     Ok(())
 }
 
-/// SIGSTOP again and again, each too short for an election.
+/// Repeats SIGSTOP, each time too briefly to cause an election.
 struct Stutter {
     stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,

@@ -59,7 +59,7 @@ impl Driver {
         .await
     }
 
-    /// Repeats an order that may get lost, as in Mesos, until it has its effect.
+    /// Repeats a command that may be lost, as in Mesos, until it takes effect.
     pub async fn insist(&mut self, order: &str, effect: &str) {
         let before = self.callbacks(effect).len();
         eventually(effect, async || {

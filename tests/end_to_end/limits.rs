@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use caprock_proto::MediaType;
 use caprock_proto::mesos::v1::scheduler::{Call, call};
 use caprock_tests::framework::info;
-use caprock_tests::wait::PATIENCE;
+use caprock_tests::wait::WAIT_TIMEOUT;
 use caprock_tests::wire::{self, Answer, WireScheduler};
 use caprock_tests::{Cluster, eventually};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -27,7 +27,7 @@ fn refuses(answer: &Answer, status: u16, flag: &str) -> Result<()> {
 async fn exchange(mut connection: TcpStream, request: &[u8]) -> Result<String> {
     connection.write_all(request).await?;
     let mut answer = String::new();
-    tokio::time::timeout(PATIENCE, connection.read_to_string(&mut answer)).await??;
+    tokio::time::timeout(WAIT_TIMEOUT, connection.read_to_string(&mut answer)).await??;
     Ok(answer)
 }
 

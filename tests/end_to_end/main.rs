@@ -1,4 +1,4 @@
-//! The promises of Caprock, tested from outside on real processes.
+//! Black-box tests of Caprock's guarantees, on real processes.
 //!
 //! Each test starts its own cluster in a temporary directory. `script/test end_to_end`
 //! runs only these; `CAPROCK` names another binary than the one that cargo built;

@@ -5,7 +5,7 @@ use caprock_proto::MediaType;
 use caprock_proto::media::TRACKED_SUBSCRIBE;
 use caprock_proto::mesos::v1::scheduler::event;
 use caprock_proto::mesos::v1::{AgentId, FrameworkInfo, TaskState};
-use caprock_tests::wait::PATIENCE;
+use caprock_tests::wait::WAIT_TIMEOUT;
 use caprock_tests::wire::{self, WireScheduler};
 use caprock_tests::{Cluster, Framework, eventually, framework};
 use rustix::process::Signal;
@@ -79,7 +79,7 @@ async fn paused_gateway_delivers_the_events_of_the_next_leader() -> Result<()> {
     cluster.kill_leader().await;
     mark_gone(&cluster, &agent).await;
     gateway.signal(Signal::CONT);
-    tokio::time::timeout(PATIENCE, expect_loss(&mut scheduler, &agent)).await?
+    tokio::time::timeout(WAIT_TIMEOUT, expect_loss(&mut scheduler, &agent)).await?
 }
 
 #[tokio::test]
@@ -93,7 +93,7 @@ async fn paused_follower_delivers_the_events_of_the_next_leader() -> Result<()> 
     cluster.masters[leader].kill();
     mark_gone(&cluster, &agent).await;
     cluster.resume(home);
-    tokio::time::timeout(PATIENCE, expect_loss(&mut scheduler, &agent)).await?
+    tokio::time::timeout(WAIT_TIMEOUT, expect_loss(&mut scheduler, &agent)).await?
 }
 
 #[tokio::test]

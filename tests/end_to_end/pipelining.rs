@@ -7,7 +7,7 @@ use caprock_proto::mesos::v1::scheduler::event;
 use caprock_tests::Cluster;
 use caprock_tests::cluster::LASTING_LEADER;
 use caprock_tests::framework::{command_task, info};
-use caprock_tests::wait::PATIENCE;
+use caprock_tests::wait::WAIT_TIMEOUT;
 use caprock_tests::wire::WireScheduler;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -28,7 +28,7 @@ async fn statuses(address: &str, calls: &[(&str, &Value)]) -> Result<Vec<String>
     let mut connection = TcpStream::connect(address).await?;
     connection.write_all(requests.as_bytes()).await?;
     let mut answers = String::new();
-    tokio::time::timeout(PATIENCE, connection.read_to_string(&mut answers)).await??;
+    tokio::time::timeout(WAIT_TIMEOUT, connection.read_to_string(&mut answers)).await??;
     Ok(answers
         .split("HTTP/1.1 ")
         .skip(1)

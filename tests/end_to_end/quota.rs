@@ -5,7 +5,7 @@ use caprock_client::{ClientError, Operator};
 use caprock_proto::mesos::v1::master::{Call, call};
 use caprock_proto::mesos::v1::quota::QuotaConfig;
 use caprock_proto::mesos::v1::{TaskState, WeightInfo, value};
-use caprock_tests::wait::PATIENCE;
+use caprock_tests::wait::WAIT_TIMEOUT;
 use caprock_tests::{Cluster, Framework};
 
 type Amounts<'a> = &'a [(&'a str, f64)];
@@ -45,7 +45,7 @@ async fn quotas(operator: &Operator) -> Result<Vec<QuotaConfig>> {
 
 /// Waits until a framework has an offer with at most this many CPUs.
 async fn offered_at_most(framework: &mut Framework, cpus: f64) -> Result<()> {
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + WAIT_TIMEOUT;
     while framework.offered(0.1).await? > cpus {
         tokio::time::timeout_at(deadline, framework.next())
             .await

@@ -45,7 +45,7 @@ async fn check_dry_run(recover: &[&str]) -> Result<()> {
         dry.contains("Nothing was changed") && dry.contains("members dropped"),
         "{dry}"
     );
-    ensure!(dry.contains("tasks") && dry.contains("followed"), "{dry}");
+    ensure!(dry.contains("tasks") && dry.contains("follower"), "{dry}");
     let json = output(&[recover, &["-o", "json"]].concat()).await?;
     let json: serde_json::Value = serde_json::from_str(&json)?;
     ensure!(json["carried_out"] == false && json["epoch"] == 1, "{json}");
@@ -78,7 +78,7 @@ async fn cluster_is_recovered_from_one_survivor() -> Result<()> {
 
     check_dry_run(&recover).await?;
     let done = output(&[&recover[..], &["--yes"]].concat()).await?;
-    ensure!(done.contains("the only one of the cluster"), "{done}");
+    ensure!(done.contains("the only member of the cluster"), "{done}");
     cluster.masters[survivor].start_again()?;
     works(&cluster, &mut framework, "after").await?;
 
@@ -159,7 +159,7 @@ async fn a_cluster_is_restored_from_a_snapshot() -> Result<()> {
         "{saved}"
     );
     let again = failure(&save).await?;
-    ensure!(again.contains("exists already"), "{again}");
+    ensure!(again.contains("already exists"), "{again}");
     check_inspect(&cluster, &file).await?;
 
     // This task is missing from the snapshot, but the agent knows it.

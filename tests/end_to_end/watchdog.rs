@@ -1,4 +1,5 @@
-//! A leader's watchdog tells the others when that process has ended, and at no other time.
+//! A leader's watchdog notifies the other members when the leader's process has exited, and never
+//! otherwise.
 
 use std::process::Stdio;
 
@@ -13,7 +14,7 @@ use tokio::process::Command;
 const LOG: &str = "--log=info,caprock_master::watchdog=debug";
 const TOLD: &str = "the leader's process has ended";
 
-/// Waits until a master has a watchdog that is none of these; its place, and the watchdog's pid.
+/// Waits until a master has a watchdog other than these. Returns its index and the watchdog's PID.
 async fn new_watchdog(cluster: &Cluster, known: &[u32]) -> (usize, u32) {
     eventually("a watchdog", async || {
         let of_master = |(place, log): (usize, String)| {
@@ -28,7 +29,7 @@ async fn new_watchdog(cluster: &Cluster, known: &[u32]) -> (usize, u32) {
 }
 
 #[tokio::test]
-async fn a_killed_leader_is_reported_under_tls_also_by_its_second_watchdog() -> Result<()> {
+async fn replacement_watchdog_reports_a_killed_leader_under_tls() -> Result<()> {
     let dir = test_dir()?;
     let token = dir.path().join("token");
     let mut create = Command::new(binary());
@@ -109,7 +110,7 @@ async fn calls_a_follower(leader: u32) -> Result<bool> {
 }
 
 #[tokio::test]
-async fn a_closed_pipe_is_no_proof_while_the_parent_lives() -> Result<()> {
+async fn closed_pipe_is_not_reported_while_the_parent_is_alive() -> Result<()> {
     let parent = std::process::id();
     assert!(!calls_a_follower(parent).await?);
     assert!(calls_a_follower(parent + 1).await?);

@@ -14,7 +14,7 @@ use caprock_proto::mesos::v1::{
 };
 use tokio::time::timeout;
 
-use crate::wait::PATIENCE;
+use crate::wait::WAIT_TIMEOUT;
 
 /// A scheduler whose events the test consumes one at a time. It acknowledges every update.
 #[derive(Debug)]
@@ -75,7 +75,7 @@ impl Framework {
                 tokio::time::sleep(std::time::Duration::from_millis(20)).await;
             }
         };
-        let (stream, first) = timeout(PATIENCE, open)
+        let (stream, first) = timeout(WAIT_TIMEOUT, open)
             .await
             .context("no master takes SUBSCRIBE")??;
         let subscribed = first.subscribed.context("not SUBSCRIBED first")?;
@@ -92,7 +92,7 @@ impl Framework {
 
     /// The next event; subscribes again when the stream broke.
     pub async fn next(&mut self) -> Result<Event> {
-        let deadline = tokio::time::Instant::now() + PATIENCE;
+        let deadline = tokio::time::Instant::now() + WAIT_TIMEOUT;
         loop {
             let Some(stream) = &mut self.stream else {
                 self.connect().await?;
@@ -149,7 +149,7 @@ impl Framework {
     }
 
     async fn offer_with(&mut self, cpus: f64, mem: f64) -> Result<Offer> {
-        let deadline = tokio::time::Instant::now() + PATIENCE;
+        let deadline = tokio::time::Instant::now() + WAIT_TIMEOUT;
         loop {
             let has = |o: &Offer, name, amount| scalar(&o.resources, name) >= amount;
             let fits = |o: &Offer| has(o, "cpus", cpus) && has(o, "mem", mem);
@@ -164,7 +164,7 @@ impl Framework {
 
     /// Waits until the outstanding offers total at least this many CPUs, and returns the total.
     pub async fn offered(&mut self, cpus: f64) -> Result<f64> {
-        let deadline = tokio::time::Instant::now() + PATIENCE;
+        let deadline = tokio::time::Instant::now() + WAIT_TIMEOUT;
         loop {
             let sum: f64 = self
                 .offers
@@ -209,7 +209,7 @@ impl Framework {
 
     /// Sends an idempotent call, and repeats it to the next leader if the current one is lost.
     pub async fn call(&mut self, call: &Call) -> Result<()> {
-        let deadline = tokio::time::Instant::now() + PATIENCE;
+        let deadline = tokio::time::Instant::now() + WAIT_TIMEOUT;
         loop {
             match self.scheduler.call(call.clone()).await {
                 Err(e) if is_lost(&e) && tokio::time::Instant::now() < deadline => {
@@ -246,7 +246,7 @@ impl Framework {
 
     /// Waits until a task has been reported in this state.
     pub async fn wait_for(&mut self, task_id: &str, state: TaskState) -> Result<TaskStatus> {
-        let deadline = tokio::time::Instant::now() + PATIENCE;
+        let deadline = tokio::time::Instant::now() + WAIT_TIMEOUT;
         loop {
             let of_task = self
                 .statuses
@@ -277,7 +277,7 @@ impl Framework {
             reconcile: Some(call::Reconcile { tasks }),
             ..Default::default()
         };
-        let deadline = tokio::time::Instant::now() + PATIENCE;
+        let deadline = tokio::time::Instant::now() + WAIT_TIMEOUT;
         let mut ask = true;
         loop {
             if ask {

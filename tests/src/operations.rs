@@ -11,7 +11,7 @@ use caprock_proto::mesos::v1::{self, Filters, Offer, OperationStatus, Resource, 
 
 use crate::Framework;
 use crate::framework::command_task;
-use crate::wait::PATIENCE;
+use crate::wait::WAIT_TIMEOUT;
 
 /// The role of a test's frameworks.
 pub const ROLE: &str = "test";
@@ -114,7 +114,7 @@ pub async fn accept(
 
 /// Waits for the end of an operation and acknowledges it.
 pub async fn finished(framework: &mut Framework, id: &str) -> Result<OperationStatus> {
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + WAIT_TIMEOUT;
     loop {
         let event = tokio::time::timeout_at(deadline, framework.next())
             .await
@@ -157,7 +157,7 @@ pub async fn offer_with(framework: &mut Framework, id: &str) -> Result<Offer> {
             persistence.is_some_and(|persistence| persistence.id == id)
         })
     };
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + WAIT_TIMEOUT;
     loop {
         if let Some(place) = framework.offers.iter().position(holds) {
             return Ok(framework.offers.remove(place));

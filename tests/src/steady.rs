@@ -15,7 +15,7 @@ use caprock_proto::mesos::v1::{Filters, FrameworkInfo, Offer, TaskState, TaskSta
 use tokio::task::JoinHandle;
 
 use crate::framework::{command_task, info};
-use crate::wait::{PATIENCE, eventually};
+use crate::wait::{WAIT_TIMEOUT, eventually};
 
 /// Tasks that run at the same time.
 const AT_ONCE: usize = 4;
@@ -223,7 +223,7 @@ impl Launcher {
 }
 
 async fn next(stream: &mut EventStream<Event>) -> Result<Event> {
-    let event = tokio::time::timeout(PATIENCE + Duration::from_secs(1), stream.next());
+    let event = tokio::time::timeout(WAIT_TIMEOUT + Duration::from_secs(1), stream.next());
     let event = event.await.context("no event in time")??;
     event.context("the stream ended")
 }

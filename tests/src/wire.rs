@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::wait::PATIENCE;
+use crate::wait::WAIT_TIMEOUT;
 
 const SCHEDULER: &str = "/api/v1/scheduler";
 
@@ -63,7 +63,10 @@ pub async fn get(address: &str, path: &str) -> Result<Answer> {
 /// Fails like [`post`].
 pub async fn get_with(address: &str, path: &str, headers: &[(&str, &str)]) -> Result<Answer> {
     let request = format!("GET {path}");
-    let connection = timeout(PATIENCE, Connection::open(address, &request, headers, &[]));
+    let connection = timeout(
+        WAIT_TIMEOUT,
+        Connection::open(address, &request, headers, &[]),
+    );
     let connection = connection.await.context("no connection")??;
     Asked(connection).answer().await
 }
@@ -85,7 +88,7 @@ pub async fn ask(
     let request = format!("POST {path}");
     let connection = Connection::open(address, &request, headers, body);
     Ok(Asked(
-        timeout(PATIENCE, connection)
+        timeout(WAIT_TIMEOUT, connection)
             .await
             .context("no connection")??,
     ))
@@ -105,7 +108,7 @@ impl Asked {
             };
             Ok(answer)
         };
-        timeout(PATIENCE, exchange).await.context("no answer")?
+        timeout(WAIT_TIMEOUT, exchange).await.context("no answer")?
     }
 
     /// Reads the headers and the first chunk of a streaming response.
@@ -118,7 +121,7 @@ impl Asked {
             answer.body = self.0.chunk().await?.context("the stream is empty")?;
             Ok(answer)
         };
-        timeout(PATIENCE, exchange).await.context("no answer")?
+        timeout(WAIT_TIMEOUT, exchange).await.context("no answer")?
     }
 }
 
@@ -153,7 +156,7 @@ impl WireScheduler {
         let headers = [("Content-Type", media.as_str()), ("Accept", media.as_str())];
         let request = format!("POST {SCHEDULER}");
         let mut connection = Connection::open(address, &request, &headers, &body).await?;
-        let head = timeout(PATIENCE, connection.head()).await??;
+        let head = timeout(WAIT_TIMEOUT, connection.head()).await??;
         ensure!(head.status == 200, "SUBSCRIBE is answered {}", head.status);
         let content_type = head.header("content-type");
         ensure!(content_type == Some(media.as_str()), "{content_type:?}");
@@ -176,7 +179,7 @@ impl WireScheduler {
     /// # Errors
     /// Fails if the connection breaks or times out.
     pub async fn next(&mut self) -> Result<Option<Event>> {
-        let chunk = timeout(PATIENCE, self.connection.chunk()).await;
+        let chunk = timeout(WAIT_TIMEOUT, self.connection.chunk()).await;
         let Some(chunk) = chunk.context("no event in time")?? else {
             return Ok(None);
         };

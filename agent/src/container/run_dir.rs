@@ -536,7 +536,7 @@ impl RunDir {
                 // While the lock is held here, no launcher is running and none can start.
                 Ok(()) | Err(fs::TryLockError::Error(_)) => {
                     if let Err(error) = fs::remove_file(&spec) {
-                        tracing::warn!(path = %spec.display(), %error, "cannot remove spec");
+                        tracing::warn!(path = %spec.display(), %error, "cannot remove the spec");
                     }
                 }
             }

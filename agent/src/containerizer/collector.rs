@@ -102,7 +102,7 @@ impl Queue {
             // The container has no sandbox of its own.
             Ok(false) => return,
             Ok(true) => {}
-            Err(error) => tracing::warn!(%container, %error, "cannot record a container's end"),
+            Err(error) => tracing::warn!(%container, %error, "cannot record a container's exit"),
         }
         self.ended.insert((now, container), ());
     }

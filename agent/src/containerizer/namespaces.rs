@@ -41,7 +41,7 @@ impl Sharing {
         }
     }
 
-    /// Those of the namespaces that the pod explicitly keeps private.
+    /// Narrows these namespaces to those that the pod explicitly keeps private.
     pub fn with_private(self, pod: &ContainerInfo) -> Self {
         let linux = pod.linux_info.as_ref();
         Self {

@@ -28,7 +28,7 @@ const GPUS_MAX: usize = 65_536;
 /// A feature, or the reason why it is unavailable.
 pub type Tool<T> = Result<T, Arc<SetupError>>;
 
-/// The tools of the containerizer.
+/// The components with which the containerizer isolates, provisions and runs containers.
 #[derive(Debug, Clone)]
 pub struct Tools {
     /// Enforces limits and kills all processes of a container.

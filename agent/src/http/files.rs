@@ -400,7 +400,7 @@ fn number_of(query: &Query, name: &str) -> Result<Option<u64>, Refusal> {
     Ok(Some(number))
 }
 
-/// As `ls -l` writes it.
+/// Formats a mode as `ls -l` does.
 fn mode_text(mode: u32) -> String {
     let kind = match mode & 0o170_000 {
         0o040_000 => 'd',

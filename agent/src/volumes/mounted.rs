@@ -514,7 +514,7 @@ mod tests {
     }
 
     #[test]
-    fn secrets_images_and_file_systems() {
+    fn secret_image_and_file_system_volumes_become_mounts() {
         let fixture = Fixture::new();
         let mounts = fixture
             .mounts(
@@ -605,7 +605,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_mounted_is_an_error() {
+    fn unmountable_volume_is_an_error() {
         let fixture = Fixture::new();
         for (volume, why) in [
             (

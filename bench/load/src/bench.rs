@@ -13,7 +13,7 @@ use caprock_proto::mesos::v1::{
     executor_info, value,
 };
 use caprock_tests::Cluster;
-use caprock_tests::wait::PATIENCE;
+use caprock_tests::wait::WAIT_TIMEOUT;
 
 /// The resources of one task.
 const TASK_CPUS: f64 = 0.01;
@@ -67,7 +67,7 @@ impl Bench {
     pub async fn next(&mut self) -> Result<Event> {
         let started = Instant::now();
         loop {
-            let left = PATIENCE.saturating_sub(started.elapsed());
+            let left = WAIT_TIMEOUT.saturating_sub(started.elapsed());
             let next = tokio::time::timeout(left, self.stream.next()).await;
             if let Ok(Some(event)) = next.context("no event for a minute")?
                 && event.r#type() != event::Type::Error
@@ -215,7 +215,7 @@ async fn subscribe(scheduler: &mut Scheduler) -> Result<(Arc<Scheduler>, EventSt
             }
         }
     };
-    tokio::time::timeout(PATIENCE, open)
+    tokio::time::timeout(WAIT_TIMEOUT, open)
         .await
         .context("no master accepted SUBSCRIBE")?
 }

@@ -74,7 +74,7 @@ enum Command {
         #[arg(long, default_value_t = 4)]
         seconds: u64,
     },
-    /// ACCEPT to RUNNING, one task at a time, with a custom executor
+    /// Measure the latency from ACCEPT to RUNNING with a custom executor, one task at a time
     Latency {
         #[command(flatten)]
         size: Size,
@@ -126,8 +126,8 @@ enum Command {
         #[arg(long, default_value_t = 300)]
         tasks: usize,
     },
-    /// Containers of a warm image beside `crun run` and `podman run`; needs root, and the packages
-    /// crun, podman, runc, skopeo, umoci and busybox-static
+    /// Compare container startup from a cached image with `crun run` and `podman run`; needs root
+    /// and the packages crun, podman, runc, skopeo, umoci and busybox-static
     Containers {
         #[arg(long, default_value_t = 100)]
         rounds: usize,

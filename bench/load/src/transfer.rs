@@ -10,7 +10,7 @@ use caprock_client::{EventStream, Masters, Scheduler};
 use caprock_proto::mesos::v1::FrameworkInfo;
 use caprock_proto::mesos::v1::scheduler::{Call, Event, call, event};
 use caprock_tests::Cluster;
-use caprock_tests::wait::PATIENCE;
+use caprock_tests::wait::WAIT_TIMEOUT;
 
 use crate::figures::{Figures, Times};
 
@@ -100,7 +100,7 @@ async fn subscribe(address: &str) -> Result<(Scheduler, EventStream<Event>)> {
 }
 
 async fn next(stream: &mut EventStream<Event>) -> Result<Event> {
-    let event = tokio::time::timeout(PATIENCE, stream.next()).await;
+    let event = tokio::time::timeout(WAIT_TIMEOUT, stream.next()).await;
     let event = event.context("no event in time")??;
     event.context("the stream ended")
 }

@@ -64,7 +64,7 @@ pub enum Purpose {
 
 #[derive(Debug, Args)]
 pub struct DoctorFlags {
-    /// What this machine will run [default: both]
+    /// Type of process to check this machine for [default: both]
     #[arg(value_enum)]
     pub purpose: Option<Purpose>,
     /// Data directory of the master or work directory of the agent; it need not exist yet

@@ -32,8 +32,8 @@ pub struct GatewayFlags {
     /// How long to keep a scheduler's event stream open while there is no leader
     #[arg(long, default_value = "1mins", value_parser = milliseconds, value_name = "DURATION")]
     pub stream_hold: u64,
-    /// Origins whose web pages may use the API, such as https://ui.example.com; * lets every page
-    /// read, but not change anything
+    /// Origins whose web pages may use the API, such as https://ui.example.com; * gives every page
+    /// read-only access
     #[arg(long, value_name = "ORIGIN,...")]
     pub cors_allow_origin: Option<Cors>,
     #[command(flatten)]

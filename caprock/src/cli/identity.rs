@@ -30,7 +30,7 @@ pub enum TokenCommand {
     Revoke {
         #[command(flatten)]
         query: QueryFlags,
-        /// The id that `caprock token list` shows, or the token itself
+        /// Token ID from `caprock token list`, or the token itself
         #[arg(value_name = "ID")]
         id: String,
     },
@@ -83,7 +83,7 @@ pub enum CertCommand {
     Revoke {
         #[command(flatten)]
         query: QueryFlags,
-        /// ROLE/ID, such as agent/1f0a-S3 or master/4, or a serial number
+        /// Certificate to revoke: ROLE/ID, such as agent/1f0a-S3 or master/4, or a serial number
         #[arg(value_name = "ROLE/ID|SERIAL")]
         whose: String,
         #[command(flatten)]

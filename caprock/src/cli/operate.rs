@@ -16,7 +16,7 @@ pub struct Confirmation {
 
 #[derive(Debug, Args)]
 pub struct OneAgent {
-    /// Id, host name or unique id prefix of the agent
+    /// ID, host name or unique ID prefix of the agent
     pub agent: String,
     #[command(flatten)]
     pub query: QueryFlags,
@@ -34,7 +34,7 @@ pub enum AgentCommand {
     Reactivate(OneAgent),
     /// Remove an agent permanently, and report its tasks as gone
     ///
-    /// An unreachable agent must be named by its full id.
+    /// An unreachable agent must be named by its full ID.
     Gone {
         #[command(flatten)]
         agent: OneAgent,
@@ -71,9 +71,9 @@ pub struct TaskFlags {
 
 #[derive(Debug, Args)]
 pub struct OneTask {
-    /// Id, name or unique id prefix of the task
+    /// ID, name or unique ID prefix of the task
     pub task: String,
-    /// Id or name of the framework, if several have such a task
+    /// ID or name of the framework, if several have a task with this name
     #[arg(long)]
     pub framework: Option<String>,
 }
@@ -153,7 +153,7 @@ pub struct FrameworkFlags {
 pub enum FrameworkCommand {
     /// Kill all tasks of a framework and remove it permanently
     Teardown {
-        /// Id, name or unique id prefix of the framework
+        /// ID, name or unique ID prefix of the framework
         framework: String,
         #[command(flatten)]
         confirmation: Confirmation,
@@ -170,7 +170,7 @@ pub enum Usage {
 
 #[derive(Debug, Args)]
 pub struct TopFlags {
-    /// Only tasks on this agent, by id, host name or unique id prefix
+    /// Show only tasks on this agent, given by ID, host name or unique ID prefix
     #[arg(long)]
     pub agent: Option<String>,
     /// Column to sort by
@@ -237,7 +237,7 @@ pub enum WeightCommand {
     Set {
         /// Name of the role
         role: String,
-        /// A positive number. Twice the weight entitles a role to twice the share
+        /// Weight, a positive number. Twice the weight entitles a role to twice the share
         weight: f64,
         #[command(flatten)]
         query: QueryFlags,
@@ -280,9 +280,9 @@ pub enum VolumeCommand {
     Destroy {
         #[command(flatten)]
         agent: OneAgent,
-        /// Id of the volume
+        /// ID of the volume
         volume: String,
-        /// Role of the volume, if several roles have one with this id
+        /// Role of the volume, if several roles have one with this ID
         #[arg(long)]
         role: Option<String>,
         #[command(flatten)]
@@ -294,7 +294,7 @@ pub enum VolumeCommand {
 pub struct CreateVolumeFlags {
     #[command(flatten)]
     pub agent: OneAgent,
-    /// Id of the new volume
+    /// ID of the new volume
     pub volume: String,
     /// Role that the disk is reserved for
     #[arg(long)]
@@ -302,7 +302,7 @@ pub struct CreateVolumeFlags {
     /// Size in MB
     #[arg(long, value_name = "MB", value_parser = clap::value_parser!(u32).range(1..))]
     pub size: u32,
-    /// Where tasks see the volume, relative to their sandbox
+    /// Path at which tasks see the volume, relative to their sandbox
     #[arg(long, default_value = "data", value_name = "PATH")]
     pub container_path: String,
 }

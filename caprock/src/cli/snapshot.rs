@@ -74,7 +74,7 @@ pub struct RestoreFlags {
     /// Data directory to create; it must be empty or not exist
     #[arg(long, value_name = "DIR")]
     pub data_dir: PathBuf,
-    /// Id of this member in the restored cluster
+    /// ID of this member in the restored cluster
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
     pub id: u64,
     /// Address of this member; restores a single-member cluster

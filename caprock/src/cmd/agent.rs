@@ -6,7 +6,7 @@ use caprock_agent::Signals;
 
 use crate::cli::AgentFlags;
 
-/// Serves until SIGTERM or Ctrl-C, which leave the tasks running, or SIGUSR1, which ends them.
+/// Serves until SIGTERM or Ctrl-C, which leave the tasks running, or SIGUSR1, which kills them.
 pub fn run(flags: &AgentFlags) -> anyhow::Result<ExitCode> {
     if let Some(command) = &flags.command {
         return super::manage_agent::run(command);

@@ -123,7 +123,7 @@ pub fn state(agent: &response::get_agents::Agent) -> &'static str {
     }
 }
 
-/// `cpus 4, mem 1024`: the sums of the scalars, whatever their roles.
+/// Sums the scalar resources across roles, and formats them like `cpus 4, mem 1024`.
 pub fn summary(resources: &[Resource]) -> String {
     let mut sums: Vec<(&str, f64)> = Vec::new();
     for resource in resources

@@ -12,7 +12,7 @@ use crate::block_on;
 use crate::cli::AuditFlags;
 use crate::output::{self, Format, Row};
 
-/// Between two looks of `--follow`.
+/// The polling interval of `--follow`.
 const PAUSE: Duration = Duration::from_millis(500);
 
 impl Row for Shown {
@@ -63,7 +63,7 @@ async fn read(operator: &Operator, flags: &AuditFlags, after: u64) -> anyhow::Re
     Ok(serde_json::from_slice(&answer)?)
 }
 
-/// Prints a line for each record as it comes, however long the cluster is without a leader.
+/// Prints each record as it arrives, and keeps retrying while the cluster has no leader.
 async fn follow(
     operator: &Operator,
     flags: &AuditFlags,

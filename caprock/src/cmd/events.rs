@@ -11,7 +11,7 @@ use caprock_client::lines::Lines;
 use caprock_master::events::{Event, Incomplete, Page};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
-use super::patience::PAUSE;
+use super::retry::PAUSE;
 use crate::block_on;
 use crate::cli::Target;
 use crate::cli::diagnose::EventsFlags;

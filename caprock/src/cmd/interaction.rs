@@ -30,7 +30,7 @@ pub fn confirm_on_terminal(yes: bool, action: &str) -> anyhow::Result<()> {
     confirm(yes || !is_interactive, action)
 }
 
-/// Reports what happened to an object. People see its name; JSON has its id as well.
+/// Reports what happened to an object. Text output shows its name, and JSON also its ID.
 pub fn report(format: Format, id: &str, name: &str, result: &str) -> anyhow::Result<ExitCode> {
     match format {
         Format::Json => output::print_one(&json!({"id": id, "name": name, "result": result}))?,

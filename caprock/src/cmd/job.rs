@@ -30,7 +30,7 @@ use crate::cli::{JobCommand, JobFlags, JobTarget, QueryFlags, Target};
 use crate::output::{self, Format};
 
 /// The timeout of commands that wait, which is long enough for a failover.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub fn run(flags: &JobFlags) -> anyhow::Result<ExitCode> {
     let act = |target: &JobTarget, name, body, outcome: &str, wait| {
@@ -104,7 +104,7 @@ impl Client {
 
     /// A client whose timeout outlasts a failover.
     fn patient(target: &Target) -> Self {
-        let patience = target.timeout.max(PATIENCE);
+        let patience = target.timeout.max(WAIT_TIMEOUT);
         Self(Operator::new(target.masters.clone(), patience))
     }
 

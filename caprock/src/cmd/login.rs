@@ -11,7 +11,7 @@ use caprock_proto::caprock::identity::RenewRequest;
 use caprock_tls::{Mode, Role, Tls};
 
 use crate::cli::LoginFlags;
-use crate::cmd::patience::until_answered;
+use crate::cmd::retry::until_answered;
 use crate::{block_on, operator};
 
 pub fn run(flags: &LoginFlags) -> anyhow::Result<ExitCode> {

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use crate::cli::MasterFlags;
 use crate::stop::stop_signal;
 
-/// Serves until SIGTERM or Ctrl-C; a leader hands over first.
+/// Serves until SIGTERM or Ctrl-C. A leader transfers leadership before it exits.
 pub fn run(flags: &MasterFlags) -> anyhow::Result<ExitCode> {
     let config = flags.to_config()?;
     crate::logging::start(&flags.log)?;

@@ -1,4 +1,4 @@
-//! `caprock quorum`: shows the members, changes them, hands leadership over, and recovers a cluster
+//! `caprock quorum`: shows and changes the members, transfers leadership, and recovers a cluster
 //! that has lost its quorum.
 
 mod members;
@@ -13,7 +13,7 @@ use caprock_client::Admin;
 use crate::block_on;
 use crate::cli::{QueryFlags, QuorumCommand, QuorumFlags};
 use crate::cmd::interaction::confirm_on_terminal;
-use crate::cmd::patience::patiently;
+use crate::cmd::retry::with_retries;
 use crate::output::{self, Format};
 
 pub fn run(flags: &QuorumFlags) -> anyhow::Result<ExitCode> {
@@ -53,7 +53,7 @@ pub fn run(flags: &QuorumFlags) -> anyhow::Result<ExitCode> {
 fn transfer_leader(query: &QueryFlags, to: Option<u64>) -> anyhow::Result<ExitCode> {
     let target = &query.target;
     let admin = Admin::new(target.masters.clone());
-    let answer = patiently(target, async || admin.transfer_leader(to).await);
+    let answer = with_retries(target, async || admin.transfer_leader(to).await);
     let answer = block_on(answer)??;
     match answer.leader {
         Some(leader) if query.output == Format::Json => {

@@ -13,14 +13,14 @@ use crate::block_on;
 use crate::cli::RunFlags;
 use framework::{Framework, Verdict};
 
-/// Exit status when the deadline passed before the end.
+/// The exit status when the deadline passes first.
 const TIMED_OUT: u8 = 124;
 
 pub fn run(flags: RunFlags) -> anyhow::Result<ExitCode> {
     for pair in &flags.environment {
         anyhow::ensure!(pair.contains('='), "--env '{pair}' is not NAME=VALUE");
     }
-    // Each instance takes some connections. With few files it still runs a few of them.
+    // Each instance needs a few connections. A low limit still allows some instances, so only warn.
     if let Err(error) = open_files::raise() {
         eprintln!("caprock: {error}");
     }
@@ -37,14 +37,14 @@ pub fn run(flags: RunFlags) -> anyhow::Result<ExitCode> {
         let result = tokio::select! {
             result = work => result.unwrap_or(Ok(Verdict::TimedOut)),
             interrupted = interrupted => {
-                interrupted.context("Ctrl-C cannot be watched").map(|()| Verdict::Interrupted)
+                interrupted.context("cannot handle Ctrl-C").map(|()| Verdict::Interrupted)
             }
         };
         framework.end().await;
         result
     })??;
     if let (Verdict::TimedOut, Some(limit)) = (verdict, deadline) {
-        eprintln!("caprock: not done within {limit:?}; what still ran is killed");
+        eprintln!("caprock: not finished within {limit:?}; killing the remaining instances");
     }
     Ok(match verdict {
         Verdict::Finished => ExitCode::SUCCESS,

@@ -16,7 +16,7 @@ use caprock_proto::caprock::identity::SnapshotKeyRequest;
 use serde::Serialize;
 
 use crate::cli::{RestoreFlags, SaveFlags, SnapshotCommand, SnapshotFlags};
-use crate::cmd::patience::patiently;
+use crate::cmd::retry::with_retries;
 use crate::output::{self, Fact, Format};
 use crate::{block_on, operator};
 
@@ -63,7 +63,7 @@ pub fn run(flags: &SnapshotFlags) -> anyhow::Result<ExitCode> {
 
 fn save(flags: &SaveFlags) -> anyhow::Result<()> {
     let path = &flags.file;
-    let exists = || format!("{} exists already; choose another name", path.display());
+    let exists = || format!("{} already exists; choose another name", path.display());
     ensure!(!path.exists(), exists());
     ensure!(
         flags.key_file.as_ref() != Some(path),
@@ -141,7 +141,7 @@ fn download(flags: &SaveFlags, mut file: File) -> anyhow::Result<()> {
     let cannot = || format!("cannot write {}", flags.file.display());
     let admin = Admin::new(flags.target.masters.clone());
     block_on(async {
-        let opened = patiently(&flags.target, async || {
+        let opened = with_retries(&flags.target, async || {
             admin.save_snapshot(flags.stale).await
         });
         let mut pieces = opened.await?;

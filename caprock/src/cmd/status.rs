@@ -13,7 +13,7 @@ use serde::Serialize;
 
 use super::agents::state;
 use super::lookup::{self, AgentState};
-use super::patience::patiently;
+use super::retry::with_retries;
 use crate::cli::{QueryFlags, Target};
 use crate::output::{self, Format, Row, number};
 use crate::{block_on, connection, operator};
@@ -80,7 +80,8 @@ pub fn run(flags: &QueryFlags) -> anyhow::Result<ExitCode> {
         block_on(Box::pin(workload(&lookup::operator(target), &mut checks)))?;
         checks.push(check("certificates", certificates(target)));
     }
-    // A check that this user may not run says nothing against the cluster, unless it is the first.
+    // A check that this user may not run does not affect the cluster's health, unless it is the
+    // first.
     let known = checks.iter().filter(|it| it.status != Health::Unknown);
     let worst = known.map(|check| check.status).max();
     let status = worst.unwrap_or(Health::Unknown);
@@ -93,7 +94,7 @@ pub fn run(flags: &QueryFlags) -> anyhow::Result<ExitCode> {
 
 async fn quorum(target: &Target) -> anyhow::Result<Finding> {
     let admin = Admin::new(target.masters.clone());
-    let of_leader = patiently(target, async || {
+    let of_leader = with_retries(target, async || {
         let address = admin.leader_address().await?;
         let status = admin.status(&address).await?;
         let not_serving = ClientError::Unreachable {

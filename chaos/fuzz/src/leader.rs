@@ -235,7 +235,7 @@ impl Harness {
                 | Effect::Wake { .. }
                 | Effect::ToAgent { .. }
                 | Effect::CloseAgent(_)
-                | Effect::Log { .. } => {}
+                | Effect::Log(_) => {}
             }
         }
     }

@@ -302,7 +302,7 @@ impl World {
                     self.close_pipe(session.0, End::Server);
                 }
                 Effect::Wake { at, key } => self.add_timer(member, at, key),
-                Effect::Log { .. } => {}
+                Effect::Log(_) => {}
             }
         }
     }

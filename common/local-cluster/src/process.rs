@@ -120,7 +120,7 @@ impl Process {
         }
     }
 
-    /// What it has logged so far.
+    /// Returns its log so far.
     pub fn log(&self) -> String {
         let log = std::fs::read(&self.spec.log).unwrap_or_default();
         String::from_utf8_lossy(&log).into_owned()

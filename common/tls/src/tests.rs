@@ -16,7 +16,7 @@ use tokio::net::{TcpListener, TcpStream};
 use crate::{Connector, Material, Mode, OwnCertificate, Peer, Role, Serial, Stream, Tls};
 
 /// A deadline far longer than any operation takes.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 const MASTER: &str = "caprock://c/master/1";
 const AGENT: &str = "caprock://c/agent/a";
 
@@ -128,7 +128,7 @@ impl Server {
             }
         };
         let both = async { tokio::join!(calling, accepting) };
-        match tokio::time::timeout(PATIENCE, both).await.unwrap() {
+        match tokio::time::timeout(WAIT_TIMEOUT, both).await.unwrap() {
             (Ok(client), Ok((server, peer))) => Ok((client, server, peer)),
             (client, server) => {
                 let text = |error: Option<String>| error.unwrap_or_default();
@@ -260,7 +260,7 @@ async fn links_fall_back_to_plaintext_for_members_without_tls() {
         Ok::<_, Box<dyn std::error::Error + Send + Sync>>(stream)
     };
     let both = async { tokio::join!(old, calling) };
-    let (server, client) = tokio::time::timeout(PATIENCE, both).await.unwrap();
+    let (server, client) = tokio::time::timeout(WAIT_TIMEOUT, both).await.unwrap();
     assert!(server.is_ok() && client.is_ok());
 }
 
@@ -286,7 +286,7 @@ async fn plaintext_is_rejected_in_the_protocol_of_the_client() {
                 .is_ok()
         };
         let both = async { tokio::join!(asking, accepting) };
-        tokio::time::timeout(PATIENCE, both).await.unwrap()
+        tokio::time::timeout(WAIT_TIMEOUT, both).await.unwrap()
     };
     let (answer, accepted) = ask(bare(Mode::Require), b"GET / HTTP/1.1\r\n\r\n").await;
     assert!(!accepted && answer.starts_with("HTTP/1.1 400 "), "{answer}");
@@ -331,7 +331,7 @@ async fn certificates_are_replaced_without_closing_connections() {
     accepted.read_exact(&mut [0; 5]).await.unwrap();
     material.revoked.insert(Serial::new(&[7]));
     server.tls.replace(material).unwrap();
-    tokio::time::timeout(PATIENCE, revoked).await.unwrap();
+    tokio::time::timeout(WAIT_TIMEOUT, revoked).await.unwrap();
     assert!(server.link(&agent).await.is_err());
 }
 
@@ -354,7 +354,7 @@ async fn a_server_closes_connections_of_a_retired_ca_only() {
     let (_, _, of_old) = server.link(&client(&old)).await.unwrap();
     let (_, _, of_new) = server.link(&client(&new)).await.unwrap();
     server.tls.replace(new.material(MASTER)).unwrap();
-    let reason = tokio::time::timeout(PATIENCE, server.tls.distrusted(&of_old));
+    let reason = tokio::time::timeout(WAIT_TIMEOUT, server.tls.distrusted(&of_old));
     assert!(reason.await.unwrap().contains("CA"));
     let kept = tokio::time::timeout(Duration::from_millis(10), server.tls.distrusted(&of_new));
     assert!(kept.await.is_err());
@@ -368,7 +368,7 @@ async fn a_server_closes_a_connection_when_its_certificate_expires() {
         params.not_after = (SystemTime::now() + Duration::from_secs(5)).into();
     });
     let (_, _, peer) = server.link(&tls(Mode::Require, short)).await.unwrap();
-    let reason = tokio::time::timeout(PATIENCE, server.tls.distrusted(&peer));
+    let reason = tokio::time::timeout(WAIT_TIMEOUT, server.tls.distrusted(&peer));
     assert!(reason.await.unwrap().contains("expired"));
 }
 

@@ -1,14 +1,14 @@
-//! The master as frameworks are configured with it: `HOST:PORT`, several of them, an address in
-//! ZooKeeper, or a file with one of these.
+//! Parses the master address that a framework is configured with: one or more `HOST:PORT`, a
+//! ZooKeeper URL, or a file that contains one of these.
 
 use caprock_client::Masters;
 use caprock_zookeeper::ZkUrl;
 
-/// Where masters are.
+/// The way in which masters are located.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Address {
     Masters(Masters),
-    /// They are announced there, and may be others each time.
+    /// The masters are registered in ZooKeeper, and may change between lookups.
     ZooKeeper(ZkUrl, Masters),
 }
 
@@ -27,10 +27,10 @@ pub fn to_masters(addresses: &[String]) -> Result<Masters, String> {
     masters.map_err(|error: caprock_client::ClientError| error.to_string())
 }
 
-/// Reads what was given to the driver.
+/// Parses the address that was passed to the driver.
 ///
 /// # Errors
-/// A text for the operator of the framework.
+/// Returns a message for the framework's operator.
 pub fn parse(text: &str) -> Result<Address, String> {
     let text = text.trim();
     if let Some(path) = text.strip_prefix("file://") {
@@ -48,7 +48,7 @@ fn named(text: &str) -> Result<Address, String> {
         let servers = to_masters(&url.servers)?;
         return Ok(Address::ZooKeeper(url, servers));
     }
-    // As libmesos prints addresses: master@10.0.0.1:5050.
+    // libmesos prints addresses as master@10.0.0.1:5050.
     let hosts: Vec<&str> = text
         .split([',', ';'])
         .map(|one| one.trim().trim_start_matches("master@"))
@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn takes_what_frameworks_are_configured_with() {
+    fn framework_style_addresses_are_parsed() {
         let file = std::env::temp_dir().join(format!("caprock-address-{}", std::process::id()));
         std::fs::write(&file, "a:1,b:2\n").unwrap();
         let in_file = format!("file://{}", file.display());
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn says_what_to_write_instead() {
+    fn invalid_address_names_the_expected_form() {
         assert!(parse("zk://a:2181").unwrap_err().contains("HOST:PORT/PATH"));
         for bad in ["", "a", "local", "a:x"] {
             assert!(parse(bad).unwrap_err().contains("10.0.0.1:5050"), "{bad}");

@@ -1,4 +1,4 @@
-//! What a framework is told, in the words of Mesos' `Scheduler` interface.
+//! The callbacks to a framework, named as in Mesos' `Scheduler` interface.
 
 use caprock_proto::mesos::v1::{
     AgentId, ExecutorId, FrameworkId, MasterInfo, Offer, OfferId, TaskStatus,
@@ -29,6 +29,6 @@ pub enum Callback {
         agent_id: AgentId,
         status: i32,
     },
-    /// The last one: the driver is aborted by then.
+    /// The final callback. The driver is already aborted.
     Error(String),
 }

@@ -1,4 +1,4 @@
-//! Calls to the master: one after the other, each until it is answered.
+//! Sends calls to the master in order, and retries each until it is answered.
 
 use std::time::Duration;
 
@@ -12,10 +12,10 @@ use tokio::sync::watch;
 
 use crate::driver::{Request, Shared};
 
-/// Between two attempts while the event stream stands.
+/// The delay between attempts while the event stream is open.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// The subscription of the moment.
+/// The current subscription.
 #[derive(Debug, Clone, Default)]
 pub struct Link {
     /// Grows with each subscription.
@@ -24,7 +24,7 @@ pub struct Link {
     pub scheduler: Option<Scheduler>,
 }
 
-/// A call without more to say.
+/// Builds a call without arguments.
 pub fn of_type(kind: call::Type) -> Call {
     Call {
         r#type: Some(kind.into()),
@@ -32,7 +32,7 @@ pub fn of_type(kind: call::Type) -> Call {
     }
 }
 
-/// Gives offers back.
+/// Builds a DECLINE call.
 pub fn decline(offer_ids: Vec<OfferId>, filters: Option<Filters>) -> Call {
     Call {
         decline: Some(call::Decline { offer_ids, filters }),
@@ -40,7 +40,7 @@ pub fn decline(offer_ids: Vec<OfferId>, filters: Option<Filters>) -> Call {
     }
 }
 
-/// None for an update that nobody waits for: what a master says by itself has no uuid.
+/// Builds the acknowledgement, or `None` for an update from the master, which has no UUID.
 pub fn acknowledge(status: &TaskStatus) -> Option<Call> {
     let uuid = status.uuid.clone().filter(|uuid| !uuid.is_empty())?;
     let acknowledge = call::Acknowledge {
@@ -54,7 +54,7 @@ pub fn acknowledge(status: &TaskStatus) -> Option<Call> {
     })
 }
 
-/// Sends what the framework asks for, until it stops.
+/// Sends the framework's calls until it stops.
 pub async fn send_all(
     shared: &Shared,
     mut requests: UnboundedReceiver<Request>,
@@ -110,11 +110,8 @@ async fn send(shared: &Shared, call: Call, link: &mut watch::Receiver<Link>) {
             // As in libmesos, because the driver could not subscribe with these settings either.
             return shared.fail(format!("updateFramework was refused: {error}"));
         } else {
-            // Messages may get lost, but must not be doubled.
-            tracing::warn!(
-                "{} was not carried out: {error}",
-                call.r#type().as_str_name()
-            );
+            // A message may be lost, but must not be duplicated.
+            tracing::warn!(call = call.r#type().as_str_name(), %error, "a call failed");
             return;
         }
     }

@@ -1,5 +1,5 @@
-//! A scheduler's driver. Two threads belong to it while it runs: one speaks with the masters
-//! ([`crate::session`]), the other one calls the framework, which may take its time.
+//! A scheduler's driver. It runs two threads: one talks to the masters ([`crate::session`]), and
+//! the other calls the framework, whose callbacks may be slow.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
@@ -18,7 +18,7 @@ use crate::life::{Life, Listener, Status};
 use crate::session::Session;
 use crate::{address, calls, session};
 
-/// What the framework gave its driver.
+/// The framework's settings for its driver.
 #[derive(Debug, Clone)]
 pub struct Config {
     pub framework: FrameworkInfo,
@@ -28,11 +28,11 @@ pub struct Config {
     pub credential: Option<Credential>,
 }
 
-/// What goes to the masters, in this order.
+/// A request to the masters. Requests are sent in order.
 #[derive(Debug)]
 pub enum Request {
     Call(Box<Call>),
-    /// The last one.
+    /// The final request.
     Stop {
         teardown: bool,
     },
@@ -43,11 +43,11 @@ pub enum Request {
 pub struct Driver {
     config: Config,
     shared: Arc<Shared>,
-    /// Until it is started.
+    /// Held until the driver is started.
     requests: Mutex<Option<UnboundedReceiver<Request>>>,
 }
 
-/// What the threads of a driver share.
+/// The state that a driver's threads share.
 #[derive(Debug)]
 pub struct Shared {
     pub life: Life<Callback>,
@@ -58,14 +58,14 @@ pub struct Shared {
     pub retired: Notify,
 }
 
-/// What outlives connections.
+/// The offer state, which survives reconnects.
 #[derive(Debug, Default)]
 pub struct Offers {
-    /// Neither used nor rescinded.
+    /// The offers that are neither used nor rescinded.
     pub open: BTreeSet<String>,
-    /// Roles without offers, by the framework's wish.
+    /// The roles that the framework has suppressed.
     pub suppressed: BTreeSet<String>,
-    /// Once the master has given it.
+    /// The framework's ID, once the master has assigned it.
     pub framework_id: Option<FrameworkId>,
     /// The `FrameworkInfo` of the last `updateFramework`.
     pub updated: Option<FrameworkInfo>,
@@ -118,7 +118,7 @@ impl Driver {
     ) -> Result<(), String> {
         let shared = Arc::clone(&self.shared);
         let acknowledges = self.config.implicit_acknowledgements;
-        let failed = |error| format!("no thread can be started: {error}");
+        let failed = |error| format!("cannot start a thread: {error}");
         thread::Builder::new()
             .name("caprock-calls".to_owned())
             .spawn(move || call_framework(&shared, &callbacks, &framework, acknowledges))
@@ -131,19 +131,20 @@ impl Driver {
         session.map(|_| ()).map_err(failed)
     }
 
-    /// Leaves the master: for good, with all tasks, or (`failover`) to come back under the same id.
+    /// Stops the driver. This removes the framework and its tasks, unless `failover` lets it return
+    /// under the same ID.
     pub fn stop(&self, failover: bool) -> Status {
         self.shared.life.stop(|| self.shared.stop(!failover))
     }
 
-    /// No more callbacks. The framework stays known to the master until it is stopped, or the
-    /// process ends.
+    /// Stops all callbacks. The framework stays registered until the driver is stopped or the
+    /// process exits.
     pub fn abort(&self) -> Status {
         self.shared.abort();
         self.shared.life.status()
     }
 
-    /// Waits until somebody stops or aborts it.
+    /// Waits until the driver is stopped or aborted.
     pub fn join(&self) -> Status {
         self.shared.life.join()
     }
@@ -157,7 +158,7 @@ impl Driver {
         status
     }
 
-    /// Uses offers.
+    /// Accepts offers.
     pub fn accept(
         &self,
         offer_ids: Vec<OfferId>,
@@ -186,7 +187,7 @@ impl Driver {
         })
     }
 
-    /// Gives an offer back.
+    /// Declines an offer.
     pub fn decline(&self, offer: OfferId, filters: Option<Filters>) -> Status {
         let offers = vec![offer];
         self.use_offers(&offers);
@@ -253,10 +254,10 @@ impl Driver {
         })
     }
 
-    /// Says that an update has arrived.
+    /// Acknowledges a status update.
     ///
     /// # Errors
-    /// The driver does so by itself.
+    /// With implicit acknowledgements, the driver sends them itself.
     pub fn acknowledge(&self, status: &TaskStatus) -> Result<Status, &'static str> {
         if self.config.implicit_acknowledgements {
             return Err(
@@ -273,7 +274,7 @@ impl Driver {
 }
 
 impl Drop for Driver {
-    /// Java has collected it: its connection ends as if the process did.
+    /// Java has garbage-collected the driver. Its connection closes as if the process had exited.
     fn drop(&mut self) {
         self.shared.stop(false);
     }
@@ -286,9 +287,9 @@ impl Shared {
         self.life.tell(Callback::Error(message));
     }
 
-    /// What is known of offers.
+    /// Locks the offer state.
     pub fn offers(&self) -> MutexGuard<'_, Offers> {
-        // A panic elsewhere leaves them whole.
+        // The state stays consistent after a panic in another thread.
         self.offers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -317,7 +318,7 @@ impl Shared {
     }
 
     fn request(&self, request: Request) {
-        // Nobody reads them after an error, and then there is nobody to tell.
+        // After an error nothing reads the requests, and they can be dropped.
         drop(self.requests.send(request));
     }
 
@@ -332,7 +333,7 @@ impl Shared {
     }
 }
 
-/// Calls the framework until there is nothing more to tell.
+/// Delivers callbacks to the framework until there are no more.
 fn call_framework(
     shared: &Shared,
     callbacks: &mpsc::Receiver<Callback>,
@@ -346,7 +347,7 @@ fn call_framework(
         }
         if matches!(callback, Callback::Error(_)) {
             shared.abort();
-            // It is aborted already: nothing else follows from its failure.
+            // The driver is already aborted, so a failure here has no further effect.
             drop(framework.tell(callback));
             return;
         }
@@ -355,11 +356,11 @@ fn call_framework(
             _ => None,
         };
         if framework.tell(callback).is_err() {
-            tracing::error!("the framework has failed in a callback: its driver is aborted");
+            tracing::error!("a framework callback failed; aborting its driver");
             shared.abort();
             return;
         }
-        // Not if it was aborted meanwhile: the framework may not have stored it.
+        // Do not acknowledge after an abort, because the framework may not have stored the update.
         if let Some(status) = update.filter(|_| is_running()) {
             shared.acknowledge(&status);
         }

@@ -13,12 +13,12 @@ use tokio::time::{Instant, sleep};
 
 use crate::life::{End, Life, Listener, Status};
 
-/// Between attempts to reach the agent.
+/// The delay between attempts to reach the agent.
 const PAUSE: Duration = Duration::from_millis(500);
-/// How long an agent may be away, if it does not say so itself.
+/// The default time to wait for the agent to return.
 const RECOVERY: Duration = Duration::from_secs(15 * 60);
 
-/// What an executor is told, in the words of Mesos' `Executor` interface.
+/// The callbacks to an executor, named as in Mesos' `Executor` interface.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Callback {
     Registered(Box<event::Subscribed>),
@@ -27,7 +27,7 @@ pub enum Callback {
     LaunchTask(Box<TaskInfo>),
     KillTask(TaskId),
     FrameworkMessage(Vec<u8>),
-    /// The last one, as is an error.
+    /// The final callback, like an error.
     Shutdown,
     Error(String),
 }
@@ -44,7 +44,7 @@ enum Request {
 pub struct ExecutorDriver {
     life: Arc<Life<Callback>>,
     requests: UnboundedSender<Request>,
-    /// Until it is started.
+    /// Held until the driver is started.
     unread: Mutex<Option<UnboundedReceiver<Request>>>,
 }
 
@@ -83,7 +83,7 @@ impl ExecutorDriver {
         callbacks: mpsc::Receiver<Callback>,
         requests: UnboundedReceiver<Request>,
     ) -> Result<(), String> {
-        let failed = |error| format!("no thread can be started: {error}");
+        let failed = |error| format!("cannot start a thread: {error}");
         let life = Arc::clone(&self.life);
         thread::Builder::new()
             .name("caprock-calls".to_owned())
@@ -105,28 +105,28 @@ impl ExecutorDriver {
         session.map(|_| ()).map_err(failed)
     }
 
-    /// Ends when the agent has acknowledged what it was told.
+    /// Stops the driver once the agent has acknowledged all updates.
     pub fn stop(&self) -> Status {
         self.life.stop(|| self.request(Request::Stop))
     }
 
-    /// No more callbacks.
+    /// Stops all callbacks.
     pub fn abort(&self) -> Status {
         self.life.abort();
         self.life.status()
     }
 
-    /// Waits until somebody stops or aborts it.
+    /// Waits until the driver is stopped or aborted.
     pub fn join(&self) -> Status {
         self.life.join()
     }
 
-    /// Tells the state of a task.
+    /// Reports the state of a task.
     pub fn update(&self, status: TaskStatus) -> Status {
         self.send(Request::Update(Box::new(status)))
     }
 
-    /// Sends data to the scheduler. It may get lost.
+    /// Sends data to the scheduler. Delivery is best effort.
     pub fn message(&self, data: Vec<u8>) -> Status {
         self.send(Request::Message(data))
     }
@@ -140,7 +140,7 @@ impl ExecutorDriver {
     }
 
     fn request(&self, request: Request) {
-        // Nobody reads them after an error, and then there is nobody to tell.
+        // After an error nothing reads the requests, and they can be dropped.
         drop(self.requests.send(request));
     }
 }
@@ -152,7 +152,7 @@ fn call_executor(
 ) {
     for callback in callbacks {
         let is_last = matches!(callback, Callback::Shutdown | Callback::Error(_));
-        // It is aborted before an error is told, and after it was shut down.
+        // The driver is aborted before an error callback, and after a shutdown callback.
         if matches!(callback, Callback::Error(_)) {
             life.abort();
         } else if life.status() != Status::Running {
@@ -171,7 +171,7 @@ struct Session {
     life: Arc<Life<Callback>>,
     tasks: BTreeMap<String, TaskInfo>,
     updates: Vec<call::Update>,
-    /// The executor has nothing more to say.
+    /// Whether the executor has asked to stop.
     stopping: bool,
 }
 
@@ -185,7 +185,7 @@ impl Session {
         match runtime {
             Ok(runtime) => runtime.block_on(self.follow(&mut requests)),
             Err(error) => {
-                let message = format!("no event loop can be started: {error}");
+                let message = format!("cannot start the event loop: {error}");
                 life.tell(Callback::Error(message));
             }
         }
@@ -208,8 +208,8 @@ impl Session {
         }
     }
 
-    /// None if the agent stays away. Without checkpoints it has forgotten its executors by the time
-    /// it is back.
+    /// Returns `None` if the agent does not return. Without checkpointing, a restarted agent has
+    /// forgotten its executors.
     async fn connect(&self, is_first: bool) -> Option<EventStream<Event>> {
         let waits = is_first || std::env::var("MESOS_CHECKPOINT").is_ok_and(|flag| flag == "1");
         let deadline = Instant::now() + RECOVERY;
@@ -218,16 +218,16 @@ impl Session {
             match self.agent.subscribe(tasks, self.updates.clone()).await {
                 Ok(stream) => return Some(stream),
                 Err(error) if !waits || Instant::now() > deadline => {
-                    tracing::error!("the agent is gone: {error}");
+                    tracing::error!(%error, "the agent did not return");
                     return None;
                 }
-                Err(error) => tracing::warn!("the agent does not answer yet: {error}"),
+                Err(error) => tracing::warn!(%error, "cannot reach the agent; retrying"),
             }
             sleep(PAUSE).await;
         }
     }
 
-    /// Some when the executor is to end; none if the connection did.
+    /// Returns `Some` when the executor must exit, or `None` if the connection closed.
     async fn converse(
         &mut self,
         mut stream: EventStream<Event>,
@@ -243,7 +243,7 @@ impl Session {
                     Ok(Some(event)) => self.take(event, is_first)?,
                     Ok(None) => return None,
                     Err(error) => {
-                        tracing::warn!("the connection to the agent has ended: {error}");
+                        tracing::warn!(%error, "lost the connection to the agent");
                         return None;
                     }
                 },
@@ -251,10 +251,10 @@ impl Session {
                     Some(Request::Update(status)) => self.update(*status).await,
                     Some(Request::Message(data)) => {
                         if let Err(error) = self.agent.message(data.into()).await {
-                            tracing::warn!("a message was lost: {error}");
+                            tracing::warn!(%error, "cannot send a framework message");
                         }
                     }
-                    // The driver is gone, or the framework has nothing more to say.
+                    // The driver was dropped or stopped.
                     Some(Request::Stop) | None => self.stopping = true,
                 },
             }
@@ -270,11 +270,11 @@ impl Session {
         let update = self.agent.new_update(status);
         self.updates.push(update.clone());
         if let Err(error) = self.agent.send_update(update).await {
-            tracing::warn!("an update has to be sent again: {error}");
+            tracing::warn!(%error, "cannot send a status update; it will be resent");
         }
     }
 
-    /// None after an error, which ends the connection.
+    /// Returns `None` after an error, which closes the connection.
     fn take(&mut self, event: Event, is_first: &mut bool) -> Option<()> {
         let is_shutdown = event.r#type() == event::Type::Shutdown;
         if let Some(subscribed) = event.subscribed {

@@ -1,5 +1,5 @@
-//! The border to Java. What is `unsafe` in the project is in this module: symbols that the virtual
-//! machine looks up by name, and the pointer that it gives them.
+//! The JNI boundary. All of the project's `unsafe` code is in this module: the symbols that the JVM
+//! looks up by name, and the pointer that it passes to them.
 
 #![allow(unsafe_code, reason = "native methods are exported, and take pointers")]
 
@@ -23,14 +23,14 @@ use tracing_subscriber::EnvFilter;
 
 use self::classes::Classes;
 
-/// What the jars of Mesos are told: the level of the API, not our own version.
+/// The version reported to the Mesos jars, which is the API level and not Caprock's version.
 const API_VERSION: [i64; 3] = [1, 11, 0];
 
-/// Called by the virtual machine when the library is loaded, on a thread that sees the classes of
-/// the framework. Threads of our own do not, so that all are looked up here.
+/// Called by the JVM when the library is loaded, on a thread that can see the framework's classes.
+/// Our own threads cannot, so all classes are looked up here.
 ///
 /// # Safety
-/// `vm` is the virtual machine that calls.
+/// `vm` must be the calling JVM.
 #[unsafe(no_mangle)]
 pub unsafe extern "system" fn JNI_OnLoad(vm: *mut sys::JavaVM, _: *mut c_void) -> sys::jint {
     // SAFETY: the virtual machine passes itself.
@@ -52,7 +52,8 @@ fn on_load(env: &mut Env<'_>) -> jni::errors::Result<()> {
     env.set_static_field(&library, jni_str!("loaded"), jni_sig!("Z"), loaded)
 }
 
-/// To stderr, as libmesos. `CAPROCK_LOG` takes filters, as the program `caprock` does.
+/// Logs to stderr, as libmesos does. `CAPROCK_LOG` takes the same filters as for the `caprock`
+/// binary.
 fn start_log() {
     let filter = std::env::var("CAPROCK_LOG").ok();
     let filter = filter.and_then(|filter| EnvFilter::try_new(filter).ok());
@@ -62,7 +63,7 @@ fn start_log() {
         .with_ansi(std::io::stderr().is_terminal())
         .with_target(false)
         .try_init();
-    // It fails if the process has one already, which then is the right one.
+    // This fails if the process already has a logger, which is then used.
     drop(started);
 }
 

@@ -1,7 +1,7 @@
-//! `libcaprock_mesos.so`: what Java and Scala frameworks load in the place of libmesos.
+//! `libcaprock_mesos.so`, which Java and Scala frameworks load instead of libmesos.
 //!
-//! Its classes come with the framework (`org.apache.mesos.*`, the jar of Mesos); their native
-//! methods are here. They speak the v1 API, through the Rust SDK:
+//! The classes come with the framework (`org.apache.mesos.*`, in the Mesos jar), and this library
+//! provides their native methods. They use the v1 API through the Rust SDK:
 //!
 //! ```text
 //!   framework (Java) ── MesosSchedulerDriver ── native methods ── jvm/scheduler.rs

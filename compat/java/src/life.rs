@@ -1,11 +1,12 @@
-//! The life of a driver, as Mesos defines it for schedulers and executors: not started, running,
-//! aborted or stopped. Methods of another state do nothing and return it.
+//! The lifecycle of a driver, as Mesos defines it for schedulers and executors: not started,
+//! running, aborted or stopped. A method called in the wrong state does nothing and returns the
+//! state.
 
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::Duration;
 
-/// A process often ends right after `stop()`: what it said before has to arrive first, but not for
-/// ever if there is nobody to hear it.
+/// How long `stop()` waits for pending calls. A process often exits right afterwards, so they must
+/// be delivered first, but the peer may be gone.
 const STOP_MAX: Duration = Duration::from_secs(10);
 
 /// Numbers of Mesos' `Status`.
@@ -21,10 +22,10 @@ pub enum Status {
 #[derive(Debug)]
 pub struct Failed;
 
-/// Who is told, `C` being what there is to tell.
+/// The receiver of callbacks of type `C`.
 pub trait Listener<C>: Send + 'static {
     /// # Errors
-    /// The framework did not take it: the driver is aborted.
+    /// Delivers a callback. If the framework fails, the driver is aborted.
     fn tell(&self, callback: C) -> Result<(), Failed>;
 }
 
@@ -38,9 +39,9 @@ pub struct Life<C> {
 #[derive(Debug)]
 struct State<C> {
     status: Status,
-    /// Everything was said that was to be said.
+    /// Whether all pending calls have been sent.
     ended: bool,
-    /// To the thread that calls the framework, while it is to be called.
+    /// The channel to the callback thread, while callbacks are enabled.
     callbacks: Option<mpsc::Sender<C>>,
 }
 
@@ -59,16 +60,16 @@ impl<C> Default for Life<C> {
 
 impl<C> Life<C> {
     fn lock(&self) -> MutexGuard<'_, State<C>> {
-        // A panic elsewhere leaves it whole.
+        // The state stays consistent after a panic in another thread.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The state it is in.
+    /// Returns the current status.
     pub fn status(&self) -> Status {
         self.lock().status
     }
 
-    /// The first time: it runs, and this is what the framework is to be told.
+    /// Starts the driver on the first call, and returns the receiver of its callbacks.
     pub fn begin(&self) -> Option<mpsc::Receiver<C>> {
         let mut state = self.lock();
         if state.status != Status::NotStarted {
@@ -80,7 +81,7 @@ impl<C> Life<C> {
         Some(callbacks)
     }
 
-    /// Hands something to the framework.
+    /// Queues a callback for the framework.
     pub fn tell(&self, callback: C) {
         if let Some(callbacks) = &self.lock().callbacks {
             // The other end is gone only if the framework has failed.
@@ -88,7 +89,7 @@ impl<C> Life<C> {
         }
     }
 
-    /// No more callbacks. True if it was running.
+    /// Stops all callbacks. Returns whether the driver was running.
     pub fn abort(&self) -> bool {
         let mut state = self.lock();
         let running = state.status == Status::Running;
@@ -101,7 +102,7 @@ impl<C> Life<C> {
         running
     }
 
-    /// Stops it, and waits until what `last` asks for is done.
+    /// Stops the driver, and waits until the final request that `last` sends is done.
     pub fn stop(&self, last: impl FnOnce()) -> Status {
         let mut state = self.lock();
         let before = state.status;
@@ -113,14 +114,14 @@ impl<C> Life<C> {
         last();
         self.changed.notify_all();
         self.wait_for_end(state);
-        // As libmesos: the caller learns that it was aborted before.
+        // As in libmesos, the caller learns that it was aborted before.
         match before {
             Status::Aborted => Status::Aborted,
             _ => Status::Stopped,
         }
     }
 
-    /// Waits until somebody stops or aborts it.
+    /// Waits until the driver is stopped or aborted.
     pub fn join(&self) -> Status {
         let running = |state: &mut State<C>| state.status == Status::Running;
         let state = self.changed.wait_while(self.lock(), running);
@@ -137,18 +138,18 @@ impl<C> Life<C> {
         let waited = self.changed.wait_timeout_while(state, STOP_MAX, open);
         let (state, _) = waited.unwrap_or_else(PoisonError::into_inner);
         if !state.ended {
-            tracing::warn!("stopped, but nobody has answered the last calls");
+            tracing::warn!("stopped before the last calls were answered");
         }
     }
 
-    /// Everything was said; who waits for that goes on.
+    /// Records that all calls were sent, and wakes the waiters.
     pub fn end(&self) {
         self.lock().ended = true;
         self.changed.notify_all();
     }
 }
 
-/// Ends a life when dropped, also if its thread panics.
+/// Ends the lifecycle when dropped, even if its thread panics.
 #[derive(Debug)]
 pub struct End<'a, C>(pub &'a Life<C>);
 
@@ -163,7 +164,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn methods_of_another_state_do_nothing() {
+    fn method_in_the_wrong_state_does_nothing() {
         let life = Life::<i32>::default();
         assert_eq!(life.stop(|| panic!("it does not run")), Status::NotStarted);
         assert_eq!(life.join(), Status::NotStarted);
@@ -184,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn who_stops_waits_for_the_last_words() {
+    fn stop_waits_for_pending_calls() {
         let life = Life::<i32>::default();
         drop(life.begin());
         std::thread::scope(|scope| {

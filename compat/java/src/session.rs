@@ -21,11 +21,11 @@ use crate::calls::{self, Link};
 use crate::driver::{Config, Request, Shared};
 use crate::life::{End, Status};
 
-/// How long the framework is not told that there is no master. As long as libmesos' session with
-/// ZooKeeper lasts.
+/// How long a lost master is hidden from the framework. This equals libmesos' ZooKeeper session
+/// timeout.
 const UNNOTICED: Duration = Duration::from_secs(10);
 
-/// Between attempts to subscribe; each one asks all masters.
+/// The delay between attempts to subscribe. Each attempt tries all masters.
 pub const PAUSE_MIN: Duration = Duration::from_millis(50);
 pub const PAUSE_MAX: Duration = Duration::from_secs(2);
 
@@ -65,7 +65,7 @@ impl Session {
         }
     }
 
-    /// Until the framework stops it, or an error ends it. Blocks its thread.
+    /// Runs until the framework stops it or an error occurs, blocking its thread.
     pub fn run(mut self, requests: UnboundedReceiver<Request>) {
         let shared = Arc::clone(&self.shared);
         let _end = End(&shared.life);
@@ -82,7 +82,7 @@ impl Session {
             }),
             Err(error) => self
                 .shared
-                .fail(format!("no event loop can be started: {error}")),
+                .fail(format!("cannot start the event loop: {error}")),
         }
     }
 
@@ -101,8 +101,8 @@ impl Session {
             if self.shared.life.status() == Status::Aborted {
                 return;
             }
-            tracing::warn!("the connection to {address} has ended: {reason}");
-            // They are void: either their leader is gone, or it takes them back itself.
+            tracing::warn!(%address, %reason, "lost the connection to the master");
+            // The offers are invalid, because their leader is gone or will rescind them itself.
             for offer in std::mem::take(&mut self.shared.offers().open) {
                 self.shared
                     .life
@@ -161,7 +161,8 @@ impl Session {
             .set_offer_constraints(offers.constraints.clone());
     }
 
-    /// Hands events on until the stream ends; says why it did. None after an ERROR event.
+    /// Forwards events until the stream closes, and returns the reason, or `None` after an ERROR
+    /// event.
     async fn read(&mut self, mut stream: EventStream<Event>) -> Option<String> {
         loop {
             match stream.next().await {
@@ -176,7 +177,7 @@ impl Session {
                     }
                     self.take(event, stream.address());
                 }
-                Ok(None) => return Some("the master has closed it".to_owned()),
+                Ok(None) => return Some("the master closed the stream".to_owned()),
                 Err(error) => return Some(error.to_string()),
             }
         }
@@ -194,7 +195,7 @@ impl Session {
             return self.offered(offers.offers);
         }
         let callback = if let Some(rescind) = event.rescind {
-            // Those of an earlier stream are rescinded already.
+            // Offers from an earlier stream are already rescinded.
             let known = self.shared.offers().open.remove(&rescind.offer_id.value);
             known.then_some(Callback::OfferRescinded(rescind.offer_id))
         } else if let Some(update) = event.update {
@@ -208,7 +209,7 @@ impl Session {
         } else if let Some(failure) = event.failure {
             failed(failure)
         } else {
-            // Heartbeats, and what Mesos' drivers know no callback for.
+            // Ignore heartbeats, and events for which Mesos' drivers have no callback.
             None
         };
         if let Some(callback) = callback {
@@ -218,7 +219,7 @@ impl Session {
 
     fn subscribed(&mut self, subscribed: event::Subscribed, address: &str) {
         let id = subscribed.framework_id;
-        tracing::info!("framework {id} is subscribed at {address}");
+        tracing::info!(framework = %id, %address, "subscribed");
         self.scheduler.set_framework_id(id.clone());
         self.shared.offers().framework_id = Some(id.clone());
         let scheduler = self.scheduler.clone();
@@ -253,7 +254,7 @@ impl Session {
 /// Retries until a master accepts the subscription. Also returns whether it received the view.
 ///
 /// # Errors
-/// A refusal, which would come again.
+/// Fails on a permanent rejection.
 async fn subscribe(
     scheduler: &mut Scheduler,
     address: &Address,
@@ -269,7 +270,7 @@ async fn subscribe(
             },
             Err(reason) => reason,
         };
-        tracing::warn!("no master takes the framework yet: {reason}");
+        tracing::warn!(%reason, "cannot subscribe; retrying");
         sleep(pause).await;
         pause = (pause * 2).min(PAUSE_MAX);
     }

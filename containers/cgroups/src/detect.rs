@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_mounted_on_top_is_seen() {
+    fn topmost_mount_is_detected() {
         let mounts = "\
 30 28 0:26 / /sys/fs/cgroup rw - cgroup2 cgroup2 rw
 31 30 0:26 /container /sys/fs/cgroup rw - cgroup2 cgroup2 rw

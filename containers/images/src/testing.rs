@@ -261,7 +261,7 @@ pub struct Answer {
 pub enum Then {
     #[default]
     Whole,
-    /// The connection breaks after so many bytes of the body.
+    /// The connection breaks after this many bytes of the body.
     Break(usize),
     /// The response stalls after this many bytes.
     Stall(usize),

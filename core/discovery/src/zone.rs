@@ -7,7 +7,7 @@ use crate::name::{self, Key};
 use crate::view::Port;
 use crate::{Catalog, Entry};
 
-/// Maximum number of records in an answer. So many SRV records fit into one TCP message.
+/// The maximum number of records in an answer. This many SRV records fit into one TCP message.
 pub(crate) const RECORDS_MAX: usize = 500;
 /// The label below which every IP address has a name. A name that encodes its address still
 /// resolves when a client has cached the SRV record of an instance that has left since.

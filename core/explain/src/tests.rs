@@ -234,7 +234,7 @@ fn task_answer_reports_waiting_for_the_agent() {
 }
 
 #[test]
-fn a_simulation_shows_what_a_change_does() {
+fn simulation_shows_the_effect_of_a_change() {
     let sets = ["quota.ci.cpus=0".to_owned(), "quota.ci.mem=0".to_owned()];
     let result = simulate(&cluster(), &sets, Start::default()).unwrap();
     let of = |name: &str| result.shares.iter().find(|line| line.name == name).unwrap();

@@ -9,8 +9,9 @@ use caprock_proto::mesos::v1::scheduler;
 use caprock_registry::Registry;
 
 use crate::config::Config;
-use crate::effect::{Effect, Effects, LogLevel, Reply};
+use crate::effect::{Effect, Effects, Reply};
 use crate::input::{AgentSessionId, RequestId, SessionId, TimerKey};
+use crate::log_line::LogLine;
 use crate::metrics::Counters;
 
 /// The context passed to every handler during a step.
@@ -55,17 +56,7 @@ impl StepContext<'_> {
         self.out.push(Effect::Wake { at, key });
     }
 
-    pub fn info(&mut self, text: String) {
-        self.out.push(Effect::Log {
-            level: LogLevel::Info,
-            text,
-        });
-    }
-
-    pub fn warn(&mut self, text: String) {
-        self.out.push(Effect::Log {
-            level: LogLevel::Warn,
-            text,
-        });
+    pub fn log(&mut self, line: LogLine) {
+        self.out.push(Effect::Log(Box::new(line)));
     }
 }

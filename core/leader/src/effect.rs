@@ -8,6 +8,7 @@ use caprock_proto::caprock::{registry::Entry, session};
 use caprock_proto::mesos::v1::scheduler;
 
 use crate::input::{AgentSessionId, ProposalId, RequestId, SessionId, TimerKey};
+use crate::log_line::LogLine;
 
 /// The effects of one step.
 pub type Effects = Vec<Effect>;
@@ -41,14 +42,7 @@ pub enum Effect {
     /// same key does not replace an earlier one.
     Wake { at: Millis, key: TimerKey },
     /// Write a message to the process log.
-    Log { level: LogLevel, text: String },
-}
-
-/// The level of an [`Effect::Log`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LogLevel {
-    Info,
-    Warn,
+    Log(Box<LogLine>),
 }
 
 /// The reason for rejecting a subscription. The scheduler receives it in the ERROR event.

@@ -7,14 +7,15 @@ use crate::context::StepContext;
 use crate::frameworks::removal::failover_timeout;
 use crate::input::TimerKey;
 use crate::log_age::{Election, LogAge};
+use crate::log_line::LogLine;
 use crate::state::LeaderState;
 
 impl LeaderState {
     pub(crate) fn elected(&mut self, cx: &mut StepContext<'_>) {
-        cx.info(format!(
-            "Leading since term {} as master {}",
-            self.term, self.master.id
-        ));
+        cx.log(
+            LogLine::info("took over the cluster")
+                .detail(format!("term {}, master {}", self.term, self.master.id)),
+        );
         self.proposals.log_age = LogAge::since(Election {
             at: cx.now,
             index: cx.registry.applied(),

@@ -104,8 +104,8 @@ pub enum Input {
     },
     /// This member is no longer the leader, or cannot prove that it is. All sessions are closed.
     Deposed,
-    /// A SUBSCRIBE call. The shell has chosen the session and its stream id, and
-    /// answers 200 with the stream only when told so by [`crate::Reply::Stream`].
+    /// A SUBSCRIBE call. The shell has chosen the session and stream ID, and responds with 200 and
+    /// the stream only after [`crate::Reply::Stream`].
     Subscribe {
         request: RequestId,
         caller: Caller,
@@ -161,7 +161,7 @@ pub enum Input {
         proposal: ProposalId,
         result: Result<Applied, ProposalFailure>,
     },
-    /// The time that a [`crate::Effect::Wake`] asked for has come.
+    /// A timer that was set with [`crate::Effect::Wake`] has fired.
     Timer(TimerKey),
 }
 

@@ -44,6 +44,7 @@ mod ids;
 mod input;
 mod invariants;
 mod log_age;
+mod log_line;
 mod metrics;
 mod migration;
 mod offers;
@@ -63,12 +64,13 @@ use caprock_registry::Registry;
 pub use allocate::explain::{cluster_view_of, task_facts};
 pub use caprock_model::scheduler_view::MOVED;
 pub use config::Config;
-pub use effect::{Effect, Effects, LogLevel, Reply, SubscribeError};
+pub use effect::{Effect, Effects, Reply, SubscribeError};
 pub use frameworks::sessions::driver_key;
 pub use input::{
     AgentSessionId, Applied, Caller, Input, Now, ProposalFailure, ProposalId, ProposedEntry,
     RequestId, SessionId, Term, TimerKey,
 };
+pub use log_line::{LogLevel, LogLine};
 pub use migration::{MigrationStep, imported_report};
 pub use operator::caller::was_carried_out;
 pub use tasks::stop_delay::{STOP_DELAY_LABEL, STOP_DELAY_MAX};

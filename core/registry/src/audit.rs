@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_keeps_its_wall_clock_time_once_all_members_do() {
+    fn audit_record_keeps_its_wall_clock_time_once_all_members_support_it() {
         for (revision, expected) in [(4, 7), (5, 3_600_007)] {
             let mut entry = audited("quota");
             entry.audit[0].time_ms = 3_600_007;

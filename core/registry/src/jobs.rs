@@ -1,5 +1,5 @@
-//! Records of the framework behind `caprock job`. It runs in whichever member leads, and keeps here
-//! what the next one has to know; what they say is its own affair (`caprock-jobs`).
+//! Records of the framework behind `caprock job`. It runs in the current leader, and stores here
+//! what the next leader needs. The contents are opaque; see `caprock-jobs`.
 
 use std::sync::Arc;
 
@@ -34,7 +34,7 @@ impl Registry {
         match record.value.is_empty() {
             true => self.jobs.remove_mut(record.key.as_str()),
             false => {
-                // What was decoded shares its memory with the whole entry.
+                // Copy the value, because decoded bytes keep the whole entry in memory.
                 let value = Bytes::copy_from_slice(&record.value);
                 self.jobs.insert_mut(record.key.as_str().into(), value);
                 true

@@ -92,16 +92,16 @@ pub type LogIndex = u64;
 /// The format version of the entries and records that this build writes. It cannot read newer ones.
 pub const FORMAT: u32 = 1;
 
-/// Counts what entries of this format can say more than in the first version; see [`to_revision`].
+/// The revision of the entry format, which increases with each addition; see [`to_revision`].
 pub const REVISION: u32 = 5;
 
 /// The first revision whose members record which scheduler instance has subscribed.
 pub const SCHEDULER_FENCE_REVISION: u32 = 5;
 
-/// The revision from which on members know the records of jobs. None may be written before.
+/// The first revision that supports job records. They must not be written earlier.
 pub const JOBS_REVISION: u32 = 2;
 
-/// The revision from which on members know authorities, join tokens and certificates.
+/// The first revision that supports CAs, join tokens and certificates.
 pub const IDENTITY_REVISION: u32 = 3;
 
 /// The revision from which on members enforce the name in a join token, and do not identify an

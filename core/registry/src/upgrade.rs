@@ -1,13 +1,12 @@
-//! Formats of entries and snapshots: what is older is brought up to date here, what is newer
-//! is refused, so that a member that is behind in its version stops instead of diverging. Within a
-//! format, a leader writes what the oldest member understands.
+//! Versions of entries and snapshots. Older formats are upgraded here and newer ones are rejected,
+//! so that an outdated member stops instead of diverging. Within a format, a leader writes only
+//! what the oldest member supports.
 
 use caprock_proto::caprock::registry::{Entry, entry::Command};
 
 use crate::{FORMAT, SCHEDULER_FENCE_REVISION};
 
-/// An entry that this build cannot apply. The member must not go on: others may have
-/// applied it.
+/// An entry that this build cannot apply. The member must stop, because others may have applied it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unsupported {
     #[error("format {found} of the log is newer than {FORMAT}, the newest that this build knows")]
@@ -18,8 +17,8 @@ pub enum Unsupported {
     UnknownCommand,
 }
 
-/// Whether this build can read the format. There has been no other than the first, so an
-/// entry or a record needs no change; a second format gets its conversion here.
+/// Checks that this build can read the format. Only one format exists so far; the conversion for a
+/// second one belongs here.
 pub(crate) fn check_format(format: u32) -> Result<(), Unsupported> {
     match format {
         0 => Err(Unsupported::NoFormat),
@@ -33,8 +32,8 @@ pub(crate) fn check_entry(entry: &Entry) -> Result<(), Unsupported> {
     check_format(entry.format)
 }
 
-/// Takes away from an entry what members of this revision would not understand, and so apply in
-/// another way than the others:
+/// Removes from an entry what members of this revision do not support, and would therefore apply
+/// differently:
 ///
 /// | Revision | Members know |
 /// |---|---|

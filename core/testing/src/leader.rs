@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use caprock_leader::{
-    AgentSessionId, Applied, Caller, Config, Effect, Effects, Input, Leader, ProposalFailure,
-    ProposalId, Reply, RequestId, SessionId, TimerKey,
+    AgentSessionId, Applied, Caller, Config, Effect, Effects, Input, Leader, LogLine,
+    ProposalFailure, ProposalId, Reply, RequestId, SessionId, TimerKey,
 };
 use caprock_model::{AgentCapabilities, AgentId, DurationMs, Millis, Resources};
 use caprock_proto::caprock::registry::{CreateCluster, Entry, entry::Command};
@@ -452,10 +452,13 @@ impl LeaderRig {
         agents.filter(|agent| !agent.is_reachable()).count()
     }
 
-    /// Counts the log messages that contain this text.
+    /// Counts the log lines whose message or detail contains this text.
     pub fn logged(&self, part: &str) -> usize {
+        let has_part = |line: &LogLine| {
+            line.message.contains(part) || line.detail.as_ref().is_some_and(|it| it.contains(part))
+        };
         let logs = self.effects.iter();
-        logs.filter(|effect| matches!(effect, Effect::Log { text, .. } if text.contains(part)))
+        logs.filter(|effect| matches!(effect, Effect::Log(line) if has_part(line)))
             .count()
     }
 

@@ -31,7 +31,7 @@ impl StoredView {
     pub fn load(path: PathBuf) -> Self {
         let bytes = fs::read(&path).unwrap_or_else(|error| {
             if error.kind() != ErrorKind::NotFound {
-                tracing::warn!(?path, %error, "cannot read the view of a driver");
+                tracing::warn!(?path, %error, "cannot read a driver's task state");
             }
             Vec::new()
         });
@@ -96,7 +96,7 @@ impl StoredView {
         if let Err(error) = &written {
             self.budget = 0;
             if !self.write_failed {
-                tracing::warn!(path = ?self.path, %error, "cannot store the view of a driver");
+                tracing::warn!(path = ?self.path, %error, "cannot store a driver's task state");
             }
         }
         self.write_failed = written.is_err();

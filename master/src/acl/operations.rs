@@ -77,7 +77,7 @@ impl Operations<'_> {
         self.allows(Action::ResizeVolumes, Some(role_of(volume)))
     }
 
-    /// Why the operation of an ACCEPT is not allowed, if so. Launches are not judged here.
+    /// Returns why an operation of an ACCEPT is denied, if it is. Launches are checked elsewhere.
     pub fn refusal(&self, operation: &Operation) -> Option<String> {
         let (allowed, what) = match operation.r#type() {
             Type::Reserve => {

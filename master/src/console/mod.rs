@@ -120,7 +120,7 @@ impl Reader {
             build(&self)
         });
         built.await.unwrap_or_else(|error| {
-            tracing::error!(%error, "a read of the console failed");
+            tracing::error!(%error, "cannot serve a console request");
             let status = StatusCode::INTERNAL_SERVER_ERROR;
             Err(Box::new(reply::status_line(status)))
         })

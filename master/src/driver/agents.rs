@@ -32,9 +32,9 @@ pub struct AgentStream {
 pub struct Stamp {
     /// The epoch of the cluster.
     pub epoch: u64,
-    /// The term that this member leads, or the highest that it knows.
+    /// The term of this member's leadership, or else the highest that it knows.
     pub term: u64,
-    /// Its member id if it leads, or 0.
+    /// Its member ID if it is the leader, or 0.
     pub leader_id: u64,
 }
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use caprock_leader::{
-    AgentSessionId, Caller, Effect, Effects, Input, Leader, LeaderView, LogLevel, Reply, RequestId,
-    SessionId, Term, TimerKey,
+    AgentSessionId, Caller, Effect, Effects, Input, Leader, LeaderView, LogLevel, LogLine, Reply,
+    RequestId, SessionId, Term, TimerKey,
 };
 use caprock_master_api::NO_LEADER;
 use caprock_model::Millis;
@@ -493,7 +493,7 @@ impl Driver {
     }
 
     fn elected(&mut self, term: Term, serial: u64) {
-        tracing::info!(term, "this member leads");
+        tracing::info!(term, "this member is serving as the leader");
         self.term = Some(term);
         self.serial = serial;
         self.is_new_leader = true;
@@ -535,7 +535,7 @@ impl Driver {
         self.term.unwrap_or_else(|| self.store.status().term)
     }
 
-    /// Tells agents that this member does not lead, and who does.
+    /// Tells agents that this member is not the leader, and which one is.
     fn leader_notice(&self) -> session::Standing {
         let patience = self.settings.agent_ping_timeout * self.settings.max_agent_ping_timeouts;
         let leader = match &*self.leadership.borrow() {
@@ -617,14 +617,7 @@ impl Driver {
                 self.agents.remove(session);
             }
             Effect::Wake { at, key } => self.timers.add(at, key),
-            Effect::Log {
-                level: LogLevel::Info,
-                text,
-            } => tracing::info!("{text}"),
-            Effect::Log {
-                level: LogLevel::Warn,
-                text,
-            } => tracing::warn!("{text}"),
+            Effect::Log(line) => log(*line),
         }
     }
 
@@ -667,5 +660,22 @@ fn warn_of_newer_epoch(hello: &session::Hello, epoch: u64) {
             "agent has seen a newer epoch: the cluster was recovered without this member, and \
              agents reject its orders; stop this member"
         );
+    }
+}
+
+/// Writes a line from the leader's state machine to the process log. Unset fields are omitted.
+fn log(line: LogLine) {
+    let LogLine {
+        level,
+        message,
+        agent,
+        framework,
+        task,
+        count,
+        detail,
+    } = line;
+    match level {
+        LogLevel::Info => tracing::info!(agent, framework, task, count, detail, "{message}"),
+        LogLevel::Warn => tracing::warn!(agent, framework, task, count, detail, "{message}"),
     }
 }

@@ -55,7 +55,7 @@ pub enum Undelivered {
     TooSlow,
     /// The scheduler has gone.
     Gone,
-    /// There is no such session any more.
+    /// The session no longer exists.
     Unknown,
 }
 

@@ -15,9 +15,9 @@ use super::notice::{self, Notice};
 use crate::context::Master;
 
 const TICK: Duration = Duration::from_secs(1);
-/// A problem must be present, or absent, in so many checks in a row.
+/// The number of consecutive checks in which a problem must be present, or absent.
 const CHECKS: u32 = 3;
-/// A member that has not answered for so long is down.
+/// The time without a response after which a member counts as down.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 /// Reading all certificates takes too long for every check.
 const CERTIFICATES_INTERVAL: Duration = Duration::from_secs(30);

@@ -18,7 +18,7 @@ const RETRY: Duration = Duration::from_millis(100);
 enum Previous {
     Unknown,
     Other(LastContact),
-    /// This member led until so long ago.
+    /// This member was the leader until this long ago.
     Itself(Duration),
 }
 

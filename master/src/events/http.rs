@@ -22,7 +22,7 @@ const POLL: Duration = Duration::from_millis(200);
 const HEARTBEAT: Duration = Duration::from_secs(2);
 /// A member that is cut off ends its streams after this time, so that clients try another one.
 const LEADERLESS_MAX: Duration = Duration::from_secs(5);
-/// A client that does not read for so long is disconnected.
+/// The time after which a client that is not reading is disconnected.
 const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 const STREAMS_MAX: usize = 1_000;
 

@@ -25,7 +25,7 @@ const LEASE_POLL: Duration = Duration::from_millis(5);
 /// What to do with a request.
 #[derive(Debug)]
 pub enum Decision {
-    /// Handle it: this member leads.
+    /// Handle it, because this member is the leader.
     Handle,
     /// Forward it to the leader through the gateway.
     Forward,

@@ -20,7 +20,7 @@ const LAG_ENTRIES_MAX: u64 = 200;
 pub struct Limits {
     pub fsync: Duration,
     pub loop_delay: Duration,
-    /// The minimum time for which a leader leads.
+    /// The minimum tenure of a leader.
     pub tenure: Duration,
 }
 

@@ -57,7 +57,8 @@ pub(super) async fn key(master: &Master, id: &Bytes) -> Result<UnlockKey, Secret
         }
     }
     while let Some(answer) = answers.next().await {
-        let answer = answer.inspect_err(|error| tracing::debug!(error, "cannot fetch a key"));
+        let answer =
+            answer.inspect_err(|error| tracing::debug!(error, "cannot fetch a secrets key"));
         let key = answer.ok().and_then(|it| UnlockKey::from_bytes(&it.key));
         if let Some(key) = key.filter(|key| key_id(key) == id) {
             master.secrets.add(&key)?;

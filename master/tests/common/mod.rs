@@ -102,7 +102,7 @@ impl Cluster {
             .find(|master| master.id == id)
             .unwrap();
         if let Some(runtime) = master.runtime.take() {
-            // Not on a thread of the test's own runtime, which must not block.
+            // Use a separate thread, because the test's own runtime must not block.
             let end = move || runtime.shutdown_timeout(TIMEOUT);
             self.ending.push(std::thread::spawn(end));
         }
@@ -124,7 +124,7 @@ impl Cluster {
     }
 }
 
-/// An address that nobody listens at, and that no other test is given.
+/// Returns an unused address that no other test receives.
 pub fn free_address() -> SocketAddr {
     let port = caprock_local_cluster::free_ports(1).unwrap()[0];
     SocketAddr::from(([127, 0, 0, 1], port))

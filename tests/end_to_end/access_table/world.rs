@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use caprock_identity::CertificateDir;
 use caprock_tests::cluster::{free_ports, test_dir};
 use caprock_tests::process::binary;
-use caprock_tests::wait::PATIENCE;
+use caprock_tests::wait::WAIT_TIMEOUT;
 use caprock_tests::{Cluster, Process, eventually};
 use caprock_tls::{Connector, Material, Mode, Role, Tls};
 use http_body_util::{BodyExt, Full};
@@ -294,7 +294,7 @@ impl Link {
 
     /// Sends a request. Returns its outcome, and the HTTP status.
     pub async fn send(&self, sample: &Sample) -> Result<(Outcome, u16)> {
-        let response = tokio::time::timeout(PATIENCE, self.request(sample)?).await??;
+        let response = tokio::time::timeout(WAIT_TIMEOUT, self.request(sample)?).await??;
         let grpc = response.headers().get("grpc-status");
         let status = response.status().as_u16();
         let outcome = match (status, grpc.map(http::HeaderValue::as_bytes)) {

@@ -94,7 +94,7 @@ async fn cause_of(child: &mut Child) -> io::Error {
     )
 }
 
-/// Receives a terminal, which may block briefly.
+/// Receives a terminal's file descriptor on a blocking thread, because that may block briefly.
 async fn take(stream: UnixStream) -> io::Result<File> {
     let taken = tokio::task::spawn_blocking(move || console::receive(&stream)).await;
     Ok(taken.map_err(io::Error::other)??.into())

@@ -137,7 +137,7 @@ fn zips_of_all_methods_can_be_extracted_repeatedly() {
     }
 }
 
-/// A file, a hard link and a symbolic link to it, in a directory that nobody may change.
+/// A file, a hard link and a symbolic link to it, in a read-only directory.
 fn tar_with_links() -> Vec<u8> {
     let mut builder = tar::Builder::new(Vec::new());
     let mut dir = tar::Header::new_gnu();
@@ -186,7 +186,7 @@ fn sparse_files_are_expanded() {
     let (sandbox, source) = sandbox_and_source();
     let mut builder = tar::Builder::new(Vec::new());
     let packed = [
-        // As the tar of macOS writes it.
+        // This is the form that macOS tar writes.
         ("d/GNUSparseFile.0/a", "2\n1000\n3\n2000\n0\n", "abc"),
         ("d/GNUSparseFile.0/b", "2\n0\n2\n1998\n2\n", "0123"),
     ];
@@ -276,7 +276,7 @@ fn empty_archive_is_accepted() {
 }
 
 #[test]
-fn a_link_of_one_archive_leads_no_other_out_of_the_sandbox() {
+fn symlink_from_one_archive_cannot_let_another_escape_the_sandbox() {
     let (parent, source) = sandbox_and_source();
     let sandbox = parent.path().join("sandbox");
     fs::create_dir(&sandbox).unwrap();

@@ -15,7 +15,7 @@ pub const MASTERS: &str = "new-cluster.token";
 pub const AGENTS: &str = "agents.token";
 
 const LIFETIME: Duration = Duration::from_secs(60 * 60);
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// The flags of a process that joins with a token.
@@ -51,7 +51,7 @@ pub async fn prepare(dir: &Path, masters: &[String], agents: usize) -> anyhow::R
         };
         match made {
             Ok(own) => return operator::share_own(Some(own)),
-            Err(error) if started.elapsed() > PATIENCE => return Err(error),
+            Err(error) if started.elapsed() > WAIT_TIMEOUT => return Err(error),
             Err(_) => tokio::time::sleep(PAUSE).await,
         }
     }

@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_job_a_list_or_documents() {
+    fn file_holds_one_job_a_list_or_several_documents() {
         let count = |text: &str| parse(text, "me").unwrap().len();
         assert_eq!(count("name: a\ncommand: x\n"), 1);
         assert_eq!(

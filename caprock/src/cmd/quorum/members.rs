@@ -1,4 +1,4 @@
-//! Adds, promotes and removes members while the cluster works.
+//! Adds, promotes and removes members of a running cluster.
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -8,7 +8,7 @@ use caprock_proto::caprock::admin::Member;
 
 use super::status::vote_change;
 use crate::cli::Target;
-use crate::cmd::patience::{PAUSE, patiently};
+use crate::cmd::retry::{PAUSE, with_retries};
 use crate::output::{self, Format};
 
 /// An unchanged reason to wait is printed again after this time.
@@ -43,7 +43,7 @@ pub async fn add(
     wait: Option<Duration>,
 ) -> anyhow::Result<Vec<Member>> {
     let admin = Admin::new(target.masters.clone());
-    let added = patiently(target, async || {
+    let added = with_retries(target, async || {
         admin.add_member(id, address.to_owned()).await
     });
     let members = added.await?;
@@ -71,7 +71,7 @@ pub async fn add(
     }
 }
 
-/// Gives a member a vote; tries again while it is catching up.
+/// Promotes a learner, retrying while it is catching up.
 pub async fn promote(target: &Target, id: u64, force: bool) -> Result<Vec<Member>, ClientError> {
     let admin = Admin::new(target.masters.clone());
     let started = Instant::now();
@@ -87,10 +87,10 @@ pub async fn promote(target: &Target, id: u64, force: bool) -> Result<Vec<Member
     }
 }
 
-/// Removes a member; a leader hands leadership over first.
+/// Removes a member. A leader transfers leadership first.
 pub async fn remove(target: &Target, id: u64, force: bool) -> anyhow::Result<Vec<Member>> {
     let admin = Admin::new(target.masters.clone());
-    let status = patiently(target, async || {
+    let status = with_retries(target, async || {
         let leader = admin.leader_address().await?;
         admin.status(&leader).await
     });
@@ -98,10 +98,10 @@ pub async fn remove(target: &Target, id: u64, force: bool) -> anyhow::Result<Vec
     let voters = status.members.iter().filter(|member| member.voter).count();
     let leads = status.leader.is_some_and(|leader| leader.member_id == id);
     if leads && voters > 1 {
-        eprintln!("member {id} leads: it hands over first");
-        patiently(target, async || admin.transfer_leader(None).await).await?;
+        eprintln!("member {id} is the leader; transferring leadership first");
+        with_retries(target, async || admin.transfer_leader(None).await).await?;
     }
-    Ok(patiently(target, async || admin.remove_member(id, force).await).await?)
+    Ok(with_retries(target, async || admin.remove_member(id, force).await).await?)
 }
 
 fn is_passing(error: &ClientError) -> bool {
@@ -116,7 +116,7 @@ fn text(error: &ClientError) -> String {
     }
 }
 
-/// Prints what the command waits for: at each change, and again after a while.
+/// Prints what the command is waiting for, on each change and periodically.
 #[derive(Default)]
 struct Progress {
     told: Option<(String, Instant)>,

@@ -1,4 +1,4 @@
-//! `caprock quorum recover`: makes a new cluster from the data of one member that survived.
+//! `caprock quorum recover`: creates a new cluster from the data of one surviving member.
 
 use std::process::ExitCode;
 
@@ -8,7 +8,7 @@ use serde::Serialize;
 use crate::cli::RecoverFlags;
 use crate::output::{self, Fact, Format};
 
-/// How many uncertain entries are listed; of the others only the number is shown.
+/// The maximum number of uncertain entries that are listed. The rest are only counted.
 const LISTED: usize = 20;
 
 /// What a recovery would do, or did.
@@ -59,9 +59,9 @@ pub fn run(flags: &RecoverFlags) -> anyhow::Result<ExitCode> {
             output::print_one(&plan)?;
         } else {
             println!(
-                "\nNothing was changed. If other members survived, look at their directories too, \
-                 and take\nthe one whose log ends at the highest term and index. To carry it out: \
-                 the same with --yes"
+                "\nNothing was changed. If other members survived, check their directories too, \
+                 and use\nthe one whose log ends at the highest term and index. To recover, \
+                 repeat with --yes."
             );
         }
         return Ok(ExitCode::SUCCESS);
@@ -73,10 +73,10 @@ pub fn run(flags: &RecoverFlags) -> anyhow::Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     }
     println!(
-        "\nDone: member {} is the only one of the cluster, in epoch {}, going on at index {}.\n\
-         The directory as it was: {}\n\
-         Start it as always. Never start the dropped members with their old directories; take\n\
-         their machines in with an empty --data-dir, a new --id and `caprock quorum add`.",
+        "\nDone: member {} is the only member of the cluster, in epoch {}, continuing at index \
+         {}.\nCopy of the previous directory: {}\nStart the member as usual. Never start the \
+         dropped members with their old directories; add\ntheir machines with an empty \
+         --data-dir, a new --id and `caprock quorum add`.",
         recovered.member_id,
         recovered.epoch,
         recovered.index,
@@ -132,11 +132,7 @@ fn uncertain(entry: &TailEntry) -> Uncertain {
 }
 
 fn show(plan: &Plan) -> anyhow::Result<()> {
-    let role = if plan.led {
-        "it led that term"
-    } else {
-        "it followed"
-    };
+    let role = if plan.led { "leader" } else { "follower" };
     let dropped: Vec<String> = plan
         .dropped_members
         .iter()
@@ -185,21 +181,20 @@ fn show_uncertain(plan: &Plan) {
     let index = plan.last_index;
     if plan.damage.is_some() {
         println!(
-            "\nThe log is damaged: what this member had accepted after entry {index} is lost, and \
-             so is what\nthe dropped members accepted after it. Rather take another survivor, if \
-             there is one."
+            "\nThe log is damaged: entries that this member or the dropped members accepted \
+             after\nentry {index} are lost. Use another survivor if there is one."
         );
     } else if plan.led {
         println!(
-            "\nThis member led term {}: it has all that was accepted in it. Lost is only what a \
-             later\nleader accepted after entry {index}, if the dropped members elected one.",
+            "\nThis member led term {}, so it has every entry accepted in that term. Entries \
+             after\n{index} are lost only if the dropped members elected a later leader.",
             plan.term
         );
     } else {
         println!(
-            "\nThis member followed: what the dropped members accepted after entry {index} is \
-             lost, and\nnobody can tell here how much that is. Tasks that agents run without the \
-             log knowing are\ntaken up again when the agents come back."
+            "\nThis member was a follower: entries that the dropped members accepted after \
+             entry {index} are\nlost, and their number is unknown. Running tasks that are \
+             missing from the log are adopted\nwhen their agents reconnect."
         );
     }
 }

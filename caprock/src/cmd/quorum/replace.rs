@@ -8,18 +8,18 @@ use caprock_proto::caprock::admin::Member;
 use super::members;
 use crate::cli::ReplaceFlags;
 use crate::cmd::interaction::confirm;
-use crate::cmd::patience::patiently;
+use crate::cmd::retry::with_retries;
 
 pub async fn run(flags: &ReplaceFlags) -> anyhow::Result<Vec<Member>> {
     let target = &flags.query.target;
     let admin = Admin::new(target.masters.clone());
-    let leader = patiently(target, async || {
+    let leader = with_retries(target, async || {
         admin.status(&admin.leader_address().await?).await
     });
     let leader = leader.await?;
     let (given_id, address) = &flags.with;
     // An old member must never be removed for a new one that is not there.
-    let status = patiently(target, async || admin.status(address).await).await;
+    let status = with_retries(target, async || admin.status(address).await).await;
     let status = status.with_context(|| {
         format!("cannot reach the new master at {address}: start it first, with an unused --id")
     })?;

@@ -14,7 +14,7 @@ use crate::output::{self, Format, Row};
 #[derive(Debug, Default, Serialize)]
 struct MemberRow {
     address: String,
-    /// Why the member does not let this user in.
+    /// Why the member denies this user access.
     #[serde(skip)]
     access_problem: Option<AccessProblem>,
     member_id: Option<u64>,
@@ -23,9 +23,9 @@ struct MemberRow {
     term: Option<u64>,
     leader_id: Option<u64>,
     applied_index: Option<u64>,
-    /// Has a vote, according to the log.
+    /// Whether it is a voter, according to the log.
     voter: Option<bool>,
-    /// The change of members that gives it a vote, or takes it away, is not finished.
+    /// Whether a change that promotes or demotes it is in progress.
     vote_changes: bool,
     /// How many entries it is behind the leader.
     lag_entries: Option<u64>,
@@ -89,7 +89,7 @@ impl MemberRow {
     }
 }
 
-/// What a change of members that is under way does to a member; the leader finishes it by itself.
+/// Describes the effect of a membership change in progress, which the leader finishes by itself.
 pub fn vote_change(voter: bool) -> &'static str {
     match voter {
         true => "is getting a vote (change under way)",
@@ -147,11 +147,11 @@ fn without_leader(rows: &[MemberRow]) -> String {
     text.to_owned()
 }
 
-/// Asks the given masters, and the other members that these name.
+/// Queries the given masters, and the other members that they report.
 async fn all_members(query: &QueryFlags) -> Vec<MemberRow> {
     let mut to_ask = query.target.masters.addresses().to_vec();
     let mut rows: Vec<MemberRow> = Vec::new();
-    // The leader knows the members best; without one, who has applied the most of the log.
+    // Prefer the leader's member list, or else that of the member with the highest applied index.
     let mut members: Vec<Member> = Vec::new();
     let mut best = (false, 0);
     let mut asked = 0;
@@ -167,7 +167,7 @@ async fn all_members(query: &QueryFlags) -> Vec<MemberRow> {
             })
         };
         if rows.iter().any(same) {
-            continue; // two names of one member
+            continue; // Two addresses of the same member.
         }
         if let Ok(status) = &answer {
             for member in &status.members {
@@ -188,8 +188,8 @@ async fn all_members(query: &QueryFlags) -> Vec<MemberRow> {
     rows
 }
 
-/// Adds what others know: the ids of members that do not answer, votes, and, if a leader says it,
-/// lags.
+/// Adds what other members know: the IDs of unreachable members, voter status and, from the leader,
+/// lag.
 fn add_members(rows: &mut [MemberRow], members: &[Member]) {
     for row in rows {
         let known = members.iter().find(|member| match row.member_id {
@@ -286,7 +286,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_no_vote_yet_or_is_a_stranger_is_remarked() {
+    fn learners_and_non_members_get_a_remark() {
         let mut row = MemberRow {
             leader_id: Some(1),
             voter: Some(false),

@@ -90,7 +90,7 @@ fn offers_in(effect: &Effect) -> &[Offer] {
 /// Whether the effect is routine, as in most steps of idle hours.
 fn is_routine(effect: &Effect) -> bool {
     match effect {
-        Effect::Wake { .. } | Effect::Log { .. } => true,
+        Effect::Wake { .. } | Effect::Log(_) => true,
         Effect::ToAgent { message, .. } => matches!(**message, from_master::Message::Ping(_)),
         Effect::Event { event, .. } => event.r#type() == event::Type::Heartbeat,
         _ => false,
@@ -179,7 +179,7 @@ impl World {
         self.judge_updates(agent, effects);
     }
 
-    /// What an agent wrote is durable.
+    /// Observes that an agent's writes are durable.
     pub fn observe_synced(&mut self, agent: usize) {
         self.terms_synced(agent);
         self.updates_synced(agent);

@@ -19,7 +19,7 @@ use tokio::net::TcpStream;
 
 /// Longer than any buffer on the way.
 pub const LARGE: usize = 3_000_000;
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Paths(Limits);
 
@@ -82,14 +82,14 @@ pub async fn exchange(address: SocketAddr, request: &str) -> Bytes {
     stream.write_all(request.as_bytes()).await.unwrap();
     let mut answer = Vec::new();
     let read = stream.read_to_end(&mut answer);
-    tokio::time::timeout(PATIENCE, read)
+    tokio::time::timeout(WAIT_TIMEOUT, read)
         .await
         .expect("the server ends the connection")
         .expect("the answer comes whole");
     answer.into()
 }
 
-/// The same as text, for a GET.
+/// Sends a GET, and returns the raw response as text.
 pub async fn get(address: SocketAddr, path: &str, headers: &str) -> String {
     let request = format!("GET {path} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n{headers}\r\n");
     String::from_utf8_lossy(&exchange(address, &request).await).into_owned()

@@ -1,5 +1,5 @@
-//! Calls the framework's `Scheduler`, on a thread that belongs to Java only meanwhile: it must not
-//! keep the virtual machine from ending.
+//! Calls the framework's `Scheduler`. The thread is attached to the JVM only during a call, so that
+//! it does not keep the JVM from exiting.
 
 use std::mem::take;
 
@@ -16,7 +16,7 @@ use super::messages::write;
 use crate::callback::Callback;
 use crate::life::{Failed, Listener};
 
-/// The framework's object, and the driver that it gets to see.
+/// The framework's object, and the driver object that is passed to its callbacks.
 #[derive(Debug)]
 pub struct Called {
     object: Global<JObject<'static>>,
@@ -27,14 +27,14 @@ pub struct Called {
 #[derive(Debug)]
 pub struct JavaScheduler(pub Called);
 
-/// Runs with Java on a thread of our own, which Java sees under this name.
+/// Runs a closure on this thread while it is attached to the JVM under the given name.
 fn attached<T>(run: impl FnOnce(&mut Env<'_>) -> Result<T>) -> Result<T> {
     let config = || AttachConfig::new().scoped(true).thread_name(THREAD);
     JavaVM::singleton()?.attach_current_thread_with_config(config, Some(LOCALS), run)
 }
 
 const THREAD: &JNIStr = jni_str!("caprock-callbacks");
-/// References that a callback is sure to have room for.
+/// The number of local references reserved for a callback.
 const LOCALS: usize = 32;
 
 impl Drop for Called {
@@ -44,7 +44,7 @@ impl Drop for Called {
             drop((object, driver));
             Ok(())
         });
-        // Java is ending, and everything with it.
+        // This fails only while the JVM is exiting.
         drop(forgotten);
     }
 }
@@ -60,14 +60,14 @@ pub fn tell(call: impl FnOnce(&mut Env<'_>) -> Result<()>) -> std::result::Resul
     let told = attached(|env| {
         let told = call(env);
         if env.exception_check() {
-            // With its stack, to stderr.
+            // Print the exception and its stack trace to stderr.
             env.exception_describe();
             env.exception_clear();
         }
         told
     });
     told.map_err(|error| {
-        tracing::error!("a callback has failed: {error}");
+        tracing::error!(%error, "a callback failed");
         Failed
     })
 }
@@ -189,7 +189,7 @@ impl JavaScheduler {
 }
 
 impl Called {
-    /// What a driver keeps while it runs; `field` has the framework's object.
+    /// Creates the references that a running driver keeps. `field` holds the framework's object.
     pub fn new(
         env: &mut Env<'_>,
         driver: &JObject<'_>,

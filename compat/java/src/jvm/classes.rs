@@ -11,14 +11,14 @@ use jni::strings::JNIString;
 
 static CLASSES: OnceLock<Classes> = OnceLock::new();
 
-/// A class, and the signature of the static method that makes one of it.
+/// A class, and the signature of its static factory method.
 #[derive(Debug)]
 pub struct Class {
     pub class: Global<JClass<'static>>,
     pub maker: RuntimeMethodSignature,
 }
 
-/// Those that callbacks and results need.
+/// The classes that callbacks and results need.
 #[derive(Debug)]
 pub struct Classes {
     pub framework_id: Class,
@@ -33,7 +33,7 @@ pub struct Classes {
     pub agent_info: Class,
     pub task_info: Class,
     pub task_id: Class,
-    /// Of the driver.
+    /// The class of the driver's status.
     pub status: Class,
 }
 
@@ -55,7 +55,7 @@ impl Classes {
             task_id: message(env, "TaskID")?,
             status: class(env, "Status", "I")?,
         };
-        // A second look finds the same ones.
+        // A second lookup would find the same classes.
         drop(CLASSES.set(classes));
         Ok(())
     }

@@ -1,5 +1,5 @@
-//! Messages between Java and Rust, as the bytes of protobuf. Those of Mesos' old API have the same
-//! fields as those of v1.
+//! Converts messages between Java and Rust through their protobuf encoding. Messages of Mesos' old
+//! API have the same fields as those of v1.
 
 use caprock_proto::mesos::v1::FrameworkInfo;
 use jni::errors::Result;
@@ -11,7 +11,7 @@ use super::classes::{Class, Classes};
 use super::throw;
 use crate::life::Status;
 
-/// What a Java message says.
+/// Converts a Java message.
 pub fn read<M: Message + Default>(env: &mut Env<'_>, object: &JObject<'_>) -> Result<M> {
     if object.is_null() {
         return throw(env, "java/lang/NullPointerException", "a message is null");
@@ -29,7 +29,7 @@ pub fn read<M: Message + Default>(env: &mut Env<'_>, object: &JObject<'_>) -> Re
     }
 }
 
-/// The same for something that may be null.
+/// Converts a Java message that may be null.
 pub fn read_optional<M: Message + Default>(
     env: &mut Env<'_>,
     object: &JObject<'_>,
@@ -56,7 +56,7 @@ pub fn read_all<M: Message + Default>(
     let count = array.len(env)?;
     let mut messages = Vec::with_capacity(count);
     for index in 0..count {
-        // References to thousands of tasks would pile up otherwise.
+        // Use a local frame, or references to thousands of tasks would accumulate.
         messages.push(env.with_local_frame(8, |env| {
             let object = array.get_element(env, index)?;
             read(env, &object)
@@ -121,7 +121,7 @@ pub fn write<'local>(
     .l()
 }
 
-/// What methods of a driver return.
+/// Builds the status that driver methods return.
 pub fn status<'local>(env: &mut Env<'local>, status: Status) -> Result<JObject<'local>> {
     let class = &Classes::get()?.status;
     let number = [JValue::Int(status as i32)];

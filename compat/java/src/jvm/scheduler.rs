@@ -1,5 +1,5 @@
-//! The native methods of `org.apache.mesos.MesosSchedulerDriver`, those of its later versions
-//! included: Java asks only for what its jar has.
+//! The native methods of `org.apache.mesos.MesosSchedulerDriver`, including those of later
+//! versions. Java looks up only the ones that its jar declares.
 
 use caprock_proto::mesos::v1::scheduler::{Call, call};
 use caprock_proto::mesos::v1::{

@@ -113,7 +113,7 @@ async fn incomplete_layers_are_pulled_again() {
     assert_eq!(given.left(), 2);
     let again = given.pull(&name).await.unwrap();
     assert_eq!(contents(&again), ["one", "two", "three"]);
-    // The same while the process runs.
+    // Repeat the check while the process is running.
     fs::remove_dir_all(&layers[2]).unwrap();
     let again = given.pull(&name).await.unwrap();
     assert_eq!(contents(&again), ["one", "two", "three"]);
@@ -152,7 +152,7 @@ async fn pulls_and_collections_at_the_same_time() {
 
 /// The container's record appears only after the collector has looked for it.
 #[tokio::test]
-async fn a_launch_that_ends_during_a_collection_loses_nothing() {
+async fn image_released_during_a_collection_is_not_deleted_by_it() {
     let registry = TestRegistry::start(Access::Everybody);
     let name = registry.push("x", &image(&["one"]));
     let given = Given::new();

@@ -180,8 +180,9 @@ pub(super) fn profile(target: &Target<'_>) -> Profile {
     }
 }
 
-/// Without SYS_ADMIN: processes and threads, no namespaces. The flags of clone3 are in memory,
-/// where a filter cannot look: it is said to be missing, and libraries take clone.
+/// Without SYS_ADMIN, allows processes and threads but no namespaces. A filter cannot inspect
+/// clone3's flags, which are in memory, so it is reported as missing and libraries fall back to
+/// clone.
 fn clone_without_namespaces() -> [Rule; 3] {
     const S390: &[&str] = &["s390", "s390x"];
     let masked = LinuxSeccompOperator::ScmpCmpMaskedEq;

@@ -1,4 +1,4 @@
-//! The share of jobs that waited no longer than so many minutes, as an SVG.
+//! Plots the cumulative distribution of waiting times as an SVG.
 
 use std::fmt::Write;
 

@@ -11,7 +11,7 @@ use caprock_jobs::simulation::{Report, Work, run};
 use caprock_jobs::{Order, Rules};
 use caprock_model::{DurationMs, Millis, Quantities};
 
-/// Machines with as many processors as most of the recorded ones have.
+/// The number of machines, each with as many CPUs as most of the recorded ones.
 const AGENTS: usize = 80;
 const AGENT: &str = "cpus:12";
 

@@ -10,7 +10,7 @@ use crate::record::Key;
 /// The default and the maximum delay before a batch task is retried.
 const BACKOFF: DurationMs = DurationMs::from_secs(10);
 const BACKOFF_MAX: DurationMs = DurationMs::from_secs(3600);
-/// The same for a service.
+/// The corresponding delay for a service.
 const SERVICE_BACKOFF: DurationMs = DurationMs::from_secs(1);
 const SERVICE_BACKOFF_MAX: DurationMs = DurationMs::from_secs(5 * 60);
 /// The delay after a task was lost through no fault of its own.

@@ -11,7 +11,7 @@ use crate::job::{Index, JobId, Killed, Live, Phase, Run};
 use crate::record::Key;
 use crate::spec::Service;
 
-/// An update is rolled back when one instance has failed so many times in a row.
+/// The number of consecutive failures of one instance after which an update is rolled back.
 pub(crate) const FAILURES_MAX: u32 = 3;
 /// Earlier than any clock reading.
 const IMMEDIATELY: Millis = Millis(i64::MIN);

@@ -248,7 +248,7 @@ impl Jobs {
         self.check_limits(new_jobs, added.saturating_sub(removed))
     }
 
-    /// Checks that so many more jobs and runs stay within the limits.
+    /// Checks that the additional jobs and runs stay within the limits.
     pub(super) fn check_limits(&self, more_jobs: usize, more_runs: usize) -> Result<(), Refusal> {
         let (jobs, runs) = (self.jobs.len() - self.finished.len(), self.unfinished_runs);
         let exceeds = |present: usize, more: usize, limit| more > 0 && present + more > limit;

@@ -21,6 +21,7 @@ use crate::agents::removal_reason::RemovalReason;
 use crate::agents::resync::{LaunchLimit, Report, awaits_launch};
 use crate::context::StepContext;
 use crate::input::{AgentSessionId, TimerKey};
+use crate::log_line::LogLine;
 use crate::metrics;
 use crate::operations::status::expected_of;
 use crate::proposals::{Pending, Verdict};
@@ -83,7 +84,7 @@ impl LeaderState {
         reason: String,
         shutdown: bool,
     ) {
-        cx.warn(format!("Refused agent registration: {reason}"));
+        cx.log(LogLine::warn("refused an agent registration").detail(&reason));
         cx.to_agent(
             session,
             from_master::Message::Refused(Refused { reason, shutdown }),
@@ -106,8 +107,8 @@ impl LeaderState {
             if self.agents.attached_session(&former).is_some() {
                 // The previous process may have just died. Its stream will then break, and this
                 // agent will retry.
-                let text = format!("Agent {former} is still attached at {}", attach.address);
-                return cx.warn(text);
+                let line = LogLine::warn("another agent is still attached at this address");
+                return cx.log(line.agent(&former).detail(&attach.address));
             }
             self.remove_agent(cx, &former, RemovalReason::Replaced);
         }
@@ -140,7 +141,7 @@ impl LeaderState {
         let agent = match verdict {
             Verdict::Applied(..) => {
                 cx.metrics.count(metrics::AGENT_REGISTRATIONS);
-                cx.info(format!("Admitted agent {}", pending.agent));
+                cx.log(LogLine::info("admitted an agent").agent(&pending.agent));
                 &pending.agent
             }
             // An earlier proposal admitted the agent, but its result was lost.
@@ -261,7 +262,7 @@ impl LeaderState {
             unlisted,
         } = pending;
         if matches!(verdict, Verdict::Applied(_)) {
-            self.report_taken_up(cx, &agent, &unlisted);
+            self.report_adopted(cx, &agent, &unlisted);
         }
         if let Some(known) = cx.registry.agent(&agent) {
             self.agents.index(known);
@@ -299,9 +300,8 @@ impl LeaderState {
                 };
                 let skipped = skipped.iter().filter(|(f, task, _)| !is_kept(f, task));
                 for (framework, task, rejection) in skipped.collect::<Vec<_>>() {
-                    let text =
-                        format!("Cannot adopt task {task} of framework {framework}: {rejection}");
-                    cx.warn(text);
+                    let line = LogLine::warn("cannot adopt a task").framework(framework);
+                    cx.log(line.task(task).detail(rejection));
                 }
                 cx.metrics.count(metrics::AGENT_REREGISTRATIONS);
                 cx.metrics.count(metrics::ATTACHED_IN_FULL);

@@ -14,6 +14,7 @@ use caprock_registry::{Agent, Registry};
 use crate::agents::Presence;
 use crate::agents::removal_reason::RemovalReason;
 use crate::context::StepContext;
+use crate::log_line::LogLine;
 use crate::orders;
 use crate::proposals::{Pending, Verdict};
 use crate::state::LeaderState;
@@ -102,7 +103,7 @@ impl LeaderState {
                 if cx.now < deadline {
                     return;
                 }
-                cx.warn(format!("Services did not leave agent {id} in time"));
+                cx.log(LogLine::warn("services did not leave a draining agent in time").agent(id));
             }
             orders::drain(cx, &self.agents, id, &drain);
         }
@@ -137,7 +138,7 @@ impl LeaderState {
     ) {
         self.drains.finishing.remove(id);
         if matches!(verdict, Verdict::Applied(_)) {
-            cx.info(format!("Agent {id} is drained"));
+            cx.log(LogLine::info("agent is drained").agent(id));
         }
     }
 }

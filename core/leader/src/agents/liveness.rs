@@ -11,6 +11,7 @@ use crate::agents::Presence;
 use crate::agents::removal_reason::RemovalReason;
 use crate::context::StepContext;
 use crate::input::TimerKey;
+use crate::log_line::LogLine;
 use crate::orders;
 use crate::state::LeaderState;
 use crate::tasks::status::MasterStatus;
@@ -232,7 +233,11 @@ impl LeaderState {
         agent: &AgentId,
         reason: RemovalReason,
     ) {
-        cx.warn(format!("Agent {agent} is unreachable: {reason}"));
+        cx.log(
+            LogLine::warn("marking an agent unreachable")
+                .agent(agent)
+                .detail(&reason),
+        );
         self.propose_agent_removal(cx, agent, reason, None);
     }
 }

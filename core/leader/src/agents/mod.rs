@@ -27,8 +27,12 @@ use rpds::RedBlackTreeMapSync;
 use crate::agents::liveness::Pings;
 use crate::context::StepContext;
 use crate::input::{AgentSessionId, ProposalId};
+use crate::log_line::LogLine;
 use crate::metrics;
 use crate::state::LeaderState;
+
+const FENCED: &str = "agent rejected a message from an outdated leader; if this persists, the \
+                      cluster was recovered elsewhere and one of the two must be shut down";
 
 /// Whether an agent is attached to this leader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -398,11 +402,12 @@ impl LeaderState {
         hello: &Hello,
     ) {
         if hello.highest_term > self.term {
-            let text = format!(
-                "Agent {} at {} has seen term {}, which is newer than this leader's term {}",
-                hello.agent_id, hello.hostname, hello.highest_term, self.term
+            let detail = format!(
+                "host {}, its term {}, this term {}",
+                hello.hostname, hello.highest_term, self.term
             );
-            cx.warn(text);
+            let line = LogLine::warn("agent has seen a newer term than this leader");
+            cx.log(line.agent(&hello.agent_id).detail(detail));
         }
         if self.agents.open(session, &hello.agent_id) {
             self.wait_for_turn(cx, session);
@@ -458,12 +463,10 @@ impl LeaderState {
         cx.metrics.count(metrics::FENCED_ORDERS);
         let agent = self.agents.attached_on(session).cloned();
         let name = agent.as_ref().map_or("?", |agent| agent.as_str());
-        cx.warn(format!(
-            "Agent {name} rejected a message of term {} (epoch {}) because it has seen term {} \
-             (epoch {}). If this persists, the cluster was recovered elsewhere: shut down one of \
-             the two clusters",
+        cx.log(LogLine::warn(FENCED).agent(name).detail(format!(
+            "sent term {} (epoch {}), agent has term {} (epoch {})",
             fenced.order_term, fenced.order_epoch, fenced.highest_term, fenced.highest_epoch
-        ));
+        )));
         if let Some(agent) = agent.filter(|_| fenced.order_term == self.term) {
             self.detached(cx, &agent);
         }
@@ -486,7 +489,7 @@ impl LeaderState {
     }
 
     fn detached(&mut self, cx: &mut StepContext<'_>, agent: &AgentId) {
-        cx.info(format!("Agent {agent} disconnected"));
+        cx.log(LogLine::info("agent disconnected").agent(agent));
         let presence = Presence::Disconnected {
             since: cx.now,
             tasks_lost: false,

@@ -48,11 +48,11 @@ impl LeaderState {
         for task in returned {
             let key = (task.framework_id.clone(), task.id.clone());
             news.returning_tasks.remove(&key);
-            self.tell_return(cx, task);
+            self.report_return(cx, task);
         }
         for (framework, task) in &news.returning_tasks {
             if let Some(task) = registry.task(framework, task) {
-                self.tell_return(cx, task);
+                self.report_return(cx, task);
             }
         }
         let known = registry.agent(agent);

@@ -12,6 +12,7 @@ use caprock_registry::{Framework, Registry};
 use crate::context::StepContext;
 use crate::event;
 use crate::frameworks::removal::failover_timeout;
+use crate::log_line::LogLine;
 use crate::metrics;
 use crate::state::LeaderState;
 use crate::tasks::status::MasterStatus;
@@ -38,7 +39,7 @@ pub(crate) fn unlisted(registry: &Registry, command: &AttachAgent) -> Vec<(Frame
 impl LeaderState {
     /// Reports newly adopted tasks to operators and connected frameworks. A framework may
     /// previously have been told that such a task was lost.
-    pub(crate) fn report_taken_up(
+    pub(crate) fn report_adopted(
         &mut self,
         cx: &mut StepContext<'_>,
         agent: &AgentId,
@@ -57,12 +58,12 @@ impl LeaderState {
         let names: Vec<String> = named
             .map(|task| format!("{} of {}", task.id, task.framework_id))
             .collect();
-        cx.warn(format!(
-            "Agent {agent} reported tasks that are not in the log ({}): {}{}",
-            taken.len(),
-            names.join(", "),
-            if taken.len() > NAMED { ", ..." } else { "" }
-        ));
+        cx.log(
+            LogLine::warn("agent reported tasks that are not in the log")
+                .agent(agent)
+                .count(taken.len())
+                .detail(names.join(", ") + if taken.len() > NAMED { ", ..." } else { "" }),
+        );
         cx.metrics.add(metrics::TASKS_TAKEN_UP, taken.len() as f64);
         for task in taken {
             // The agent sends the terminal update itself.
@@ -100,13 +101,16 @@ impl LeaderState {
             return;
         }
         let timeout = failover_timeout(framework).max(cx.config.orphan_grace);
-        cx.warn(format!(
-            "Framework {id} ({}) is known only from agent reports; its {} tasks will be killed \
-             unless it subscribes within {}",
-            framework.info.name,
-            framework.tasks.size(),
-            format_duration(timeout)
-        ));
+        cx.log(
+            LogLine::warn("framework is known only from agent reports")
+                .framework(id)
+                .count(framework.tasks.size())
+                .detail(format!(
+                    "the tasks of {} will be killed unless it subscribes within {}",
+                    framework.info.name,
+                    format_duration(timeout)
+                )),
+        );
         self.awaited.insert(id.clone(), cx.now + timeout);
     }
 }

@@ -13,6 +13,7 @@ use crate::context::StepContext;
 use crate::effect::Reply;
 use crate::event;
 use crate::input::{RequestId, TimerKey};
+use crate::log_line::LogLine;
 use crate::metrics;
 use crate::operations::status::report_operations;
 use crate::operator::caller::OperatorCaller;
@@ -87,7 +88,11 @@ impl LeaderState {
         if self.agents.peer(agent).is_some_and(|peer| peer.removing) {
             return;
         }
-        cx.info(format!("Removing agent {agent}: {reason}"));
+        cx.log(
+            LogLine::info("removing an agent")
+                .agent(agent)
+                .detail(&reason),
+        );
         self.propose_agent_removal(cx, agent, reason, None);
     }
 
@@ -134,7 +139,11 @@ impl LeaderState {
             Verdict::Unknown if has_left(cx, pending) => self.agent_was_removed(cx, pending),
             Verdict::Rejected(rejection) => {
                 let agent = &pending.agent;
-                cx.warn(format!("Cannot remove agent {agent}: {rejection}"));
+                cx.log(
+                    LogLine::warn("cannot remove an agent")
+                        .agent(agent)
+                        .detail(rejection),
+                );
                 self.stays(cx, pending);
             }
             Verdict::NotCommitted | Verdict::Unknown => {
@@ -213,10 +222,10 @@ impl LeaderState {
         outcome: &Outcome,
     ) {
         let agent = &pending.agent;
-        self.tell_fate_of_operations(cx, pending);
+        self.report_lost_operations(cx, pending);
         if let Outcome::Ended { tasks } = outcome {
             for task in tasks {
-                self.tell_removal(cx, pending, task);
+                self.report_removal(cx, pending, task);
             }
         }
         self.offer_handler().rescind_of_agent(cx, agent);
@@ -237,7 +246,7 @@ impl LeaderState {
         self.forget_removed_agent(cx, agent);
     }
 
-    fn tell_fate_of_operations(&mut self, cx: &mut StepContext<'_>, pending: &PendingAgentRemoval) {
+    fn report_lost_operations(&mut self, cx: &mut StepContext<'_>, pending: &PendingAgentRemoval) {
         match pending.reason.removal() {
             None => {
                 if let Some(known) = cx.registry.agent(&pending.agent) {
@@ -331,7 +340,7 @@ impl LeaderState {
         }
     }
 
-    fn tell_removal(
+    fn report_removal(
         &mut self,
         cx: &mut StepContext<'_>,
         pending: &PendingAgentRemoval,

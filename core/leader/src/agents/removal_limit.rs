@@ -12,8 +12,12 @@ use crate::agents::{Peer, Presence};
 use crate::config::Config;
 use crate::context::StepContext;
 use crate::input::TimerKey;
+use crate::log_line::LogLine;
 use crate::metrics;
 use crate::state::LeaderState;
+
+const MASS_LOSS: &str = "ALARM: too many agents are missing; none will be marked unreachable \
+                         until some return or are marked gone";
 
 /// Missing agents that wait to be marked unreachable.
 #[derive(Debug, Default)]
@@ -94,7 +98,7 @@ impl LeaderState {
             self.removal_limit.queued.remove(&agent);
             let peer = self.agents.peer(&agent);
             if !peer.is_some_and(|peer| is_still_due(cx.config, peer)) {
-                cx.info(format!("Agent {agent} reregistered before its removal"));
+                cx.log(LogLine::info("agent reregistered before its removal").agent(&agent));
                 cx.metrics.count(metrics::UNREACHABLE_CANCELED);
                 continue;
             }
@@ -138,14 +142,14 @@ impl LeaderState {
         let many = mass || exceeds(recovered, cx.config.recovery_removal_limit_percent);
         let many = many && !faults::is(Fault::GiveUpMasses);
         match (many, self.removal_limit.alarm) {
-            (true, None) => cx.warn(format!(
-                "ALARM: {missing} of {all} agents are missing, {recovered} of them since the \
-                 election; no agent will be marked unreachable until some return or are marked gone"
-            )),
+            (true, None) => cx.log(LogLine::warn(MASS_LOSS).detail(format!(
+                "{missing} of {all} agents are missing, {recovered} of them since the election"
+            ))),
             (false, Some(_)) => {
-                cx.info(format!(
-                    "Mass agent loss alarm cleared: {missing} of {all} agents are missing"
-                ));
+                cx.log(
+                    LogLine::info("mass agent loss alarm cleared")
+                        .detail(format!("{missing} of {all} agents are missing")),
+                );
             }
             (true, Some(_)) | (false, None) => {}
         }

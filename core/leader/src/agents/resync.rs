@@ -148,7 +148,7 @@ impl LeaderState {
     }
 
     /// Notifies a framework that a task has returned with its unreachable agent.
-    pub(crate) fn tell_return(&mut self, cx: &mut StepContext<'_>, task: &Task) {
+    pub(crate) fn report_return(&mut self, cx: &mut StepContext<'_>, task: &Task) {
         let status = MasterStatus {
             task: &task.id,
             agent: Some(&task.agent_id),

@@ -186,12 +186,12 @@ impl Mirror {
             self.allocator.remove_framework(role, id);
         }
         match known.filter(|_| !wanted.is_empty()) {
-            Some(known) => self.tell_wishes(cluster, known, &wanted),
+            Some(known) => self.update_demand(cluster, known, &wanted),
             None => self.constraints.forget(id),
         }
     }
 
-    fn tell_wishes(
+    fn update_demand(
         &mut self,
         cluster: &Cluster<'_>,
         framework: &Framework,

@@ -22,6 +22,7 @@ use crate::agents::Agents;
 use crate::context::StepContext;
 use crate::event;
 use crate::input::SessionId;
+use crate::log_line::LogLine;
 use crate::offers::accept::launch::Launching;
 use crate::state::LeaderState;
 use crate::tasks::executors::{Exits, UNKNOWN_STATUS};
@@ -66,7 +67,11 @@ impl LeaderState {
         let missed = comparison.events;
         if !missed.is_empty() {
             let (id, count) = (&framework.id, missed.len());
-            cx.info(format!("Sending {count} missed events to framework {id}"));
+            cx.log(
+                LogLine::info("sending missed events")
+                    .framework(id)
+                    .count(count),
+            );
         }
         for event in missed {
             cx.event(session, event);

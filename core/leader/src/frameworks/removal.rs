@@ -13,6 +13,7 @@ use crate::context::StepContext;
 use crate::effect::Reply;
 use crate::frameworks::sessions::Session;
 use crate::input::{RequestId, TimerKey};
+use crate::log_line::LogLine;
 use crate::operator::caller::OperatorCaller;
 use crate::orders;
 use crate::proposals::{Pending, Verdict};
@@ -43,7 +44,7 @@ pub(crate) fn grace_of(config: &Config, session: &Session) -> DurationMs {
 impl LeaderState {
     /// Handles a closed stream: the framework's offers become invalid, and its failover timeout
     /// starts.
-    pub(crate) fn framework_away(
+    pub(crate) fn framework_disconnected(
         &mut self,
         cx: &mut StepContext<'_>,
         id: &FrameworkId,
@@ -127,7 +128,7 @@ impl LeaderState {
             return;
         }
         if framework.subscribed {
-            return self.framework_away(cx, id, cx.config.gateway_grace);
+            return self.framework_disconnected(cx, id, cx.config.gateway_grace);
         }
         let Some(deadline) = framework.deadline else {
             return;
@@ -139,7 +140,7 @@ impl LeaderState {
         if cx.now < due {
             return cx.wake(due, TimerKey::FrameworkDeadline(id.to_string()));
         }
-        cx.info(format!("Framework {id} did not come back in time"));
+        cx.log(LogLine::info("framework failover timeout expired").framework(id));
         self.propose_expiry(cx, id, deadline);
     }
 
@@ -252,7 +253,7 @@ impl LeaderState {
         id: &FrameworkId,
         outcome: &Outcome,
     ) {
-        cx.info(format!("Framework {id} is removed"));
+        cx.log(LogLine::info("framework removed").framework(id));
         self.offer_handler().discard_of_framework(cx, id);
         self.filters.forget_framework(id);
         self.allocation.forget_framework(id);

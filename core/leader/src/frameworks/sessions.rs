@@ -11,6 +11,7 @@ use crate::context::StepContext;
 use crate::event;
 use crate::frameworks::removal::grace_of;
 use crate::input::{SessionId, TimerKey};
+use crate::log_line::LogLine;
 use crate::metrics;
 use crate::state::LeaderState;
 
@@ -188,7 +189,7 @@ impl LeaderState {
             return;
         };
         cx.metrics.count(metrics::FRAMEWORKS_DISCONNECTED);
-        cx.info(format!("Framework {framework} disconnected"));
-        self.framework_away(cx, &framework, grace_of(cx.config, &session));
+        cx.log(LogLine::info("framework disconnected").framework(&framework));
+        self.framework_disconnected(cx, &framework, grace_of(cx.config, &session));
     }
 }

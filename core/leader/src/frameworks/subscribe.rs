@@ -19,6 +19,7 @@ use crate::event;
 use crate::frameworks::removal::grace_of;
 use crate::frameworks::sessions::Session;
 use crate::input::{Caller, RequestId, TimerKey};
+use crate::log_line::LogLine;
 use crate::orders;
 use crate::proposals::{Pending, Verdict};
 use crate::state::LeaderState;
@@ -186,7 +187,7 @@ impl LeaderState {
     fn abandoned(&mut self, cx: &mut StepContext<'_>, framework: &FrameworkId, session: &Session) {
         let known = cx.registry.framework(framework);
         if known.is_some_and(|known| known.subscribed) && !self.sessions.is_connected(framework) {
-            self.framework_away(cx, framework, grace_of(cx.config, session));
+            self.framework_disconnected(cx, framework, grace_of(cx.config, session));
         }
     }
 
@@ -200,7 +201,7 @@ impl LeaderState {
         let id = &framework.id;
         self.recovered_frameworks.remove(id);
         self.awaited.remove(id);
-        self.end_former_stream(cx, framework, &session);
+        self.close_previous_stream(cx, framework, &session);
         let suppressed = before.map(|before| before.suppressed).unwrap_or_default();
         for role in suppressed.difference(&framework.suppressed) {
             self.filters.forget_role(id, role);
@@ -212,17 +213,16 @@ impl LeaderState {
         cx.event(stream, event);
         cx.event(stream, event::heartbeat());
         cx.wake(cx.now + interval, TimerKey::Heartbeat(stream));
-        cx.info(format!(
-            "Framework {id} ({}) subscribed",
-            framework.info.name
-        ));
-        self.tell_agents_about(cx, framework);
+        // Scripts wait for this line by the framework's name, so its text stays as released.
+        let message = format!("Framework {id} ({}) subscribed", framework.info.name);
+        cx.log(LogLine::info(message).framework(id));
+        self.send_framework_info(cx, framework);
         self.allocation.request_allocation(cx);
     }
 
     /// Closes the stream of the framework's previous scheduler, and drops its offers. Only offers
     /// for roles that the framework no longer has are rescinded.
-    fn end_former_stream(
+    fn close_previous_stream(
         &mut self,
         cx: &mut StepContext<'_>,
         framework: &Framework,
@@ -245,7 +245,7 @@ impl LeaderState {
     }
 
     /// Agents that run the framework get its new info, and send what they have pending.
-    pub(crate) fn tell_agents_about(&mut self, cx: &mut StepContext<'_>, framework: &Framework) {
+    pub(crate) fn send_framework_info(&mut self, cx: &mut StepContext<'_>, framework: &Framework) {
         let tasks = framework.tasks.values().map(|task| &task.agent_id);
         let executors = framework.executors.iter().map(|(agent, _)| agent);
         let agents: BTreeSet<&AgentId> = tasks.chain(executors).collect();
@@ -324,7 +324,7 @@ fn check_content(
         return Err((SubscribeError::FrameworkRemoved, text));
     }
     let constraints = subscribe.offer_constraints.as_ref();
-    check_wishes(info, &subscribe.suppressed_roles, constraints).map_err(invalid)?;
+    check_offer_preferences(info, &subscribe.suppressed_roles, constraints).map_err(invalid)?;
     match registry.framework(&id) {
         Some(known) if known.info.principal != info.principal => Err(invalid(
             "Changing framework's principal is not allowed.".to_owned(),
@@ -353,7 +353,7 @@ pub(crate) fn check_info(config: &Config, info: &FrameworkInfo) -> Result<(), St
 }
 
 /// Whether suppressed roles and offer constraints fit the framework.
-pub(crate) fn check_wishes(
+pub(crate) fn check_offer_preferences(
     info: &FrameworkInfo,
     suppressed_roles: &[String],
     constraints: Option<&scheduler::OfferConstraints>,

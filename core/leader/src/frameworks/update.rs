@@ -13,7 +13,7 @@ use crate::call::Admitted;
 use crate::config::Config;
 use crate::context::StepContext;
 use crate::effect::Reply;
-use crate::frameworks::subscribe::{check_info, check_wishes};
+use crate::frameworks::subscribe::{check_info, check_offer_preferences};
 use crate::input::RequestId;
 use crate::proposals::{Pending, Verdict};
 use crate::state::LeaderState;
@@ -75,7 +75,7 @@ impl LeaderState {
                 };
                 let known = Arc::clone(known);
                 self.offer_handler().rescind_lost_roles(cx, &known);
-                self.tell_agents_about(cx, &known);
+                self.send_framework_info(cx, &known);
                 self.allocation.request_allocation(cx);
             }
             Verdict::Rejected(rejection) => {
@@ -92,7 +92,7 @@ fn check(config: &Config, known: &Framework, update: &UpdateFramework) -> Result
         .map_err(|error| format!("Supplied FrameworkInfo is not valid: {error}"))?;
     check_immutable(&known.info, info)
         .map_err(|error| format!("FrameworkInfo update is not valid: {error}"))?;
-    check_wishes(
+    check_offer_preferences(
         info,
         &update.suppressed_roles,
         update.offer_constraints.as_ref(),

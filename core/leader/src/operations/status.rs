@@ -1,5 +1,5 @@
-//! Operations between the log and the agents: orders to carry them out, and what the agents
-//! say of them (Mesos: Master::updateOperationStatus).
+//! Sends committed operations to agents, and handles their status updates (Mesos:
+//! Master::updateOperationStatus).
 //!
 //! ```text
 //!   log: pending ── ApplyOperation ──► agent
@@ -28,12 +28,13 @@ use crate::context::StepContext;
 use crate::event;
 use crate::frameworks::sessions::Sessions;
 use crate::input::RequestId;
+use crate::log_line::LogLine;
 use crate::metrics::{self, Counters};
 use crate::operations::OperationHandler;
 use crate::orders;
 use crate::proposals::{Pending, Verdict};
 
-/// What an agent said, or a framework acknowledged, on its way through the log.
+/// An agent's status or a framework's acknowledgement that is waiting to be committed.
 #[derive(Debug)]
 pub(crate) struct PendingOperationStatus {
     pub request: Option<RequestId>,
@@ -41,12 +42,12 @@ pub(crate) struct PendingOperationStatus {
     pub framework: Option<FrameworkId>,
     pub uuid: OperationUuid,
     pub status: OperationStatus,
-    /// The type of the operation, if the log does not have its end yet.
+    /// The operation's type, if its terminal status is not in the log yet.
     pub ended: Option<Type>,
 }
 
 impl PendingOperationStatus {
-    /// The log has it now.
+    /// Counts the operation once its terminal status is in the log.
     fn count(&self, metrics: &mut Counters) {
         if let Some(kind) = self.ended {
             metrics.count_operation_end(kind, self.status.state());
@@ -60,7 +61,7 @@ pub(crate) fn status_uuid(status: &OperationStatus) -> Option<&Bytes> {
 }
 
 impl OperationHandler<'_> {
-    /// The agent has carried out an operation, or could not.
+    /// Handles an agent's report that an operation has succeeded or failed.
     pub(crate) fn operation_update(
         &mut self,
         cx: &mut StepContext<'_>,
@@ -76,7 +77,7 @@ impl OperationHandler<'_> {
         status.agent_id.get_or_insert_with(|| agent.to_proto());
         let known = cx.registry.agent(agent);
         let Some(operation) = known.and_then(|known| known.operations.get(&uuid)) else {
-            // It was acknowledged before, and the agent has not heard of it.
+            // The status was already acknowledged, but the agent has not received that.
             return self.order_acknowledged(cx, agent, None, uuid, &status);
         };
         let listener = operation.framework_id.clone().filter(|framework| {
@@ -110,14 +111,14 @@ impl OperationHandler<'_> {
         }
     }
 
-    /// It is in the log, so that the framework may be told.
+    /// Forwards a status to the framework once it is in the log.
     pub(crate) fn operation_recorded(
         &mut self,
         cx: &mut StepContext<'_>,
         pending_status: &PendingOperationStatus,
         verdict: &Verdict,
     ) {
-        // Otherwise it was forgotten meanwhile, or the agent says it again.
+        // Otherwise the operation was removed in the meantime, or the agent will resend the status.
         if let (Verdict::Applied(_), Some(framework)) = (verdict, &pending_status.framework) {
             pending_status.count(cx.metrics);
             self.allocation.mark_dirty(cx, &pending_status.agent);
@@ -126,7 +127,7 @@ impl OperationHandler<'_> {
         }
     }
 
-    /// Nobody has to hear of the operation any more.
+    /// Removes an operation whose status no longer needs to be delivered.
     pub(crate) fn forget_operation(
         &mut self,
         cx: &mut StepContext<'_>,
@@ -162,7 +163,7 @@ impl OperationHandler<'_> {
             }
             return;
         }
-        // Otherwise it was forgotten, and counted, before.
+        // Otherwise it was already removed and counted.
         if let Verdict::Applied(_) = verdict {
             pending_status.count(cx.metrics);
         }
@@ -173,7 +174,7 @@ impl OperationHandler<'_> {
         self.order_acknowledged(cx, agent, framework.as_ref(), *uuid, status);
     }
 
-    /// The agent may forget the operation.
+    /// Tells the agent that it may forget the operation.
     fn order_acknowledged(
         &self,
         cx: &mut StepContext<'_>,
@@ -189,8 +190,8 @@ impl OperationHandler<'_> {
     }
 }
 
-/// Orders everything that the agent has not reported on, in the order of the log. It
-/// recognizes what it has done by the uuid.
+/// Resends, in log order, all operations that the agent has not reported on. The agent deduplicates
+/// them by UUID.
 pub(crate) fn apply_pending_operations(cx: &mut StepContext<'_>, agents: &Agents, agent: &AgentId) {
     let Some(known) = cx.registry.agent(agent) else {
         return;
@@ -212,14 +213,15 @@ pub(crate) fn compare_resources(cx: &mut StepContext<'_>, agent: &AgentId, attac
     if let Some(found) = expected_of(known, attach)
         && found != known.total
     {
-        cx.warn(format!(
-            "Agent {agent} has {found} and not {}, which is in the log",
-            known.total
-        ));
+        cx.log(
+            LogLine::warn("agent resources differ from the log")
+                .agent(agent)
+                .detail(format!("agent: {found}; log: {}", known.total)),
+        );
     }
 }
 
-/// The agent is out of sight or gone, and so is the fate of its operations (Mesos:
+/// Reports the operations of an agent that is unreachable or gone (Mesos:
 /// Master::sendBulkOperationFeedback).
 pub(crate) fn report_operations<'a>(
     cx: &mut StepContext<'_>,
@@ -260,7 +262,8 @@ pub(crate) fn count_operation(cx: &mut StepContext<'_>, kind: Type) {
     });
 }
 
-/// What the agent will have when it has done what it has missed; none if it does not say.
+/// Returns the resources that the agent will have after applying the operations that it missed, or
+/// `None` if it does not report them.
 pub(crate) fn expected_of(known: &Agent, attach: &Attach) -> Option<Resources> {
     let reported = match attach.checkpointed_resources.is_empty() {
         true => &attach.info.as_ref()?.resources,

@@ -13,6 +13,7 @@ use caprock_registry::{Agent, Rejection};
 use crate::context::StepContext;
 use crate::effect::Reply;
 use crate::input::RequestId;
+use crate::log_line::LogLine;
 use crate::operator::caller::OperatorCaller;
 use crate::orders;
 use crate::proposals::{Pending, Verdict};
@@ -180,7 +181,7 @@ impl LeaderState {
             Kind::Deactivate => self.offer_handler().rescind_of_agent(cx, id),
             Kind::Drain => {
                 self.offer_handler().rescind_of_agent(cx, id);
-                cx.info(format!("Agent {id} is being drained"));
+                cx.log(LogLine::info("draining an agent").agent(id));
                 self.drains.watch(cx.registry, id, cx.now);
                 let drain = cx.registry.agent(id).and_then(|agent| agent.drain);
                 if let Some(drain) = drain.filter(|_| !self.drains.is_postponed(id)) {

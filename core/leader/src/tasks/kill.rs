@@ -1,4 +1,5 @@
-//! KILL: remembered in the log until the task ends, then ordered (Mesos: Master::kill).
+//! The KILL call. The request is committed and kept until the task is terminal, and then sent to
+//! the agent (Mesos: Master::kill).
 
 use std::sync::Arc;
 
@@ -15,13 +16,13 @@ use crate::input::RequestId;
 use crate::proposals::{Pending, Verdict};
 use crate::tasks::{TaskHandler, stop_delay};
 
-/// A kill on its way through the log.
+/// A kill that is waiting to be committed.
 #[derive(Debug)]
 pub(crate) struct PendingKill {
     pub request: RequestId,
     framework: FrameworkId,
     task: TaskId,
-    /// As the scheduler named it.
+    /// The agent that the scheduler named.
     agent: Option<AgentId>,
     /// An operator gets a rejection as the reply, and the scheduler gets no status for it.
     by_operator: bool,
@@ -32,7 +33,7 @@ impl TaskHandler<'_> {
         let framework = Arc::clone(admitted.framework);
         let task = TaskId::from(&kill.task_id);
         let agent = kill.agent_id.as_ref().map(AgentId::from);
-        // A launch that is still on its way is applied before the kill.
+        // A launch that is still in flight is applied before the kill.
         let home = match framework.task(&task) {
             Some(known) if is_terminal(known.latest_state) => {
                 return cx.accepted(admitted.request);
@@ -119,7 +120,7 @@ impl TaskHandler<'_> {
         }
     }
 
-    /// Answers a reconciliation of one task, in the words of that call.
+    /// Responds as an explicit reconciliation of this task would.
     pub(crate) fn answer_explicitly(
         &mut self,
         cx: &mut StepContext<'_>,

@@ -18,6 +18,7 @@ use prost::Message;
 use crate::context::StepContext;
 use crate::event;
 use crate::input::TimerKey;
+use crate::log_line::LogLine;
 use crate::metrics;
 use crate::orders;
 use crate::proposals::{Pending, Verdict};
@@ -162,10 +163,11 @@ impl TaskHandler<'_> {
                 }
             }
             Verdict::Rejected(rejection) => {
-                cx.warn(format!(
-                    "The log rejected {} updates: {rejection}",
-                    batch.len()
-                ));
+                cx.log(
+                    LogLine::warn("the log rejected status updates")
+                        .count(batch.len())
+                        .detail(rejection),
+                );
             }
             // Recording an update twice changes nothing, so both are tried again.
             Verdict::NotCommitted | Verdict::Unknown if faults::is(Fault::GiveUpUpdates) => {

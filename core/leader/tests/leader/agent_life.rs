@@ -1,7 +1,7 @@
 //! Tests for draining, deactivating and removing agents, for maintenance, and for the removal rate
 //! limit.
 
-use caprock_leader::{AgentSessionId, Config, Effect, Input, Reply};
+use caprock_leader::{AgentSessionId, Config, Input, Reply};
 use caprock_model::{AgentId, DurationMs};
 use caprock_proto::caprock::registry::remove_agent::Removal;
 use caprock_proto::caprock::session::{Pong, from_agent, from_master, order::Order};
@@ -416,10 +416,8 @@ fn no_agent_is_marked_unreachable_during_a_mass_loss() {
     harness.pass(3_000_000);
     assert_eq!(harness.unreachable_agents(), 0);
     assert_eq!(harness.leader.view().mass_loss, Some(3));
-    let alarms = harness.effects.iter().filter(
-        |effect| matches!(effect, Effect::Log { text, .. } if text.starts_with("ALARM: 3 of 10")),
-    );
-    assert_eq!(alarms.count(), 1);
+    assert_eq!(harness.logged("ALARM"), 1);
+    assert_eq!(harness.logged("3 of 10 agents are missing"), 1);
     // An operator marks one agent gone, which brings the rest below the threshold.
     let gone = harness.only_agent();
     assert_eq!(mark_gone(&mut harness, &gone), Reply::Ok);

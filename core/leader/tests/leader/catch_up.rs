@@ -87,7 +87,7 @@ impl Rig {
         rig
     }
 
-    /// The same with the running task `t`, whose executor is `e`.
+    /// Sets up the same cluster with the running task `t`, whose executor is `e`.
     fn running(partition_aware: bool) -> Self {
         let mut rig = Self::new(partition_aware);
         let mut task = task("t", &rig.offer, "cpus:1;mem:32");

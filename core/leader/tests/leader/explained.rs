@@ -65,7 +65,7 @@ struct Cluster {
     schedulers: Vec<Scheduler>,
     /// Offers that their schedulers have not answered.
     offers: Vec<(Scheduler, Offer)>,
-    /// With agent and scheduler.
+    /// Each task with its agent and scheduler.
     tasks: Vec<(String, AgentSessionId, Scheduler)>,
     by_host: BTreeMap<String, AgentSessionId>,
 }

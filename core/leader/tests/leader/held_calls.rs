@@ -478,7 +478,7 @@ fn offer_rescinded_by_an_agent_report_can_still_be_accepted() {
         .offers(failover.scheduler.session)
         .remove(0);
     failover.harness.take();
-    // It attaches once more, and has grown.
+    // The agent reattaches with more resources.
     let news = "cpus:8;mem:1024";
     failover.harness.agent_as("r1", &failover.agent_id, news);
     let kinds = failover.harness.kinds(failover.scheduler.session);

@@ -332,8 +332,8 @@ fn a_framework_removed_meanwhile_is_shut_down_on_the_agent() {
     );
 }
 
-/// Found by simulation (seed 148): the removal was applied, its answer was lost, and the
-/// agents were never told.
+/// Regression test for simulator seed 148: the removal was applied, its result was lost, and the
+/// agents were never notified.
 #[test]
 fn agents_learn_of_a_removal_whose_answer_was_lost() {
     let info = FrameworkInfo {

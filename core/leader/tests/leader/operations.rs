@@ -97,7 +97,7 @@ fn applied(harness: &Harness, agent: AgentSessionId) -> Vec<ApplyOperation> {
         .collect()
 }
 
-/// The agent says that it has carried out an order.
+/// Makes the agent report that it has applied an operation.
 fn report(harness: &mut Harness, agent: AgentSessionId, order: &ApplyOperation) {
     let status = OperationStatus {
         operation_id: order.operation.as_ref().and_then(|info| info.id.clone()),

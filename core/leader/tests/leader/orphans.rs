@@ -59,10 +59,7 @@ fn orphaned(failover_timeout: f64) -> (Harness, AgentSessionId) {
     harness.answers_pings = true;
     let attach = report(&harness, "m0-S0", &named("lost", failover_timeout));
     let agent = harness.connect(attach);
-    assert_eq!(
-        harness.logged("tasks that are not in the log (1): t of lost"),
-        1
-    );
+    assert_eq!(harness.logged("t of lost"), 1);
     let taken = harness
         .leader
         .view()
@@ -172,7 +169,7 @@ fn never_ordered(capabilities: &[Capability]) -> (Harness, Scheduler, Attach) {
     let operations = vec![launch(vec![task("t", &offer, "cpus:1")])];
     harness.accept(&scheduler, &[&offer], operations);
     let id = harness.only_agent().to_string();
-    // What the agent says has no trace of the task.
+    // The agent's report does not contain the task.
     let empty = harness.attach("a", &id, AGENT);
     harness.step(Input::AgentDisconnected(agent));
     harness.elect();

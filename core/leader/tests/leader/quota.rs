@@ -112,7 +112,7 @@ fn limit_applies_to_the_next_offers() {
         1024.0,
         "what has no limit is not cut"
     );
-    // What runs counts, too.
+    // Running tasks count too.
     harness.accept(
         &a,
         &[&offers[0]],

@@ -55,7 +55,7 @@ fn reconciliation_reflects_the_state_of_the_agent() {
             TaskState::TaskUnknown
         ]
     );
-    // A new leader has not heard of the agent yet: it does not guess.
+    // A new leader does not guess before the agent has reregistered.
     harness.elect();
     let mut info = framework_info(&[Capability::PartitionAware]);
     info.id = Some(FrameworkId {

@@ -1,4 +1,4 @@
-//! Volumes that several tasks of several frameworks use at once.
+//! Tests for volumes that tasks of several frameworks use concurrently.
 
 use caprock_leader::{AgentSessionId, Reply};
 use caprock_model::{Resources, Role};

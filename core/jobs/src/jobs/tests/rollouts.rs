@@ -145,7 +145,7 @@ fn adding_a_health_check_does_not_replace_all_instances_at_once() {
 }
 
 #[test]
-fn update_without_room_says_so_and_blocks_nothing() {
+fn update_without_capacity_is_reported_and_blocks_nothing() {
     let mut world = World::new(&[4]);
     let large = |command| Spec {
         cpus: 2.0,

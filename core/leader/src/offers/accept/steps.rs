@@ -18,6 +18,7 @@ use super::repeat::CallKey;
 use crate::call::Admitted;
 use crate::context::StepContext;
 use crate::input::{ProposalId, RequestId};
+use crate::log_line::LogLine;
 use crate::offers::handler::OfferHandler;
 use crate::operations::status::{apply_pending_operations, count_operation};
 use crate::orders;
@@ -201,10 +202,11 @@ impl OfferHandler<'_> {
                 None
             }
             Verdict::Rejected(rejection) => {
-                cx.info(format!(
-                    "Dropping operation {} of framework {framework}: {rejection}",
-                    kind.as_str_name()
-                ));
+                cx.log(
+                    LogLine::info("dropping an operation")
+                        .framework(framework)
+                        .detail(format!("{}: {rejection}", kind.as_str_name())),
+                );
                 let kind = kind.as_str_name();
                 Some(format!(
                     "Invalid {kind} operation: {rejection}; on agent {agent}"

@@ -11,7 +11,7 @@ use crate::cli::Target;
 pub const PAUSE: Duration = Duration::from_millis(200);
 
 /// Retries while there is no leader or another change is in progress, until the user's timeout.
-pub async fn patiently<T>(
+pub async fn with_retries<T>(
     target: &Target,
     mut call: impl AsyncFnMut() -> Result<T, ClientError>,
 ) -> Result<T, ClientError> {
