@@ -355,7 +355,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_values_are_named() {
+    fn error_names_the_invalid_config_value() {
         let config = AgentConfig {
             executor_reregistration_timeout: DurationMs::from_secs(20),
             ..AgentConfig::default()

@@ -323,7 +323,7 @@ pub struct MasterConfig {
         help_heading = "TLS"
     )]
     pub tls_extra_names: Vec<String>,
-    /// Lifetime of the cluster's certificates; each is renewed after half of it
+    /// Lifetime of the cluster's certificates; each is renewed halfway through its lifetime
     #[arg(long = "certificate-lifetime", default_value = "30days", value_parser = milliseconds)]
     #[arg(value_name = "DURATION", help_heading = "TLS")]
     pub certificate_lifetime_ms: u64,

@@ -24,7 +24,7 @@ pub struct LastContact {
     pub leader: crate::MemberId,
     /// The time since its last message.
     pub silence: Duration,
-    /// None if it only fell silent.
+    /// How it left, or `None` if it only stopped sending messages.
     pub departure: Option<Departure>,
 }
 

@@ -26,7 +26,7 @@ def field(number, data):
 
 
 def fields(data):
-    """The fields of a message, as far as they have lengths."""
+    """Returns the length-delimited fields of a protobuf message."""
     found = {}
     while data and data[0] & 7 == 2:
         end = next(at for at in range(1, 6) if data[at] < 128) + 1

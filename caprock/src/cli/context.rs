@@ -19,7 +19,7 @@ pub enum ContextCommand {
     ///
     /// For example: caprock context set prod --masters m1:5050,m2:5050,m3:5050
     Set(Box<SetContextFlags>),
-    /// Make a context the default of all commands
+    /// Make a context the default for all commands
     Use {
         /// Name of the context
         #[arg(required_unless_present = "none")]

@@ -236,7 +236,7 @@ impl LeaderState {
         cx.log(
             LogLine::warn("marking an agent unreachable")
                 .agent(agent)
-                .detail(&reason),
+                .detail(reason),
         );
         self.propose_agent_removal(cx, agent, reason, None);
     }

@@ -91,7 +91,7 @@ impl LeaderState {
         cx.log(
             LogLine::info("removing an agent")
                 .agent(agent)
-                .detail(&reason),
+                .detail(reason),
         );
         self.propose_agent_removal(cx, agent, reason, None);
     }

@@ -36,7 +36,7 @@ impl CallKey {
         self.0.to_string()
     }
 
-    /// The key of the entry that begins with this operation of the call.
+    /// Returns the idempotency key of the entry that starts at this operation of the call.
     pub fn part(&self, operation: usize) -> String {
         format!("{}/{operation}", self.0)
     }
