@@ -43,11 +43,10 @@ impl Containerizer {
     pub(super) async fn run(self, spec: LaunchSpec, signals: Signals) {
         let container = spec.container.clone();
         // The launch is boxed, because its future is much larger than that of the wait.
-        let started = Box::pin(async {
-            let spec = self.with_secrets(spec, signals.clone()).await?;
-            self.start(|this| this.config_of(spec), signals).await
-        })
-        .await;
+        let started = match Box::pin(self.with_secrets(spec, signals.clone())).await {
+            Ok(spec) => Box::pin(self.start(|this| this.config_of(spec), signals)).await,
+            Err(error) => Err(error),
+        };
         match started {
             Ok(Started {
                 child,
