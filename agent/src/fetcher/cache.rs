@@ -182,15 +182,13 @@ mod tests {
             fs::write(path, "half of the file").unwrap();
             Err(Error::Empty)
         };
-        fetch(&directory, "u", &work.path().join("failed"), broken)
-            .unwrap_err()
-            .to_string();
+        fetch(&directory, "u", &work.path().join("failed"), broken).unwrap_err();
         let downloads = AtomicUsize::new(0);
         let download = |path: &Path| {
             downloads.fetch_add(1, Ordering::SeqCst);
             // Eviction must leave a download in progress alone.
             cache.evict().unwrap();
-            fs::write(path, "data").map_err(|error| error.to_string())
+            fs::write(path, "data").map_err(|error| Error::file("write", path, error))
         };
         std::thread::scope(|scope| {
             for number in 0..8 {

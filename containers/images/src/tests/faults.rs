@@ -245,8 +245,7 @@ async fn a_full_disk_is_named_and_nothing_stays_on_it() {
         .await
         .unwrap_err()
         .to_string();
-    let expected = "is full";
-    assert!(error.to_string().contains(expected), "{error}");
+    assert!(error.contains("is full"), "{error}");
     let left = std::fs::read_dir(disk.path().join("images/layers")).unwrap();
     assert_eq!(left.count(), 0);
 }
