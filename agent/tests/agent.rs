@@ -320,10 +320,7 @@ async fn unsupported_container_settings_are_rejected() {
     let update = world.master.hear_state("t1", TaskState::TaskFailed).await;
     let status = update.status.unwrap();
     assert_eq!(status.reason(), Reason::ContainerLaunchFailed);
-    assert!(
-        status.message().contains("the network 'weave'"),
-        "{status:?}"
-    );
+    assert!(status.message().contains("network 'weave'"), "{status:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

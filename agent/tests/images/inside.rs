@@ -120,9 +120,13 @@ async fn input_reaches_the_terminal_of_a_container() {
     let Some((mut world, _images, id)) = running(&container, script).await else {
         return;
     };
+    let output = sandbox(world.work.path(), "t1").join("stdout");
+    // The input resizes the terminal, so it must not overtake the first `stty`.
+    until("the task prints the initial size", || {
+        fs::read_to_string(&output).is_ok_and(|text| text.ends_with('\n'))
+    });
     type_into(&world, &json!({"value": id}), "hello\n");
     world.master.hear_state("t1", TaskState::TaskFailed).await;
-    let output = sandbox(world.work.path(), "t1").join("stdout");
     let output = fs::read_to_string(output).unwrap();
     assert!(output.starts_with("25 80\r\n"), "{output}");
     assert!(output.ends_with("got hello\r\n44 111\r\n"), "{output}");

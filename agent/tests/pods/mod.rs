@@ -59,8 +59,5 @@ async fn unsupported_pod_settings_fail_the_pod() {
     world.master.order(pod(info, &["t1"], "true"));
     let update = world.master.hear_state("t1", TaskState::TaskFailed).await;
     let status = update.status.unwrap();
-    assert!(
-        status.message().contains("the network 'weave'"),
-        "{status:?}"
-    );
+    assert!(status.message().contains("network 'weave'"), "{status:?}");
 }

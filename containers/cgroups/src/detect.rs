@@ -156,7 +156,13 @@ mod tests {
     #[test]
     fn nothing_is_mounted() {
         assert!(hierarchies("", "0::/").is_empty());
-        assert!(hierarchies("broken line\n1 2 - cgroup2", "also\n0::/").is_empty());
+        assert!(hierarchies("1 2 0:3 / /tmp rw - tmpfs  rw", "0::/").is_empty());
+    }
+
+    /// Skipping the line would hide a mount from the code that deletes sandboxes.
+    #[test]
+    fn malformed_mount_table_is_an_error() {
+        crate::mounts::parse(b"broken line\n1 2 - cgroup2").unwrap_err();
     }
 
     #[test]

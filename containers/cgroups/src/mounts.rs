@@ -25,7 +25,9 @@ pub(crate) fn parse(mountinfo: &[u8]) -> io::Result<Vec<MountInfo>> {
         text.extend(chunk.invalid().iter().map(|byte| format!("\\{byte:03o}")));
     }
     let mounts = text.lines().map(|line| {
-        let mut mount = MountInfo::from_line(line).map_err(io::Error::other)?;
+        // A mount's source can be empty, but the parser does not count empty fields.
+        let line = line.replace("  ", " none ");
+        let mut mount = MountInfo::from_line(&line).map_err(io::Error::other)?;
         mount.mount_point = unescape(&mount.mount_point.to_string_lossy());
         Ok(mount)
     });
