@@ -25,9 +25,7 @@ pub(crate) fn parse(mountinfo: &[u8]) -> io::Result<Vec<MountInfo>> {
         text.extend(chunk.invalid().iter().map(|byte| format!("\\{byte:03o}")));
     }
     let mounts = text.lines().map(|line| {
-        // A mount's source can be empty, but the parser does not count empty fields.
-        let line = line.replace("  ", " none ");
-        let mut mount = MountInfo::from_line(&line).map_err(io::Error::other)?;
+        let mut mount = MountInfo::from_line(line).map_err(io::Error::other)?;
         mount.mount_point = unescape(&mount.mount_point.to_string_lossy());
         Ok(mount)
     });
