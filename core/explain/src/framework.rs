@@ -132,7 +132,7 @@ pub(crate) fn quota_line(cluster: &ClusterView, role: &Role) -> Option<QuotaLine
     let mut missing = quota.guarantees.clone();
     let mut below_limits = quota.limits.clone();
     for (name, amount) in consumed.iter() {
-        missing.put(name.clone(), missing.of(name).minus_clamped(amount));
+        missing.take(name, amount);
         if let Some(limit) = below_limits.get_mut(name) {
             *limit = limit.minus_clamped(amount);
         }
