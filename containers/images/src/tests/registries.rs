@@ -124,7 +124,7 @@ async fn index_resolves_to_the_host_platform() {
     let name = registry.push_index("x:none", &platforms[..1]);
     let error = given.pull(&name).await.unwrap_err().to_string();
     assert!(
-        error.contains(&format!("not for linux/{here}, but for windows")),
+        error.contains(&format!("not available for linux/{here}, only for windows")),
         "{error}"
     );
 }
