@@ -61,6 +61,8 @@ fn instances_return_to_their_data_after_updates_scaling_and_cancellation() {
             world.elect();
         }
     }
+    // The last leader measures the minimum healthy time again.
+    world.run(15);
     assert_eq!(
         (state(&world, id), instances(&world)),
         (RolloutState::Complete, homes.clone())

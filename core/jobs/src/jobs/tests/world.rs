@@ -431,7 +431,7 @@ impl World {
                 }
             }
             call::Type::Suppress => self.suppressed = true,
-            call::Type::Revive => self.suppressed = false,
+            call::Type::Revive | call::Type::UpdateFramework => self.suppressed = false,
             other => panic!("{other:?}"),
         }
     }
