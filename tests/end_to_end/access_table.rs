@@ -65,7 +65,9 @@ fn expected(
             Some(role) => row.last.contains(role.as_str()),
             None => !security.requires_tls,
         };
-        if to == Role::Gateway || !has_role {
+        // Mesos agents have no certificates, so masters may not relay them where TLS is required.
+        let is_refused = security.requires_tls && row.name.contains("MesosAgentSession");
+        if to == Role::Gateway || !has_role || is_refused {
             return Outcome::Denied;
         }
         // Without a list of its own, `register_agents` admits every agent.
