@@ -18,6 +18,8 @@ use crate::world::World;
 #[derive(Debug, Default)]
 pub struct Beliefs {
     tasks: BTreeMap<String, TaskState>,
+    /// Tasks whose ACCEPT was answered with success.
+    confirmed: BTreeSet<String>,
     /// The custom or default executors of confirmed tasks.
     executor_of: BTreeMap<String, (String, String)>,
     /// Tasks of which an executor has sent an update.
@@ -35,6 +37,7 @@ impl Beliefs {
         for (id, task) in &launches.tasks {
             let state = self.tasks.entry(id.clone());
             state.or_insert(TaskState::TaskStaging);
+            self.confirmed.insert(id.clone());
             if !task.executor_id.is_empty() {
                 let executor = (task.agent_id.clone(), task.executor_id.clone());
                 self.executor_of.insert(id.clone(), executor);
@@ -76,6 +79,12 @@ impl Beliefs {
 
     fn check(&self, registry: &Registry, framework: &Framework) -> Result<(), String> {
         for (id, believed) in &self.tasks {
+            // As in Mesos, reconciling any task ID on an unreachable agent gives this state, even
+            // if the launch never reached a leader.
+            let may_not_exist = !self.confirmed.contains(id) && !self.started.contains(id);
+            if may_not_exist && *believed == TaskState::TaskUnreachable {
+                continue;
+            }
             let id = TaskId::from(id);
             let task = framework.task(&id);
             let task = task.or_else(|| framework.unreachable_tasks.get(&id));
