@@ -199,7 +199,7 @@ async fn scaling_from_one_to_five_members_and_back_is_invisible_to_frameworks() 
     cluster.masters[0].start_again()?;
     cluster.leader().await;
     let reused = refusal(&first, &["add", &members[4]]).await?;
-    ensure!(reused.contains("the next that is free is 6"), "{reused}");
+    ensure!(reused.contains("the next free id is 6"), "{reused}");
     Ok(())
 }
 
