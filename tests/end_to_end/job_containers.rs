@@ -4,6 +4,7 @@ use std::fs;
 
 use anyhow::Result;
 use caprock_images::testing::{Access, TestImage, TestRegistry};
+use caprock_tests::cluster::free_ports;
 use caprock_tests::{Cluster, eventually, wire};
 use serde_json::{Value, json};
 
@@ -58,7 +59,13 @@ async fn private_image_runs_on_the_bridge_and_keeps_its_volume() -> Result<()> {
     }
     let registry = TestRegistry::start(Access::Password("alice".into(), "s3cret".into()));
     let image = registry.push("web/server:1", &TestImage::busybox());
-    let cluster = Cluster::start(1, 1).await?;
+    let mut cluster = Cluster::start(1, 0).await?;
+    // Port mappings apply to the whole host, so no other test may use this port.
+    let port = free_ports(1)?[0];
+    cluster.start_agent(&[&format!(
+        "--resources=cpus:2;mem:1024;disk:100;ports:[{port}-{port}]"
+    )])?;
+    cluster.wait_for_agents(1).await;
     // "alice:s3cret"
     let login = json!({"auths": {registry.address(): {"auth": "YWxpY2U6czNjcmV0"}}});
     let (login, masters) = (
@@ -86,8 +93,10 @@ async fn private_image_runs_on_the_bridge_and_keeps_its_volume() -> Result<()> {
     });
     assert_eq!(submit(&cluster, &spec)?, Ok(()));
     job(&cluster, &["restart", "web", "--wait"]);
-    let port = job(&cluster, &["status", "web"])["runs"][0]["named_ports"]["http"].clone();
     let log = wire::get(&format!("127.0.0.1:{port}"), "/log").await?;
     assert_eq!(log.text(), "hello\nhello\n");
+    // The mapping is removed when the task ends, even if the agent is then killed.
+    job(&cluster, &["cancel", "web"]);
+    try_job(&cluster, &["wait", "web"]);
     Ok(())
 }
