@@ -31,7 +31,7 @@ mod home;
 mod image_collector;
 mod launch;
 #[cfg(test)]
-mod layering;
+mod layering_test;
 mod lifecycle;
 mod limits;
 mod namespaces;

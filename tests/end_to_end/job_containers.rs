@@ -26,7 +26,8 @@ fn submit(cluster: &Cluster, spec: &Value) -> Result<Result<(), String>> {
 #[tokio::test]
 async fn plain_task_gets_files_checksums_a_role_and_its_stop_signal() -> Result<()> {
     let cluster = Cluster::start(1, 1).await?;
-    let script = "#!/bin/sh\ncat etc/greeting > host/seen; echo $MESOS_ALLOCATION_ROLE >> host/seen\n\
+    let script = "#!/bin/sh\ncat etc/greeting > host/seen; \
+                  echo $MESOS_ALLOCATION_ROLE >> host/seen\n\
                   trap 'echo USR1 >> host/seen; exit' USR1; sleep 900 & wait\n";
     let uri = write(&cluster, "start.sh", script)?;
     let sum = std::process::Command::new("sha256sum").arg(&uri).output()?;

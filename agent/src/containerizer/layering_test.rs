@@ -10,7 +10,7 @@ fn modules() -> BTreeMap<String, String> {
     let paths = fs::read_dir(directory)
         .unwrap()
         .map(|entry| entry.unwrap().path());
-    let files = paths.filter(|path| path.is_file() && !path.ends_with("layering.rs"));
+    let files = paths.filter(|path| path.is_file() && !path.ends_with("layering_test.rs"));
     files
         .map(|path| {
             let text = fs::read_to_string(&path).unwrap();
