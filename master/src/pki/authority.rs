@@ -86,7 +86,9 @@ impl Identities {
             }
         };
         self.put_authority(master, principal, former, before.as_deref())
-            .await
+            .await?;
+        self.await_key_replication(master).await;
+        Ok(())
     }
 
     async fn put_authority(

@@ -27,6 +27,8 @@ const RETRY: Duration = Duration::from_secs(1);
 const QUIET_PERIOD: Duration = Duration::from_secs(10);
 /// Interval between warnings, and between renewals while clocks disagree.
 const BACKOFF: Duration = Duration::from_secs(60);
+/// How long a rotation waits for other masters to fetch the new key.
+const KEY_REPLICATION_TIMEOUT: Duration = Duration::from_secs(5);
 const CLOCK_SKEW: &str = "the leader's certificates are not valid by this machine's clock: \
                           synchronize the clocks of all masters";
 
@@ -86,6 +88,9 @@ impl Identities {
             return Ok(());
         };
         self.reissue_if_unusable(master).await?;
+        // Fetch the unlock key first, while the master that created it is still available. A master
+        // that cannot get it must still renew its certificate.
+        let signing_key = self.signing(master).await;
         let signing = CertificateDer::from(record.certificate.to_vec());
         if self.needs_renewal(registry.identities(), &signing) {
             self.renew(master, &signing).await?;
@@ -98,9 +103,30 @@ impl Identities {
         } else if !self.is_sealed_inside(&record) {
             self.forget_unlock_keys()?;
         }
-        // This fetches the unlock key while the master that created it is still available.
-        self.signing(master).await?;
+        signing_key?;
         Ok(())
+    }
+
+    /// Waits until a majority of the members has a certificate from the newest CA, and has
+    /// therefore fetched its unlock key. Until then the key would be lost with this master.
+    pub(super) async fn await_key_replication(&self, master: &Master) {
+        let members = master.store.status().members;
+        let is_replicated = |logged: &caprock_registry::Identities| {
+            let newest = logged.authorities().last();
+            let signer = newest.map(|ca| sha256(&ca.certificate)).unwrap_or_default();
+            let has_key = |id: u64| {
+                let name = id.to_string();
+                let mut certificates = logged.certificates_of(IdentityRole::Master, &name);
+                id == self.member || certificates.any(|it| it.authority == signer[..])
+            };
+            2 * members.iter().filter(|it| has_key(it.id)).count() > members.len()
+        };
+        let mut logged = master.published.identities();
+        let replicated = logged.wait_for(|logged| is_replicated(logged));
+        let waited = tokio::time::timeout(KEY_REPLICATION_TIMEOUT, replicated);
+        if waited.await.is_err() {
+            tracing::warn!("a majority of the masters does not have the new CA's key yet");
+        }
     }
 
     /// Signs a certificate locally if peers would reject the current one. This needs no leader:
