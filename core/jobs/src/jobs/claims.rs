@@ -58,7 +58,8 @@ impl Jobs {
         let claim = self.claim(&spec.name, index)?;
         let key = (spec.name.clone(), index);
         let has_volumes = |host| claim.volumes_on(host, &key).next().is_some();
-        (claim.created || self.hosts.get(&claim.agent).is_some_and(has_volumes)).then_some(claim)
+        // An agent that was removed just after the launch may have data that was never seen.
+        (claim.created || self.hosts.get(&claim.agent).is_none_or(has_volumes)).then_some(claim)
     }
 
     /// What the task of a run needs, including disk space for the volumes that it lacks.

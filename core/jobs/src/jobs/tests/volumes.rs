@@ -156,6 +156,20 @@ fn instance_follows_its_volume_to_a_new_agent_id() {
 }
 
 #[test]
+fn instance_waits_for_an_agent_that_is_removed_just_after_its_first_launch() {
+    let mut world = World::new(&[2]);
+    let id = world.submit_all(vec![stateful("ok 90000", 1)]).unwrap()[0];
+    world.run(1);
+    world.remove("a1");
+    world.agents.insert("a2".to_owned(), super::world::host(2));
+    world.run(30);
+    assert_eq!(world.starts("web"), 1);
+    world.act(id, Action::Detach(0)).unwrap();
+    world.run(30);
+    assert_eq!(instances(&world), ["a2:jobs.web.0.data"]);
+}
+
+#[test]
 fn destroying_a_volume_releases_its_instance() {
     let (mut world, id, _) = deployed();
     world.act(id, Action::Scale(1)).unwrap();
