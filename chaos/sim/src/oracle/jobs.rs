@@ -36,8 +36,8 @@ pub struct JobHistory {
     agents: BTreeMap<String, String>,
     /// The tasks that the runner has asked to kill.
     killed: BTreeSet<String>,
-    /// The machine and the task with which each instance first got its volume, by name and index.
-    homes: BTreeMap<(String, u32), (usize, String)>,
+    /// The machine on which each instance with a volume first started, by job name and index.
+    homes: BTreeMap<(String, u32), usize>,
     /// The serving tasks with a volume that the runner has killed, until a successor starts.
     stopped: BTreeMap<Slot, String>,
 }

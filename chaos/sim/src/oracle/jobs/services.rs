@@ -52,23 +52,12 @@ impl World {
         }
         let history = &mut self.oracles.jobs;
         history.stopped.remove(&slot);
-        let (instance, here) = ((name.to_owned(), slot.1), (machine, task.to_owned()));
-        let entry = history.homes.entry(instance.clone());
-        let (home, first) = entry.or_insert(here.clone()).clone();
-        if home != machine && self.ended_without_an_update(&first) {
-            // Its agent was removed during the first launch, before the runner saw the volume.
-            self.oracles.jobs.homes.insert(instance, here);
-        } else if home != machine {
+        let home = history.homes.entry((name.to_owned(), slot.1));
+        let home = *home.or_insert(machine);
+        if home != machine {
             let text = format!("{task} starts on agent {machine}, but has its data on {home}");
             self.fail(JOBS, text);
         }
-    }
-
-    /// Whether a registry has completed the task without any update from its agent.
-    fn ended_without_an_update(&self, task: &str) -> bool {
-        let frameworks = self.members.iter().flat_map(|it| it.registry.frameworks());
-        let mut completed = frameworks.flat_map(|framework| framework.completed_tasks.iter());
-        completed.any(|it| it.id.as_str() == task && it.statuses.iter().all(|it| it.uuid.is_none()))
     }
 
     /// An instance with a volume is stopped before its replacement starts.
