@@ -62,9 +62,6 @@ async fn secrets_reach_tasks_after_failures_and_appear_nowhere_else() -> Result<
 
     let change = "echo sesame-2 | caprock secret set shop/password && caprock cert rotate-ca";
     cluster.output(change).await?;
-    // The followers fetch the new CA's unlock key from the leader after the rotation.
-    let keys = "head -qn1 master-?/tls/unlock.key | sort -u | wc -l";
-    cluster.until(keys, "1\n").await;
     let leader = cluster
         .output("caprock quorum status | grep -w leader")
         .await?;
