@@ -45,7 +45,7 @@ pub(super) async fn run(
                 Effect::ToLeader(message) => is_session_lost |= !upstream.send(*message),
                 Effect::Reconnect => upstream.reopen(master, adapter.hello()),
                 Effect::Warn(notice) => {
-                    tracing::warn!(%agent, %notice, "problem with a Mesos agent")
+                    tracing::warn!(%agent, %notice, "problem with a Mesos agent");
                 }
             }
         }
