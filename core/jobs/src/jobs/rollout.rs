@@ -111,7 +111,10 @@ impl Jobs {
         } else if live.is_some_and(|live| live.stable) && !keeps_previous {
             self.stop_previous(id, index);
         } else if let Some(live) = live.filter(|live| is_obsolete(live)) {
-            if live.is_healthy() && !previous.is_healthy() {
+            // After a failover the health of a running task may be unknown. It is still better than
+            // an instance that never started.
+            let is_only_one = live.running_since.is_some() && previous.running_since.is_none();
+            if (live.is_healthy() || is_only_one) && !previous.is_healthy() {
                 self.stop_previous(id, index);
             } else {
                 self.stop_live(id, index);
