@@ -6,7 +6,7 @@ use std::sync::Arc;
 use caprock_model::{AgentId, Millis, Resources};
 use caprock_proto::mesos::v1::offer::{self, operation};
 use caprock_proto::mesos::v1::scheduler::call;
-use caprock_proto::mesos::v1::{Filters, Offer, TaskInfo};
+use caprock_proto::mesos::v1::{Filters, Offer, OfferId, TaskInfo};
 
 use super::{Jobs, runs_of};
 use crate::cluster::Host;
@@ -58,6 +58,10 @@ impl Jobs {
     /// Launches queued runs on these offers and declines the unused ones.
     pub fn offers(&mut self, now: Millis, offers: Vec<Offer>) {
         let mut by_role: BTreeMap<String, Vec<Room>> = BTreeMap::new();
+        let (stale, offers): (Vec<Offer>, Vec<Offer>) = offers
+            .into_iter()
+            .partition(|offer| self.is_removed_with_volumes(&offer.agent_id.value));
+        self.decline(stale.into_iter().map(|offer| offer.id).collect());
         for room in offers.into_iter().map(Room::new) {
             let host = self.hosts.entry(room.offer.agent_id.value.clone());
             host.or_insert_with(|| Host::from_offer(&room.offer, room.free.counts()));
@@ -90,12 +94,24 @@ impl Jobs {
         for room in used {
             self.accept(room);
         }
-        if unused.is_empty() {
+        self.decline(unused.into_iter().map(|room| room.offer.id).collect());
+    }
+
+    /// An offer can arrive after its agent was removed. Taking it as proof that the agent exists
+    /// would make the agent's volumes look destroyed, and release their instances.
+    fn is_removed_with_volumes(&self, agent: &str) -> bool {
+        self.hosts_known
+            && !self.hosts.contains_key(agent)
+            && self.claims.values().any(|claim| claim.agent == agent)
+    }
+
+    fn decline(&mut self, offer_ids: Vec<OfferId>) {
+        if offer_ids.is_empty() {
             return;
         }
         let mut call = self.call(call::Type::Decline);
         call.decline = Some(call::Decline {
-            offer_ids: unused.into_iter().map(|room| room.offer.id).collect(),
+            offer_ids,
             filters: Some(self.refuse()),
         });
         self.calls.push(call);

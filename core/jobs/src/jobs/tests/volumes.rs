@@ -1,6 +1,7 @@
 //! Services with persistent volumes.
 
 use caprock_model::Resources;
+use caprock_proto::mesos::v1::Offer;
 
 use super::rollouts::{deploy, state, web};
 use super::world::World;
@@ -167,6 +168,24 @@ fn instance_waits_for_an_agent_that_is_removed_just_after_its_first_launch() {
     world.act(id, Action::Detach(0)).unwrap();
     world.run(30);
     assert_eq!(instances(&world), ["a2:jobs.web.0.data"]);
+}
+
+#[test]
+fn late_offer_of_a_removed_agent_does_not_release_its_volumes() {
+    let mut world = World::new(&[2]);
+    world.submit_all(vec![stateful("ok 90000", 1)]).unwrap();
+    world.run(5);
+    world.remove("a1");
+    let late = Offer {
+        agent_id: "a1".into(),
+        ..Offer::default()
+    };
+    world.jobs.offers(world.now, vec![late]);
+    let declined = world.jobs.take_effects().calls;
+    assert!(declined.iter().any(|call| call.decline.is_some()));
+    world.agents.insert("a2".to_owned(), super::world::host(2));
+    world.run(30);
+    assert_eq!(world.starts("web"), 1);
 }
 
 #[test]
