@@ -1,6 +1,7 @@
 //! `caprock job submit`: from files, or one job from flags.
 
 use std::collections::BTreeMap;
+use std::io::IsTerminal;
 use std::process::ExitCode;
 
 use anyhow::bail;
@@ -31,7 +32,9 @@ pub fn run(flags: &SubmitFlags) -> anyhow::Result<ExitCode> {
         }
         None => file::read_all(&flags.files, &user)?,
     };
-    for spec in &specs {
+    // Scripts written for 0.2.0 may parse both streams of `-o json` together.
+    let warns = matches!(flags.query.output, Format::Table) || std::io::stderr().is_terminal();
+    for spec in specs.iter().filter(|_| warns) {
         if let Some(warning) = spec.schedule.as_deref().and_then(schedule_warning) {
             eprintln!(
                 "warning: job '{}': {}",
