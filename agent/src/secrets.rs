@@ -20,7 +20,7 @@ use crate::container::sandbox::Owner;
 use crate::master_link;
 
 /// How long a launch waits for a master to answer. It outlasts a restart of all masters.
-const PATIENCE: Duration = Duration::from_secs(300);
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(300);
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(3);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -80,7 +80,7 @@ impl Resolver {
 
     /// Every master can answer, once it has applied the task's launch.
     async fn ask_until_answered(&self, request: &ResolveRequest) -> Result<Values, Error> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + RESOLVE_TIMEOUT;
         let mut pause = PAUSE_MIN;
         loop {
             let known = self.masters.addresses();

@@ -104,8 +104,8 @@ impl Client {
 
     /// A client whose timeout outlasts a failover.
     fn patient(target: &Target) -> Self {
-        let patience = target.timeout.max(WAIT_TIMEOUT);
-        Self(Operator::new(target.masters.clone(), patience))
+        let timeout = target.timeout.max(WAIT_TIMEOUT);
+        Self(Operator::new(target.masters.clone(), timeout))
     }
 
     pub(super) async fn get<T: DeserializeOwned>(&self, path: &str) -> anyhow::Result<T> {

@@ -12,7 +12,7 @@ use super::permission::{runs_in, sandbox_of};
 /// The position of the run in `/frameworks/ID/executors/ID/runs/RUN`.
 const RUN_AT: usize = 6;
 
-/// Returns the query for the agent. It is encoded anew, so that the agent reads the same path that
+/// Returns the query for the agent. It is encoded again, so that the agent reads the same path that
 /// the ACLs were applied to.
 pub(super) fn query(
     registry: &Registry,
