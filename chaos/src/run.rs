@@ -138,8 +138,9 @@ fn note_alive(world: &World) -> Result<()> {
     let starts = text.lines().filter_map(|line| line.split_once(' '));
     for (task, pid) in starts {
         let pid: u32 = pid.parse().unwrap_or(0);
-        let command = std::fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-        let alive = command.starts_with(b"sleep\0");
+        let process = procfs::process::Process::new(pid.try_into()?);
+        let command = process.and_then(|process| process.cmdline());
+        let alive = command.is_ok_and(|words| words.first().is_some_and(|word| word == "sleep"));
         let task = task.to_owned();
         world.history.fact("run", Fact::Alive { task, pid, alive });
     }

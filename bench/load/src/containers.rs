@@ -283,20 +283,12 @@ async fn finish(command: &mut Command) -> Result<()> {
 /// Returns the proportional set size of a process's direct children, which for an agent are its
 /// launchers.
 fn proportional_kb(parent: u32) -> Result<u64> {
-    let mut sum = 0;
-    for entry in std::fs::read_dir("/proc")? {
-        let path = entry?.path();
-        let stat = std::fs::read_to_string(path.join("stat")).unwrap_or_default();
-        let after_name = stat.rsplit_once(") ").map_or("", |(_, rest)| rest);
-        if after_name.split(' ').nth(1) != Some(&parent.to_string()) {
-            continue;
-        }
-        let memory = std::fs::read_to_string(path.join("smaps_rollup")).unwrap_or_default();
-        let line = memory.lines().find_map(|line| line.strip_prefix("Pss:"));
-        let number = line.and_then(|line| line.split_whitespace().next());
-        sum += number
-            .and_then(|number| number.parse::<u64>().ok())
-            .unwrap_or(0);
-    }
-    Ok(sum)
+    let parent = i32::try_from(parent)?;
+    // A process may exit at any point, so errors are skipped.
+    let processes = procfs::process::all_processes()?.flatten();
+    let children = processes.filter(|process| process.stat().is_ok_and(|stat| stat.ppid == parent));
+    let rollups = children.filter_map(|child| child.smaps_rollup().ok());
+    let maps = rollups.flat_map(|rollup| rollup.memory_map_rollup.0);
+    let bytes = maps.filter_map(|map| map.extension.map.get("Pss").copied());
+    Ok(bytes.sum::<u64>() / 1024)
 }

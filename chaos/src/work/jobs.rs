@@ -2,11 +2,13 @@
 //! so that the checker does not depend on what the masters report.
 
 use std::collections::BTreeMap;
+use std::ffi::OsStr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use procfs::process::Process;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
@@ -225,8 +227,8 @@ impl Workload {
 
 /// Whether the process is alive and belongs to the service. Process IDs are reused in a long run.
 fn is_instance(pid: &str, service: &str) -> bool {
-    let environment = std::fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
-    let wanted = format!("CAPROCK_JOB_NAME={service}");
-    let mut variables = environment.split(|byte| *byte == 0);
-    variables.any(|variable| variable == wanted.as_bytes())
+    let process = pid.parse().ok().and_then(|pid| Process::new(pid).ok());
+    let environment = process.and_then(|process| process.environ().ok());
+    let name = environment.and_then(|mut all| all.remove(OsStr::new("CAPROCK_JOB_NAME")));
+    name.is_some_and(|name| name == service)
 }

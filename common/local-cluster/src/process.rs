@@ -7,10 +7,6 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use anyhow::{Context, Result, bail};
 use rustix::process::{Pid, Signal, kill_process};
 
-/// Field positions in /proc/PID/stat, counted after the command name.
-const UTIME: usize = 11;
-const STIME: usize = 12;
-
 /// The memory and CPU usage of a process.
 #[derive(Debug, Clone, Copy)]
 pub struct Usage {
@@ -83,20 +79,12 @@ impl Process {
     /// Returns the process's resource usage.
     pub fn usage(&self) -> Result<Usage> {
         let pid = self.pid().context("the process has exited")?;
-        let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
-        let resident = status.lines().find_map(|l| l.strip_prefix("VmRSS:"));
-        let kilobytes = resident.and_then(|l| l.split_whitespace().next());
-        let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"))?;
-        // The command name, in parentheses, may contain any character.
-        let fields = stat.rsplit_once(')').map_or("", |(_, rest)| rest);
-        let fields: Vec<&str> = fields.split_whitespace().collect();
-        let ticks = [UTIME, STIME].map(|at| fields.get(at).and_then(|t| t.parse::<f64>().ok()));
-        let [Some(user), Some(system)] = ticks else {
-            bail!("/proc/{pid}/stat has no CPU times");
-        };
+        let process = procfs::process::Process::new(pid.try_into()?)?;
+        let kilobytes = process.status()?.vmrss.context("the process has exited")?;
+        let stat = process.stat()?;
         Ok(Usage {
-            resident_mb: kilobytes.context("no VmRSS")?.parse::<f64>()? * 1024.0 / 1e6,
-            cpu_seconds: (user + system) / rustix::param::clock_ticks_per_second() as f64,
+            resident_mb: kilobytes as f64 * 1024.0 / 1e6,
+            cpu_seconds: (stat.utime + stat.stime) as f64 / procfs::ticks_per_second() as f64,
         })
     }
 

@@ -1,8 +1,7 @@
 //! Machine statistics from /proc, under the names that libprocess uses (Mesos:
 //! 3rdparty/libprocess/src/metrics/system.cpp). Values that cannot be read are omitted.
 
-use std::fs;
-
+use procfs::{Current, LoadAverage, Meminfo};
 use serde_json::{Map, Value};
 
 use crate::metrics::Values;
@@ -34,26 +33,22 @@ pub fn stats() -> Value {
 }
 
 fn figures() -> [Option<f64>; 6] {
-    let load = fs::read_to_string("/proc/loadavg").unwrap_or_default();
-    let memory = fs::read_to_string("/proc/meminfo").unwrap_or_default();
-    let mut load = load.split_whitespace().map(|word| word.parse().ok());
-    let mut average = || load.next().flatten();
+    let load = LoadAverage::current().ok();
+    let memory = Meminfo::current().ok();
     let cpus = std::thread::available_parallelism();
     [
-        average(),
-        average(),
-        average(),
+        load.as_ref().map(|load| to_hundredths(load.one)),
+        load.as_ref().map(|load| to_hundredths(load.five)),
+        load.as_ref().map(|load| to_hundredths(load.fifteen)),
         cpus.ok().map(|count| count.get() as f64),
-        bytes_of(&memory, "MemTotal"),
-        bytes_of(&memory, "MemFree"),
+        memory.as_ref().map(|memory| memory.mem_total as f64),
+        memory.as_ref().map(|memory| memory.mem_free as f64),
     ]
 }
 
-fn bytes_of(memory: &str, name: &str) -> Option<f64> {
-    let line = |line: &&str| line.strip_prefix(name).is_some_and(|l| l.starts_with(':'));
-    let line = memory.lines().find(line)?;
-    let kilobytes: f64 = line.split_whitespace().nth(1)?.parse().ok()?;
-    Some(kilobytes * 1024.0)
+/// The kernel reports two decimals. Without rounding, 0.1 would become 0.10000000149.
+fn to_hundredths(load: f32) -> f64 {
+    (f64::from(load) * 100.0).round() / 100.0
 }
 
 #[cfg(test)]
@@ -61,11 +56,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn meminfo_is_in_kilobytes() {
-        let memory = "MemTotal:       2048 kB\nMemFree:  1 kB\nMemAvailable: 9 kB\n";
-        assert_eq!(bytes_of(memory, "MemTotal"), Some(2_097_152.0));
-        assert_eq!(bytes_of(memory, "MemFree"), Some(1_024.0));
-        assert_eq!(bytes_of(memory, "Mem"), None);
+    fn load_averages_keep_two_decimals() {
+        assert_eq!(to_hundredths(0.1).to_string(), "0.1");
+        assert_eq!(to_hundredths(123.57).to_string(), "123.57");
     }
 
     #[test]

@@ -44,10 +44,9 @@ pub fn of(peer: SocketAddr, local: SocketAddr, names: &BTreeMap<u32, String>) ->
 }
 
 /// Returns the size of a process's file descriptor table, or `None` if it has exited.
-fn room_for_files(pid: u32) -> Option<usize> {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-    let size = status.lines().find_map(|line| line.strip_prefix("FDSize:"));
-    size?.trim().parse().ok()
+fn room_for_files(pid: u32) -> Option<u32> {
+    let process = procfs::process::Process::new(pid.try_into().ok()?).ok()?;
+    Some(process.status().ok()?.fdsize)
 }
 
 /// The inode of the socket whose own address is `peer` and whose other end is `local`.
