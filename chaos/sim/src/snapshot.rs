@@ -1,6 +1,5 @@
 //! The state that survives a member's crash: encoded snapshots, and the log after them.
 
-use bytes::Bytes;
 use caprock_leader::Leader;
 use caprock_proto::caprock::registry::SnapshotChunk;
 use caprock_registry::{Limits, Registry};
@@ -17,20 +16,21 @@ use crate::world::World;
 pub struct Snapshot {
     /// The length of the log that it covers.
     pub length: usize,
-    chunks: Vec<Bytes>,
+    /// Most snapshots are never read, so the state is encoded only when it is restored.
+    registry: Registry,
 }
 
 impl Snapshot {
     pub fn of(registry: &Registry, length: usize) -> Self {
-        let chunks = registry.chunks();
-        let chunks = chunks.map(|chunk| chunk.encode_to_vec().into()).collect();
-        Self { length, chunks }
+        let registry = registry.clone();
+        Self { length, registry }
     }
 
     /// The state, as a fresh process reads it.
     pub fn restore(&self) -> Result<Registry, String> {
-        let decoded = self.chunks.iter().map(|bytes| {
-            SnapshotChunk::decode(bytes.clone()).map_err(|error| format!("a chunk: {error}"))
+        let decoded = self.registry.chunks().map(|chunk| {
+            let bytes = chunk.encode_to_vec();
+            SnapshotChunk::decode(&bytes[..]).map_err(|error| format!("a chunk: {error}"))
         });
         let chunks: Vec<SnapshotChunk> = decoded.collect::<Result<_, _>>()?;
         Registry::restore(chunks).map_err(|error| error.to_string())

@@ -43,10 +43,14 @@ impl LeaderState {
     fn check_resources(&self, registry: &Registry) -> Vec<String> {
         let mut found = Vec::new();
         for agent in registry.agents() {
+            let mut offers = self.offers.offered_of(&agent.id).peekable();
+            if offers.peek().is_none() {
+                continue;
+            }
             // An agent may report more usage than its total, in which case nothing is left.
             let used = agent.used.unallocated();
             let mut left = &agent.total - &used;
-            for offered in self.offers.offered_of(&agent.id) {
+            for offered in offers {
                 // A shared volume can be offered to several frameworks until it is destroyed.
                 let offered = offered.unallocated().non_shared();
                 if !left.contains(&offered) {
