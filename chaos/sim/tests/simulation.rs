@@ -82,6 +82,11 @@ fn late_update_of_a_removed_agent_does_not_revive_its_task() {
 }
 
 #[test]
+fn stale_update_of_a_returning_agent_does_not_revive_a_lost_task() {
+    run(1_226_106_517);
+}
+
+#[test]
 fn job_runner_repeats_a_failed_revive() {
     run(1_798_263_000_000_000_564);
 }

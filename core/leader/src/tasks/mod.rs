@@ -2,6 +2,7 @@
 
 pub(crate) mod acknowledge;
 pub(crate) mod executors;
+mod forward;
 pub(crate) mod kill;
 mod message;
 mod reconcile;

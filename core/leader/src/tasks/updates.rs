@@ -108,12 +108,9 @@ impl TaskHandler<'_> {
         cx.metrics.count(metrics::VALID_UPDATES);
         status.agent_id.get_or_insert_with(|| agent.to_proto());
         let task = framework.task(&TaskId::from(&status.task_id));
-        // The scheduler must acknowledge updates for tasks that are not in the log.
-        let Some(task) = task.filter(|task| task.agent_id == *agent) else {
-            return self.sessions.send(cx, &framework_id, event::update(status));
-        };
-        if is_recorded(task, &status, latest_state) {
-            return self.sessions.send(cx, &framework_id, event::update(status));
+        let task = task.filter(|task| task.agent_id == *agent);
+        if task.is_none_or(|task| is_recorded(task, &status, latest_state)) {
+            return self.forward(cx, (agent, &framework_id), status, latest_state);
         }
         let record = RecordedUpdate {
             framework_id: framework_id.to_string(),
@@ -183,10 +180,10 @@ impl TaskHandler<'_> {
 
     fn update_logged(&mut self, cx: &mut StepContext<'_>, record: RecordedUpdate) {
         let framework = FrameworkId::from(record.framework_id.as_str());
+        let agent = AgentId::from(record.agent_id.as_str());
         if ends(&record) {
             let ages = &self.proposals.log_age;
             self.allocation.note_end(cx, ages, &record);
-            let agent = AgentId::from(record.agent_id.as_str());
             let mut held = self.offers.to_framework_of(&framework, &agent);
             if held.next().is_some() || self.launching.has_any_of(&framework) {
                 self.allocation.gather(cx, &agent);
@@ -194,13 +191,10 @@ impl TaskHandler<'_> {
                 self.allocation.mark_dirty(cx, &agent);
             }
         }
-        // The removal of an agent reports its tasks as terminal. An update that was logged
-        // concurrently must not follow that report and make the task look alive again.
-        let agent = cx.registry.agent(&AgentId::from(record.agent_id.as_str()));
-        let is_current = |status: &TaskStatus| agent.is_some() || is_terminal(status.state());
-        if let Some(status) = record.status.filter(is_current) {
+        let latest_state = record.latest_state();
+        if let Some(status) = record.status {
             count_end(cx, &framework, &status);
-            self.sessions.send(cx, &framework, event::update(status));
+            self.forward(cx, (&agent, &framework), status, latest_state);
         }
     }
 

@@ -22,5 +22,6 @@ mod quota;
 mod reconciliation;
 mod shared_volumes;
 mod slices;
+mod stale_updates;
 mod stop_delay;
 mod updates;

@@ -1,0 +1,51 @@
+//! Forwards status updates to schedulers, except those that would make a task look alive again.
+//!
+//! The leader reports the end of a task only if the log has it as active. Any other task would
+//! remain running in its scheduler's view forever if the agent failed before its terminal update.
+//! Mesos forwards all updates (Master::statusUpdate), and relies on reconciliation.
+
+use caprock_model::task::is_terminal;
+use caprock_model::{AgentId, FrameworkId, TaskId};
+use caprock_proto::mesos::v1::{TaskState, TaskStatus};
+use caprock_registry::Framework;
+
+use crate::agents::removal::is_present;
+use crate::context::StepContext;
+use crate::event;
+use crate::orders;
+use crate::tasks::TaskHandler;
+
+impl TaskHandler<'_> {
+    /// Sends an update to the scheduler, or acknowledges it on the scheduler's behalf if it is
+    /// stale, so that the agent continues with the terminal update.
+    pub(super) fn forward(
+        &mut self,
+        cx: &mut StepContext<'_>,
+        (agent, framework): (&AgentId, &FrameworkId),
+        status: TaskStatus,
+        latest_state: TaskState,
+    ) {
+        let task = TaskId::from(&status.task_id);
+        let is_tracked = |known: &Framework| match known.task(&task) {
+            Some(known) => known.agent_id == *agent && !is_terminal(known.state),
+            // As in Mesos, an executor may report on a task that was never launched.
+            None => is_present(cx, agent) && !is_terminal(latest_state) && !had(known, &task),
+        };
+        let known = cx.registry.framework(framework);
+        if is_terminal(status.state()) || known.is_some_and(|known| is_tracked(known)) {
+            return self.sessions.send(cx, framework, event::update(status));
+        }
+        // A reregistration may add the task to the log, and the agent then resends the update.
+        let peer = self.agents.peer(agent);
+        let is_settled = is_present(cx, agent) && peer.is_some_and(|peer| peer.attachments == 0);
+        if let Some(uuid) = status.uuid.filter(|_| is_settled) {
+            orders::acknowledge(cx, self.agents, agent, framework, &task, uuid);
+        }
+    }
+}
+
+/// Whether the log remembers a task that is no longer active.
+fn had(framework: &Framework, task: &TaskId) -> bool {
+    framework.unreachable_tasks.contains_key(task)
+        || framework.completed_tasks.iter().any(|old| old.id == *task)
+}
