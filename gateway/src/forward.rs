@@ -3,26 +3,29 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use caprock_http::cors::ReadOnlyOrigin;
+use caprock_master_api::batch::{self, CALL_BYTES_MAX};
 use caprock_master_api::headers::{self, CLIENT, FORWARDED_BY, NOT_LEADER, PRINCIPAL};
 use caprock_process::open_files::{self, Rank};
+use caprock_proto::caprock::gateway::{CallResponse, ForwardedCall};
 use caprock_tls::{Connector, Peer};
 use http::header::{self, HeaderName, HeaderValue};
 use http::request::Parts;
-use http::{HeaderMap, Request, Response, StatusCode};
-use http_body_util::Full;
+use http::{HeaderMap, Method, Request, Response, StatusCode};
+use http_body_util::{Either, Full};
 use hyper::body::Incoming;
 use hyper_util::client::legacy::{Client, Error};
-use hyper_util::rt::{TokioExecutor, TokioTimer};
+use hyper_util::rt::TokioExecutor;
+use prost::Message;
 use tokio::time::Instant;
 
+use super::batch::{Batchable, Batcher, Failure};
 use super::leader::LeaderAddress;
 
 /// A member on the same network accepts a connection within this time.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_000);
-/// A multiplexed connection is pinged after this idle time, and closed if the ping takes as long.
-const PING_TIMEOUT: Duration = Duration::from_secs(2);
 /// The maximum number of idle connections to one member.
-const IDLE_CONNECTIONS: usize = 32;
+const IDLE_CONNECTIONS: usize = 64;
 /// The delay between attempts during an election.
 pub const RETRY: Duration = Duration::from_millis(25);
 
@@ -39,6 +42,9 @@ const HOP_BY_HOP: [HeaderName; 9] = [
     header::EXPECT,
 ];
 
+/// A response that is streamed from a connection, or that arrived complete in a batch.
+pub type LeaderResponse = Response<Either<Incoming, Full<Bytes>>>;
+
 /// Why the leader did not respond.
 #[derive(Debug, thiserror::Error)]
 pub enum ForwardError {
@@ -53,7 +59,7 @@ pub enum ForwardError {
 /// The result of one attempt.
 #[derive(Debug)]
 pub enum Attempt {
-    Responded(Response<Incoming>),
+    Responded(LeaderResponse),
     /// The member is not the leader or is unreachable. The request was not processed.
     NotProcessed,
     /// The connection broke after the request was sent.
@@ -71,19 +77,14 @@ pub struct RetryPolicy {
 #[derive(Debug)]
 pub struct Responded {
     pub leader: String,
-    pub response: Response<Incoming>,
+    pub response: LeaderResponse,
 }
-
-/// A request extension that selects HTTP/2, for small, frequent and idempotent requests.
-#[derive(Debug, Clone, Copy)]
-pub struct Multiplexed;
 
 /// Sends requests to other members.
 #[derive(Debug, Clone)]
 pub struct Forwarder {
     client: Client<Connector, Full<Bytes>>,
-    /// The HTTP/2 client, with which concurrent requests share a connection and its writes.
-    multiplexed: Client<Connector, Full<Bytes>>,
+    batcher: Batcher,
     name: HeaderValue,
 }
 
@@ -94,16 +95,10 @@ impl Forwarder {
         let client = Client::builder(TokioExecutor::new())
             .pool_max_idle_per_host(IDLE_CONNECTIONS)
             .build(connector.clone());
-        let multiplexed = Client::builder(TokioExecutor::new())
-            .http2_only(true)
-            .timer(TokioTimer::new())
-            .http2_keep_alive_interval(PING_TIMEOUT)
-            .http2_keep_alive_timeout(PING_TIMEOUT)
-            .build(connector);
         let name = HeaderValue::from_str(name).unwrap_or(HeaderValue::from_static("caprock"));
         Self {
             client,
-            multiplexed,
+            batcher: Batcher::new(connector),
             name,
         }
     }
@@ -114,9 +109,36 @@ impl Forwarder {
         if !open_files::has_room_for(Rank::Client) {
             return Attempt::NotProcessed;
         }
-        match self.send(to, parts, body).await {
-            Ok(response) if is_refusal(&response) => Attempt::NotProcessed,
-            Ok(response) => Attempt::Responded(response),
+        let headers = self.headers(parts);
+        let attempt = match for_batch(parts, &headers, &body) {
+            Some(call) => match self.batcher.send(to, call).await {
+                Ok(response) => from_batch(response),
+                Err(Failure::Unsupported) => self.send_alone(to, parts, headers, body).await,
+                Err(Failure::Unreachable) => Attempt::NotProcessed,
+                Err(Failure::Broken(error)) => Attempt::Broken(error),
+            },
+            None => self.send_alone(to, parts, headers, body).await,
+        };
+        match attempt {
+            Attempt::Responded(response) if is_refusal(&response) => Attempt::NotProcessed,
+            attempt => attempt,
+        }
+    }
+
+    async fn send_alone(
+        &self,
+        to: &str,
+        parts: &Parts,
+        headers: HeaderMap,
+        body: Bytes,
+    ) -> Attempt {
+        let path = path_of(parts);
+        let mut request = Request::new(Full::new(body));
+        *request.method_mut() = parts.method.clone();
+        *request.uri_mut() = format!("http://{to}{path}").parse().unwrap_or_default();
+        *request.headers_mut() = headers;
+        match self.client.request(request).await {
+            Ok(response) => Attempt::Responded(response.map(Either::Left)),
             Err(error) if error.is_connect() => {
                 tracing::debug!(address = to, %error, "cannot connect to the leader");
                 Attempt::NotProcessed
@@ -125,19 +147,10 @@ impl Forwarder {
         }
     }
 
-    async fn send(
-        &self,
-        to: &str,
-        parts: &Parts,
-        body: Bytes,
-    ) -> Result<Response<Incoming>, Error> {
-        let path = parts.uri.path_and_query().map_or("/", |path| path.as_str());
-        let mut request = Request::new(Full::new(body));
-        *request.method_mut() = parts.method.clone();
-        *request.uri_mut() = format!("http://{to}{path}").parse().unwrap_or_default();
-        let headers = request.headers_mut();
-        headers.clone_from(&parts.headers);
-        remove_hop_by_hop(headers);
+    /// The headers that the leader receives.
+    fn headers(&self, parts: &Parts) -> HeaderMap {
+        let mut headers = parts.headers.clone();
+        remove_hop_by_hop(&mut headers);
         // The body has already been read completely and decompressed.
         headers.remove(header::CONTENT_LENGTH);
         headers.remove(header::CONTENT_ENCODING);
@@ -152,11 +165,38 @@ impl Forwarder {
         if let Some(principal) = headers::certified_principal(parts) {
             headers.extend(HeaderValue::from_str(&principal).map(|value| (PRINCIPAL, value)));
         }
-        match parts.extensions.get::<Multiplexed>() {
-            Some(_) => self.multiplexed.request(request).await,
-            None => self.client.request(request).await,
-        }
+        headers
     }
+}
+
+fn path_of(parts: &Parts) -> &str {
+    parts.uri.path_and_query().map_or("/", |path| path.as_str())
+}
+
+/// Converts a request that may be part of a batch.
+fn for_batch(parts: &Parts, headers: &HeaderMap, body: &Bytes) -> Option<ForwardedCall> {
+    // The leader checks the origin of an HTTP request, but not that of a call in a batch.
+    let is_eligible = parts.extensions.get::<Batchable>().is_some()
+        && parts.method == Method::POST
+        && parts.extensions.get::<ReadOnlyOrigin>().is_none();
+    let call = is_eligible.then(|| ForwardedCall {
+        path: path_of(parts).to_owned(),
+        headers: batch::encode_headers(headers),
+        body: body.clone(),
+    });
+    call.filter(|call| call.encoded_len() <= CALL_BYTES_MAX)
+}
+
+fn from_batch(encoded: CallResponse) -> Attempt {
+    let status = u16::try_from(encoded.status).ok();
+    let status = status.and_then(|status| StatusCode::from_u16(status).ok());
+    let (Some(status), Some(headers)) = (status, batch::decode_headers(encoded.headers)) else {
+        return Attempt::Broken("invalid response in a batch".to_owned());
+    };
+    let mut response = Response::new(Either::Right(Full::new(encoded.body)));
+    *response.status_mut() = status;
+    *response.headers_mut() = headers;
+    Attempt::Responded(response)
 }
 
 /// Sends a request to the current leader, following leader changes until the deadline.
@@ -207,7 +247,7 @@ pub fn is_unavailable(status: StatusCode) -> bool {
     status == StatusCode::SERVICE_UNAVAILABLE
 }
 
-fn is_refusal(response: &Response<Incoming>) -> bool {
+fn is_refusal(response: &LeaderResponse) -> bool {
     is_unavailable(response.status()) && response.headers().contains_key(NOT_LEADER)
 }
 

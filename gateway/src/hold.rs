@@ -15,14 +15,14 @@ use caprock_model::scheduler_view;
 use caprock_proto::caprock::gateway::{SchedulerView, VouchedAccept};
 use caprock_proto::mesos::v1::Offer;
 use caprock_proto::mesos::v1::scheduler::{Call, call};
+use http::StatusCode;
 use http::header::{CONTENT_TYPE, HeaderValue};
 use http::request::Parts;
-use http::{Response, StatusCode};
-use hyper::body::Incoming;
 use prost::Message;
 use tokio::time::Instant;
 
-use super::forward::{Attempt, ForwardError, Multiplexed, RETRY};
+use super::batch::Batchable;
+use super::forward::{Attempt, ForwardError, LeaderResponse, RETRY};
 use super::response::pass_on;
 use super::sessions::{NoUpstream, SharedSession, Upstream};
 use super::subscription::Claim;
@@ -33,7 +33,7 @@ const STALE_WAIT: Duration = Duration::from_secs(1);
 
 /// What to do after an attempt.
 enum Next {
-    Answer(Response<Incoming>),
+    Answer(LeaderResponse),
     /// The call may have been processed and must not be retried.
     MaybeApplied,
     Retry,
@@ -62,7 +62,7 @@ pub async fn deliver(
     call: &Call,
 ) -> Reply {
     let key = parts.headers.entry(IDEMPOTENCY_KEY);
-    key.or_insert_with(headers::new_key);
+    key.or_insert_with(headers::next_key);
     let kind = call.r#type();
     let claim = session.subscription().claim(call, Instant::now());
     let launches = scheduler_view::launches(call, claim.agent());
@@ -70,8 +70,9 @@ pub async fn deliver(
     if kind == call::Type::Teardown {
         session.tear_down();
     }
-    if kind == call::Type::Acknowledge {
-        parts.extensions.insert(Multiplexed);
+    // A MESSAGE is not retried, so it should not share the fate of a batch.
+    if kind != call::Type::Message {
+        parts.extensions.insert(Batchable);
     }
     let held = Held {
         gateway,
@@ -206,7 +207,7 @@ impl Held<'_> {
         tokio::time::timeout(wait, changed).await.is_ok()
     }
 
-    fn finish(self, response: Response<Incoming>) -> Reply {
+    fn finish(self, response: LeaderResponse) -> Reply {
         if response.status().is_success() {
             self.session.subscription().note_call(self.call);
         } else {

@@ -8,12 +8,13 @@
 //!                      └───────────────► leader of term 8: SUBSCRIBE with the same id
 //! ```
 //!
-//! Reading order: `leader`, `forward`, `response`, `session`, `sessions`, `subscription`, `hold`,
-//! [`tracked`], `in_flight`; then `standalone` and `access` for the process. [`libmesos`] serves
-//! schedulers that use the older protocol, [`relay`] streams requests for agents, and [`zookeeper`]
-//! supports discovery through `zk://`.
+//! Reading order: `leader`, `forward`, `batch`, `response`, `session`, `sessions`, `subscription`,
+//! `hold`, [`tracked`], `in_flight`; then `standalone` and `access` for the process. [`libmesos`]
+//! serves schedulers that use the older protocol, [`relay`] streams requests for agents, and
+//! [`zookeeper`] supports discovery through `zk://`.
 
 mod access;
+mod batch;
 mod forward;
 mod hold;
 mod in_flight;
@@ -32,16 +33,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use caprock_auth::policy::{self, Realm};
 use caprock_http::limits::Limits;
 use caprock_http::server::Pipeline;
 use caprock_http::{Reply, reply};
 use caprock_master_api::NO_LEADER;
+use caprock_master_api::batch::CALL_BYTES_MAX;
 use caprock_master_api::headers::{
     self, DRIVER_PROOF, IDEMPOTENCY_KEY, RESUMES, STREAM_ID, TERM, VOUCHED_ACCEPT,
 };
+use caprock_master_api::route::{self, Endpoint};
+use caprock_master_api::table::CALLS;
 use caprock_process::open_files::{self, Rank};
 use caprock_proto::MediaType;
 use caprock_proto::media::TRACKED_SUBSCRIBE;
+use caprock_proto::mesos::v1::master;
 use caprock_proto::mesos::v1::scheduler::{Call, call};
 use caprock_tls::Connector;
 use http::header::{CONTENT_TYPE, RETRY_AFTER};
@@ -52,6 +58,7 @@ use tokio::time::Instant;
 pub use leader::LeaderAddress;
 pub use standalone::{GatewayConfig, run};
 
+use batch::Batchable;
 use forward::{ForwardError, Forwarder, RetryPolicy};
 use in_flight::InFlight;
 use response::pass_on;
@@ -113,7 +120,10 @@ impl Gateway {
         earlier_requests(&parts).await;
         remove_internal_headers(&mut parts.headers);
         let key = parts.headers.entry(IDEMPOTENCY_KEY);
-        key.or_insert_with(headers::new_key);
+        key.or_insert_with(headers::next_key);
+        if self.is_small_operator_change(&parts, &body) {
+            parts.extensions.insert(Batchable);
+        }
         let retry = RetryPolicy {
             deadline: Instant::now() + self.settings.hold,
             repeatable: true,
@@ -123,6 +133,22 @@ impl Gateway {
             Ok(answer) => pass_on(answer.response),
             Err(error) => unavailable(&error),
         }
+    }
+
+    /// Whether the request is an operator call that changes state. Other calls may have large or
+    /// endless responses.
+    fn is_small_operator_change(&self, parts: &Parts, body: &[u8]) -> bool {
+        let is_operator_api =
+            route::find(parts.uri.path()).is_ok_and(|it| it.endpoint == Endpoint::OperatorApi);
+        if !is_operator_api || body.len() > CALL_BYTES_MAX {
+            return false;
+        }
+        let media = caprock_http::accept::content_type(&parts.headers);
+        let call = media.and_then(MediaType::from_content_type).and_then(|it| {
+            caprock_http::call::decode::<master::Call>(it, body, &self.settings.limits).ok()
+        });
+        let rule = call.and_then(|it| policy::rule_of_call(CALLS, it.r#type().as_str_name()).ok());
+        rule.is_some_and(|rule| rule.realm == Realm::ReadWrite)
     }
 
     /// Forwards a scheduler's request: SUBSCRIBE begins a session, other calls belong to one.

@@ -1,6 +1,7 @@
 //! Streams the leader's response to the client.
 
 use std::convert::Infallible;
+use std::fmt::Display;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
@@ -10,7 +11,6 @@ use caprock_master_api::headers::TERM;
 use caprock_proto::recordio::Decoder;
 use http::Response;
 use http_body::{Body, Frame, SizeHint};
-use hyper::body::Incoming;
 
 use super::forward::remove_hop_by_hop;
 
@@ -19,7 +19,10 @@ pub const RECORD_BYTES_MAX: usize = 256 << 20;
 
 /// Streams a response as it arrives. A body of unknown length is an event stream, whose records are
 /// kept whole.
-pub fn pass_on(response: Response<Incoming>) -> Reply {
+pub fn pass_on<B>(response: Response<B>) -> Reply
+where
+    B: Body<Data = Bytes, Error: Display> + Send + Sync + Unpin + 'static,
+{
     let (mut parts, body) = response.into_parts();
     remove_hop_by_hop(&mut parts.headers);
     parts.headers.remove(TERM);
@@ -37,7 +40,10 @@ pub fn pass_on(response: Response<Incoming>) -> Reply {
 }
 
 /// Polls the next frame of the leader's response. An error ends the body.
-fn poll_data(body: &mut Incoming, context: &mut Context<'_>) -> Poll<Option<Frame<Bytes>>> {
+fn poll_data<B>(body: &mut B, context: &mut Context<'_>) -> Poll<Option<Frame<Bytes>>>
+where
+    B: Body<Data = Bytes, Error: Display> + Unpin,
+{
     Poll::Ready(match ready!(Pin::new(body).poll_frame(context)) {
         Some(Ok(frame)) => Some(frame),
         Some(Err(error)) => {
@@ -49,9 +55,9 @@ fn poll_data(body: &mut Incoming, context: &mut Context<'_>) -> Poll<Option<Fram
 }
 
 /// A body that keeps its declared length, so that the client detects truncation.
-struct FixedLength(Incoming);
+struct FixedLength<B>(B);
 
-impl Body for FixedLength {
+impl<B: Body<Data = Bytes, Error: Display> + Unpin> Body for FixedLength<B> {
     type Data = Bytes;
     type Error = Infallible;
 
@@ -73,12 +79,12 @@ impl Body for FixedLength {
 
 /// An event stream. A large record arrives in pieces but is sent as one chunk, because some clients
 /// treat each chunk as a record.
-struct Records {
-    body: Incoming,
+struct Records<B> {
+    body: B,
     decoder: Decoder,
 }
 
-impl Body for Records {
+impl<B: Body<Data = Bytes, Error: Display> + Unpin> Body for Records<B> {
     type Data = Bytes;
     type Error = Infallible;
 

@@ -33,7 +33,7 @@ use crate::context::Master;
 use crate::discovery::{self, Discovery};
 use crate::driver::{Driver, DriverHandle, DriverSettings};
 use crate::events;
-use crate::grpc::{AdminService, AgentService, IdentityService};
+use crate::grpc::{AdminService, AgentService, ForwardingService, IdentityService};
 use crate::http::{Server, Subscribers};
 use crate::identity::MasterIdentity;
 use crate::jobs::{self, JobsHandle};
@@ -330,6 +330,7 @@ fn routes(master: &Arc<Master>) -> Routes {
     let routes = master.store.routes().add_service(agents);
     let routes = routes.add_service(secrets::grpc::service(master));
     let routes = routes.add_service(mesos_agents);
+    let routes = routes.add_service(ForwardingService::server(Arc::clone(master)));
     routes.add_service(admin).add_service(identities)
 }
 

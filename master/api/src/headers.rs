@@ -1,5 +1,8 @@
 //! The headers that masters and gateways exchange.
 
+use std::sync::LazyLock;
+use std::sync::atomic::{AtomicU64, Ordering};
+
 use caprock_http::{Reply, reply};
 use caprock_model::validate;
 use caprock_tls::{Identity, Peer, Role};
@@ -67,10 +70,19 @@ pub fn idempotency_key(headers: &HeaderMap) -> Result<Option<&str>, Box<Reply>> 
     }
 }
 
-/// Generates a unique idempotency key.
+/// Generates a random idempotency key.
 pub fn new_key() -> HeaderValue {
     let key = uuid::Uuid::new_v4().to_string();
     HeaderValue::from_str(&key).expect("a UUID is visible ASCII")
+}
+
+/// Generates a unique idempotency key that sorts after the previous one. Every member stores the
+/// keys of recent calls in a tree, in which neighbouring keys are much cheaper than random ones.
+pub fn next_key() -> HeaderValue {
+    static PROCESS: LazyLock<String> = LazyLock::new(|| uuid::Uuid::new_v4().simple().to_string());
+    static CALLS: AtomicU64 = AtomicU64::new(0);
+    let key = format!("{}-{:012x}", *PROCESS, CALLS.fetch_add(1, Ordering::Relaxed));
+    HeaderValue::from_str(&key).expect("the key is visible ASCII")
 }
 
 /// The principal that a certificate proves: that of the sender, or that of the client for which a

@@ -3,6 +3,7 @@
 //!
 //! Reading order: [`table`], [`route`], [`headers`].
 
+pub mod batch;
 pub mod headers;
 mod reference;
 pub mod route;

@@ -246,6 +246,7 @@ pub const CALLS: &[Call] = &[
 const ANYONE: &[Role] = &[];
 const CLUSTER: &[Role] = &Role::ALL;
 const MASTERS: &[Role] = &[Role::Master];
+const FORWARDERS: &[Role] = &[Role::Master, Role::Gateway];
 const AGENTS: &[Role] = &[Role::Agent];
 const OPERATORS: &[Role] = &[Role::Operator, Role::Master];
 
@@ -264,6 +265,9 @@ pub const GRPC: &[Grpc] = &[
     grpc("/caprock.session.AgentSession/Open", AGENTS, Public, PerObject(&[RegisterAgents])),
     // The leader verifies the Mesos agent's proof, and applies `register_agents` to its principal.
     grpc("/caprock.session.MesosAgentSession/Open", MASTERS, Public, Open),
+
+    // Each call of a batch is then checked like a forwarded HTTP request.
+    grpc("/caprock.gateway.Forwarding/Forward", FORWARDERS, Public, Open),
 
     grpc("/caprock.secrets.Secrets/Resolve", AGENTS, Public, PerObject(&[RegisterAgents])),
     grpc("/caprock.secrets.Secrets/HoldKey", MASTERS, Public, Open),

@@ -1,0 +1,208 @@
+//! Sends the small calls that arrive at the same time to the leader in one gRPC request, so that
+//! they share system calls and wakeups on both sides. All batches share one connection.
+//!
+//! A batch is only a means of transport. The leader handles each call like a request of its own,
+//! and streams each response as soon as it is ready. No call waits for a batch to fill.
+
+use std::collections::BTreeMap;
+use std::error::Error as _;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use caprock_master_api::batch::{self, BATCH_BYTES_MAX, CALLS_MAX};
+use caprock_proto::caprock::gateway::forwarding_client::ForwardingClient;
+use caprock_proto::caprock::gateway::{CallBatch, CallResponse, ForwardedCall};
+use caprock_tls::Connector;
+use http::Uri;
+use hyper_util::client::legacy::{Client, Error};
+use hyper_util::rt::{TokioExecutor, TokioTimer};
+use prost::Message;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+use tonic::{Code, Status};
+
+/// The connection is pinged after this idle time, and closed if the ping takes as long.
+const PING_TIMEOUT: Duration = Duration::from_secs(2);
+/// A master that has rejected a batch is tried again after this time, as it may have been upgraded.
+const UNSUPPORTED_FOR: Duration = Duration::from_secs(10);
+
+/// A request extension for calls whose response is a status with at most a short text.
+#[derive(Debug, Clone, Copy)]
+pub struct Batchable;
+
+/// Why a call has no response.
+#[derive(Debug, Clone)]
+pub enum Failure {
+    /// The master does not accept batches. The call was not processed.
+    Unsupported,
+    /// The connection could not be opened. The call was not processed.
+    Unreachable,
+    /// The call may have been processed.
+    Broken(String),
+}
+
+type Waiter = oneshot::Sender<Result<CallResponse, Failure>>;
+
+/// Collects calls into batches.
+#[derive(Debug, Clone)]
+pub struct Batcher {
+    client: Client<Connector, tonic::body::Body>,
+    state: Arc<Mutex<State>>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// The calls that have not been sent yet, by the master's address.
+    queued: BTreeMap<String, Vec<(ForwardedCall, Waiter)>>,
+    /// The master that last rejected a batch, and when.
+    unsupported: Option<(String, Instant)>,
+}
+
+impl Batcher {
+    /// Creates a batcher that connects through `link`.
+    pub fn new(link: Connector) -> Self {
+        let client = Client::builder(TokioExecutor::new())
+            .http2_only(true)
+            .timer(TokioTimer::new())
+            .http2_keep_alive_interval(PING_TIMEOUT)
+            .http2_keep_alive_timeout(PING_TIMEOUT)
+            .build(link);
+        let state = Arc::default();
+        Self { client, state }
+    }
+
+    /// Sends a call once, with the next batch to this master.
+    pub async fn send(&self, to: &str, call: ForwardedCall) -> Result<CallResponse, Failure> {
+        let response = self.enqueue(to, call)?.await;
+        response.unwrap_or_else(|_| Err(Failure::Broken("the batch was cancelled".to_owned())))
+    }
+
+    fn enqueue(
+        &self,
+        to: &str,
+        call: ForwardedCall,
+    ) -> Result<oneshot::Receiver<Result<CallResponse, Failure>>, Failure> {
+        let mut state = self.state();
+        if let Some((address, since)) = &state.unsupported
+            && address == to
+            && since.elapsed() < UNSUPPORTED_FOR
+        {
+            return Err(Failure::Unsupported);
+        }
+        let (waiter, response) = oneshot::channel();
+        if let Some(queued) = state.queued.get_mut(to) {
+            queued.push((call, waiter));
+        } else {
+            state.queued.insert(to.to_owned(), vec![(call, waiter)]);
+            tokio::spawn(self.clone().flush(to.to_owned()));
+        }
+        Ok(response)
+    }
+
+    async fn flush(self, to: String) {
+        // The requests that have already arrived run first, and join this batch.
+        tokio::task::yield_now().await;
+        let mut queued = self.state().queued.remove(&to).unwrap_or_default();
+        queued.retain(|(_, waiter)| !waiter.is_closed());
+        let mut queued = queued.into_iter().peekable();
+        while queued.peek().is_some() {
+            let (mut calls, mut waiters, mut bytes) = (Vec::new(), BTreeMap::new(), 0);
+            // A call is much smaller than the half that remains.
+            while calls.len() < CALLS_MAX
+                && bytes < BATCH_BYTES_MAX / 2
+                && let Some((call, waiter)) = queued.next()
+            {
+                bytes += call.encoded_len();
+                waiters.insert(batch::index(calls.len()), waiter);
+                calls.push(call);
+            }
+            tokio::spawn(self.clone().deliver(to.clone(), calls, waiters));
+        }
+    }
+
+    async fn deliver(
+        self,
+        to: String,
+        calls: Vec<ForwardedCall>,
+        mut waiters: BTreeMap<u32, Waiter>,
+    ) {
+        let Err(failure) = self.exchange(&to, calls, &mut waiters).await else {
+            return;
+        };
+        if matches!(failure, Failure::Unsupported) {
+            tracing::debug!(address = to, "the leader does not accept batches");
+            self.state().unsupported = Some((to, Instant::now()));
+        }
+        for waiter in waiters.into_values() {
+            // This fails only if the client has left.
+            drop(waiter.send(Err(failure.clone())));
+        }
+    }
+
+    /// Sends a batch and passes on its responses. It is cancelled once all its clients have left.
+    async fn exchange(
+        &self,
+        to: &str,
+        calls: Vec<ForwardedCall>,
+        waiters: &mut BTreeMap<u32, Waiter>,
+    ) -> Result<(), Failure> {
+        let origin = Uri::try_from(format!("http://{to}")).map_err(|_| Failure::Unreachable)?;
+        let mut client = ForwardingClient::with_origin(self.client.clone(), origin);
+        let mut responses = tokio::select! {
+            biased;
+            opened = client.forward(CallBatch { calls }) => {
+                opened.map_err(|status| failure_to_open(&status))?.into_inner()
+            }
+            () = all_left(waiters) => return Ok(()),
+        };
+        loop {
+            // After the last response, the end of the stream is still read. Dropping the stream
+            // would reset it, and the leader limits the number of resets on a connection.
+            let is_awaited = !waiters.is_empty();
+            let response = tokio::select! {
+                biased;
+                response = responses.message() => response,
+                () = all_left(waiters), if is_awaited => return Ok(()),
+            };
+            match response.map_err(|status| Failure::Broken(status.to_string()))? {
+                Some(response) => {
+                    if let Some(waiter) = waiters.remove(&response.index) {
+                        // This fails only if the client has left.
+                        drop(waiter.send(Ok(response)));
+                    }
+                }
+                None if is_awaited => {
+                    return Err(Failure::Broken("the batch ended early".to_owned()));
+                }
+                None => return Ok(()),
+            }
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+async fn all_left(waiters: &mut BTreeMap<u32, Waiter>) {
+    for waiter in waiters.values_mut() {
+        waiter.closed().await;
+    }
+}
+
+fn failure_to_open(status: &Status) -> Failure {
+    let mut causes = std::iter::successors(status.source(), |&cause| cause.source());
+    match causes.find_map(|cause| cause.downcast_ref::<Error>()) {
+        Some(error) if error.is_connect() => {
+            tracing::debug!(%error, "cannot connect to the leader");
+            Failure::Unreachable
+        }
+        // Older masters do not know the method, or deny unknown methods to gateways.
+        None if status.source().is_none()
+            && matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) =>
+        {
+            Failure::Unsupported
+        }
+        _ => Failure::Broken(status.to_string()),
+    }
+}
