@@ -93,10 +93,17 @@ fn decode(committed: &Committed) -> Result<Entry, ApplyError> {
 /// Returns whether an entry's cost is proportional to its size. A small entry that removes a
 /// framework may terminate a hundred thousand tasks.
 fn costs_by_size(entry: &Entry) -> bool {
-    use entry::Command::{AcknowledgeTask, Launch, RecordUpdates, RequestKill, ReviveRoles};
+    use entry::Command;
     matches!(
         entry.command,
-        Some(Launch(_) | RecordUpdates(_) | AcknowledgeTask(_) | RequestKill(_) | ReviveRoles(_))
+        Some(
+            Command::Launch(_)
+                | Command::RecordUpdates(_)
+                | Command::AcknowledgeTask(_)
+                | Command::RequestKill(_)
+                | Command::ReviveRoles(_)
+                | Command::UpdateWeights(_)
+        )
     )
 }
 
