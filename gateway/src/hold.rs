@@ -146,7 +146,11 @@ impl Held<'_> {
         if let Ok(value) = HeaderValue::from_str(&upstream.stream_id) {
             headers.insert(STREAM_ID, value);
         }
-        let vouched: Vec<Offer> = self.claim.made_before(upstream.term).cloned().collect();
+        let vouched: Vec<Offer> = self
+            .claim
+            .made_before(&upstream.stream_id)
+            .cloned()
+            .collect();
         let body = if self.kind == call::Type::Accept && !vouched.is_empty() {
             let media = HeaderValue::from_static(VOUCHED_ACCEPT);
             headers.insert(CONTENT_TYPE, media);

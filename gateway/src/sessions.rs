@@ -138,7 +138,7 @@ impl SharedSession {
 
     /// Notes that a leader has taken the stream.
     pub fn open(&self, upstream: Upstream) {
-        self.subscription().begin_term(upstream.term);
+        self.subscription().begin_stream(&upstream.stream_id);
         self.state.send_replace(State::Open(Arc::new(upstream)));
     }
 

@@ -6,6 +6,7 @@
 //! the call may have crossed the RESCIND.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use caprock_model::roles_of;
@@ -21,11 +22,11 @@ const CROSSING: Duration = Duration::from_secs(10);
 /// reason header.
 const REMOVED: &str = "Framework has been removed";
 
-/// An offer that the scheduler has, and the term of the leader that made it.
+/// An offer that the scheduler has, and the ID of the leader's stream that delivered it.
 #[derive(Debug, Clone)]
 struct HeldOffer {
     offer: Offer,
-    term: u64,
+    stream: Option<Arc<str>>,
 }
 
 /// The offers that a call names, taken out of the subscription.
@@ -40,10 +41,14 @@ impl Claim {
         self.offers.first().map(|known| &known.offer.agent_id)
     }
 
-    /// The offers of leaders before this term.
-    pub fn made_before(&self, term: u64) -> impl Iterator<Item = &Offer> {
-        let older = self.offers.iter().filter(move |known| known.term < term);
-        older.map(|known| &known.offer)
+    /// The offers that arrived before the leader's stream with this ID. The term cannot tell them
+    /// apart: a leader that loses and regains its quorum keeps its term, but not its offers.
+    pub fn made_before<'a>(&'a self, stream: &'a str) -> impl Iterator<Item = &'a Offer> {
+        let is_older = move |known: &&HeldOffer| known.stream.as_deref() != Some(stream);
+        self.offers
+            .iter()
+            .filter(is_older)
+            .map(|known| &known.offer)
     }
 }
 
@@ -53,8 +58,8 @@ pub struct Subscription {
     subscribe: Call,
     pub view: TrackedView,
     is_subscribed: bool,
-    /// The term of the leader that has the stream, or had it last.
-    term: u64,
+    /// The ID of the leader's stream, or none while the leader is lost.
+    stream: Option<Arc<str>>,
     offers: BTreeMap<String, HeldOffer>,
     /// Offers of lost leaders, and when they were rescinded.
     rescinded: BTreeMap<String, (HeldOffer, Instant)>,
@@ -86,16 +91,16 @@ impl Subscription {
             subscribe,
             view: TrackedView::default(),
             is_subscribed: false,
-            term: 0,
+            stream: None,
             offers: BTreeMap::new(),
             rescinded: BTreeMap::new(),
             swept_at: None,
         }
     }
 
-    /// Notes the term of the leader that makes the offers from now on.
-    pub fn begin_term(&mut self, term: u64) {
-        self.term = term;
+    /// Notes the ID of the leader's stream that delivers the offers from now on.
+    pub fn begin_stream(&mut self, id: &str) {
+        self.stream = Some(id.into());
     }
 
     /// Whether the scheduler has received SUBSCRIBED, which must be its first event.
@@ -130,10 +135,10 @@ impl Subscription {
                 }
             }
             event::Type::Offers => {
-                let term = self.term;
+                let stream = &self.stream;
                 let known = |offer: &Offer| HeldOffer {
                     offer: offer.clone(),
-                    term,
+                    stream: stream.clone(),
                 };
                 let offers = event.offers.iter().flat_map(|offers| &offers.offers);
                 let offers = offers.map(|offer| (offer.id.value.clone(), known(offer)));
@@ -213,7 +218,7 @@ impl Subscription {
         let mut void = Vec::new();
         for known in claim.offers {
             let id = known.offer.id.value.clone();
-            if known.term == self.term {
+            if known.stream == self.stream {
                 self.offers.insert(id, known);
             } else {
                 void.push(rescind(&id));
@@ -268,6 +273,7 @@ impl Subscription {
 
     /// Returns a RESCIND for every outstanding offer, after their leader was lost.
     pub fn rescind_all(&mut self, now: Instant) -> Vec<Event> {
+        self.stream = None;
         let offers = std::mem::take(&mut self.offers);
         let rescinds = offers.keys().map(|id| rescind(id)).collect();
         let rescinded = offers.into_iter().map(|(id, known)| (id, (known, now)));
@@ -386,17 +392,17 @@ mod tests {
     fn offers_of_previous_leaders_are_forwarded_with_their_call() {
         let mut subscription = subscription();
         let now = Instant::now();
-        subscription.begin_term(3);
+        subscription.begin_stream("s3");
         for id in ["held", "crossing", "late", "unused"] {
             offer(&mut subscription, id);
         }
         let held = subscription.claim(&accept("held"), now);
-        assert_eq!(held.made_before(3).count(), 0);
+        assert_eq!(held.made_before("s3").count(), 0);
         assert_eq!(subscription.rescind_all(now).len(), 3);
-        subscription.begin_term(4);
+        subscription.begin_stream("s4");
         let names = |claim: &Claim| -> Vec<String> {
             claim
-                .made_before(4)
+                .made_before("s4")
                 .map(|offer| offer.id.value.clone())
                 .collect()
         };
@@ -414,12 +420,12 @@ mod tests {
     fn failed_call_releases_its_offers() {
         let mut subscription = subscription();
         let now = Instant::now();
-        subscription.begin_term(3);
+        subscription.begin_stream("s3");
         offer(&mut subscription, "o1");
         let claim = subscription.claim(&accept("o1"), now);
         assert!(subscription.release_claim(claim, now).is_empty());
         let claim = subscription.claim(&accept("o1"), now);
-        subscription.begin_term(4);
+        assert!(subscription.rescind_all(now).is_empty());
         assert_eq!(ids(&subscription.release_claim(claim, now)), ["o1"]);
         assert!(subscription.rescind_all(now).is_empty());
     }

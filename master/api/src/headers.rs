@@ -81,7 +81,11 @@ pub fn new_key() -> HeaderValue {
 pub fn next_key() -> HeaderValue {
     static PROCESS: LazyLock<String> = LazyLock::new(|| uuid::Uuid::new_v4().simple().to_string());
     static CALLS: AtomicU64 = AtomicU64::new(0);
-    let key = format!("{}-{:012x}", *PROCESS, CALLS.fetch_add(1, Ordering::Relaxed));
+    let key = format!(
+        "{}-{:012x}",
+        *PROCESS,
+        CALLS.fetch_add(1, Ordering::Relaxed)
+    );
     HeaderValue::from_str(&key).expect("the key is visible ASCII")
 }
 

@@ -42,15 +42,14 @@ pub(crate) fn grace_of(config: &Config, session: &Session) -> DurationMs {
 }
 
 impl LeaderState {
-    /// Handles a closed stream: the framework's offers become invalid, and its failover timeout
-    /// starts.
+    /// Handles a closed stream: the framework's offers are freed, and its failover timeout starts.
     pub(crate) fn framework_disconnected(
         &mut self,
         cx: &mut StepContext<'_>,
         id: &FrameworkId,
         grace: DurationMs,
     ) {
-        self.offer_handler().discard_of_framework(cx, id);
+        self.offer_handler().discard_of_framework_with_grace(cx, id);
         self.filters.forget_framework(id);
         // A subscription that is already in the log replaces the closed one.
         if self.sessions.is_opening(id) {

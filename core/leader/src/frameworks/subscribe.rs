@@ -230,7 +230,11 @@ impl LeaderState {
     ) {
         let id = &framework.id;
         self.offer_handler().rescind_lost_roles(cx, framework);
-        self.offer_handler().discard_of_framework(cx, id);
+        if next.resumes {
+            self.offer_handler().discard_of_framework_with_grace(cx, id);
+        } else {
+            self.offer_handler().discard_of_framework(cx, id);
+        }
         if let Some(former) = self.sessions.of(id) {
             let text = if former.has_driver_of(next) {
                 MOVED

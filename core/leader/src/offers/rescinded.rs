@@ -1,7 +1,8 @@
-//! Offers that this leader rescinded as a consequence of a failover: either an agent reported tasks
-//! that were not in the log, or a call queued by a gateway needed the resources. The framework may
-//! have accepted such an offer before receiving the RESCIND. Like an offer from a previous leader,
-//! it therefore stays valid for a while, to the extent that its resources are free.
+//! Offers that this leader rescinded as a consequence of a failure: an agent reported tasks that
+//! were not in the log, a call queued by a gateway needed the resources, or the stream between a
+//! gateway and this leader broke. The framework may have accepted such an offer before receiving
+//! the RESCIND. Like an offer from a previous leader, it therefore stays valid for a while, to the
+//! extent that its resources are free.
 //!
 //! Mesos has no equivalent, because its masters make no offers before agents reregister. All other
 //! offers become invalid as soon as they are rescinded.
@@ -58,6 +59,26 @@ impl RescindedOffers {
 impl OfferHandler<'_> {
     /// Rescinds an offer that the framework may already have accepted.
     pub(crate) fn rescind_with_grace(&mut self, cx: &mut StepContext<'_>, id: &OfferId) {
+        self.begin_grace(cx, id);
+        self.rescind(cx, id);
+    }
+
+    /// Frees the offers of a stream that has ended. If a gateway resumes the stream, it rescinds
+    /// them itself, and its scheduler may have accepted them already. A subscription that does not
+    /// resume the stream ends the grace period.
+    pub(crate) fn discard_of_framework_with_grace(
+        &mut self,
+        cx: &mut StepContext<'_>,
+        framework: &FrameworkId,
+    ) {
+        for id in self.offers.of_framework(framework) {
+            self.begin_grace(cx, &id);
+            self.discard(cx, &id);
+        }
+        self.inverse.forget_framework(framework);
+    }
+
+    fn begin_grace(&mut self, cx: &StepContext<'_>, id: &OfferId) {
         if let Some(offer) = self.offers.get(id) {
             let rescinded = Rescinded {
                 offer: offer.clone(),
@@ -66,7 +87,6 @@ impl OfferHandler<'_> {
             };
             self.rescinded.0.insert(id.clone(), rescinded);
         }
-        self.rescind(cx, id);
     }
 
     /// Rescinds the offers of an agent that reported tasks missing from the log, because they may

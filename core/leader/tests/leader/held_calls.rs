@@ -279,6 +279,42 @@ fn gateway_cannot_vouch_for_current_or_foreign_offers() {
 }
 
 #[test]
+fn offer_survives_a_resumed_stream_but_not_a_new_scheduler() {
+    for (resumes, is_closed) in [(true, true), (true, false), (false, true), (false, false)] {
+        let mut failover = Failover::offered();
+        let subscribe = |failover: &mut Failover, key: &str, resumes| {
+            let caller = Caller {
+                idempotency_key: Some(key.to_owned()),
+                through_gateway: true,
+                resumes,
+                ..Caller::default()
+            };
+            let mut subscribe = call::Subscribe {
+                framework_info: framework_info(PARTITION_AWARE),
+                ..call::Subscribe::default()
+            };
+            subscribe.framework_info.id = Some(failover.offer.framework_id.clone());
+            failover.scheduler = failover.harness.subscribe_by(caller, subscribe);
+            failover.harness.pass(2);
+        };
+        subscribe(&mut failover, "first", false);
+        let session = failover.scheduler.session;
+        failover.offer = failover.harness.offers(session).remove(0);
+        if is_closed {
+            failover.harness.step(Input::SessionClosed(session));
+        }
+        let key = if resumes { "first" } else { "second" };
+        subscribe(&mut failover, key, resumes);
+        failover.harness.take();
+        let operation = failover.launch(&[("t1", SMALL)]);
+        assert_eq!(failover.accept("k", true, vec![operation]), Reply::Accepted);
+        let case = format!("resumes: {resumes}, closed: {is_closed}");
+        assert_eq!(failover.tasks().len(), usize::from(resumes), "{case}");
+        assert_eq!(failover.ends().len(), usize::from(!resumes), "{case}");
+    }
+}
+
+#[test]
 fn queued_call_takes_precedence_over_new_offers() {
     let mut failover = Failover::offered();
     failover.elect();
