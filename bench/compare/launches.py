@@ -1,163 +1,133 @@
-"""Measures both clusters in turn and prints their medians side by side.
+"""Measures a cluster through the Mesos API: launches, reads of /state, and memory."""
 
-script/compare-with-mesos runs it."""
-import argparse
 import os
-import statistics
-import sys
 import threading
 import time
 import urllib.request
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
-import clusters
-import load
+from clusters import WAIT_TIMEOUT, read_all_processes, running
+from load import Scheduler
+from report import Row
+from systems import MesosApi
 
-# Each row has a name, a unit, and whether higher is better.
-ROWS = {
-    'latency': ('one task at a time, ACCEPT to RUNNING, p50', 'ms', False),
-    'one': ('64 tasks in flight, 1 agent', 'tasks/s', True),
-    'accepts': ('the same: ACCEPTs for 1,000 tasks', '', False),
-    'cpu': ('the same: CPU of masters and agent for a task', 'ms', False),
-    'reads': ('the same while /state is read without a pause', 'tasks/s', True),
-    'follower': ('the same through a follower, which only Caprock has', 'tasks/s', True),
-    'state': ('/state with 1,000 ended tasks, 1 reader', 'MB/s', True),
-    'states': ('the same, 4 readers', 'MB/s', True),
-    'three': ('512 tasks in flight, 3 agents', 'tasks/s', True),
-    'commands': ('command `true`, 16 in flight', 'tasks/s', True),
-    'small': ('frameworks that run one command and leave, 8 at a time', '1/s', True),
-    'memory': ('memory of an idle master', 'MB', False),
-    'heap': ('the same without its program and libraries', 'MB', False),
-}
+LATENCY = Row("one task at a time, ACCEPT to RUNNING, p50", "ms", False)
+ONE_AGENT = Row("launches, 64 tasks in flight, 1 agent", "tasks/s", True)
+ACCEPTS = Row("the same: ACCEPTs for 1,000 tasks", "", False)
+CPU = Row("the same: CPU of masters and agent for a task", "ms", False)
+FOLLOWER = Row("the same through a follower, which only Caprock has", "tasks/s", True)
+WITH_READS = Row("the same while /state is read without a pause", "tasks/s", True)
+STATE = Row("/state with 1,000 finished tasks, 1 reader", "MB/s", True)
+STATE_SHARED = Row("the same, 4 readers", "MB/s", True)
+COMMANDS = Row("command `true`, 16 in flight", "tasks/s", True)
+FRAMEWORKS = Row("frameworks that run one command and leave, 8 at a time", "/s", True)
+THREE_AGENTS = Row("launches, 512 tasks in flight, 3 agents", "tasks/s", True)
+MEMORY = Row("memory of an idle master", "MB", False)
+HEAP = Row("the same without its binary and libraries", "MB", False)
 
 
-def warm(host, agents, command=None):
+def cpu_seconds(cluster: MesosApi) -> float:
+    """Returns the CPU time that the masters and agents have used so far."""
+    ticks = 0
+    for process in cluster.processes:
+        fields = Path(f"/proc/{process.pid}/stat").read_text().rsplit(")", 1)[1].split()
+        ticks += int(fields[11]) + int(fields[12])
+    return ticks / os.sysconf("SC_CLK_TCK")
+
+
+def resident_megabytes(pid: int) -> tuple[float, float]:
+    """Returns a process's resident memory: the total, and the part that is not file-backed."""
+    total, file_backed = map(int, Path(f"/proc/{pid}/statm").read_text().split()[1:3])
+    page = os.sysconf("SC_PAGE_SIZE") / (1 << 20)
+    return total * page, (total - file_backed) * page
+
+
+def master_megabytes(pid: int) -> tuple[float, float]:
+    """Adds the private memory of the watchdog, which shares the master's binary."""
+    total, private = resident_megabytes(pid)
+    for child, stat in read_all_processes("stat"):
+        if int(stat.rsplit(b")", 1)[1].split()[1]) == pid:
+            added = resident_megabytes(child)[1]
+            total, private = total + added, private + added
+    return total, private
+
+
+def warm(address: str, agents: int, command: str | None = None) -> Scheduler:
     """Returns a scheduler whose executors are running."""
-    scheduler = load.Scheduler(host, command)
-    scheduler.run('warm', 50 * agents, 10 * agents, agents)
+    scheduler = Scheduler(address, command)
+    scheduler.run("warm", 50 * agents, 10 * agents, agents)
     return scheduler
 
 
-def read_state(host, done):
+def read_state(address: str, done: threading.Event) -> int:
     """Reads continuously, and returns the number of bytes read."""
     total = 0
     while not done.is_set():
-        with urllib.request.urlopen(f'http://{host}/state') as answer:
-            while piece := answer.read(1 << 18):
+        with urllib.request.urlopen(f"http://{address}/state", timeout=WAIT_TIMEOUT) as response:
+            while piece := response.read(1 << 18):
                 total += len(piece)
     return total
 
 
-def state_rate(host, readers, seconds=2):
-    done, begun = threading.Event(), time.perf_counter()
+def state_rate(address: str, readers: int, seconds: float = 2) -> float:
+    done, started = threading.Event(), time.perf_counter()
     threading.Timer(seconds, done.set).start()
     with ThreadPoolExecutor(readers) as pool:
-        total = sum(pool.map(read_state, [host] * readers, [done] * readers))
-    return total / 1e6 / (time.perf_counter() - begun)
+        total = sum(pool.map(read_state, [address] * readers, [done] * readers))
+    return total / 1e6 / (time.perf_counter() - started)
 
 
-def small_frameworks(host, count, at_a_time):
-    left, failures, lock = list(range(count)), [], threading.Lock()
+def framework_rate(address: str, count: int) -> float:
+    def run_framework(number: int) -> None:
+        scheduler = Scheduler(address, "true")
+        scheduler.run(f"small-{number}", 1, 1)
+        scheduler.leave()
 
-    def work():
-        try:
-            while True:
-                with lock:
-                    if not left or failures:
-                        return
-                    number = left.pop()
-                scheduler = load.Scheduler(host, 'true')
-                scheduler.run(f'small-{number}', 1, 1)
-                scheduler.leave()
-        except OSError as error:
-            failures.append(error)
-
-    begun = time.perf_counter()
-    workers = [threading.Thread(target=work) for _ in range(at_a_time)]
-    for worker in workers:
-        worker.start()
-    for worker in workers:
-        worker.join()
-    if failures:
-        raise failures[0]
-    return count / (time.perf_counter() - begun)
+    started = time.perf_counter()
+    with ThreadPoolExecutor(8) as pool:
+        list(pool.map(run_framework, range(count)))
+    return count / (time.perf_counter() - started)
 
 
-def measure(kind, scale):
-    """Measures all rows for one type of cluster."""
-    def tasks(count):
+def measure(create: Callable[[], MesosApi], scale: float) -> dict[Row, float]:
+    def tasks(count: int) -> int:
         return max(10, int(count * scale))
 
     found = {}
-    cluster = kind(1)
-    try:
-        host = cluster.leader()
-        found['memory'], found['heap'] = cluster.master_megabytes()
-        scheduler = warm(host, 1)
-        found['latency'] = scheduler.run('single', tasks(200), 1)['running']
-        cpu, count = cluster.cpu_seconds(), tasks(4000)
-        many = scheduler.run('many', count, 64)
-        found['cpu'] = (cluster.cpu_seconds() - cpu) * 1000 / count
-        found['one'], found['accepts'] = many['rate'], many['accepts'] * 1000 / count
+    with running(create(), 1) as cluster:
+        leader = cluster.leader()
+        masters = cluster.processes[: len(cluster.masters)]
+        memory = max(master_megabytes(master.pid) for master in masters)
+        scheduler = warm(leader, 1)
+        found[LATENCY] = scheduler.run("single", tasks(200), 1).ms_to_running
+        cpu, count = cpu_seconds(cluster), tasks(4000)
+        many = scheduler.run("many", count, 64)
+        found[ONE_AGENT], found[ACCEPTS] = many.tasks_per_second, many.accepts * 1000 / count
+        found[CPU] = (cpu_seconds(cluster) - cpu) * 1000 / count
         done = threading.Event()
-        reader = threading.Thread(target=read_state, args=(host, done))
-        reader.start()
-        try:
-            found['reads'] = scheduler.run('read', tasks(1000), 64)['rate']
-        finally:
-            done.set()
-            reader.join()
-        found['state'], found['states'] = state_rate(host, 1), state_rate(host, 4)
+        with ThreadPoolExecutor(1) as pool:
+            reader = pool.submit(read_state, leader, done)
+            try:
+                with_reads = scheduler.run("read", tasks(1000), 64).tasks_per_second
+            finally:
+                done.set()
+            reader.result()
+        rates = state_rate(leader, 1), state_rate(leader, 4)
         scheduler.leave()
-        scheduler = warm(cluster.follower() or host, 1)
-        found['follower'] = scheduler.run('far', tasks(1000), 64)['rate']
+        found[FOLLOWER] = found[ONE_AGENT]
+        if len(cluster.masters) > 1:
+            scheduler = warm(cluster.follower(), 1)
+            found[FOLLOWER] = scheduler.run("forwarded", count, 64).tasks_per_second
+            scheduler.leave()
+        found[WITH_READS], (found[STATE], found[STATE_SHARED]) = with_reads, rates
+        scheduler = warm(leader, 1, "true")
+        found[COMMANDS] = scheduler.run("command", tasks(100), 16).tasks_per_second
         scheduler.leave()
-        scheduler = warm(host, 1, 'true')
-        found['commands'] = scheduler.run('command', tasks(100), 16)['rate']
-        scheduler.leave()
-        found['small'] = small_frameworks(host, tasks(40), 8)
-    finally:
-        cluster.stop()
-    cluster = kind(3)
-    try:
-        found['three'] = warm(cluster.leader(), 3).run('three', tasks(4000), 512, 3)['rate']
-    finally:
-        cluster.stop()
+        found[FRAMEWORKS] = framework_rate(leader, tasks(40))
+    with running(create(), 3) as cluster:
+        scheduler = warm(cluster.leader(), 3)
+        found[THREE_AGENTS] = scheduler.run("three", tasks(4000), 512, 3).tasks_per_second
+    found[MEMORY], found[HEAP] = memory
     return found
-
-
-def table(results):
-    """Formats the medians, with the range of the per-round ratios."""
-    yield '| | Mesos 1.11.0 | Caprock, 3 masters | Ratio |'
-    yield '|---|---|---|---|'
-    for key, (name, unit, more_is_better) in ROWS.items():
-        mesos, caprock = ([found[key] for found in side] for side in results)
-        ratios = [b / a if more_is_better else a / b for a, b in zip(mesos, caprock)]
-        texts = [f'{statistics.median(side):,.{1 if side[0] < 100 else 0}f} {unit}'.strip()
-                 for side in (mesos, caprock)]
-        ratio = f'{statistics.median(ratios):.1f} ({min(ratios):.1f}–{max(ratios):.1f})'
-        yield f'| {name} | {texts[0]} | {texts[1]} | {ratio} |'
-
-
-def main():
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument('--mesos', required=True, help='the folder that `fetch` has printed')
-    parser.add_argument('--caprock', required=True, help='the program')
-    parser.add_argument('--rounds', type=int, default=3, help='how often each is measured')
-    parser.add_argument('--scale', type=float, default=1,
-                        help='so many times as many tasks; 0.01 for a try')
-    arguments = parser.parse_args()
-    clusters.Mesos.folder, clusters.Caprock.program = arguments.mesos, arguments.caprock
-    results = [], []
-    for number in range(arguments.rounds):
-        for kind, side in zip((clusters.Mesos, clusters.Caprock), results):
-            side.append(measure(kind, arguments.scale))
-            told = ', '.join(f'{key} {value:.1f}' for key, value in side[-1].items())
-            print(f'round {number + 1}, {kind.__name__}: {told}', file=sys.stderr)
-    print(f'{os.cpu_count()} cores, {arguments.rounds} rounds in turn; a ratio above 1 speaks for '
-          'Caprock')
-    print('\n'.join(table(results)))
-
-
-if __name__ == '__main__':
-    main()

@@ -1,0 +1,81 @@
+"""Measures Caprock, Mesos, Nomad and etcd in turn, and prints their medians side by side."""
+
+import argparse
+import os
+import sys
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+
+import launches
+import quorum
+from report import Results, Row, chart, table
+from systems import Caprock, Etcd, Mesos, Nomad
+
+CHARTED = [
+    launches.ONE_AGENT,
+    quorum.JOB,
+    quorum.LEADER_WRITES,
+    quorum.FOLLOWER_WRITES,
+    quorum.KILLED,
+    quorum.SILENT,
+]
+
+
+def alternate(systems: dict[str, Callable[[], dict[Row, float]]], rounds: int) -> Results:
+    """Measures the systems in turn, so that a temporary slowdown affects all of them."""
+    results: Results = {}
+    for number in range(1, rounds + 1):
+        for system, measure in systems.items():
+            found = measure()
+            for row, value in found.items():
+                results.setdefault(row, {}).setdefault(system, []).append(value)
+            values = ", ".join(f"{value:.1f}" for value in found.values())
+            print(f"round {number} of {rounds}, {system}: {values}", file=sys.stderr)
+    print("", *table(results), sep="\n", flush=True)
+    return results
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(prog="script/compare", description=__doc__)
+    parser.add_argument("--rounds", type=int, default=3, help="Number of rounds (default: 3)")
+    parser.add_argument(
+        "--scale", type=float, default=1, help="Factor for the amount of work; 0.1 for a quick try"
+    )
+    parser.add_argument("--only", choices=["mesos", "quorum"], help="Print only one table")
+    parser.add_argument("--svg", type=Path, metavar="FILE", help="Write a chart to this file")
+    for installation in "caprock", "mesos", "peers":
+        parser.add_argument(f"--{installation}", help=argparse.SUPPRESS)
+    flags = parser.parse_args()
+    if flags.rounds < 1 or flags.scale <= 0:
+        parser.error("--rounds and --scale must be positive")
+
+    print(f"{os.cpu_count()} cores, {flags.rounds} rounds. A ratio above 1 favours Caprock.")
+    results: Results = {}
+    if flags.only != "mesos":
+        results |= alternate(
+            {
+                "Caprock": lambda: quorum.measure(Caprock(flags.caprock), flags.scale),
+                "Nomad": lambda: quorum.measure(Nomad(f"{flags.peers}/bin/nomad"), flags.scale),
+                "etcd": lambda: quorum.measure(Etcd(f"{flags.peers}/bin/etcd"), flags.scale),
+            },
+            flags.rounds,
+        )
+        print(f"\nBare `sh -c true`: {quorum.bare_process_rate():,.0f} /s")
+    if flags.only != "quorum":
+        # Mesos' agent cannot use cgroups in this setup, so neither does Caprock's.
+        caprock = partial(Caprock, flags.caprock, "--launcher=posix")
+        results |= alternate(
+            {
+                "Caprock": partial(launches.measure, caprock, flags.scale),
+                "Mesos": partial(launches.measure, partial(Mesos, flags.mesos), flags.scale),
+            },
+            flags.rounds,
+        )
+    if flags.svg:
+        charted = {row: results[row] for row in CHARTED if row in results}
+        flags.svg.write_text("\n".join(chart(charted)) + "\n")
+
+
+if __name__ == "__main__":
+    main()

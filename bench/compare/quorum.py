@@ -1,0 +1,106 @@
+"""Measures a three-member quorum: writes, a batch job, and failover."""
+
+import itertools
+import os
+import signal
+import subprocess
+import time
+from concurrent.futures import Future, ThreadPoolExecutor
+from functools import partial
+from http.client import HTTPException
+from pathlib import Path
+from statistics import median
+
+from clusters import WAIT_TIMEOUT, Quorum, request, running, wait_until
+from report import Row
+
+LEADER_WRITES = Row("writes, 64 clients at the leader", "/s", True)
+FOLLOWER_WRITES = Row("writes, 64 clients at a follower", "/s", True)
+JOB = Row("a job of 100 `true` commands", "tasks/s", True)
+SILENT = Row("silent leader (SIGSTOP) to the next write", "ms", False)
+KILLED = Row("`kill -9` of the leader to the next write", "ms", False)
+
+PAUSES = 3
+RETRY_INTERVAL = 0.01
+ATTEMPT_TIMEOUT = 0.5
+# Lets the members catch up and become idle between measurements.
+SETTLE_SECONDS = 2
+VALUES = itertools.count(20_000_000)
+
+
+def write_rate(cluster: Quorum, address: str, seconds: int) -> float:
+    script, write = Path(__file__).with_name("writes.lua"), cluster.write
+    command = ["wrk", "--threads=1", "--connections=64", f"--duration={seconds}s"]
+    command += [
+        f"--script={script}",
+        f"http://{address}",
+        "--",
+        write.method,
+        write.path,
+        write.body,
+    ]
+    output = subprocess.check_output(command, text=True, timeout=seconds + WAIT_TIMEOUT)
+    count, failed, microseconds = map(int, output.splitlines()[-1].split())
+    if failed or not count:
+        raise RuntimeError(f"{failed} of {count} writes failed:\n{output}")
+    return count * 1e6 / microseconds
+
+
+def try_write(cluster: Quorum, address: str) -> float | None:
+    """Returns the time at which a write was acknowledged, or None if it failed."""
+    write, value = cluster.write, str(next(VALUES))
+    body = write.body.replace("KEY", "000").replace("VALUE", value)
+    try:
+        request(address, write.path.replace("KEY", "000"), body, write.method, ATTEMPT_TIMEOUT)
+    except (OSError, HTTPException):
+        return None
+    return time.perf_counter()
+
+
+def failover_ms(cluster: Quorum, fault: signal.Signals) -> float:
+    """Signals the leader, and starts writes at a follower until the first is acknowledged.
+
+    The attempts overlap, so that one that hangs on the old leader does not delay the next.
+    """
+    for address in cluster.masters:
+        wait_until(f"a write at {address}", partial(try_write, cluster, address))
+    time.sleep(SETTLE_SECONDS)
+    follower = cluster.follower()
+    leader = cluster.processes[cluster.masters.index(cluster.leader())]
+    with ThreadPoolExecutor(round(2 * ATTEMPT_TIMEOUT / RETRY_INTERVAL)) as pool:
+        started = time.perf_counter()
+        leader.send_signal(fault)
+        # Until the signal has taken effect, the old leader could still acknowledge a write.
+        os.waitid(os.P_PID, leader.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+        attempts: list[Future[float | None]] = []
+        while not (times := [at for it in attempts if it.done() and (at := it.result())]):
+            if time.perf_counter() > started + WAIT_TIMEOUT:
+                raise TimeoutError("no write succeeded after the fault")
+            attempts.append(pool.submit(try_write, cluster, follower))
+            time.sleep(RETRY_INTERVAL)
+    leader.send_signal(signal.SIGCONT)
+    return (min(times) - started) * 1000
+
+
+def bare_process_rate(count: int = 2000) -> float:
+    """Returns how many `sh -c true` this machine runs per second, which no agent can exceed."""
+    command = ["xargs", "--max-args=1", f"--max-procs={2 * (os.cpu_count() or 1)}", "sh", "-c"]
+    started = time.perf_counter()
+    subprocess.run(command, input=b"true\n" * count, check=True, timeout=WAIT_TIMEOUT)
+    return count / (time.perf_counter() - started)
+
+
+def measure(cluster: Quorum, scale: float) -> dict[Row, float]:
+    found, seconds, tasks = {}, max(1, round(5 * scale)), max(10, round(100 * scale))
+    with running(cluster, 1):
+        if cluster.run_job("warm", 2):
+            started = time.perf_counter()
+            cluster.run_job("measured", tasks)
+            found[JOB] = tasks / (time.perf_counter() - started)
+            time.sleep(SETTLE_SECONDS)
+        found[LEADER_WRITES] = write_rate(cluster, cluster.leader(), seconds)
+        found[FOLLOWER_WRITES] = write_rate(cluster, cluster.follower(), seconds)
+        pauses = range(max(1, round(PAUSES * scale)))
+        found[SILENT] = median(failover_ms(cluster, signal.SIGSTOP) for _ in pauses)
+        found[KILLED] = failover_ms(cluster, signal.SIGKILL)
+    return found

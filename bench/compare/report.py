@@ -1,0 +1,68 @@
+"""Formats measurements as Markdown tables and as an SVG chart."""
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from html import escape
+from statistics import median
+
+
+@dataclass(frozen=True)
+class Row:
+    name: str
+    unit: str
+    higher_is_better: bool
+
+
+# The value of each round, by row and system.
+Results = dict[Row, dict[str, list[float]]]
+
+
+def figure(values: list[float], unit: str) -> str:
+    value = median(values)
+    return f"{value:,.{1 if value < 100 else 0}f} {unit}".strip()
+
+
+def ratio(row: Row, values: dict[str, list[float]]) -> str:
+    """Compares Caprock with the best other system: the median and range over the rounds."""
+    best = max if row.higher_is_better else min
+    peer = best((own for system, own in values.items() if system != "Caprock"), key=median)
+    pairs = zip(values["Caprock"], peer, strict=True)
+    ratios = [ours / theirs if row.higher_is_better else theirs / ours for ours, theirs in pairs]
+    return f"{median(ratios):.1f} ({min(ratios):.1f} to {max(ratios):.1f})"
+
+
+def table(results: Results) -> Iterator[str]:
+    systems = list(dict.fromkeys(system for values in results.values() for system in values))
+    yield f"| | {' | '.join(systems)} | Ratio |"
+    yield "|---" * (len(systems) + 2) + "|"
+    for row, values in results.items():
+        cells = [figure(values[system], row.unit) if system in values else "" for system in systems]
+        yield f"| {row.name} | {' | '.join(cells)} | {ratio(row, values)} |"
+
+
+def panel(row: Row, values: dict[str, list[float]]) -> Iterator[str]:
+    """Draws one bar for each system, on a linear scale that starts at zero."""
+    better = "higher" if row.higher_is_better else "lower"
+    yield f'<text font-weight="600">{escape(row.name.replace("`", ""))}</text>'
+    yield f'<text y="16" font-size="11" fill="#59636e">{better} is better</text>'
+    longest = max(map(median, values.values()))
+    for number, (system, own) in enumerate(values.items()):
+        top, width = 26 + 21 * number, max(1, round(230 * median(own) / longest))
+        colour = "#c2571a" if system == "Caprock" else "#9aa5b1"
+        yield f'<text y="{top + 12}">{system}</text>'
+        yield f'<rect x="62" y="{top}" width="{width}" height="15" rx="2" fill="{colour}"/>'
+        yield f'<text x="{68 + width}" y="{top + 12}">{escape(figure(own, row.unit))}</text>'
+
+
+def chart(results: Results) -> Iterator[str]:
+    height = 14 + 120 * -(-len(results) // 2)
+    yield (
+        f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 860 {height}" width="860" '
+        'font-family="sans-serif" font-size="13" fill="#1f2328">'
+    )
+    yield '<rect width="100%" height="100%" fill="white"/>'
+    for number, (row, values) in enumerate(results.items()):
+        yield f'<g transform="translate({20 + 425 * (number % 2)} {28 + 120 * (number // 2)})">'
+        yield from panel(row, values)
+        yield "</g>"
+    yield "</svg>"

@@ -1,0 +1,214 @@
+"""The configuration of each compared system: Mesos, Caprock, etcd and Nomad."""
+
+import json
+import os
+import socket
+import subprocess
+from pathlib import Path
+
+from clusters import (
+    WAIT_TIMEOUT,
+    Cluster,
+    Quorum,
+    Write,
+    free_addresses,
+    port_of,
+    request,
+    wait_until,
+)
+
+RESOURCES = "cpus:1000;mem:1000000;disk:1000000;ports:[20000-60000]"
+MESOS_SCRIPTS = Path(__file__).resolve().parent.parent / "mesos"
+
+
+class MesosApi(Cluster):
+    """A cluster that serves the Mesos API."""
+
+    def wait_for_agents(self, count: int) -> None:
+        def are_active() -> bool:
+            agents = request(self.masters[0], "/slaves")["slaves"]
+            return len([agent for agent in agents if agent["active"]]) == count
+
+        wait_until(f"{count} agents", are_active)
+
+    def leader(self) -> str:
+        with socket.create_connection(("127.0.0.1", port_of(self.masters[0])), 5) as connection:
+            connection.sendall(b"GET /redirect HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
+            for line in connection.makefile("rb"):
+                if line.lower().startswith(b"location:"):
+                    address = line.split(b"//")[1].split(b"/")[0].strip().decode()
+                    return f"127.0.0.1:{port_of(address)}"
+        raise OSError("there is no leader")
+
+
+class Mesos(MesosApi):
+    """One Mesos master with its registry on disk. It does not store tasks there."""
+
+    def start(self, agents: int) -> None:
+        addresses, home = free_addresses(agents + 1), self.installation
+        self.masters = addresses[:1]
+        is_replicated = os.path.exists(f"{home}/svn")
+        for number, address in enumerate(addresses):
+            role = "agent" if number else "master"
+            work = self.directory / str(number)
+            work.mkdir()
+            self.spawn(
+                f"{role}-{number}",
+                [f"{home}/python2", f"{MESOS_SCRIPTS}/node.py", role, home]
+                + (self.masters if number else []),
+                LD_LIBRARY_PATH=f"{home}/lib",
+                PYTHONPATH=f"{home}/site",
+                LIBPROCESS_IP="127.0.0.1",
+                LIBPROCESS_PORT=str(port_of(address)),
+                MESOS_HOSTNAME="127.0.0.1",
+                MESOS_WORK_DIR=str(work),
+                MESOS_REGISTRY="replicated_log" if is_replicated and not number else "in_memory",
+                MESOS_RESOURCES=RESOURCES,
+                MESOS_CONTAINERIZERS="mesos",
+                MESOS_LAUNCHER="posix",
+                MESOS_ISOLATION="posix/cpu,posix/mem",
+                MESOS_LAUNCHER_DIR=str(MESOS_SCRIPTS),
+                MESOS_SYSTEMD_ENABLE_SUPPORT="false",
+                MESOS_APPC_STORE_DIR=f"{work}/appc",
+                MESOS_DOCKER_STORE_DIR=f"{work}/docker",
+            )
+            if not number:
+                self.wait_for_agents(0)
+        self.wait_for_agents(agents)
+
+
+class Caprock(MesosApi, Quorum):
+    write = Write(
+        "POST",
+        "/api/v1",
+        '{"type":"UPDATE_WEIGHTS",'
+        '"update_weights":{"weight_infos":[{"role":"kKEY","weight":VALUE}]}}',
+    )
+
+    def __init__(self, binary: str, *agent_flags: str) -> None:
+        super().__init__(binary)
+        self.agent_flags = agent_flags
+
+    def start(self, agents: int) -> None:
+        addresses = free_addresses(3 + agents)
+        self.masters = addresses[:3]
+        quorum = ",".join(f"{number}={address}" for number, address in enumerate(self.masters, 1))
+        for number, address in enumerate(self.masters, 1):
+            name = f"master-{number}"
+            flags = [f"--id={number}", f"--listen={address}", f"--quorum={quorum}"]
+            flags += [f"--data-dir={self.directory / name}"]
+            self.spawn(name, [self.installation, "master", *flags])
+        for number, address in enumerate(addresses[3:], 1):
+            name = f"agent-{number}"
+            flags = [f"--masters={','.join(self.masters)}", f"--listen={address}"]
+            flags += ["--hostname=127.0.0.1", f"--work-dir={self.directory / name}"]
+            flags += [f"--resources={RESOURCES}", *self.agent_flags]
+            self.spawn(name, [self.installation, "agent", *flags])
+        self.wait_for_agents(agents)
+
+    def run_job(self, name: str, count: int) -> bool:
+        flags = [f"--masters={','.join(self.masters)}", f"--name={name}", f"--count={count}"]
+        flags += ["--command=true", "--cpus=0.01", "--mem=32", "--wait"]
+        command = [self.installation, "job", "submit", *flags]
+        result = subprocess.run(command, capture_output=True, text=True, timeout=WAIT_TIMEOUT)
+        if result.returncode:
+            raise RuntimeError(f"the job failed: {result.stdout}{result.stderr}")
+        return True
+
+
+class Etcd(Quorum):
+    # Keys and values are in base64, which any four or eight letters and digits are.
+    write = Write("POST", "/v3/kv/put", '{"key":"kKEY","value":"VALUE"}')
+
+    def start(self, agents: int) -> None:
+        addresses = free_addresses(6)
+        self.masters, peers = addresses[:3], addresses[3:]
+        members = ",".join(f"m{number}=http://{peer}" for number, peer in enumerate(peers))
+        for number, (client, peer) in enumerate(zip(self.masters, peers, strict=True)):
+            flags = [f"--name=m{number}", f"--data-dir={self.directory}/m{number}"]
+            flags += [f"--{use}-client-urls=http://{client}" for use in ("listen", "advertise")]
+            flags += [f"--{use}-peer-urls=http://{peer}" for use in ("listen", "initial-advertise")]
+            self.spawn(f"m{number}", [self.installation, *flags, f"--initial-cluster={members}"])
+        wait_until("a leader", self.leader)
+
+    def leader(self) -> str:
+        for address in self.masters:
+            status = request(address, "/v3/maintenance/status", "{}")
+            if status.get("leader") == status["header"]["member_id"]:
+                return address
+        raise OSError("there is no leader")
+
+
+class Nomad(Quorum):
+    """Three Nomad servers, and clients that run tasks with the raw_exec driver."""
+
+    write = Write("PUT", "/v1/var/kKEY", '{"Items":{"value":"VALUE"}}')
+
+    def start(self, agents: int) -> None:
+        # Nomad probes cloud metadata addresses and checks for updates unless it is told not to.
+        if [name for _, name in socket.if_nameindex()] != ["lo"]:
+            raise RuntimeError("Nomad must run in a network namespace that has only loopback")
+        addresses = free_addresses(3 * (3 + agents))
+        http, self.rpc, serf = addresses[0::3], addresses[1::3], addresses[2::3]
+        self.masters = http[:3]
+        server = {"enabled": True, "bootstrap_expect": 3, "server_join": {"retry_join": serf[:3]}}
+        client = {
+            "enabled": True,
+            "servers": self.rpc[:3],
+            "network_interface": "lo",
+            "cpu_total_compute": 1_000_000,
+            "memory_total_mb": 1_000_000,
+            # Otherwise Nomad would spend the measurement on removing finished allocations.
+            "gc_max_allocs": 10_000,
+            "gc_disk_usage_threshold": 100,
+            "options": {"fingerprint.denylist": "env_aws,env_gce,env_azure,env_digitalocean"},
+        }
+        for number in range(3 + agents):
+            own = {"http": http[number], "rpc": self.rpc[number], "serf": serf[number]}
+            config = {
+                "name": f"n{number}",
+                "data_dir": f"{self.directory}/n{number}",
+                "bind_addr": "127.0.0.1",
+                "advertise": own,
+                "ports": {name: port_of(address) for name, address in own.items()},
+                "disable_update_check": True,
+                "limits": {"http_max_conns_per_client": 0},
+                "consul": dict.fromkeys(
+                    ["auto_advertise", "server_auto_join", "client_auto_join"], False
+                ),
+            }
+            raw_exec = {"raw_exec": {"config": {"enabled": True}}}
+            config |= {"server": server} if number < 3 else {"client": client, "plugin": raw_exec}
+            path = self.directory / f"n{number}.json"
+            path.write_text(json.dumps(config))
+            self.spawn(f"n{number}", [self.installation, "agent", f"-config={path}"])
+
+        def is_ready() -> bool:
+            nodes = request(self.leader(), "/v1/nodes")
+            health = request(self.leader(), "/v1/operator/autopilot/health")
+            ready = [node for node in nodes if node["Status"] == "ready"]
+            return len(ready) == agents and health["FailureTolerance"] == 1
+
+        wait_until("Nomad", is_ready)
+
+    def leader(self) -> str:
+        return self.masters[self.rpc.index(request(self.masters[0], "/v1/status/leader"))]
+
+    def run_job(self, name: str, count: int) -> bool:
+        task = {
+            "Name": "true",
+            "Driver": "raw_exec",
+            "Config": {"command": "/bin/sh", "args": ["-c", "true"]},
+            "Resources": {"CPU": 20, "MemoryMB": 32},
+        }
+        group = {"Name": "true", "Count": count, "Tasks": [task]}
+        leader = self.leader()
+        job = {"ID": name, "Type": "batch", "TaskGroups": [group]}
+        request(leader, "/v1/jobs", json.dumps({"Job": job}))
+
+        def is_complete() -> bool:
+            summary = request(leader, f"/v1/job/{name}/summary")["Summary"]["true"]
+            return bool(summary["Complete"] == count)
+
+        wait_until("Nomad's job", is_complete, 5 * WAIT_TIMEOUT)
+        return True
