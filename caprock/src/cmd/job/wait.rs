@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use caprock_jobs::view::{Detail, RolloutState, State, Summary};
 
@@ -11,7 +11,10 @@ use crate::block_on;
 use crate::cli::{QueryFlags, Target};
 use crate::output::{self, Format, first_paragraph};
 
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The poll interval is this fraction of the time waited so far, so that short jobs return quickly.
+const POLL_DIVISOR: u32 = 20;
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(10);
+const POLL_INTERVAL_MAX: Duration = Duration::from_millis(500);
 /// The exit status when the deadline passes first.
 const TIMED_OUT: u8 = 124;
 
@@ -84,6 +87,7 @@ async fn follow(client: &Client, jobs: &[String]) -> anyhow::Result<Vec<(Summary
     let mut open: BTreeMap<usize, String> = jobs.iter().cloned().enumerate().collect();
     let mut results = BTreeMap::new();
     let mut reported: BTreeMap<usize, String> = BTreeMap::new();
+    let started = Instant::now();
     while !open.is_empty() {
         for (position, job) in open.clone() {
             let detail = client.detail(&job).await?;
@@ -104,7 +108,8 @@ async fn follow(client: &Client, jobs: &[String]) -> anyhow::Result<Vec<(Summary
             }
         }
         if !open.is_empty() {
-            tokio::time::sleep(POLL_INTERVAL).await;
+            let interval = started.elapsed() / POLL_DIVISOR;
+            tokio::time::sleep(interval.clamp(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX)).await;
         }
     }
     Ok(results.into_values().collect())
