@@ -3,6 +3,7 @@
 
 pub mod account;
 pub mod engine;
+pub mod order;
 pub mod removal;
 pub mod rlimit;
 pub mod run_dir;
@@ -11,3 +12,17 @@ pub mod signal;
 #[cfg(test)]
 pub mod test_support;
 pub mod watch;
+
+use std::io;
+use std::sync::OnceLock;
+
+use caprock_cgroups::Hierarchies;
+
+/// The cgroup hierarchies of the host. They are detected once, because that parses the mount table.
+pub fn hierarchies() -> io::Result<&'static Hierarchies> {
+    static FOUND: OnceLock<Hierarchies> = OnceLock::new();
+    match FOUND.get() {
+        Some(found) => Ok(found),
+        None => Hierarchies::detect().map(|found| FOUND.get_or_init(|| found)),
+    }
+}

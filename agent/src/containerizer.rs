@@ -8,7 +8,7 @@
 //!  entry points   recover, statistics, lifecycle, nested, session, image_collector
 //!  launching      launch ─► fetch, prepare ─► rootfs, engine ─► container_config ─► pod
 //!  per container  cleanup, disk, exec, namespaces
-//!  shared state   state ─► collector, exits, counts, settings ─► tools ─► cgroups, gpus
+//!  shared state   state ─► collector, launchers, exits, counts, settings ─► tools ─► cgroups, gpus
 //!  pure rules     environment, limits, supported, error
 //! ```
 //!
@@ -30,6 +30,7 @@ mod gpus;
 mod home;
 mod image_collector;
 mod launch;
+mod launchers;
 #[cfg(test)]
 mod layering_test;
 mod lifecycle;

@@ -4,6 +4,7 @@
 //!
 //! `caprock launch SPEC` is synchronous. It has one thread until the command runs, because
 //! namespaces and credentials are per thread. Later threads copy output and watch for OOM kills.
+//! `caprock launch --reusable` runs plain commands one after another, until its agent exits.
 
 mod bundle;
 mod children;
@@ -17,6 +18,7 @@ mod pod_init;
 mod terminal;
 
 use std::ffi::OsString;
+use std::fs::File;
 use std::io;
 use std::os::fd::AsFd;
 use std::path::Path;
@@ -24,8 +26,10 @@ use std::process::{ExitCode, Stdio};
 
 use caprock_process::open_files;
 use caprock_runtime::Bundle;
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal};
+use rustix::stdio::{dup2_stderr, dup2_stdout};
 
+use crate::container::order::{IDLE, Order};
 use crate::container::run_dir::{LaunchInfo, RunDir};
 use crate::logs::Rotation;
 use crate::mounts;
@@ -35,6 +39,9 @@ use error::Error;
 use group::Group;
 use output::Output;
 use pod_init::POD_INIT;
+
+/// The argument of a launcher that receives its containers on stdin.
+pub(crate) const REUSABLE: &str = "--reusable";
 
 /// The argument of a fetcher process. It reads its work from stdin, and prints an error to stdout.
 pub(crate) const FETCH: &str = "--fetch";
@@ -67,7 +74,8 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     }
     let outcome = match arguments.as_slice() {
         [word] if word == FETCH => fetch::run(),
-        [spec] => supervise(Path::new(spec)),
+        [word] if word == REUSABLE => serve(),
+        [spec] => supervise(Path::new(spec), rustix::process::getppid()),
         [word, file] if word == NETWORK_NAMESPACE => {
             caprock_networks::namespace::make(Path::new(file)).map_err(Error::from)
         }
@@ -86,10 +94,37 @@ pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     }
 }
 
-fn supervise(spec_path: &Path) -> Result<(), Error> {
+/// Runs containers until the agent closes the socket or exits. A restarted agent therefore sees the
+/// launcher exit with its container.
+fn serve() -> Result<(), Error> {
     let agent = rustix::process::getppid();
+    loop {
+        notify_agent(&format!("{IDLE}\n"));
+        let order = Order::receive(io::stdin());
+        let Some(order) = order.map_err(|error| Error::io("receive a container", error))? else {
+            return Ok(());
+        };
+        set_output(order.stdout, order.stderr)
+            .map_err(|error| Error::io("redirect the output", error))?;
+        supervise(&order.spec_path, agent)?;
+        leave_sandbox().map_err(|error| Error::io("leave the sandbox", error))?;
+    }
+}
+
+fn set_output(stdout: impl AsFd, stderr: impl AsFd) -> io::Result<()> {
+    Ok(dup2_stdout(stdout).and(dup2_stderr(stderr))?)
+}
+
+/// An idle launcher must not keep deleted logs on the disk.
+fn leave_sandbox() -> io::Result<()> {
+    std::env::set_current_dir("/")?;
+    let null = File::options().write(true).open("/dev/null")?;
+    set_output(&null, &null)
+}
+
+fn supervise(spec_path: &Path, agent: Option<Pid>) -> Result<(), Error> {
     let run = RunDir::of_spec(spec_path);
-    // The lock shows that the launcher is running. The kernel releases it on any exit.
+    // The lock shows that the container is running. The kernel releases it on any exit.
     let opened = run
         .open_locked()
         .map_err(|error| Error::spec(spec_path, error));
@@ -98,7 +133,7 @@ fn supervise(spec_path: &Path) -> Result<(), Error> {
     let _ = rustix::process::setsid();
     rustix::process::set_child_subreaper(Some(rustix::process::getpid()))
         .map_err(|error| Error::io("become a subreaper", error))?;
-    // Dropped before the lock, so that the logs are complete when the launcher is seen to exit.
+    // Dropped before the lock, so that the logs are complete when the container is seen to exit.
     let mut output = None;
     let started = prepare(&run, &info).and_then(|bundle| {
         output = redirect_output(&info, bundle.as_ref())?;
@@ -130,9 +165,8 @@ fn supervise(spec_path: &Path) -> Result<(), Error> {
     if recorded.is_err() {
         signal_descendants(Signal::KILL);
     }
-    if let Some(group) = &group
-        && let Err(error) = group.end_when_out_of_memory()
-    {
+    let watch = group.as_ref().map(Group::end_when_out_of_memory);
+    if let Some(Err(error)) = &watch {
         eprintln!("caprock launch: cannot watch for OOM kills: {error}");
     }
     let status = wait_for(child).map_err(|error| Error::io("wait for the command", error))?;
@@ -144,6 +178,7 @@ fn supervise(spec_path: &Path) -> Result<(), Error> {
     // A running agent checkpoints the exit with the task's status, so no sync is needed.
     let recorded = run.record_status(status, rustix::process::getppid() != agent);
     end_leftovers(&run);
+    drop(watch);
     if let Some(running) = running {
         running.finish();
     }

@@ -13,6 +13,7 @@ mod measured;
 mod nested;
 mod networks;
 mod pods;
+mod reuse;
 
 use std::fs;
 use std::path::Path;

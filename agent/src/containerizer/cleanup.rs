@@ -4,11 +4,9 @@
 use std::io;
 use std::path::PathBuf;
 
-use caprock_cgroups::Hierarchies;
-
 use super::state::Containerizer;
 use crate::container::run_dir::RunDir;
-use crate::container::signal;
+use crate::container::{hierarchies, signal};
 
 impl Containerizer {
     /// Whether the exit can be reported before cleanup: the launcher saw all processes exit, and
@@ -73,6 +71,6 @@ fn end_group(run: &RunDir) -> io::Result<()> {
         return Ok(());
     };
     // After a reboot the cgroup does not exist, which is not an error.
-    Hierarchies::detect()?.group(record.path).remove()?;
+    hierarchies()?.group(record.path).remove()?;
     run.forget_group()
 }

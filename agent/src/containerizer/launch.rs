@@ -1,6 +1,5 @@
 //! Launches a container and waits for it to exit. All kinds of containers use this path.
 
-use std::io;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -9,19 +8,19 @@ use caprock_model::ContainerId;
 use caprock_proto::mesos::v1::task_status::Reason;
 use caprock_proto::mesos::v1::{NetworkInfo, Resource, value};
 use rustix::process::Signal;
-use tokio::io::{AsyncBufReadExt, BufReader};
-use tokio::net::unix::pipe;
-use tokio::process::Child;
 use tokio::sync::watch;
 
 use super::container_config::ContainerConfig;
 use super::error::Error;
+use super::launchers::Launcher;
 use super::prepare::Prepared;
 use super::rootfs::Provided;
 use super::state::Containerizer;
+use crate::container::order::Order;
 use crate::container::run_dir::{Processes, RunDir};
 use crate::container::sandbox::Owner;
 use crate::container::signal;
+use crate::launcher::REUSABLE;
 
 /// Pulls that finish faster than this are not reported to the state machine.
 const QUICK_PULL: Duration = Duration::from_secs(1);
@@ -29,13 +28,13 @@ const QUICK_PULL: Duration = Duration::from_secs(1);
 /// A container whose command is running.
 #[derive(Debug)]
 pub(super) struct Started {
-    pub child: Child,
+    pub launcher: Launcher,
     pub processes: Processes,
     /// The container's networks and addresses; empty in the host network.
     pub networks: Vec<NetworkInfo>,
 }
 
-/// The most severe signal that arrived before the container had a process.
+/// The most severe signal that the container was sent.
 pub(super) type Signals = watch::Receiver<Option<Signal>>;
 
 impl Containerizer {
@@ -44,12 +43,12 @@ impl Containerizer {
         let container = spec.container.clone();
         // The launch is boxed, because its future is much larger than that of the wait.
         let started = match Box::pin(self.with_secrets(spec, signals.clone())).await {
-            Ok(spec) => Box::pin(self.start(|this| this.config_of(spec), signals)).await,
+            Ok(spec) => Box::pin(self.start(|this| this.config_of(spec), signals.clone())).await,
             Err(error) => Err(error),
         };
         match started {
             Ok(Started {
-                child,
+                launcher,
                 processes,
                 networks,
             }) => {
@@ -62,7 +61,7 @@ impl Containerizer {
                     networks,
                 })
                 .await;
-                self.wait(child, &container).await;
+                self.wait(launcher, &container, signals).await;
             }
             Err(error) => {
                 self.live().remove(&container);
@@ -125,7 +124,7 @@ impl Containerizer {
         mut signals: Signals,
     ) -> Result<(), Error> {
         let begun = tokio::select! {
-            begun = self.wait_for_engine(run, &mut launched.child) => begun,
+            begun = self.wait_for_engine(run, &mut launched.launcher.child) => begun,
             _ = signals.wait_for(Option::is_some) => Err(Error::Killed),
         };
         match begun {
@@ -135,7 +134,7 @@ impl Containerizer {
                 let killed = move || signal::send(processes, Signal::KILL);
                 // Joining fails only during shutdown.
                 let _ = tokio::task::spawn_blocking(killed).await;
-                if let Err(error) = launched.child.wait().await {
+                if let Err(error) = launched.launcher.child.wait().await {
                     tracing::warn!(%error, "cannot wait for the Docker client");
                 }
                 return Err(error);
@@ -203,6 +202,7 @@ impl Containerizer {
     ) -> Result<Started, Error> {
         let failed = |error| Error::io("start the launcher", error);
         let networks = provided.as_ref().map(Provided::networks);
+        let is_reusable = prepared.can_reuse_launcher();
         let this = self.clone();
         let create = move || {
             // `provided` holds the images until the bundle record names their layers.
@@ -211,33 +211,38 @@ impl Containerizer {
         };
         let created = tokio::task::spawn_blocking(create).await;
         let spec_path = created??;
-        let (reader, writer) = io::pipe().map_err(failed)?;
-        let mut child = {
-            let mut command =
-                tokio::process::Command::from(self.launcher_command([spec_path.into()]));
-            // The launcher replies on its stdin, because stdout and stderr belong to the container.
-            command
-                .stdin(writer)
-                .stdout(prepared.stdout)
-                .stderr(prepared.stderr);
-            command.spawn().map_err(failed)?
+        let launcher = if is_reusable {
+            let order = Order {
+                spec_path,
+                stdout: prepared.stdout.into(),
+                stderr: prepared.stderr.into(),
+            };
+            let command = || self.launcher_command([REUSABLE.into()]);
+            self.shared.launchers.order(order, command).await
+        } else {
+            let mut command = self.launcher_command([spec_path.into()]);
+            command.stdout(prepared.stdout).stderr(prepared.stderr);
+            Launcher::start(command)
         };
-        let answer = read_answer(reader.into()).await.map_err(failed)?;
+        let mut launcher = launcher.map_err(failed)?;
+        let answer = launcher.answer().await.map_err(failed)?;
         let Some(command) = answer
             .strip_prefix("started ")
             .and_then(|pid| pid.parse().ok())
         else {
             // The launcher must have exited before its files are removed.
-            let _ = child.wait().await;
+            launcher.close().await;
             return Err(match answer.strip_prefix("error ") {
                 Some(cause) => Error::Reported(cause.to_string()),
                 None => Error::LauncherSilent,
             });
         };
-        let launcher = child.id().unwrap_or_default();
         Ok(Started {
-            child,
-            processes: Processes { launcher, command },
+            processes: Processes {
+                launcher: launcher.child.id().unwrap_or_default(),
+                command,
+            },
+            launcher,
             networks: networks.unwrap_or_default(),
         })
     }
@@ -253,14 +258,19 @@ impl Containerizer {
         }
     }
 
-    async fn wait(&self, mut child: Child, container: &ContainerId) {
-        if let Err(error) = child.wait().await {
-            tracing::warn!(%container, %error, "cannot wait for the launcher");
-        }
+    async fn wait(&self, launcher: Launcher, container: &ContainerId, signals: Signals) {
+        let idle = launcher.finished().await;
         self.ended(container).await;
+        // No more signals can be sent now, but an earlier one may still be in flight.
+        let was_signalled = signals.borrow().is_some();
+        match idle {
+            Some(launcher) if was_signalled => launcher.close().await,
+            Some(launcher) => self.shared.launchers.keep(launcher),
+            None => {}
+        }
     }
 
-    /// Reports the exit of a container whose launcher has exited.
+    /// Reports the exit of a container whose launcher has finished.
     pub(super) async fn ended(&self, container: &ContainerId) {
         let run = self.run_dir(container);
         // A container with its own sandbox is cleaned up later, when the state machine releases it.
@@ -307,13 +317,6 @@ pub(super) fn limitation_of(run: &RunDir) -> Option<Limitation> {
         message: exceeded.message,
         resources: vec![used],
     })
-}
-
-async fn read_answer(reader: std::os::fd::OwnedFd) -> io::Result<String> {
-    let mut line = String::new();
-    let receiver = pipe::Receiver::from_owned_fd(reader)?;
-    BufReader::new(receiver).read_line(&mut line).await?;
-    Ok(line.trim_end().to_string())
 }
 
 fn forget(run: RunDir) {

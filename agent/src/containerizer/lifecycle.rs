@@ -41,6 +41,7 @@ impl Containerizer {
                 disk_usage: Mutex::default(),
                 exits: Exits::default(),
                 collector,
+                launchers: Arc::default(),
                 counts,
             }),
         })

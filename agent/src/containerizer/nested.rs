@@ -10,12 +10,12 @@ use caprock_agent_core::ContainerResources;
 use caprock_model::ContainerId;
 use caprock_proto::mesos::v1::{CommandInfo, ContainerInfo};
 use rustix::process::Signal;
-use tokio::process::Child;
 use tokio::sync::watch as channel;
 
 use super::container_config::ContainerConfig;
 use super::error::Error;
 use super::exits::{ContainerPath, Exit};
+use super::launchers::Launcher;
 use super::state::Containerizer;
 use super::state::{Nested, is_below};
 use super::supported::{has_image, plain};
@@ -73,7 +73,7 @@ impl Containerizer {
             .await
         {
             Ok(started) => {
-                self.follow_nested(id, run, started.child, started.processes);
+                self.follow_nested(id, run, started.launcher, started.processes);
                 Ok(Launched::Now)
             }
             Err(error) => {
@@ -202,7 +202,7 @@ impl Containerizer {
         &self,
         id: ContainerPath,
         run: RunDir,
-        mut child: Child,
+        launcher: Launcher,
         processes: Processes,
     ) {
         if let Some(known) = self.nested().get_mut(&id) {
@@ -213,9 +213,7 @@ impl Containerizer {
         }
         let this = self.clone();
         tokio::spawn(async move {
-            if let Err(error) = child.wait().await {
-                tracing::warn!(container = %id.join("."), %error, "cannot wait for the launcher");
-            }
+            launcher.close().await;
             this.nested_ended(&id, &run).await;
         });
     }

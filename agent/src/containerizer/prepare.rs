@@ -31,6 +31,19 @@ pub(super) struct Prepared {
     pub stderr: File,
 }
 
+impl Prepared {
+    /// Namespaces and rlimits change a launcher permanently. Without a cgroup, the statistics of a
+    /// container would include the CPU time of the launcher's earlier containers.
+    pub fn can_reuse_launcher(&self) -> bool {
+        let info = &self.launch_info;
+        self.group.is_some()
+            && self.root.is_none()
+            && info.inside.is_none()
+            && info.read_only.is_empty()
+            && info.rlimits.is_empty()
+    }
+}
+
 impl Containerizer {
     pub(super) fn prepare(&self, mut config: ContainerConfig) -> Result<Prepared, Error> {
         supported::command(&config.command)?;

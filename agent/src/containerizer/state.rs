@@ -15,6 +15,7 @@ use tokio::sync::{mpsc, watch as channel};
 use super::collector::Collector;
 use super::counts::Counts;
 use super::exits::{ContainerPath, Exit, Exits};
+use super::launchers::Pool;
 use super::settings::Settings;
 use super::streams::SessionInput;
 use crate::container::run_dir::{Grace, LaunchInfo, Processes, RunDir};
@@ -43,6 +44,7 @@ pub(super) struct Shared {
     pub disk_usage: Mutex<BTreeMap<ContainerId, DiskUsage>>,
     pub exits: Exits,
     pub collector: Collector,
+    pub launchers: Arc<Pool>,
     pub counts: Arc<Counts>,
 }
 
@@ -50,7 +52,7 @@ pub(super) struct Shared {
 #[derive(Debug)]
 pub(super) struct Live {
     pub processes: Option<Processes>,
-    /// The most severe signal that arrived before the container had a process.
+    /// The most severe signal so far. One that precedes the process is delivered after its start.
     pub pending: channel::Sender<Option<Signal>>,
     pub exit: channel::Sender<Option<Exit>>,
 }
@@ -105,14 +107,14 @@ impl Containerizer {
         let Some(entry) = live.get(container) else {
             return;
         };
-        match entry.processes {
-            // Hold the lock, so that a pending signal cannot be delivered after this one.
-            Some(processes) => self.send_signal(&self.run_dir(container), processes, signal),
-            None => entry.pending.send_modify(|pending| {
-                if *pending != Some(Signal::KILL) {
-                    *pending = Some(signal);
-                }
-            }),
+        entry.pending.send_modify(|pending| {
+            if *pending != Some(Signal::KILL) {
+                *pending = Some(signal);
+            }
+        });
+        // Hold the lock, so that a pending signal cannot be delivered after this one.
+        if let Some(processes) = entry.processes {
+            self.send_signal(&self.run_dir(container), processes, signal);
         }
     }
 

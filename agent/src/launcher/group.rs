@@ -1,13 +1,16 @@
 //! The launcher's view of a container's cgroup.
 
-use std::io;
+use std::io::{self, PipeWriter};
+use std::os::fd::AsFd;
 use std::path::Path;
+use std::thread::JoinHandle;
 
-use caprock_cgroups::{Cgroup, Hierarchies};
+use caprock_cgroups::Cgroup;
 use caprock_runtime::Bundle;
 
 use super::error::Error;
 
+use crate::container::hierarchies;
 use crate::container::run_dir::{GroupPaths, LimitExceeded};
 
 /// The cgroups of the container and of the launchers.
@@ -15,6 +18,20 @@ use crate::container::run_dir::{GroupPaths, LimitExceeded};
 pub(super) struct Group {
     container: Cgroup,
     launchers: Cgroup,
+}
+
+/// The thread that watches for OOM kills. Dropping this stops it.
+#[derive(Debug)]
+pub(super) struct OomWatch(Option<(PipeWriter, JoinHandle<()>)>);
+
+impl Drop for OomWatch {
+    fn drop(&mut self) {
+        if let Some((stop, thread)) = self.0.take() {
+            drop(stop);
+            // A panic has already been printed.
+            let _ = thread.join();
+        }
+    }
 }
 
 impl Group {
@@ -32,7 +49,7 @@ impl Group {
     }
 
     fn open_at(container: &Path, paths: &GroupPaths) -> Result<Self, Error> {
-        let hierarchies = Hierarchies::detect().map_err(failed)?;
+        let hierarchies = hierarchies().map_err(failed)?;
         Ok(Self {
             container: hierarchies.group(container),
             launchers: hierarchies.group(&paths.launchers),
@@ -66,10 +83,11 @@ impl Group {
     }
 
     /// Kills the whole container when any of its processes is OOM-killed, as Mesos does.
-    pub fn end_when_out_of_memory(&self) -> io::Result<()> {
+    pub fn end_when_out_of_memory(&self) -> io::Result<OomWatch> {
         let group = self.container.clone();
+        let (stopped, stop) = io::pipe()?;
         let watch = move || {
-            let ended = match group.wait_for_oom() {
+            let ended = match group.wait_for_oom(stopped.as_fd()) {
                 Ok(true) => group.kill(),
                 Ok(false) => Ok(()),
                 Err(error) => Err(error),
@@ -78,10 +96,8 @@ impl Group {
                 eprintln!("caprock launch: cannot kill the container after an OOM kill: {error}");
             }
         };
-        std::thread::Builder::new()
-            .name("out-of-memory".into())
-            .spawn(watch)
-            .map(drop)
+        let thread = std::thread::Builder::new().name("out-of-memory".into());
+        Ok(OomWatch(Some((stop, thread.spawn(watch)?))))
     }
 
     /// The exceeded memory limit, if a process was OOM-killed.

@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::io::{self, Read, Seek};
-use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::path::Path;
 
 use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec};
@@ -44,13 +44,13 @@ impl Cgroup {
         }
     }
 
-    /// Blocks until a process has been OOM-killed, and returns true. Returns false when the cgroup
-    /// is removed or, in v2, becomes empty.
-    pub fn wait_for_oom(&self) -> io::Result<bool> {
+    /// Blocks until a process has been OOM-killed, and returns true. Returns false when `stop`
+    /// becomes readable, or when the cgroup is removed or, in v2, becomes empty.
+    pub fn wait_for_oom(&self, stop: BorrowedFd<'_>) -> io::Result<bool> {
         let (version, dir) = self.dir_with(Controller::Memory)?;
         let ended = match version {
-            Version::V1 => self.wait_1(&dir),
-            Version::V2 => wait_2(&dir),
+            Version::V1 => self.wait_1(&dir, stop),
+            Version::V2 => wait_2(&dir, stop),
         };
         match ended {
             Err(error) if is_gone(&error) => Ok(false),
@@ -58,7 +58,7 @@ impl Cgroup {
         }
     }
 
-    fn wait_1(&self, dir: &Path) -> io::Result<bool> {
+    fn wait_1(&self, dir: &Path, stop: BorrowedFd<'_>) -> io::Result<bool> {
         let events = listen(dir)?;
         let mut polls = 0_u32;
         loop {
@@ -71,7 +71,12 @@ impl Cgroup {
             }
             let pause = (polls > 0).then_some(&PAUSE);
             polls = polls.saturating_sub(1);
-            if poll(&mut [PollFd::new(&events, PollFlags::IN)], pause)? {
+            let mut polled = [events.as_fd(), stop].map(readable);
+            poll(&mut polled, pause)?;
+            if has_fired(&polled[1]) {
+                return Ok(false);
+            }
+            if has_fired(&polled[0]) {
                 let mut count = [0; 8];
                 rustix::io::read(&events, &mut count)?;
                 polls = POLLS;
@@ -128,7 +133,7 @@ fn listen(dir: &Path) -> io::Result<OwnedFd> {
 }
 
 /// In v2, `poll` reports changes of the event files. Unlike inotify, it has no per-user limit.
-fn wait_2(dir: &Path) -> io::Result<bool> {
+fn wait_2(dir: &Path, stop: BorrowedFd<'_>) -> io::Result<bool> {
     let mut memory = Watched::open(dir, "memory.events")?;
     let mut group = Watched::open(dir, "cgroup.events")?;
     let mut had_processes = false;
@@ -142,9 +147,15 @@ fn wait_2(dir: &Path) -> io::Result<bool> {
             Some(0) => {}
             _ => had_processes = true,
         }
-        let files = [&memory.file, &group.file];
-        let mut polled = files.map(|file| PollFd::from_borrowed_fd(file.as_fd(), PollFlags::PRI));
+        let mut polled = [
+            PollFd::new(&memory.file, PollFlags::PRI),
+            PollFd::new(&group.file, PollFlags::PRI),
+            readable(stop),
+        ];
         poll(&mut polled, None)?;
+        if has_fired(&polled[2]) {
+            return Ok(false);
+        }
     }
 }
 
@@ -171,11 +182,17 @@ impl Watched {
     }
 }
 
-/// Returns false on a timeout.
-fn poll(files: &mut [PollFd<'_>], timeout: Option<&Timespec>) -> io::Result<bool> {
+fn readable(file: BorrowedFd<'_>) -> PollFd<'_> {
+    PollFd::from_borrowed_fd(file, PollFlags::IN)
+}
+
+fn has_fired(file: &PollFd<'_>) -> bool {
+    !file.revents().is_empty()
+}
+
+fn poll(files: &mut [PollFd<'_>], timeout: Option<&Timespec>) -> io::Result<()> {
     match rustix::event::poll(files, timeout) {
-        Ok(count) => Ok(count > 0),
-        Err(Errno::INTR) => Ok(false),
+        Ok(_) | Err(Errno::INTR) => Ok(()),
         Err(error) => Err(error.into()),
     }
 }

@@ -21,6 +21,9 @@ impl Cgroup {
     /// Kills all processes, and removes the cgroup and its descendants from all hierarchies.
     /// Idempotent. Fails if the cgroup is still busy after a minute.
     pub fn remove(&self) -> io::Result<()> {
+        if self.remove_if_unused()? {
+            return Ok(());
+        }
         let deadline = Instant::now() + KILL_TIMEOUT;
         loop {
             self.kill()?;
@@ -60,6 +63,18 @@ impl Cgroup {
             }
         }
         Ok(removed)
+    }
+
+    /// Handles the usual case, an empty leaf and no other child, without listing any directory. The
+    /// kernel refuses to remove a cgroup that has processes or children.
+    fn remove_if_unused(&self) -> io::Result<bool> {
+        let removes = |dir: &Path| {
+            fs::remove_dir(dir)
+                .err()
+                .is_none_or(|error| is_gone(&error))
+        };
+        let mut dirs = self.dirs()?.into_iter();
+        Ok(dirs.all(|(_, dir)| removes(&dir.join(LEAF)) && removes(&dir)))
     }
 
     fn remove_dirs(&self) -> io::Result<()> {

@@ -5,6 +5,7 @@
 
 use std::fs;
 use std::io::{self, ErrorKind, Write};
+use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::thread;
@@ -231,19 +232,38 @@ fn process_above_the_memory_limit_is_killed_and_counted() {
         })
         .unwrap();
     let group = test.group.clone();
-    let waiting = thread::spawn(move || group.wait_for_oom());
+    let waiting = thread::spawn(move || wait_for_oom(&group));
     test.run("tail /dev/zero; sleep 100");
     until("the waiting thread hears of it", || waiting.is_finished());
     assert!(waiting.join().unwrap().unwrap());
     // Version 2 kills the shell as well, and counts one of them twice.
     assert!(test.group.oom_kills().unwrap() > 0);
     // A later call reports the kill too.
-    assert!(test.group.wait_for_oom().unwrap());
+    assert!(wait_for_oom(&test.group).unwrap());
     let message = test.group.oom_message().unwrap();
     let first = "Memory limit exceeded: Requested: 32MB Maximum Used: 3";
     assert!(message.starts_with(first), "{message}");
     assert!(message.contains("\n\nMEMORY STATISTICS: \n"), "{message}");
     assert!(test.group.usage().unwrap().memory_peak_bytes > Some(30 << 20));
+}
+
+fn wait_for_oom(group: &Cgroup) -> io::Result<bool> {
+    let (stopped, _stop) = io::pipe()?;
+    group.wait_for_oom(stopped.as_fd())
+}
+
+#[test]
+fn oom_wait_ends_when_it_is_stopped() {
+    let Some(mut test) = Group::new("stopped") else {
+        return;
+    };
+    let group = test.group.clone();
+    test.run("exec sleep 100");
+    let (stopped, stop) = io::pipe().unwrap();
+    let waiting = thread::spawn(move || group.wait_for_oom(stopped.as_fd()));
+    drop(stop);
+    until("the waiting thread ends", || waiting.is_finished());
+    assert!(!waiting.join().unwrap().unwrap());
 }
 
 #[test]
@@ -253,11 +273,11 @@ fn oom_wait_ends_when_the_cgroup_is_removed() {
     };
     let group = test.group.clone();
     test.run("exec sleep 100");
-    let waiting = thread::spawn(move || group.wait_for_oom());
+    let waiting = thread::spawn(move || wait_for_oom(&group));
     test.group.remove().unwrap();
     until("the waiting thread ends", || waiting.is_finished());
     assert!(!waiting.join().unwrap().unwrap());
-    assert!(!test.group.wait_for_oom().unwrap(), "a group that is gone");
+    assert!(!wait_for_oom(&test.group).unwrap(), "a group that is gone");
 }
 
 #[test]
