@@ -99,19 +99,20 @@ pub struct MasterConfig {
     #[arg(value_name = "DURATION")]
     pub hold_ms: u64,
 
-    /// Interval between the leader's heartbeats to its followers
-    #[arg(long = "heartbeat-interval", default_value = "50ms", value_parser = milliseconds)]
+    /// Interval between the leader's heartbeats to its followers, 50ms by default. Setting any of
+    /// the three Raft timers disables the adaptive election timeout
+    #[arg(long = "heartbeat-interval", value_parser = milliseconds)]
     #[arg(value_name = "DURATION", help_heading = "Raft")]
-    pub heartbeat_interval_ms: u64,
-    /// Minimum time without a heartbeat before a follower starts an election
-    #[arg(long = "election-timeout-min", default_value = "150ms", value_parser = milliseconds)]
+    pub heartbeat_interval_ms: Option<u64>,
+    /// Minimum time without a heartbeat before a follower starts an election, 150ms by default
+    #[arg(long = "election-timeout-min", value_parser = milliseconds)]
     #[arg(value_name = "DURATION", help_heading = "Raft")]
-    pub election_timeout_min_ms: u64,
-    /// Maximum time without a heartbeat before a follower starts an election; also the duration of
-    /// the leader's lease
-    #[arg(long = "election-timeout-max", default_value = "300ms", value_parser = milliseconds)]
+    pub election_timeout_min_ms: Option<u64>,
+    /// Maximum time without a heartbeat before a follower starts an election, 300ms by default;
+    /// also the maximum duration of the leader's lease
+    #[arg(long = "election-timeout-max", value_parser = milliseconds)]
     #[arg(value_name = "DURATION", help_heading = "Raft")]
-    pub election_timeout_max_ms: u64,
+    pub election_timeout_max_ms: Option<u64>,
     /// Number of threads dedicated to Raft, so that a busy leader keeps sending heartbeats; 0 runs
     /// Raft on the shared threads
     #[arg(
@@ -358,6 +359,16 @@ impl Default for MasterConfig {
     }
 }
 
+/// The values of the three Raft timer flags.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct RaftTimers {
+    pub(crate) heartbeat_ms: u64,
+    pub(crate) min_ms: u64,
+    pub(crate) max_ms: u64,
+    /// Whether none of the flags is set, so that the election timeout follows measured delays.
+    pub(crate) is_adaptive: bool,
+}
+
 impl MasterConfig {
     /// Validates constraints that involve more than one flag.
     pub fn validate(&self) -> Result<(), String> {
@@ -367,16 +378,30 @@ impl MasterConfig {
                 self.id
             ));
         }
-        let timers = [
-            self.heartbeat_interval_ms,
-            self.election_timeout_min_ms,
-            self.election_timeout_max_ms,
-        ];
+        let timers = self.raft_timers();
+        let timers = [timers.heartbeat_ms, timers.min_ms, timers.max_ms];
         match timers.is_sorted_by(|shorter, longer| shorter < longer) {
             true => Ok(()),
             false => Err("the Raft timers must satisfy --heartbeat-interval < \
                           --election-timeout-min < --election-timeout-max"
                 .to_owned()),
+        }
+    }
+
+    /// Returns the Raft timers, with defaults for the flags that are not set.
+    pub(crate) fn raft_timers(&self) -> RaftTimers {
+        let defaults = caprock_raft_store::Options::default();
+        let (min_ms, max_ms) = defaults.election_timeout_ms;
+        let flags = [
+            self.heartbeat_interval_ms,
+            self.election_timeout_min_ms,
+            self.election_timeout_max_ms,
+        ];
+        RaftTimers {
+            heartbeat_ms: self.heartbeat_interval_ms.unwrap_or(defaults.heartbeat_ms),
+            min_ms: self.election_timeout_min_ms.unwrap_or(min_ms),
+            max_ms: self.election_timeout_max_ms.unwrap_or(max_ms),
+            is_adaptive: flags.iter().all(Option::is_none),
         }
     }
 
@@ -465,11 +490,12 @@ impl MasterConfig {
     }
 
     fn timing_flags(&self) -> Vec<(&'static str, String)> {
+        let timers = self.raft_timers();
         let durations = [
             ("hold", self.hold_ms),
-            ("heartbeat_interval", self.heartbeat_interval_ms),
-            ("election_timeout_min", self.election_timeout_min_ms),
-            ("election_timeout_max", self.election_timeout_max_ms),
+            ("heartbeat_interval", timers.heartbeat_ms),
+            ("election_timeout_min", timers.min_ms),
+            ("election_timeout_max", timers.max_ms),
             ("leader_max_fsync", self.leader_max_fsync_ms),
             ("leader_max_loop_delay", self.leader_max_loop_delay_ms),
             ("leader_min_tenure", self.leader_min_tenure_ms),
@@ -676,6 +702,17 @@ mod tests {
         assert_eq!(duration_text(200), "200ms");
         assert_eq!(duration_text(15_000), "15secs");
         assert_eq!(duration_text(0), "0ns");
+    }
+
+    #[test]
+    fn any_timer_flag_disables_the_adaptive_timeout() {
+        assert!(MasterConfig::default().raft_timers().is_adaptive);
+        let explicit = MasterConfig {
+            election_timeout_max_ms: Some(300),
+            ..MasterConfig::default()
+        };
+        let timers = explicit.raft_timers();
+        assert_eq!((timers.min_ms, timers.is_adaptive), (150, false));
     }
 
     #[test]

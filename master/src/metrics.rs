@@ -260,6 +260,10 @@ fn log(master: &Master, values: &mut Values) {
         "caprock/log/has_quorum_lease",
         f64::from(u8::from(status.has_quorum_lease)),
     );
+    values.set(
+        "caprock/log/election_timeout_ms",
+        master.store.election_timeout().as_millis() as f64,
+    );
 }
 
 /// Adds the leader health metrics. A leader that exceeds their limits transfers leadership.

@@ -370,7 +370,7 @@ async fn transfer_leadership(master: &Master) {
     }
     events::announce_transfer(master, "it is shutting down").await;
     // `retire` waits this long for a member that has just started.
-    let leases = Duration::from_millis(master.config.election_timeout_max_ms * 2);
+    let leases = Duration::from_millis(master.config.raft_timers().max_ms * 2);
     let transfer = master.store.retire();
     match tokio::time::timeout(leases + TRANSFER_TIMEOUT, transfer).await {
         Ok(Ok(member)) => tracing::info!(member, "leadership transferred"),
@@ -393,16 +393,15 @@ fn shown(config: &MasterConfig) -> Shown {
 }
 
 fn store_options(config: &MasterConfig, tls: &Tls) -> Options {
+    let timers = config.raft_timers();
     Options {
         member_id: config.id,
         address: config.advertised_address(),
         data_dir: config.data_dir.clone(),
         members: config.quorum.clone(),
-        heartbeat_ms: config.heartbeat_interval_ms,
-        election_timeout_ms: (
-            config.election_timeout_min_ms,
-            config.election_timeout_max_ms,
-        ),
+        heartbeat_ms: timers.heartbeat_ms,
+        election_timeout_ms: (timers.min_ms, timers.max_ms),
+        adaptive_timeout: timers.is_adaptive,
         revision: caprock_registry::REVISION,
         tls: Some(tls.clone()),
         ..Options::default()

@@ -7,6 +7,7 @@
 //! has received a message from the leader within the lease. Only a `resignation` ends the lease
 //! early.
 
+use std::convert::Infallible;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -27,8 +28,11 @@ const MARGIN: Duration = Duration::from_millis(10);
 /// The delay between the elections of two followers, about the duration of an election on a busy
 /// machine. Concurrent candidates split the vote, which costs another election timeout.
 const STAGGER: Duration = Duration::from_millis(80);
-/// How many more heartbeats may be missed after the lease while the connection is still open.
-const HEARTBEATS_LATE: u32 = 2;
+/// The delay between a timeout and the election. A process that has just resumed needs it to read
+/// its sockets and to notice its own stall.
+const SETTLE: Duration = Duration::from_millis(2);
+/// The number of heartbeat intervals after which a follower probes a silent leader.
+const HEARTBEATS_BEFORE_PROBE: u32 = 2;
 /// The delay between attempts to connect to the leader.
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
@@ -134,21 +138,53 @@ async fn after_leases(node: &Node) {
             return;
         };
         let lease = Duration::from_millis(node.options.lease_ms());
-        let heartbeat = Duration::from_millis(node.options.heartbeat_ms);
         let is_over = |status: &Status| status.leader.as_ref() != Some(&leader);
         let rest_of_lease = tokio::select! {
             _ = status.wait_for(is_over) => continue,
             // The connections of a large process close long after its last message.
             () = departure(node, &leader) => {
                 node.contact.departures.left(leader.member_id, Departure::Disconnected);
-                lease.saturating_sub(node.contact.silence()) + MARGIN
+                node.timeouts.disconnected();
+                time_left(node, lease) + MARGIN
             }
-            () = node.contact.lost_for(lease + heartbeat * HEARTBEATS_LATE) => Duration::ZERO,
+            () = timeout(node) => SETTLE,
+            never = probe(node, &leader) => match never {},
         };
         node.channels.forget(&leader.address, Lane::Control);
         ask_for_election(node, &leader, rest_of_lease).await;
         // Wait before retrying, because the other members may still reach the leader.
         let _elected = tokio::time::timeout(lease, status.wait_for(is_over)).await;
+    }
+}
+
+/// Returns the remaining time of an adaptive timeout, or else of the `fixed` one.
+fn time_left(node: &Node, fixed: Duration) -> Duration {
+    let left = node.timeouts.promise_left();
+    left.unwrap_or_else(|| fixed.saturating_sub(node.contact.silence()))
+}
+
+/// Waits until the leader has been silent for the election timeout.
+async fn timeout(node: &Node) {
+    loop {
+        let left = time_left(node, node.timeouts.fixed());
+        if left.is_zero() {
+            return;
+        }
+        tokio::time::sleep(left).await;
+    }
+}
+
+/// Extends a short timeout if the silent leader's process still answers. Its Raft threads may be
+/// applying a large entry, which no earlier measurement could predict.
+async fn probe(node: &Node, leader: &Leader) -> Infallible {
+    let heartbeat = Duration::from_millis(node.options.heartbeat_ms);
+    loop {
+        let overdue = heartbeat * HEARTBEATS_BEFORE_PROBE;
+        node.contact.lost_for(overdue).await;
+        if node.timeouts.is_short() && node.channels.answers(&leader.address).await {
+            node.timeouts.leader_is_alive();
+        }
+        tokio::time::sleep(heartbeat).await;
     }
 }
 
@@ -195,15 +231,24 @@ async fn ask_for_election(node: &Node, leader: &Leader, rest_of_lease: Duration)
     };
     let rank = u32::try_from(rank).unwrap_or(u32::MAX);
     tokio::time::sleep(rest_of_lease + STAGGER.saturating_mul(rank)).await;
-    if !Moment::now(node).calls_for_election_since(before) || node.is_stopped() {
-        return;
+    loop {
+        if !Moment::now(node).calls_for_election_since(before) || node.is_stopped() {
+            return;
+        }
+        // A stall of this process may have extended the promise.
+        match node.timeouts.promise_left().filter(|left| !left.is_zero()) {
+            Some(left) => tokio::time::sleep(left).await,
+            None => break,
+        }
     }
     tracing::info!(
         member = node.id(),
         leader = leader.member_id,
         "leader is unreachable; starting an election"
     );
-    if let Err(error) = node.raft.trigger().elect(true).await {
+    if let Err(error) = node.timeouts.end_engine_lease(&node.raft).await {
+        tracing::debug!(%error, "Raft is shutting down");
+    } else if let Err(error) = node.raft.trigger().elect(true).await {
         tracing::debug!(%error, "Raft is shutting down");
     }
 }

@@ -128,16 +128,19 @@ async fn become_admitted(node: &Node) -> Result<(), String> {
 
 /// Waits until every lease from before this member's start has expired. It may have acknowledged a
 /// heartbeat just before it stopped, and the leader still serves reads under that lease. Two
-/// members that restart together must not elect another leader during that time.
+/// members that restart together must not elect another leader during that time. The previous
+/// process may have had longer timers than this one.
 async fn outlast_leases(node: &Node) {
-    let lease = Duration::from_millis(node.options.lease_ms());
+    let guaranteed_ms = node.identity.value().guaranteed_ms;
+    let lease = Duration::from_millis(node.options.lease_ms().max(guaranteed_ms));
     tokio::time::sleep_until(node.opened_at + lease).await;
 }
 
 /// Lets this member vote and acknowledge entries, and records that on disk.
 async fn admit(node: &Node) -> Result<(), String> {
     let identity = node.identity.clone();
-    let noted = blocking(move || identity.set_admitted().map_err(anyhow::Error::msg));
+    let lease_ms = node.timeouts.guaranteed_ms();
+    let noted = blocking(move || identity.set_admitted(lease_ms).map_err(anyhow::Error::msg));
     noted.await.map_err(|error| error.to_string())?;
     node.admitted.store(true, Ordering::Release);
     node.raft.runtime_config().elect(true);

@@ -20,7 +20,7 @@ pub(crate) async fn run(node: Arc<Node>) {
     let mut without_quorum = 0;
     loop {
         tokio::time::sleep(lease).await;
-        let is_unanswered = node.leads() && !node.has_quorum_lease();
+        let is_unanswered = node.leads() && !node.is_followed();
         without_quorum = if is_unanswered { without_quorum + 1 } else { 0 };
         if without_quorum < LEASES_BEFORE {
             continue;
@@ -32,7 +32,8 @@ pub(crate) async fn run(node: Arc<Node>) {
         // Replication pauses too, because each resent entry counts as a heartbeat.
         node.paused.store(true, Ordering::Relaxed);
         node.raft.runtime_config().heartbeat(false);
-        tokio::time::sleep(lease * LEASES_PAUSED).await;
+        let stated = Duration::from_millis(node.timeouts.stated_ms());
+        tokio::time::sleep(lease * LEASES_PAUSED + stated).await;
         node.raft.runtime_config().heartbeat(true);
         node.paused.store(false, Ordering::Relaxed);
         without_quorum = 0;

@@ -117,9 +117,13 @@ impl MemberIdentity {
         })
     }
 
-    /// Stores that this member may vote and acknowledge entries.
-    pub(crate) fn set_admitted(&self) -> Result<(), String> {
-        self.change(|value| value.admitted = true)
+    /// Stores that this member may vote and acknowledge entries, and the longest lease that it
+    /// guarantees.
+    pub(crate) fn set_admitted(&self, guaranteed_ms: u64) -> Result<(), String> {
+        self.change(|value| {
+            value.admitted = true;
+            value.guaranteed_ms = guaranteed_ms;
+        })
     }
 
     /// Marks this directory as an older copy that lacks an acknowledged entry.
@@ -192,6 +196,7 @@ fn create(db: &Db, member_id: MemberId) -> Result<StoreIdentity, String> {
         cluster_id: String::new(),
         admitted: false,
         epoch: 0,
+        guaranteed_ms: 0,
         lost_index: 0,
     };
     store(db, &value)?;
@@ -231,7 +236,7 @@ mod tests {
         let first = MemberIdentity::open(open(dir.path()), 1).unwrap();
         let disk_id = first.disk_id();
         first.set_cluster("c1", 1).unwrap();
-        first.set_admitted().unwrap();
+        first.set_admitted(300).unwrap();
         drop(first);
 
         let again = MemberIdentity::open(open(dir.path()), 1).unwrap();

@@ -23,7 +23,7 @@
 //! | membership | `identity`, `formation`, `membership`, `joint`, `epoch` |
 //! | member addresses and log revisions | `peers`, `addresses`, `revisions` |
 //! | leases | `acks`, `heartbeat_pause`, `resignation` |
-//! | elections | `early_election`, `match_index`, `transfer` |
+//! | elections | `timeouts`, `early_election`, `match_index`, `transfer` |
 //! | log and state | `log`, `state`, `snapshot`, `compaction`, `network` |
 //! | disks | `db`, `damage` (lost writes), `rollback` (older copies), `space` (full disks) |
 //! | health | `readiness` |
@@ -77,6 +77,7 @@ mod store;
 mod testing;
 #[cfg(test)]
 mod tests;
+mod timeouts;
 mod transfer;
 mod types;
 

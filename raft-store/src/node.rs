@@ -31,11 +31,12 @@ use crate::rollback::Rollback;
 use crate::snapshot::SnapshotStore;
 use crate::state::StateStore;
 use crate::status::{Status, followed_at, keep_published};
+use crate::timeouts::Timeouts;
 use crate::types::{ClusterState, Command, CommittedLeaderId, Raft};
 use crate::{Leadership, LogIndex, MemberId, OpenError, Options, ProposeError};
 use crate::{
     compaction, early_election, formation, heartbeat_pause, joint, leadership, peers, rollback,
-    simulation, space,
+    simulation, space, timeouts,
 };
 
 /// How long `shutdown` waits for the database to be closed.
@@ -70,6 +71,7 @@ pub(crate) struct Node {
     /// When each follower last acknowledged this leader.
     pub(crate) acks: Arc<Acks>,
     pub(crate) contact: Arc<Contact>,
+    pub(crate) timeouts: Arc<Timeouts>,
     pub(crate) rollback: Arc<Rollback>,
     /// The latencies of log syncs.
     pub(crate) syncs: Syncs,
@@ -138,6 +140,7 @@ impl Node {
         let cluster = state.watch_cluster();
         let paused = Arc::new(AtomicBool::new(false));
         let acks = Arc::new(Acks::default());
+        let timeouts = Arc::new(Timeouts::new(&options));
         let addresses = Arc::new(Addresses::default());
         let network = Network {
             identity: identity.clone(),
@@ -147,6 +150,7 @@ impl Node {
             setup: lease,
             paused: paused.clone(),
             acks: acks.clone(),
+            timeouts: timeouts.clone(),
             match_indexes: Arc::default(),
             rollback: rollback.clone(),
         };
@@ -171,6 +175,7 @@ impl Node {
             paused,
             acks,
             contact: Arc::new(Contact::default()),
+            timeouts,
             rollback,
             syncs,
             disk_full,
@@ -190,6 +195,7 @@ impl Node {
         node.spawn(leadership::run(node.clone()));
         node.spawn(formation::run(node.clone()));
         node.spawn(early_election::run(node.clone()));
+        node.spawn(timeouts::run(node.clone()));
         node.spawn(peers::run(node.clone()));
         node.spawn(joint::run(node.clone()));
         node.spawn(heartbeat_pause::run(node.clone()));
@@ -220,6 +226,7 @@ impl Node {
             formation: self.clone(),
             admitted: self.admitted.clone(),
             contact: self.contact.clone(),
+            timeouts: self.timeouts.clone(),
             rollback: self.rollback.clone(),
             stopping: self.stopping.subscribe(),
             warned: Default::default(),
@@ -259,7 +266,7 @@ impl Node {
         if size > limit {
             return Err(ProposeError::TooLarge { size, limit });
         }
-        if self.leads() && !self.has_quorum_lease() {
+        if self.leads() && !self.is_followed() {
             return Err(ProposeError::NotLeader { leader: None });
         }
         let _permit = self

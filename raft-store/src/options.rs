@@ -30,6 +30,9 @@ pub struct Options {
     /// A follower waits the upper bound (the leader's lease) plus a random time between the two
     /// bounds before it stands for election.
     pub election_timeout_ms: (u64, u64),
+    /// Whether the election timeout follows measured delays. It does so between a leader and a
+    /// follower that both set this. Leases are still limited by `election_timeout_ms`.
+    pub adaptive_timeout: bool,
     /// The number of entries between snapshots.
     pub snapshot_every_entries: u64,
     /// A snapshot is also taken after this many bytes of commands, or after the size of the state
@@ -65,6 +68,7 @@ impl Default for Options {
             new_cluster_id: None,
             heartbeat_ms: 50,
             election_timeout_ms: (150, 300),
+            adaptive_timeout: false,
             snapshot_every_entries: 20_000,
             snapshot_every_bytes: 16 * 1024 * 1024,
             keep_entries_after_snapshot: 5_000,
@@ -89,7 +93,7 @@ impl Options {
         }
     }
 
-    /// The leader's lease: how long a follower waits for a silent leader before it may vote.
+    /// The longest lease that this member holds as a leader or guarantees as a follower.
     pub(crate) fn lease_ms(&self) -> u64 {
         self.election_timeout_ms.1
     }

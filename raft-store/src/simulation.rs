@@ -24,6 +24,9 @@ pub trait World: fmt::Debug + Send + Sync + 'static {
 
     /// Called when the member has opened its disk.
     fn disk_opened(&self, disk: Disk);
+
+    /// Whether the member acts as a release that neither sends nor reads timeouts.
+    fn is_old_release(&self) -> bool;
 }
 
 /// Both directions of a connection.

@@ -102,30 +102,41 @@ fn index(id: Option<&LogId>) -> LogIndex {
     LogIndex(id.map_or(0, LogId::index))
 }
 
+fn leads(metrics: &Metrics) -> bool {
+    metrics.state == ServerState::Leader
+        && metrics.current_leader == Some(metrics.id)
+        && metrics.running_state.is_ok()
+}
+
+fn is_only_voter(metrics: &Metrics) -> bool {
+    metrics.membership_config.voter_ids().eq([metrics.id])
+}
+
 /// Returns the send time of the newest message that a quorum has acknowledged, or `None` if this
 /// member is not the leader. A leader without other voters returns `now`.
 pub(crate) fn followed_at(metrics: &Metrics, acks: &Acks, now: Instant) -> Option<Instant> {
-    let leads = metrics.state == ServerState::Leader
-        && metrics.current_leader == Some(metrics.id)
-        && metrics.running_state.is_ok();
-    if !leads {
+    if !leads(metrics) {
         return None;
     }
-    let mut voters = metrics.membership_config.voter_ids();
-    if voters.next() == Some(metrics.id) && voters.next().is_none() {
+    if is_only_voter(metrics) {
         return Some(now);
     }
     let voters = metrics.membership_config.membership().get_joint_config();
     acks.of_quorum(metrics.current_term, Some(metrics.id), voters, now)
 }
 
-/// Returns the remaining time of this leader's lease, if it has one. The lease expires a tenth
-/// early, because the members' clocks may run at different speeds.
-pub(crate) fn lease_left(metrics: &Metrics, acks: &Acks, lease_ms: u64) -> Option<Duration> {
+/// Returns the remaining time of this leader's lease, if it has one.
+fn lease_left(metrics: &Metrics, acks: &Acks, longest: Duration) -> Option<Duration> {
+    if !leads(metrics) {
+        return None;
+    }
+    if is_only_voter(metrics) {
+        return Some(longest);
+    }
     let now = Instant::now();
-    let since_followed = now.duration_since(followed_at(metrics, acks, now)?);
-    let left = Duration::from_millis(lease_ms * 9 / 10).checked_sub(since_followed)?;
-    (!left.is_zero()).then_some(left)
+    let voters = metrics.membership_config.membership().get_joint_config();
+    let end = acks.lease_end(metrics.current_term, metrics.id, voters, now + longest)?;
+    (end > now).then(|| end - now)
 }
 
 fn role(metrics: &Metrics) -> Role {
@@ -248,9 +259,18 @@ impl Node {
             && lease_left(
                 &self.raft.metrics().borrow_watched(),
                 &self.acks,
-                self.options.lease_ms(),
+                self.timeouts.longest_lease(),
             )
             .is_some()
+    }
+
+    /// Whether a quorum has acknowledged this leader within the longest possible lease. That is
+    /// enough to accept a proposal, which is safe without a lease.
+    pub(crate) fn is_followed(&self) -> bool {
+        let now = Instant::now();
+        let at = followed_at(&self.raft.metrics().borrow_watched(), &self.acks, now);
+        let is_recent = at.is_some_and(|at| now < at + self.timeouts.longest_lease());
+        (is_recent && !self.is_transferring()) || self.has_quorum_lease()
     }
 
     /// Whether this leader has asked another member to take over in this term. Its lease is void
@@ -329,7 +349,7 @@ pub(crate) async fn keep_published(node: Arc<Node>) {
             // A vote or a change of members ends the pause.
             let _paused = tokio::time::timeout(STEADY_PACE, server.changed()).await;
         }
-        let wake = match lease_left(&node.metrics(), &node.acks, node.options.lease_ms()) {
+        let wake = match lease_left(&node.metrics(), &node.acks, node.timeouts.longest_lease()) {
             Some(left) if status.has_quorum_lease => left,
             None if status.has_quorum_lease => STEADY_PACE,
             _ => Duration::from_secs(1),

@@ -187,6 +187,11 @@ impl<S> Store<S> {
         self.node.has_quorum_lease()
     }
 
+    /// Returns how long the current leader may be silent before an election starts.
+    pub fn election_timeout(&self) -> Duration {
+        self.node.timeouts.current(self.node.leads())
+    }
+
     /// Returns the 99th percentile of log sync latency over the last ten seconds, or the elapsed
     /// time of the sync in flight if that is longer.
     pub fn fsync_p99(&self) -> Duration {

@@ -38,8 +38,10 @@ mod oracles;
 mod plan;
 mod rng;
 mod run;
+mod timers;
 mod workload;
 mod world;
 
 pub use batch::{Batch, Summary, limit_processor_time};
 pub use run::{Report, run};
+pub use timers::Timers;

@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use caprock_raft_sim::{Batch, Report};
-use clap::{Parser, Subcommand};
+use caprock_raft_sim::{Batch, Report, Timers};
+use clap::{Parser, Subcommand, ValueEnum};
 
 /// The CPU time after which a seed counts as hung. A seed normally takes a few seconds.
 const PROCESSOR_TIME_S: u64 = 180;
@@ -24,6 +24,9 @@ the same run, to the byte. A failing seed is looked into with `replay`.
 struct Arguments {
     #[command(subcommand)]
     command: Subcommands,
+    /// Timers of the members; by default each seed chooses them
+    #[arg(long, global = true, value_enum)]
+    timers: Option<Timers>,
 }
 
 #[derive(Debug, Subcommand)]
@@ -71,7 +74,8 @@ enum Subcommands {
 }
 
 fn main() -> anyhow::Result<ExitCode> {
-    match Arguments::parse().command {
+    let Arguments { command, timers } = Arguments::parse();
+    match command {
         Subcommands::Run {
             seeds,
             from,
@@ -80,6 +84,9 @@ fn main() -> anyhow::Result<ExitCode> {
             fault,
         } => {
             let mut arguments = vec!["one".to_owned()];
+            if let Some(timers) = timers.and_then(|timers| timers.to_possible_value()) {
+                arguments.push(format!("--timers={}", timers.get_name()));
+            }
             if let Some(fault) = &fault {
                 arguments.extend(["--fault".to_owned(), fault.clone()]);
             }
@@ -92,7 +99,7 @@ fn main() -> anyhow::Result<ExitCode> {
                 jobs: if jobs == 0 { processors } else { jobs },
                 stop_at_failure,
             };
-            run_batch(&batch, fault.as_deref())
+            run_batch(&batch)
         }
         Subcommands::Replay { seed, fault, log } => {
             if let Some(filter) = log {
@@ -103,19 +110,19 @@ fn main() -> anyhow::Result<ExitCode> {
                 subscriber.init();
             }
             inject(fault.as_deref())?;
-            let report = caprock_raft_sim::run(seed, None, &mut |line| println!("{line}"))?;
+            let report = caprock_raft_sim::run(seed, timers, None, &mut |line| println!("{line}"))?;
             Ok(tell(&report))
         }
         Subcommands::One { seed, disks, fault } => {
             caprock_raft_sim::limit_processor_time(PROCESSOR_TIME_S)?;
             inject(fault.as_deref())?;
-            let report = caprock_raft_sim::run(seed, disks.as_deref(), &mut |_| ())?;
+            let report = caprock_raft_sim::run(seed, timers, disks.as_deref(), &mut |_| ())?;
             Ok(tell(&report))
         }
     }
 }
 
-fn run_batch(batch: &Batch, fault: Option<&str>) -> anyhow::Result<ExitCode> {
+fn run_batch(batch: &Batch) -> anyhow::Result<ExitCode> {
     let summary = batch.run(&mut |line| println!("{line}"))?;
     let took_s = summary.took.as_secs_f64();
     let each_s = took_s / summary.run.max(1) as f64;
@@ -125,8 +132,9 @@ fn run_batch(batch: &Batch, fault: Option<&str>) -> anyhow::Result<ExitCode> {
         summary.failures.len()
     );
     for (seed, _) in &summary.failures {
-        let fault = fault.map_or(String::new(), |name| format!(" --fault {name}"));
-        println!("  caprock-raft-sim replay --seed {seed}{fault}");
+        let flags = batch.arguments.iter().skip(1);
+        let flags = flags.fold(String::new(), |all, flag| all + " " + flag);
+        println!("  caprock-raft-sim replay --seed {seed}{flags}");
     }
     Ok(if summary.failures.is_empty() {
         ExitCode::SUCCESS

@@ -35,6 +35,7 @@ pub async fn run(id: MemberId, world: World) -> turmoil::Result {
     let registry = machine.shared();
     let mut options = options(id, &world);
     options.data_dir = data_dir;
+    world.timers(id).apply(&mut options);
     let store = match Store::open(options, machine).await {
         Ok(store) => store,
         Err(error) => {

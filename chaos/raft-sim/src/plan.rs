@@ -2,6 +2,7 @@
 //! latencies, and the snapshot policy.
 
 use crate::rng::Rng;
+use crate::timers::Timers;
 
 /// The maximum number of members over a whole run. IDs are never reused.
 pub const MEMBERS_MAX: u64 = 9;
@@ -45,6 +46,8 @@ pub struct Plan {
     pub snapshot_every_bytes: u64,
     /// If set, a member's disk is rolled back after this time. Only in runs that lose no disk.
     pub rollback_from_ms: Option<u64>,
+    /// The timers of the members.
+    pub timers: Timers,
 }
 
 impl Plan {
@@ -80,6 +83,7 @@ impl Plan {
             changes_members: rng.chance(75),
             snapshot_every_bytes: if rng.chance(30) { 2_000 } else { 1 << 24 },
             rollback_from_ms: rng.chance(60).then(|| rng.between(5_000, 12_500)),
+            timers: Timers::choose(&mut rng),
         };
         // A cluster of three survives the loss of only one disk.
         let rollback_from_ms = plan

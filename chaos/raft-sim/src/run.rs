@@ -12,6 +12,7 @@ use crate::event::{Event, What};
 use crate::nemesis::Nemesis;
 use crate::oracles::{End, Oracles};
 use crate::plan::{CLIENTS, Plan};
+use crate::timers::Timers;
 use crate::world::World;
 use crate::{client, member, operator};
 
@@ -35,10 +36,16 @@ pub struct Report {
 }
 
 /// Runs a seed, with its disks under `disks` if given, and passes each trace line to `sink`. Each
-/// run needs its own process; see the crate's documentation.
-pub fn run(seed: u64, disks: Option<&Path>, sink: &mut dyn FnMut(&str)) -> anyhow::Result<Report> {
+/// run needs its own process; see the crate's documentation. `timers` replaces the seed's choice.
+pub fn run(
+    seed: u64,
+    timers: Option<Timers>,
+    disks: Option<&Path>,
+    sink: &mut dyn FnMut(&str),
+) -> anyhow::Result<Report> {
     simulation::enter(seed);
-    let plan = Plan::of(seed);
+    let mut plan = Plan::of(seed);
+    plan.timers = timers.unwrap_or(plan.timers);
     let world = World::new(plan.clone());
     let mut sim = build(&plan);
     let mut nemesis = Nemesis::new(world.clone(), Disks::new(world.clone(), disks)?);

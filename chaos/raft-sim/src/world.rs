@@ -15,6 +15,7 @@ use futures::future::BoxFuture;
 use crate::event::{Event, What};
 use crate::plan::Plan;
 use crate::rng::Rng;
+use crate::timers::MemberTimers;
 
 /// A request from the operator to the driver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -139,6 +140,12 @@ impl World {
         })
     }
 
+    /// Returns the timers of the member's current incarnation.
+    pub fn timers(&self, id: MemberId) -> MemberTimers {
+        let (plan, (_, life)) = (self.plan(), self.life(id));
+        plan.timers.of(plan.seed, id, life)
+    }
+
     /// The member's disk, while it is open.
     pub fn disk(&self, id: MemberId) -> Option<Disk> {
         self.get().disks.get(&id)?.open.clone()
@@ -258,6 +265,10 @@ impl simulation::World for Environment {
 
     fn sync_time(&self) -> Duration {
         self.world.sync_time(self.id)
+    }
+
+    fn is_old_release(&self) -> bool {
+        matches!(self.world.timers(self.id), MemberTimers::Old(_))
     }
 
     fn disk_opened(&self, disk: Disk) {

@@ -77,7 +77,7 @@ async fn answer_forwarded(master: &Arc<Master>) -> Decision {
 
 async fn settles_as_leader(master: &Master) -> bool {
     let mut leadership = master.store.leadership();
-    let patience = Duration::from_millis(master.config.election_timeout_max_ms);
+    let patience = Duration::from_millis(master.config.raft_timers().max_ms);
     let settled = leadership.wait_for(|now| !now.is_preparing());
     match tokio::time::timeout(patience, settled).await {
         Ok(Ok(settled)) => settled.leading_term().is_some(),

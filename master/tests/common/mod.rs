@@ -55,8 +55,8 @@ impl Cluster {
                 follower_mode: FollowerMode::Gateway,
                 // A busy machine may stall the leader for two seconds, and leadership should change
                 // only when a test changes it.
-                election_timeout_min_ms: 1_500,
-                election_timeout_max_ms: 2_500,
+                election_timeout_min_ms: Some(1_500),
+                election_timeout_max_ms: Some(2_500),
                 ..MasterConfig::default()
             };
             change(&mut config);

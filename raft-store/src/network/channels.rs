@@ -8,7 +8,10 @@ use std::time::Duration;
 use caprock_proto::caprock::raft::raft_client::RaftClient;
 use caprock_tls::{Connector, Role, Tls};
 use hyper_util::rt::TokioIo;
+use tonic::body::Body;
+use tonic::codegen::http;
 use tonic::transport::{Channel, Endpoint, Uri};
+use tower::ServiceExt;
 
 use super::MESSAGE_BYTES_MAX;
 use crate::simulation::World;
@@ -54,12 +57,7 @@ impl Channels {
         let channel = match open.get(&key) {
             Some(channel) => channel.clone(),
             None => {
-                let endpoint = self.endpoint(address)?;
-                let channel = match (&self.world, &self.connector) {
-                    (Some(world), _) => connect_in(world.clone(), address, &endpoint),
-                    (None, Some(tls)) => endpoint.connect_with_connector_lazy(tls.clone()),
-                    (None, None) => endpoint.connect_lazy(),
-                };
+                let channel = self.connect(address)?;
                 open.insert(key, channel.clone());
                 channel
             }
@@ -67,6 +65,27 @@ impl Channels {
         Ok(RaftClient::new(channel)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX))
+    }
+
+    /// Whether the process at this address answers an HTTP request within a lease, with any status.
+    /// A master serves this connection outside its Raft threads, so it answers while they are busy.
+    pub(crate) async fn answers(&self, address: &str) -> bool {
+        let Ok(channel) = self.connect(address) else {
+            return false;
+        };
+        let mut request = http::Request::new(Body::empty());
+        *request.uri_mut() = Uri::from_static("/health");
+        let response = tokio::time::timeout(self.lease, channel.oneshot(request)).await;
+        matches!(response, Ok(Ok(_)))
+    }
+
+    fn connect(&self, address: &str) -> Result<Channel, tonic::transport::Error> {
+        let endpoint = self.endpoint(address)?;
+        Ok(match (&self.world, &self.connector) {
+            (Some(world), _) => connect_in(world.clone(), address, &endpoint),
+            (None, Some(tls)) => endpoint.connect_with_connector_lazy(tls.clone()),
+            (None, None) => endpoint.connect_lazy(),
+        })
     }
 
     /// Drops a connection, so that the next use opens a new one.

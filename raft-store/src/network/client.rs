@@ -24,6 +24,7 @@ use tonic::Code;
 use tonic::transport::Channel;
 
 use super::channels::{Channels, Lane};
+use super::heartbeats::{Answer, Heartbeats};
 use super::snapshot::send_snapshot;
 use super::{batching, header};
 use crate::MemberId;
@@ -36,10 +37,12 @@ use crate::identity::MemberIdentity;
 use crate::match_index::MatchIndexes;
 use crate::rollback::Rollback;
 use crate::snapshot::Generation;
+use crate::timeouts::Timeouts;
 use crate::types::{ClusterState, LogId, Node, TypeConfig, Vote};
 use pb::raft_client::RaftClient;
 
 type Error = RPCError<TypeConfig>;
+type Response = Result<StreamAppendResult<TypeConfig>, Error>;
 type Snapshot = openraft::alias::SnapshotOf<TypeConfig, Arc<Generation>>;
 
 /// The delay between attempts to reach a member. There is no backoff, because attempts are cheap
@@ -58,17 +61,20 @@ pub(crate) struct Network {
     /// While set, no entries are sent either, since followers take them for heartbeats.
     pub(crate) paused: Arc<AtomicBool>,
     pub(crate) acks: Arc<Acks>,
+    pub(crate) timeouts: Arc<Timeouts>,
     pub(crate) match_indexes: Arc<MatchIndexes>,
     pub(crate) rollback: Arc<Rollback>,
 }
 
 /// The client for one member.
+#[derive(Clone)]
 pub(crate) struct Peer {
     network: Network,
     target: MemberId,
     /// The member's address in the log.
     logged_address: String,
     lane: Lane,
+    heartbeats: Heartbeats<Response>,
 }
 
 impl Network {
@@ -88,6 +94,7 @@ impl Network {
             target,
             logged_address: node.addr.clone(),
             lane,
+            heartbeats: Heartbeats::new(),
         }
     }
 }
@@ -191,16 +198,26 @@ fn vote_response(response: &pb::VoteResponse) -> Result<VoteResponse<TypeConfig>
     Ok(VoteResponse::new(vote, last, response.granted))
 }
 
+fn too_early() -> Error {
+    let text = "the election timeout has not expired yet".to_owned();
+    Unreachable::from_string(text).into()
+}
+
 impl NetVote<TypeConfig> for Peer {
     async fn vote(
         &mut self,
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, Error> {
+        // A candidate counts its own vote, so it must not win while its promise lasts.
+        let term = request.vote.leader_id.term;
+        if !request.leadership_transfer && !self.network.timeouts.may_vote(term) {
+            return Err(too_early());
+        }
         let mut client = self.client(Lane::Control)?;
         let message = self.vote_message(&request);
         let call = client.vote(message);
-        let response = self.within(Lane::Control, option.soft_ttl(), call).await?;
+        let response = self.within(Lane::Control, option.hard_ttl(), call).await?;
         let response = vote_response(&response)?;
         self.network
             .match_indexes
@@ -213,10 +230,14 @@ impl NetVote<TypeConfig> for Peer {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, Error> {
+        let term = request.vote.leader_id.term;
+        if !self.network.timeouts.may_campaign(term) {
+            return Err(too_early());
+        }
         let mut client = self.client(Lane::Control)?;
         let message = self.vote_message(&request);
         let call = client.pre_vote(message);
-        vote_response(&self.within(Lane::Control, option.soft_ttl(), call).await?)
+        vote_response(&self.within(Lane::Control, option.hard_ttl(), call).await?)
     }
 }
 
@@ -229,6 +250,7 @@ impl NetBackoff<TypeConfig> for Peer {
 fn append_message(
     header: Option<pb::Header>,
     request: &AppendEntriesRequest<TypeConfig>,
+    timeouts: &Timeouts,
 ) -> pb::AppendRequest {
     pb::AppendRequest {
         header,
@@ -236,12 +258,11 @@ fn append_message(
         previous: request.prev_log_id.as_ref().map(log_id_to_proto),
         entries: request.entries.iter().map(entry_to_proto).collect(),
         leader_commit: request.leader_commit.as_ref().map(log_id_to_proto),
+        election_timeout_ms: timeouts.stated_ms(),
     }
 }
 
-fn append_result(
-    response: Result<pb::AppendResponse, tonic::Status>,
-) -> Result<StreamAppendResult<TypeConfig>, Error> {
+fn append_result(response: Result<pb::AppendResponse, tonic::Status>) -> Response {
     use pb::append_response::Result as Got;
     let response = response.map_err(|status| unreachable(&status))?;
     match response.result {
@@ -258,25 +279,96 @@ fn append_result(
     }
 }
 
-/// The term and send time of each unanswered message. Responses arrive in the same order, one per
-/// message.
-type Unanswered = Arc<Mutex<VecDeque<(u64, Instant)>>>;
+/// The term, send time and stated timeout of each unanswered message. Responses arrive in the same
+/// order, one per message.
+type Unanswered = Arc<Mutex<VecDeque<(u64, Instant, u64)>>>;
 
 /// Records that the message is being sent now.
 fn sent(unanswered: &Unanswered, message: pb::AppendRequest) -> pb::AppendRequest {
     let term = message.vote.as_ref().map_or(0, |vote| vote.term);
     let mut queue = unanswered.lock().unwrap_or_else(PoisonError::into_inner);
-    queue.push_back((term, Instant::now()));
+    queue.push_back((term, Instant::now(), message.election_timeout_ms));
     message
 }
 
-type Responses<'s> = BoxStream<'s, Result<StreamAppendResult<TypeConfig>, Error>>;
+type Responses<'s> = BoxStream<'s, Response>;
+
+impl Peer {
+    /// Opens a stream, and records the responses as they are read.
+    fn append(
+        self,
+        first: &AppendEntriesRequest<TypeConfig>,
+        rest: impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
+    ) -> BoxFuture<'static, Result<Responses<'static>, Error>> {
+        let unanswered = Unanswered::default();
+        let timeouts = self.network.timeouts.clone();
+        let first = append_message(Some(self.header()), first, &timeouts);
+        let first = sent(&unanswered, first);
+        let (paused, queue) = (self.network.paused.clone(), unanswered.clone());
+        let progress = batching::Progress::default();
+        let rest = batching::batches(rest, progress.clone(), self.spare_check())
+            .take_while(move |_| std::future::ready(!paused.load(Ordering::Relaxed)))
+            .map(move |request| sent(&queue, append_message(None, &request, &timeouts)));
+        let requests = stream::once(std::future::ready(first)).chain(rest);
+        let (acks, timeouts) = (self.network.acks.clone(), self.network.timeouts.clone());
+        let target = self.target;
+        let answered = move |response: Result<pb::AppendResponse, tonic::Status>| {
+            let mut queue = unanswered.lock().unwrap_or_else(PoisonError::into_inner);
+            let message = queue.pop_front();
+            let guaranteed_ms = response.as_ref().map_or(0, |it| it.guaranteed_ms);
+            let result = append_result(response);
+            if let Ok(Ok(matched)) = result {
+                progress.note_answer(matched);
+            }
+            if let (Some((term, at, stated_ms)), Ok(Ok(_) | Err(StreamAppendError::Conflict(_)))) =
+                (message, &result)
+            {
+                let lease = timeouts.lease_from(stated_ms, guaranteed_ms);
+                acks.note(term, target, at, lease);
+            }
+            result
+        };
+        Box::pin(async move {
+            let mut client = self.client(self.lane)?;
+            let call = client.append(requests);
+            let responses = self.within(self.lane, self.network.setup, call).await?;
+            Ok(responses.map(answered).boxed())
+        })
+    }
+
+    /// Sends a heartbeat, and returns a response within `limit` if there is one.
+    async fn heartbeat(
+        &self,
+        request: &AppendEntriesRequest<TypeConfig>,
+        limit: Duration,
+    ) -> Option<Response> {
+        let opened = self.clone().append(request, stream::empty());
+        let exchange = tokio::time::timeout(self.network.setup, async move {
+            // Reading the stream to its end closes it cleanly.
+            let mut responses: Vec<Response> = opened.await?.collect().await;
+            responses.truncate(1);
+            responses.pop().unwrap_or_else(|| {
+                let text = "the member did not respond to a heartbeat".to_owned();
+                Err(Unreachable::from_string(text).into())
+            })
+        });
+        let exchange = async move {
+            let response = exchange.await;
+            response.unwrap_or_else(|elapsed| Err(unreachable(&elapsed)))
+        };
+        match self.heartbeats.send(exchange, limit).await? {
+            // A conflict refers to the log position in its own request.
+            Answer::Earlier(Ok(Err(StreamAppendError::Conflict(_)))) => None,
+            Answer::Own(response) | Answer::Earlier(response) => Some(response),
+        }
+    }
+}
 
 impl NetStreamAppend<TypeConfig> for Peer {
     fn stream_append<'s, S>(
         &'s mut self,
         mut input: S,
-        _option: RPCOption,
+        option: RPCOption,
     ) -> BoxFuture<'s, Result<Responses<'s>, Error>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
@@ -292,34 +384,12 @@ impl NetStreamAppend<TypeConfig> for Peer {
             if let Some(last) = self.has_already(&first) {
                 return Ok(stream::once(std::future::ready(Ok(Ok(Some(last))))).boxed());
             }
-            let unanswered = Unanswered::default();
-            let first = sent(&unanswered, append_message(Some(self.header()), &first));
-            let paused = self.network.paused.clone();
-            let queue = unanswered.clone();
-            let progress = batching::Progress::default();
-            let rest = batching::batches(input, progress.clone(), self.spare_check())
-                .take_while(move |_| std::future::ready(!paused.load(Ordering::Relaxed)))
-                .map(move |request| sent(&queue, append_message(None, &request)));
-            let requests = stream::once(std::future::ready(first)).chain(rest);
-            let mut client = self.client(self.lane)?;
-            let call = client.append(requests);
-            let responses = self.within(self.lane, self.network.setup, call).await?;
-            let (acks, target) = (self.network.acks.clone(), self.target);
-            let answered = move |response| {
-                let mut queue = unanswered.lock().unwrap_or_else(PoisonError::into_inner);
-                let message = queue.pop_front();
-                let result = append_result(response);
-                if let Ok(Ok(matched)) = result {
-                    progress.note_answer(matched);
-                }
-                if let (Some((term, at)), Ok(Ok(_) | Err(StreamAppendError::Conflict(_)))) =
-                    (message, &result)
-                {
-                    acks.note(term, target, at);
-                }
-                result
-            };
-            Ok(responses.map(answered).boxed())
+            if self.lane == Lane::Control {
+                let response = self.heartbeat(&first, option.soft_ttl()).await;
+                return Ok(stream::iter(response).boxed());
+            }
+            let responses: Responses<'s> = self.clone().append(&first, input).await?;
+            Ok(responses)
         })
     }
 }

@@ -3,6 +3,7 @@
 mod batching;
 mod channels;
 mod client;
+mod heartbeats;
 mod server;
 mod snapshot;
 

@@ -8,6 +8,7 @@ use caprock_model::faults::{self, Fault};
 use caprock_proto::caprock::raft as pb;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, future};
+use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::Fatal;
 use openraft::raft::{
     AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderRequest,
@@ -27,6 +28,7 @@ use crate::identity::MemberIdentity;
 use crate::rollback::Rollback;
 use crate::snapshot::{Generation, SnapshotStore};
 use crate::state::snapshot_meta;
+use crate::timeouts::Timeouts;
 use crate::types::{Raft, TypeConfig, Vote};
 use crate::{Departure, MemberId};
 
@@ -49,6 +51,7 @@ pub(crate) struct Service {
     /// Until this member is admitted it must neither vote nor acknowledge.
     pub(crate) admitted: Arc<AtomicBool>,
     pub(crate) contact: Arc<Contact>,
+    pub(crate) timeouts: Arc<Timeouts>,
     pub(crate) rollback: Arc<Rollback>,
     pub(crate) stopping: watch::Receiver<bool>,
     pub(crate) warned: Throttle,
@@ -193,6 +196,12 @@ impl Service {
         engine.leadership_transfer = request.leadership_transfer;
         Ok(engine)
     }
+
+    /// The response to a candidate while this member's promise to the leader lasts.
+    fn not_granted(&self) -> Response<pb::VoteResponse> {
+        let vote = self.raft.metrics().borrow_watched().vote;
+        Response::new(vote_message(&VoteResponse::new(vote, None, false)))
+    }
 }
 
 fn vote_message(response: &VoteResponse<TypeConfig>) -> pb::VoteResponse {
@@ -220,6 +229,7 @@ fn append_request(
 
 fn append_response(
     result: Result<StreamAppendResult<TypeConfig>, Fatal<TypeConfig>>,
+    guaranteed_ms: u64,
 ) -> Result<pb::AppendResponse, Status> {
     use pb::append_response::Result as Out;
     let result = match result.map_err(stopped)? {
@@ -231,6 +241,7 @@ fn append_response(
     };
     Ok(pb::AppendResponse {
         result: Some(result),
+        guaranteed_ms,
     })
 }
 
@@ -239,12 +250,19 @@ fn append_response(
 fn decode_stream(
     first: pb::AppendRequest,
     rest: Streaming<pb::AppendRequest>,
-    contact: Arc<Contact>,
+    service: &Service,
 ) -> BoxStream<'static, AppendEntriesRequest<TypeConfig>> {
+    let (contact, timeouts) = (service.contact.clone(), service.timeouts.clone());
+    let metrics = service.raft.metrics();
     let messages = stream::once(future::ready(Ok(first))).chain(rest);
     let requests = messages.map(move |message| match message {
         Ok(message) => {
             contact.heard();
+            // openraft rejects a deposed leader, which must not delay the next election.
+            let term = metrics.borrow_watched().current_term;
+            if let Some(vote) = message.vote.filter(|vote| vote.term >= term) {
+                timeouts.heard(vote.term, vote.voted_for, message.election_timeout_ms);
+            }
             if let Some(committed) = message.leader_commit {
                 let catch_up = &contact.catch_up;
                 catch_up.note_committed(committed.index, Instant::now());
@@ -280,10 +298,11 @@ impl pb::raft_server::Raft for Service {
             let departures = &self.contact.departures;
             departures.arrived(leader_id.term, leader_id.voted_for);
         }
-        let responses =
-            self.raft
-                .stream_append(decode_stream(first, messages, self.contact.clone()));
-        Ok(Response::new(responses.map(append_response).boxed()))
+        let requests = decode_stream(first, messages, self);
+        let guaranteed_ms = self.timeouts.guaranteed_ms();
+        let responses = self.raft.stream_append(requests);
+        let responses = responses.map(move |result| append_response(result, guaranteed_ms));
+        Ok(Response::new(responses.boxed()))
     }
 
     async fn vote(
@@ -292,11 +311,16 @@ impl pb::raft_server::Raft for Service {
     ) -> Result<Response<pb::VoteResponse>, Status> {
         let request = request.into_inner();
         self.check(request.header.as_ref())?;
-        let response = self
-            .raft
-            .vote(self.vote_request(&request)?)
-            .await
-            .map_err(stopped)?;
+        let request = self.vote_request(&request)?;
+        let (term, is_transfer) = (request.vote.leader_id.term, request.leadership_transfer);
+        if !is_transfer && !self.timeouts.may_vote_soon(term).await {
+            return Ok(self.not_granted());
+        }
+        let ended = self.timeouts.end_engine_lease(&self.raft).await;
+        ended.map_err(stopped)?;
+        let mut response = self.raft.vote(request).await.map_err(stopped)?;
+        // A heartbeat may have overtaken the request and been acknowledged. None can be after it.
+        response.vote_granted &= is_transfer || self.timeouts.may_vote(term);
         Ok(Response::new(vote_message(&response)))
     }
 
@@ -306,11 +330,15 @@ impl pb::raft_server::Raft for Service {
     ) -> Result<Response<pb::VoteResponse>, Status> {
         let request = request.into_inner();
         self.check(request.header.as_ref())?;
-        let response = self
-            .raft
-            .pre_vote(self.vote_request(&request)?)
-            .await
-            .map_err(stopped)?;
+        let request = self.vote_request(&request)?;
+        let term = request.vote.leader_id.term;
+        if !self.timeouts.may_vote_soon(term).await {
+            return Ok(self.not_granted());
+        }
+        self.timeouts.defer_to_candidate();
+        let ended = self.timeouts.end_engine_lease(&self.raft).await;
+        ended.map_err(stopped)?;
+        let response = self.raft.pre_vote(request).await.map_err(stopped)?;
         Ok(Response::new(vote_message(&response)))
     }
 
@@ -354,6 +382,7 @@ impl pb::raft_server::Raft for Service {
             vote_from_proto(request.from_leader.as_ref()).map_err(|error| invalid(&error))?;
         let last = request.last_log_id.as_ref().map(log_id_from_proto);
         let engine = TransferLeaderRequest::new(from, request.to, last);
+        self.timeouts.released(from.leader_id.term);
         let resigns = request.to == from.leader_id.voted_for;
         self.contact.departures.left(
             from.leader_id.voted_for,

@@ -15,3 +15,4 @@ mod revisions;
 mod rollback;
 mod single;
 mod suite;
+mod timeouts;

@@ -1,0 +1,70 @@
+//! The timers of the members. A member gets new ones each time it starts, as if an operator had
+//! changed its flags or its version.
+
+use caprock_raft_store::{MemberId, Options};
+
+use crate::rng::Rng;
+
+/// The values of `--election-timeout-max` that members with different timers choose from.
+const LEASES_MS: [u64; 4] = [200, 300, 600, 1_000];
+
+/// The combinations of timers in one run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Timers {
+    /// All members use the adaptive default
+    Adaptive,
+    /// Members use the adaptive default or different fixed timers
+    Different,
+    /// Members use the adaptive default, the same timers fixed, or an older release
+    Upgrade,
+    /// Members use an older release with different timers, which is unsafe; no seed chooses this
+    OldAndDifferent,
+}
+
+/// The timers of one process.
+#[derive(Clone, Copy, Debug)]
+pub enum MemberTimers {
+    /// No timer flag is set.
+    Adaptive,
+    /// `--election-timeout-max` has this value.
+    Fixed(u64),
+    /// The same, in a release that neither sends nor reads timeouts.
+    Old(u64),
+}
+
+impl Timers {
+    /// Chooses one of the safe combinations.
+    pub(crate) fn choose(rng: &mut Rng) -> Self {
+        match rng.between(1, 10) {
+            1..=4 => Self::Adaptive,
+            5..=7 => Self::Different,
+            _ => Self::Upgrade,
+        }
+    }
+
+    /// Returns the timers of one incarnation of a member.
+    pub(crate) fn of(self, seed: u64, id: MemberId, life: u64) -> MemberTimers {
+        let mut rng = Rng::new(seed).fork(2_000 + id).fork(life);
+        let (_, usual_ms) = Options::default().election_timeout_ms;
+        let any_ms = rng.pick(&LEASES_MS).unwrap_or(usual_ms);
+        match (self, rng.between(1, 5)) {
+            (Self::Adaptive, _) | (Self::Different | Self::Upgrade, 1..=2) => {
+                MemberTimers::Adaptive
+            }
+            (Self::Different, _) => MemberTimers::Fixed(any_ms),
+            (Self::Upgrade, 3) => MemberTimers::Fixed(usual_ms),
+            (Self::Upgrade, _) => MemberTimers::Old(usual_ms),
+            (Self::OldAndDifferent, _) => MemberTimers::Old(any_ms),
+        }
+    }
+}
+
+impl MemberTimers {
+    /// Sets these timers in a member's options.
+    pub(crate) fn apply(self, options: &mut Options) {
+        match self {
+            Self::Adaptive => options.adaptive_timeout = true,
+            Self::Fixed(ms) | Self::Old(ms) => options.election_timeout_ms.1 = ms,
+        }
+    }
+}
