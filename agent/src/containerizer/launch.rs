@@ -43,7 +43,7 @@ impl Containerizer {
         let container = spec.container.clone();
         // The launch is boxed, because its future is much larger than that of the wait.
         let started = match Box::pin(self.with_secrets(spec, signals.clone())).await {
-            Ok(spec) => Box::pin(self.start(|this| this.config_of(spec), signals.clone())).await,
+            Ok(spec) => Box::pin(self.start(|this| this.config_of(spec), signals)).await,
             Err(error) => Err(error),
         };
         match started {
@@ -61,7 +61,8 @@ impl Containerizer {
                     networks,
                 })
                 .await;
-                self.wait(launcher, &container, signals).await;
+                let idle = launcher.finished().await;
+                self.ended(&container, idle).await;
             }
             Err(error) => {
                 self.live().remove(&container);
@@ -258,20 +259,8 @@ impl Containerizer {
         }
     }
 
-    async fn wait(&self, launcher: Launcher, container: &ContainerId, signals: Signals) {
-        let idle = launcher.finished().await;
-        self.ended(container).await;
-        // No more signals can be sent now, but an earlier one may still be in flight.
-        let was_signalled = signals.borrow().is_some();
-        match idle {
-            Some(launcher) if was_signalled => launcher.close().await,
-            Some(launcher) => self.shared.launchers.keep(launcher),
-            None => {}
-        }
-    }
-
-    /// Reports the exit of a container whose launcher has finished.
-    pub(super) async fn ended(&self, container: &ContainerId) {
+    /// Reports the exit of a container whose launcher has exited or is `idle`.
+    pub(super) async fn ended(&self, container: &ContainerId, idle: Option<Launcher>) {
         let run = self.run_dir(container);
         // A container with its own sandbox is cleaned up later, when the state machine releases it.
         if run.sandbox().is_none() || !self.can_defer_cleanup(&run, container.as_str()) {
@@ -282,8 +271,16 @@ impl Containerizer {
         self.shared
             .exits
             .remember(vec![container.to_string()], wait_status);
+        let mut was_signalled = false;
         if let Some(live) = self.live().remove(container) {
             live.exit.send_replace(Some(wait_status));
+            was_signalled = live.pending.borrow().is_some();
+        }
+        match idle {
+            // No more signals can be sent now, but an earlier one may still be in flight.
+            Some(launcher) if was_signalled => launcher.close().await,
+            Some(launcher) => self.shared.launchers.keep(launcher),
+            None => {}
         }
         if wait_status.is_none() {
             tracing::warn!(%container, "the launcher was killed");

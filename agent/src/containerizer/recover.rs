@@ -107,7 +107,7 @@ impl Containerizer {
                 if let Err(error) = watch.ended().await {
                     tracing::error!(%container, %error, "cannot watch the launcher");
                 }
-                this.ended(&container).await;
+                this.ended(&container, None).await;
             });
         }
     }
