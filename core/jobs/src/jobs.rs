@@ -10,17 +10,18 @@ mod offers;
 mod phases;
 mod placement;
 mod plan;
+mod ready;
 mod reconcile;
 mod restore;
 mod roles;
 mod rollout;
 mod schedules;
-mod smallest;
 mod status;
 mod submit;
 mod versions;
 mod wall_clock;
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
@@ -118,7 +119,9 @@ pub struct Jobs {
     unfinished_runs: usize,
     /// Runs that can start now.
     ready: BTreeSet<(JobId, Index)>,
-    /// A lower bound of what the runs in `ready` need; none after `ready` has changed.
+    /// The batch jobs with runs in `ready`, by priority.
+    ready_batch: BTreeSet<(Reverse<i32>, JobId)>,
+    /// A lower bound of what the runs in `ready` need; none if it has to be computed again.
     smallest: Option<Quantities>,
     /// Runs that wait for the end of a backoff.
     delayed: BTreeSet<(Millis, JobId, Index)>,
@@ -299,6 +302,7 @@ impl Jobs {
         let Some(job) = self.jobs.get(&id).filter(|job| job.phase == Phase::Active) else {
             return;
         };
+        let mut ready = Vec::new();
         for (index, run) in (0..).zip(&job.runs) {
             if run.outcome.is_some() || run.live.is_some() {
                 continue;
@@ -307,23 +311,17 @@ impl Jobs {
                 Some(at) => {
                     self.delayed.insert((at, id, index));
                 }
-                None => {
-                    self.ready.insert((id, index));
-                    (self.revive, self.smallest) = (true, None);
-                }
+                None => ready.push(index),
             }
         }
-    }
-
-    fn make_ready(&mut self, id: JobId, index: Index) {
-        self.ready.insert((id, index));
-        (self.revive, self.smallest) = (true, None);
+        for index in ready {
+            self.make_ready(id, index);
+        }
     }
 
     /// Removes a run from the queue.
     fn dequeue(&mut self, id: JobId, index: Index) {
-        self.ready.remove(&(id, index));
-        self.smallest = None;
+        self.remove_ready(id, index);
         if let Some(at) = self.run(id, index).and_then(|run| run.not_before) {
             self.delayed.remove(&(at, id, index));
         }

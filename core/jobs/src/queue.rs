@@ -233,14 +233,23 @@ impl Reservation {
     }
 }
 
-/// Places sorted items. Returns the positions of the item and the node of each launch.
+/// The result of [`plan`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Planned {
+    /// The positions of the item and the node of each launch.
+    pub starts: Vec<(usize, usize)>,
+    /// No batch run behind the items could start on any node.
+    pub is_blocked: bool,
+}
+
+/// Places sorted items.
 pub fn plan(
     rules: Rules,
     now: Millis,
     items: &[Item],
     nodes: &mut [Node],
     placement: &mut impl Placement,
-) -> Vec<(usize, usize)> {
+) -> Planned {
     let mut starts = Vec::new();
     let mut reservation: Option<Reservation> = None;
     // Offered nodes that batch jobs may still use.
@@ -302,7 +311,8 @@ pub fn plan(
             open.clear();
         }
     }
-    starts
+    let is_blocked = open.is_empty();
+    Planned { starts, is_blocked }
 }
 
 /// Whether `item` cannot start wherever the unconstrained run `other` could not.
@@ -400,7 +410,7 @@ mod tests {
 
     fn started(rules: Rules, mut items: Vec<Item>, nodes: &mut [Node]) -> Vec<JobId> {
         sort(rules.order, DurationMs::from_secs(60), &mut items);
-        let starts = plan(rules, Millis(0), &items, nodes, &mut Anywhere);
+        let starts = plan(rules, Millis(0), &items, nodes, &mut Anywhere).starts;
         starts
             .into_iter()
             .map(|(place, _)| items[place].job)
@@ -474,7 +484,7 @@ mod tests {
         (items[1].service, items[2].service) = (true, true);
         sort(Order::Fcfs, DurationMs::ZERO, &mut items);
         let mut nodes = [node(4, 4, &[]), node(4, 4, &[])];
-        let starts = plan(FCFS, Millis(0), &items, &mut nodes, &mut Anywhere);
+        let starts = plan(FCFS, Millis(0), &items, &mut nodes, &mut Anywhere).starts;
         assert_eq!(items[0].job, 2);
         assert_ne!(starts[0].1, starts[1].1);
     }
@@ -501,7 +511,7 @@ mod tests {
                 let mut items = items.clone();
                 sort(order, DurationMs::from_secs(20), &mut items);
                 let rules = Rules { order, backfill };
-                let starts = plan(rules, Millis(0), &items, &mut nodes, &mut Anywhere);
+                let starts = plan(rules, Millis(0), &items, &mut nodes, &mut Anywhere).starts;
                 for (place, node) in &starts {
                     let cpus = items[*place].demand.get("cpus").to_f64();
                     used[*node] += cpus as u32;

@@ -68,7 +68,7 @@ pub fn run(rules: Rules, agents: &[Quantities], workload: &[Work]) -> Report {
                 .push((at, workload[*place].demand.clone()));
         }
         sort(rules.order, DurationMs::ZERO, &mut waiting);
-        let starts = plan(rules, now, &waiting, &mut nodes, &mut Anywhere);
+        let starts = plan(rules, now, &waiting, &mut nodes, &mut Anywhere).starts;
         let mut started = BTreeSet::new();
         for (item, node) in starts {
             let place = usize::try_from(waiting[item].job).unwrap_or(usize::MAX);

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use caprock_model::{AgentId, Millis, Resources};
+use caprock_model::{AgentId, Millis, Quantities, Resources};
 use caprock_proto::mesos::v1::offer::{self, operation};
 use caprock_proto::mesos::v1::scheduler::call;
 use caprock_proto::mesos::v1::{Filters, Offer, OfferId, TaskInfo};
 
+use super::placement::Start;
 use super::{Jobs, runs_of};
 use crate::cluster::Host;
 use crate::job::{Agent, Index, Job, JobId};
@@ -17,6 +18,9 @@ use crate::task::{self, Place, volumes};
 const REFUSED_SECONDS: f64 = 1.0;
 /// Maximum number of runs of one job that are matched against one set of offers.
 const BATCH_MAX: usize = 2_000;
+/// How many runs from the head of the queue are tried first, and the factor for each further try.
+const HEAD_RUNS: usize = 64;
+const HEAD_GROWTH: usize = 16;
 
 /// An offer and the tasks that are launched on it.
 pub(super) struct Room {
@@ -76,16 +80,7 @@ impl Jobs {
     }
 
     fn use_offers(&mut self, now: Millis, role: &str, mut rooms: Vec<Room>) {
-        let runs = match self.may_fit(&rooms) {
-            true => self.startable(role),
-            false => Vec::new(),
-        };
-        for (id, index) in &runs {
-            if let Some(run) = self.run_mut(*id, *index) {
-                run.considered_at.get_or_insert(now);
-            }
-        }
-        for (id, index, room) in self.place(now, role, &runs, &rooms) {
+        for (id, index, room) in self.choose_runs(now, role, &rooms) {
             self.launch(now, id, index, &mut rooms[room]);
         }
         self.roles.launched = true;
@@ -95,6 +90,33 @@ impl Jobs {
             self.accept(room);
         }
         self.decline(unused.into_iter().map(|room| room.offer.id).collect());
+    }
+
+    /// Has the same result as placing the whole queue, but stops once no later run can start.
+    fn choose_runs(&mut self, now: Millis, role: &str, rooms: &[Room]) -> Vec<Start> {
+        let smallest = self.smallest_demand();
+        let fits = |free: &Quantities| free.contains(&smallest);
+        if !rooms.iter().any(|room| fits(&room.free.counts())) {
+            return Vec::new();
+        }
+        let mut limit = HEAD_RUNS;
+        loop {
+            let (runs, is_partial) = self.head(role, limit);
+            for (id, index) in &runs {
+                if let Some(run) = self.run_mut(*id, *index) {
+                    run.considered_at.get_or_insert(now);
+                }
+            }
+            let (starts, left) = self.place(now, role, &runs, rooms);
+            if !is_partial {
+                // The bound may be too low by now, and renewing it costs no more than this pass.
+                self.smallest = None;
+            }
+            if !is_partial || !left.iter().any(fits) {
+                return starts;
+            }
+            limit *= HEAD_GROWTH;
+        }
     }
 
     /// An offer can arrive after its agent was removed. Taking it as proof that the agent exists
@@ -115,21 +137,6 @@ impl Jobs {
             filters: Some(self.refuse()),
         });
         self.calls.push(call);
-    }
-
-    /// The ready runs of a role that their job's `max_running` allows to start.
-    fn startable(&self, role: &str) -> Vec<(JobId, Index)> {
-        let mut runs = Vec::new();
-        let mut from = 0;
-        while let Some((id, _)) = self.ready.range((from, 0)..).next().copied() {
-            if let Some(job) = self.jobs.get(&id) {
-                let ready = self.ready.range(runs_of(id));
-                let ready = ready.filter(|(_, index)| self.role_of(job.target(*index).0) == role);
-                runs.extend(ready.take(self.free_slots(job)).copied());
-            }
-            from = id + 1;
-        }
-        runs
     }
 
     /// How many more tasks of a job may start now.
@@ -179,8 +186,7 @@ impl Jobs {
         }
         let live = task::live(&info, &place, room.agent(), now);
         room.tasks.push(info);
-        self.ready.remove(&(id, index));
-        self.smallest = None;
+        self.remove_ready(id, index);
         self.live.insert((id, index));
         if let Some(run) = self.run_mut(id, index) {
             (run.live, run.considered_at, run.not_before) = (Some(live), None, None);

@@ -18,6 +18,9 @@ use crate::task;
 /// different agents do not always arrive together.
 const PREFERENCE_TIMEOUT: DurationMs = DurationMs::from_secs(5);
 
+/// A run that can start, and the position of its offer.
+pub(super) type Start = (JobId, Index, usize);
+
 /// What the runner's own tasks use, on one agent or in total.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Used {
@@ -253,16 +256,16 @@ impl Placement for Round<'_> {
 }
 
 impl Jobs {
-    /// Chooses offers for runs. Returns each run that can start with the position of its offer.
+    /// Chooses offers for runs. Also returns what the offers leave to later batch runs.
     pub(super) fn place(
         &self,
         now: Millis,
         role: &str,
         runs: &[(JobId, Index)],
         rooms: &[Room],
-    ) -> Vec<(JobId, Index, usize)> {
+    ) -> (Vec<Start>, Vec<Quantities>) {
         if runs.is_empty() {
-            return Vec::new();
+            return (Vec::new(), Vec::new());
         }
         let hosts = self.hosts_for(role);
         let usage = Usage::of(self);
@@ -326,12 +329,16 @@ impl Jobs {
             });
         }
         queue::sort(self.common.rules.order, self.typical(), &mut items);
-        let starts = queue::plan(self.common.rules, now, &items, &mut nodes, &mut round);
+        let planned = queue::plan(self.common.rules, now, &items, &mut nodes, &mut round);
         let start = |(item, node): (usize, usize)| {
             let room = offered.get(&round.hosts[node].0.to_owned())?;
             Some((items[item].job, items[item].index, *room))
         };
-        starts.into_iter().filter_map(start).collect()
+        let starts = planned.starts.into_iter().filter_map(start).collect();
+        let open = nodes
+            .into_iter()
+            .filter(|node| node.offered && !planned.is_blocked);
+        (starts, open.map(|node| node.free).collect())
     }
 
     /// The agents with the resources that a role can use.

@@ -1,40 +1,91 @@
-//! Recognizes offers that are too small for every queued run, without a pass over the queue. Other
-//! frameworks wait for these resources until the runner has declined them.
+//! The runs that can start now, and the indexes that spare most offers a pass over all of them.
+//! Other frameworks wait for offered resources until the runner has answered.
+
+use std::cmp::Reverse;
 
 use caprock_model::Quantities;
 
-use super::Jobs;
-use super::offers::Room;
+use super::{Jobs, runs_of};
+use crate::job::{Index, JobId};
+use crate::queue::Order;
 use crate::task;
 
 impl Jobs {
-    /// Returns false if no queued run fits into any of these offers.
-    pub(super) fn may_fit(&mut self, rooms: &[Room]) -> bool {
-        let known = self.smallest.take();
-        let smallest = known.unwrap_or_else(|| self.smallest_demand());
-        let mut free = rooms.iter().map(|room| room.free.counts());
-        let may_fit = free.any(|free| free.contains(&smallest));
-        self.smallest = Some(smallest);
-        may_fit
+    pub(super) fn make_ready(&mut self, id: JobId, index: Index) {
+        self.ready.insert((id, index));
+        self.revive = true;
+        let Some(job) = self.jobs.get(&id).filter(|job| !job.is_service()) else {
+            self.smallest = None;
+            return;
+        };
+        if self.ready_batch.insert((Reverse(job.spec.priority), id)) {
+            let known = self.smallest.take();
+            self.smallest = known.map(|known| least(known, &task::demand(&job.spec)));
+        }
     }
 
-    /// The least amount of each resource that any ready run needs.
-    fn smallest_demand(&self) -> Quantities {
-        let mut smallest: Option<Quantities> = None;
-        let mut from = 0;
-        while let Some((id, _)) = self.ready.range((from, 0)..).next() {
-            // A service can change its specification while its runs stay in the queue.
-            let Some(job) = self.jobs.get(id).filter(|job| !job.is_service()) else {
-                return Quantities::new();
-            };
-            let demand = task::demand(&job.spec);
-            smallest = Some(match smallest {
-                Some(least) if demand.contains(&least) => least,
-                Some(least) => least.clone() - &(least - &demand),
-                None => demand,
-            });
-            from = id + 1;
+    pub(super) fn remove_ready(&mut self, id: JobId, index: Index) {
+        self.ready.remove(&(id, index));
+        if let Some(job) = self.jobs.get(&id).filter(|_| !self.has_ready(id)) {
+            self.ready_batch.remove(&(Reverse(job.spec.priority), id));
         }
-        smallest.unwrap_or_default()
+    }
+
+    fn has_ready(&self, id: JobId) -> bool {
+        self.ready.range(runs_of(id)).next().is_some()
+    }
+
+    /// The jobs that have ready runs.
+    pub(super) fn ready_jobs(&self) -> impl Iterator<Item = JobId> {
+        let first_from = move |id: JobId| self.ready.range((id, 0)..).next().map(|(id, _)| *id);
+        std::iter::successors(first_from(0), move |id| first_from(*id + 1))
+    }
+
+    /// The first `limit` startable runs of a role in the order of the queue, or all of them if that
+    /// order is not indexed. Also returns whether runs may have been left out.
+    pub(super) fn head(&self, role: &str, limit: usize) -> (Vec<(JobId, Index)>, bool) {
+        // The ranks of services, and all ranks under SJF, change while their runs are queued.
+        if self.common.rules.order != Order::Fcfs
+            || self.services.iter().any(|id| self.has_ready(*id))
+        {
+            let runs = self.ready_jobs().flat_map(|id| self.startable(id, role));
+            return (runs.collect(), false);
+        }
+        let jobs = self.ready_batch.iter();
+        let runs = jobs.flat_map(|(_, id)| self.startable(*id, role));
+        let runs: Vec<_> = runs.take(limit).collect();
+        let is_partial = runs.len() == limit;
+        (runs, is_partial)
+    }
+
+    /// The ready runs of a job that are in this role and that `max_running` allows to start.
+    fn startable(&self, id: JobId, role: &str) -> impl Iterator<Item = (JobId, Index)> {
+        self.jobs.get(&id).into_iter().flat_map(move |job| {
+            let ready = self.ready.range(runs_of(id)).copied();
+            let ready = ready.filter(move |(_, index)| self.role_of(job.target(*index).0) == role);
+            ready.take(self.free_slots(job))
+        })
+    }
+
+    /// A lower bound of the amount of each resource that any ready run needs.
+    pub(super) fn smallest_demand(&mut self) -> Quantities {
+        if self.smallest.is_none() {
+            let jobs = self.ready_jobs().filter_map(|id| self.jobs.get(&id));
+            // A service can change its specification while its runs stay in the queue.
+            let demands = jobs.map(|job| match job.is_service() {
+                true => Quantities::new(),
+                false => task::demand(&job.spec),
+            });
+            self.smallest = demands.reduce(|known, demand| least(known, &demand));
+        }
+        self.smallest.clone().unwrap_or_default()
+    }
+}
+
+/// The smaller amount of each resource.
+fn least(known: Quantities, demand: &Quantities) -> Quantities {
+    match demand.contains(&known) {
+        true => known,
+        false => known.clone() - &(known - demand),
     }
 }

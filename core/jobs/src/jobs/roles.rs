@@ -129,11 +129,9 @@ impl Jobs {
             return role.into_iter().collect();
         }
         let mut roles = BTreeSet::new();
-        let mut from = 0;
-        while let Some((id, _)) = self.ready.range((from, 0)..).next() {
-            let specs = self.jobs.get(id).into_iter().flat_map(Job::specs);
+        for id in self.ready_jobs() {
+            let specs = self.jobs.get(&id).into_iter().flat_map(Job::specs);
             roles.extend(specs.map(|spec| self.role_of(spec)));
-            from = id + 1;
         }
         let allowed = roles.into_iter().filter(|role| self.roles.allows(role));
         allowed.map(str::to_owned).collect()

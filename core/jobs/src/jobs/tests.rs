@@ -3,6 +3,7 @@
 mod canaries;
 mod lifecycle;
 mod limits;
+mod long_queues;
 mod placement;
 mod plans;
 mod records;
