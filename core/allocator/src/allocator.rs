@@ -9,6 +9,7 @@ use caprock_model::faults::{self, Fault};
 use caprock_model::{AgentId, FrameworkId, Quantities, Resources, Role};
 
 use crate::allocation::{Grant, Tally};
+use crate::awake::Awake;
 use crate::book::Book;
 use crate::cycle::{Candidate, Cycle};
 use crate::from_scratch::add_charged;
@@ -33,6 +34,7 @@ pub struct Allocator {
     total: Quantities,
     book: Book,
     agents: BTreeMap<AgentId, Agent>,
+    awake: Awake,
 }
 
 impl Allocator {
@@ -42,6 +44,7 @@ impl Allocator {
             book: Book::new(&options),
             total: Quantities::new(),
             agents: BTreeMap::new(),
+            awake: Awake::default(),
             options,
         }
     }
@@ -73,6 +76,7 @@ impl Allocator {
     pub fn set_agent(&mut self, supply: AgentSupply, capacity: Quantities) {
         self.count_free(&supply.available, 1);
         let id = supply.id.clone();
+        self.awake.wake(&id);
         let before = self.agents.insert(id, Agent { supply, capacity });
         if let Some(before) = before {
             self.count_free(&before.supply.available, -1);
@@ -81,6 +85,7 @@ impl Allocator {
 
     /// Removes an agent that is gone, deactivated or draining.
     pub fn remove_agent(&mut self, agent: &AgentId) {
+        self.awake.forget(agent);
         if let Some(before) = self.agents.remove(agent) {
             self.count_free(&before.supply.available, -1);
         }
@@ -100,6 +105,7 @@ impl Allocator {
 
     /// Adds a role or replaces all its data, including its frameworks.
     pub fn set_role(&mut self, role: &Role, demand: &RoleDemand) {
+        self.awake.wake_all();
         self.book.set_role(role, demand);
     }
 
@@ -136,6 +142,12 @@ impl Allocator {
         framework: &FrameworkId,
         demand: &FrameworkDemand,
     ) {
+        let known = self.book.find(role);
+        let clients = known.map(|number| &self.book.roles[number as usize].clients);
+        let is_same = clients.is_some_and(|clients| clients.wants_the_same(framework, demand));
+        if !is_same && !faults::is(Fault::SleepThroughDemand) {
+            self.awake.wake_all();
+        }
         self.book.set_framework(role, framework, demand);
     }
 
@@ -160,6 +172,7 @@ impl Allocator {
         let freed = resources.filter(|entry| !entry.is_shared()).unallocated();
         if let Some(known) = self.agents.get_mut(agent) {
             known.supply.available += &freed;
+            self.awake.wake(agent);
             self.count_free(&freed, 1);
         }
     }
@@ -177,6 +190,7 @@ impl Allocator {
         if let Some(known) = self.agents.get_mut(agent) {
             let before = known.supply.available.clone();
             known.supply.available -= &taken;
+            self.awake.wake(agent);
             let after = known.supply.available.clone();
             self.count_free(&after, 1);
             self.count_free(&before, -1);
@@ -194,39 +208,54 @@ impl Allocator {
         let known = agents.into_iter().filter(|id| seen.insert(*id));
         let known = known.filter_map(|id| self.agents.get(id));
         let candidates: Vec<_> = known.map(Agent::candidate).collect();
-        let (grants, rest) = run(
-            &mut self.book,
-            &self.options,
-            seed,
-            restrictions,
-            &candidates,
-        );
+        let (book, options) = (&mut self.book, &self.options);
+        let outcome = Cycle::new(book, options, seed, restrictions, &candidates).run();
         let ids = candidates
             .iter()
             .map(|candidate| candidate.supply.id.clone());
-        let changed: Vec<_> = ids.zip(rest).collect();
-        for (id, rest) in changed {
-            if let Some(agent) = self.agents.get_mut(&id) {
+        let ids: Vec<_> = ids.collect();
+        let results = outcome.rest.into_iter().zip(outcome.prospects);
+        for (id, (rest, prospect)) in ids.iter().zip(results) {
+            if let Some(agent) = self.agents.get_mut(id) {
                 agent.keep(rest);
+                self.awake.visited(id, prospect, &agent.supply.available);
             }
         }
-        grants
+        outcome.grants
     }
 
     /// Runs one cycle over all agents.
     pub fn cycle_all(&mut self, seed: u64, restrictions: &dyn Restrictions) -> Vec<Grant> {
         let candidates: Vec<_> = self.agents.values().map(Agent::candidate).collect();
-        let (grants, rest) = run(
-            &mut self.book,
-            &self.options,
-            seed,
-            restrictions,
-            &candidates,
-        );
-        for (agent, rest) in self.agents.values_mut().zip(rest) {
+        let (book, options) = (&mut self.book, &self.options);
+        let outcome = Cycle::new(book, options, seed, restrictions, &candidates).run();
+        self.awake = Awake::default();
+        let results = outcome.rest.into_iter().zip(outcome.prospects);
+        for ((id, agent), (rest, prospect)) in self.agents.iter_mut().zip(results) {
             agent.keep(rest);
+            self.awake.visited(id, prospect, &agent.supply.available);
         }
-        grants
+        outcome.grants
+    }
+
+    /// Returns the agents on which a cycle might grant something. A cycle over the others would
+    /// grant nothing, provided that the caller reports lifted restrictions with
+    /// [`Allocator::wake`] or [`Allocator::wake_all`].
+    pub fn awake(&mut self) -> &BTreeSet<AgentId> {
+        let has_quota_changed = self.book.quotas.take_changed();
+        self.awake.among(self.agents.keys(), has_quota_changed)
+    }
+
+    /// Reports that a restriction on this agent was lifted.
+    pub fn wake(&mut self, agent: &AgentId) {
+        if self.agents.contains_key(agent) {
+            self.awake.wake(agent);
+        }
+    }
+
+    /// Reports that restrictions may have been lifted on any agent.
+    pub fn wake_all(&mut self) {
+        self.awake.wake_all();
     }
 
     /// Returns a framework's results from the last cycle, or `None` if it wants no offers for the
@@ -239,17 +268,6 @@ impl Allocator {
     pub fn tallies(&self) -> BTreeMap<(Role, FrameworkId), Tally> {
         self.book.tallies()
     }
-}
-
-fn run(
-    book: &mut Book,
-    options: &Options,
-    seed: u64,
-    restrictions: &dyn Restrictions,
-    candidates: &[Candidate<'_>],
-) -> (Vec<Grant>, Vec<Resources>) {
-    let outcome = Cycle::new(book, options, seed, restrictions, candidates).run();
-    (outcome.grants, outcome.rest)
 }
 
 impl Agent {

@@ -70,6 +70,15 @@ impl Clients {
         self.client(index).standing.amounts()
     }
 
+    /// Returns whether the framework is present and accepts the same resources as `demand`.
+    pub(crate) fn wants_the_same(&self, id: &FrameworkId, demand: &FrameworkDemand) -> bool {
+        self.find(id).is_some_and(|index| {
+            let client = self.client(index);
+            client.capabilities == demand.capabilities
+                && client.min_allocatable == demand.min_allocatable
+        })
+    }
+
     /// Adds or updates a framework.
     pub(crate) fn set(
         &mut self,

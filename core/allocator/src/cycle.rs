@@ -5,6 +5,7 @@
 use caprock_model::{Quantities, Resources};
 
 use crate::allocation::{Grant, Reason};
+use crate::awake::Prospect;
 use crate::book::Book;
 use crate::entitlement::receivable;
 use crate::explain::{Verdict, Watch};
@@ -42,6 +43,7 @@ pub(crate) struct Cycle<'a> {
     portions: Portions,
     /// The remaining resources of each candidate.
     rest: Vec<Resources>,
+    prospects: Vec<Prospect>,
     grants: Vec<Grant>,
     /// The recipient of each grant.
     owners: Vec<Owner>,
@@ -56,10 +58,12 @@ pub(crate) struct Cycle<'a> {
     watch: Option<&'a mut Watch>,
 }
 
-/// The result of a cycle: its grants in order, and each candidate's remaining resources.
+/// The result of a cycle: its grants in order, and each candidate's remaining resources and
+/// prospect.
 pub(crate) struct Outcome {
     pub(crate) grants: Vec<Grant>,
     pub(crate) rest: Vec<Resources>,
+    pub(crate) prospects: Vec<Prospect>,
 }
 
 impl<'a> Cycle<'a> {
@@ -80,6 +84,7 @@ impl<'a> Cycle<'a> {
             walk: Walk::default(),
             portions: Portions::default(),
             rest: candidates.iter().map(free).collect(),
+            prospects: vec![Prospect::Refused; candidates.len()],
             grants: Vec::new(),
             owners: Vec::new(),
             early: Vec::new(),
@@ -119,6 +124,7 @@ impl<'a> Cycle<'a> {
         Outcome {
             grants: self.grants,
             rest: self.rest,
+            prospects: self.prospects,
         }
     }
 
@@ -195,6 +201,9 @@ impl<'a> Cycle<'a> {
                 return;
             }
         }
+        if self.portions.is_any_cut() {
+            self.prospects[at] = self.prospects[at].max(Prospect::CutByQuota);
+        }
     }
 
     /// Recomputes the resources available to the role, and returns whether there are any.
@@ -242,6 +251,7 @@ impl<'a> Cycle<'a> {
         if !faults::is(Fault::GrantTwice) {
             take(&mut self.rest[at], resources);
         }
+        self.prospects[at] = Prospect::Granted;
         self.count_amounts(owner, at, resources);
         self.book.charge(owner.role, &self.charged);
         let state = &mut self.book.roles[owner.role as usize];

@@ -27,10 +27,11 @@
 //! `clients` keep the order, `shares` computes shares, and `quota` handles guarantees and limits.
 //! `condition`, `entitlement`, `portions` and `restrictions` decide what may be offered. `policy`
 //! and `placement` hold the operator's settings. `from_scratch`, `allocator` and `explain` are the
-//! entry points that run a cycle.
+//! entry points that run a cycle. `awake` tracks the agents that are worth a visit.
 
 mod allocation;
 mod allocator;
+mod awake;
 mod book;
 mod clients;
 mod condition;

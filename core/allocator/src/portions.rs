@@ -85,6 +85,12 @@ impl Portions {
         }
     }
 
+    /// Returns whether quota has shrunk a portion since the last restart.
+    pub(crate) fn is_any_cut(&self) -> bool {
+        let is_cut = |portion: &Portion| portion.is_made && portion.cut.is_some();
+        self.allowance.is_engaged && self.portions.iter().any(is_cut)
+    }
+
     /// Returns the resources to offer to a framework with these capabilities and this minimum.
     pub(crate) fn offer(
         &mut self,

@@ -47,6 +47,8 @@ pub(crate) struct Quotas {
     free: Vec<i64>,
     /// The headroom that must stay free for guarantees in the current cycle.
     required: Vec<i64>,
+    /// Whether an allowance may have changed since [`Quotas::take_changed`].
+    is_changed: bool,
 }
 
 /// The pass of a cycle.
@@ -83,7 +85,18 @@ impl Allowance {
 }
 
 impl Quotas {
+    /// Returns whether an allowance may have changed since the last call.
+    pub(crate) fn take_changed(&mut self) -> bool {
+        std::mem::take(&mut self.is_changed)
+    }
+
+    /// Notes a change to this role's account. Guarantees tie all roles together.
+    fn touch(&mut self, top: u32) {
+        self.is_changed |= self.has_guarantees() || self.limited.contains(&top);
+    }
+
     fn account(&mut self, top: u32) -> &mut Account {
+        self.touch(top);
         let at = top as usize;
         if self.accounts.len() <= at {
             self.accounts.resize_with(at + 1, Account::default);
@@ -97,6 +110,7 @@ impl Quotas {
         quota: Option<&Quota>,
         dimensions: &mut Dimensions,
     ) {
+        self.touch(top);
         self.guaranteed.remove(&top);
         self.limited.remove(&top);
         let mut guarantee = Vec::new();
@@ -129,6 +143,7 @@ impl Quotas {
 
     /// Forgets a role.
     pub(crate) fn forget(&mut self, top: u32) {
+        self.touch(top);
         self.guaranteed.remove(&top);
         self.limited.remove(&top);
         *self.account(top) = Account::default();
@@ -136,6 +151,7 @@ impl Quotas {
 
     /// Adjusts the total of free resources.
     pub(crate) fn change_free(&mut self, change: &[i64]) {
+        self.is_changed |= self.has_guarantees();
         accumulate(&mut self.free, change);
     }
 

@@ -61,19 +61,7 @@ impl LeaderState {
 
     /// Handles attached agents that are missing or unreachable in the log.
     fn sweep_agents(&mut self, cx: &mut StepContext<'_>) {
-        let gone: Vec<_> = self
-            .agents
-            .peers()
-            .filter(|(_, peer)| !peer.removing && peer.attachments == 0)
-            .map(|(id, _)| id)
-            .filter(|id| {
-                cx.registry
-                    .agent(id)
-                    .is_none_or(|agent| !agent.is_reachable())
-            })
-            .cloned()
-            .collect();
-        for agent in gone {
+        for agent in self.agents.stale(cx.registry) {
             let reason = RemovalReason::Unhealthy;
             let pending = PendingAgentRemoval::told_late(cx, &agent, reason);
             self.agent_was_removed(cx, &pending);

@@ -89,6 +89,10 @@ faults! {
     MissReleases,
     /// Released resources do not become free.
     ForgetReleases,
+    /// An agent that quota held back is not visited again when quota allows more.
+    SleepThroughQuota,
+    /// An agent that every framework refused is not visited again for a new framework.
+    SleepThroughDemand,
 
     // Detected by the Raft simulator (chaos/raft-sim).
 

@@ -62,7 +62,13 @@ fn every_property_detects_its_fault() {
         divisible::fair(&cluster)
     });
     let lives = (incremental::any_options(), incremental::any_steps());
-    shows(Fault::MissReleases, &lives, |(options, steps)| {
-        incremental::equal(&options, steps)
-    });
+    for fault in [
+        Fault::MissReleases,
+        Fault::SleepThroughQuota,
+        Fault::SleepThroughDemand,
+    ] {
+        shows(fault, &lives, |(options, steps)| {
+            incremental::equal(&options, steps)
+        });
+    }
 }

@@ -1,5 +1,5 @@
 //! Checks that the incremental and the stateless allocator make the same grants after any sequence
-//! of changes.
+//! of changes, and that no agent sleeps while a cycle would grant something on it.
 
 use proptest::prelude::*;
 use proptest::test_runner::TestCaseResult;
@@ -60,6 +60,13 @@ pub(super) enum Step {
         framework: u8,
         agent: u8,
     },
+    Forgive {
+        which: prop::sample::Index,
+    },
+    /// Runs a cycle over the agents that are awake.
+    Interval {
+        seed: u64,
+    },
     Cycle {
         agents: BTreeSet<u8>,
         seed: u64,
@@ -93,6 +100,8 @@ fn any_step() -> impl Strategy<Value = Step> {
             .prop_map(|(which, role)| Step::Occupy { which, role }),
         1 => role.prop_map(|role| Step::Forget { role }),
         1 => (0u8..4, 0u8..6).prop_map(|(framework, agent)| Step::Refuse { framework, agent }),
+        1 => any::<prop::sample::Index>().prop_map(|which| Step::Forgive { which }),
+        4 => any::<u64>().prop_map(|seed| Step::Interval { seed }),
         5 => (agents, any::<u64>()).prop_map(|(agents, seed)| Step::Cycle { agents, seed }),
         2 => any::<u64>().prop_map(|seed| Step::CycleAll { seed }),
     ]
@@ -277,6 +286,12 @@ fn apply(step: Step, model: &mut Model, allocator: &mut Allocator) {
         } => {
             model.world.refused.insert((framework(number), agent(at)));
         }
+        Step::Forgive { which } if !model.world.refused.is_empty() => {
+            let refused = &mut model.world.refused;
+            let pair = refused.iter().nth(which.index(refused.len())).cloned().unwrap();
+            refused.remove(&pair);
+            allocator.wake(&pair.1);
+        }
         other => apply_to_agents(&other, model, allocator),
     }
 }
@@ -350,16 +365,29 @@ fn resync(model: &mut Model, allocator: &mut Allocator) {
     }
 }
 
+/// Checks that an allocation from scratch grants nothing on the sleeping agents.
+fn nothing_is_missed(model: &mut Model, allocator: &Allocator) -> TestCaseResult {
+    let awake = allocator.clone().awake().clone();
+    let asleep = model.agents.keys().filter(|id| !awake.contains(*id));
+    let asleep: Vec<AgentId> = asleep.cloned().collect();
+    if !asleep.is_empty() {
+        prop_assert_eq!(model.expect(&asleep, 1).grants, Vec::<Grant>::new());
+    }
+    Ok(())
+}
+
 /// Applies the same steps to both allocators and compares them after each cycle.
 pub(super) fn equal(options: &Options, steps: Vec<Step>) -> TestCaseResult {
     let mut model = Model::default();
     model.world.options = options.clone();
     let mut allocator = Allocator::new(options.clone());
     for step in steps {
+        nothing_is_missed(&mut model, &allocator)?;
         let (agents, seed) = match step {
             Step::Cycle { agents, seed } => {
                 (agents.into_iter().map(agent).collect::<Vec<_>>(), seed)
             }
+            Step::Interval { seed } => (allocator.awake().iter().cloned().collect(), seed),
             Step::CycleAll { seed } => (model.agents.keys().cloned().collect(), seed),
             other => {
                 apply(other, &mut model, &mut allocator);
@@ -381,6 +409,25 @@ pub(super) fn equal(options: &Options, steps: Vec<Step>) -> TestCaseResult {
         }
     }
     Ok(())
+}
+
+#[test]
+fn agents_that_are_refused_or_beyond_a_limit_sleep() {
+    let mut world = World::new(3, "cpus:4", &[("a", "f")]);
+    world.quota("a", "", &[("cpus", 0)]);
+    world.framework("b", "g");
+    for supply in &world.agents {
+        world.refused.insert(("g".into(), supply.id.clone()));
+    }
+    let mut allocator = Allocator::load(&world.request(), &Surroundings::default());
+    let awake = allocator.awake().clone();
+    assert_eq!(awake.len(), 3);
+    assert!(allocator.cycle(0, &awake, &world.refused).is_empty());
+    assert!(allocator.awake().is_empty());
+    allocator.set_weight(&"a".into(), 2.0);
+    assert!(allocator.awake().is_empty());
+    allocator.set_quota(&"a".into(), None);
+    assert_eq!(allocator.awake().len(), 3);
 }
 
 proptest! {

@@ -94,7 +94,7 @@ impl Rig {
         self.step(Input::Timer(TimerKey::Allocate));
     }
 
-    /// Runs the periodic allocation over all agents.
+    /// Runs the periodic allocation.
     pub fn run_on_all(&mut self) {
         self.cluster.now += NEXT_RUN;
         self.step(Input::Timer(TimerKey::AllocateAll));

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use caprock_model::{AgentId, Millis, Resources};
 use caprock_proto::caprock::session::{Attach, Fenced, Hello, from_agent};
 use caprock_proto::mesos::v1::MasterInfo;
-use caprock_registry::{Agent, Map, Operation, OperationUuid, Registry};
+use caprock_registry::{Agent, JournalMark, Map, Operation, OperationUuid, Registry};
 use rpds::RedBlackTreeMapSync;
 
 use crate::agents::liveness::Pings;
@@ -120,6 +120,9 @@ pub(crate) struct Agents {
     touched: BTreeSet<AgentId>,
     /// The number of peers that have not attached in this term.
     unconfirmed: usize,
+    /// The peers that were not known to be reachable in the registry at `swept`.
+    doubtful: BTreeSet<AgentId>,
+    swept: JournalMark,
 }
 
 impl Agents {
@@ -186,12 +189,31 @@ impl Agents {
         self.touch(agent);
         self.peers.entry(agent.clone()).or_insert_with(|| {
             self.unconfirmed += 1;
+            self.doubtful.insert(agent.clone());
             Peer::new()
         })
     }
 
     pub fn peers(&self) -> impl Iterator<Item = (&AgentId, &Peer)> {
         self.peers.iter()
+    }
+
+    /// Returns the peers that are missing or unreachable in the registry although no proposal for
+    /// them is pending. Only agents that have changed since the last call are looked up.
+    pub fn stale(&mut self, registry: &Registry) -> Vec<AgentId> {
+        match registry.changes_since(self.swept) {
+            Some(changes) => self.doubtful.extend(changes.agents),
+            None => self.doubtful = self.peers.keys().cloned().collect(),
+        }
+        self.swept = registry.journal_mark();
+        self.doubtful.retain(|id| {
+            let is_reachable = registry.agent(id).is_some_and(|agent| agent.is_reachable());
+            !is_reachable && self.peers.contains_key(id)
+        });
+        let is_idle = |peer: &Peer| !peer.removing && peer.attachments == 0;
+        let doubtful = self.doubtful.iter();
+        let stale = doubtful.filter(|id| self.peers.get(*id).is_some_and(is_idle));
+        stale.cloned().collect()
     }
 
     pub fn count(&self) -> usize {

@@ -1,5 +1,5 @@
 //! Checks that three views of allocation agree: the incremental allocator, allocation from scratch,
-//! and the view shown to operators.
+//! and the view shown to operators. Also checks that the periodic allocation misses no agent.
 
 use caprock_allocator::{Grant, allocate_within};
 use caprock_registry::Registry;
@@ -17,6 +17,7 @@ impl LeaderState {
         let (agents, frameworks) = (self.agents.touched(), self.sessions.touched());
         let touched = self.offers.touched().clone();
         mirror.refresh(&cluster, touched.and(agents.clone(), frameworks.clone()));
+        mirror.follow_revivals(self.filters.revivals());
         let whole = cluster.whole();
         let mut found = Vec::new();
         for supply in &whole.agents {
@@ -43,6 +44,15 @@ impl LeaderState {
         options.seed = seed;
         let request = whole.request(&options);
         let expected = allocate_within(&request, &whole.surroundings, &known).grants;
+
+        let awake = mirror.allocator.awake().clone();
+        let all = whole.agents.iter().map(|supply| &supply.id);
+        let asleep = all.filter(|id| !awake.contains(*id));
+        let missed = mirror.allocator.cycle(seed, asleep, &known);
+        if !missed.is_empty() {
+            found.push(format!("the periodic allocation would miss {missed:?}"));
+            return found;
+        }
 
         let mut compare = |who: &str, grants: &[Grant]| {
             if grants != expected {

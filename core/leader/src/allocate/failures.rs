@@ -35,9 +35,9 @@ impl Failures {
         by_agent.flat_map(|(agent, frameworks)| frameworks.iter().map(move |one| (one, agent)))
     }
 
-    /// Lifts all throttling.
-    pub fn forget(&mut self) {
-        self.by_agent.clear();
+    /// Lifts all throttling, and returns the agents that it applied to.
+    pub fn lift(&mut self) -> impl Iterator<Item = AgentId> + use<> {
+        std::mem::take(&mut self.by_agent).into_keys()
     }
 }
 

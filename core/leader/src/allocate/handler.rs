@@ -46,11 +46,19 @@ impl AllocationHandler<'_> {
         grants
     }
 
-    /// Runs the periodic allocation, which visits all agents and lifts crash loop throttling.
+    /// Runs the periodic allocation, which lifts crash loop throttling and visits every agent on
+    /// which something might be granted.
     pub fn run_at_interval(&mut self, cx: &mut StepContext<'_>) -> Vec<Grant> {
-        self.allocation.everything = true;
-        self.allocation.wake_at = None;
-        self.allocation.failures.forget();
+        self.refresh(cx);
+        let allocation = &mut *self.allocation;
+        allocation.wake_at = None;
+        for agent in allocation.failures.lift() {
+            allocation.mirror.allocator.wake(&agent);
+        }
+        if allocation.mirror.is_wanted() {
+            let awake = allocation.mirror.allocator.awake();
+            allocation.dirty.extend(awake.iter().cloned());
+        }
         let grants = self.run(cx);
         let at = cx.now + cx.config.allocation_interval;
         cx.wake(at, TimerKey::AllocateAll);
@@ -125,5 +133,6 @@ impl AllocationHandler<'_> {
             self.master,
         );
         mirror.refresh(&cluster, touched);
+        mirror.follow_revivals(self.filters.revivals());
     }
 }

@@ -49,6 +49,7 @@ pub(super) struct Mirror {
     options: Options,
     /// The position up to which registry changes have been processed.
     mark: JournalMark,
+    revivals: u64,
     total: Quantities,
     agents: BTreeMap<AgentId, AgentPart>,
     frameworks: BTreeMap<FrameworkId, FrameworkPart>,
@@ -66,6 +67,7 @@ impl Mirror {
             constraints: Constraints::default(),
             options,
             mark: JournalMark::default(),
+            revivals: 0,
             total: Quantities::new(),
             agents: BTreeMap::new(),
             frameworks: BTreeMap::new(),
@@ -78,6 +80,13 @@ impl Mirror {
     /// Returns whether any framework wants offers.
     pub fn is_wanted(&self) -> bool {
         self.roles.values().any(|sums| sums.wanted > 0)
+    }
+
+    /// Wakes all agents if a framework's filters were removed since the last call.
+    pub fn follow_revivals(&mut self, revivals: u64) {
+        if std::mem::replace(&mut self.revivals, revivals) != revivals {
+            self.allocator.wake_all();
+        }
     }
 
     /// Applies the changes since the last refresh.
@@ -197,7 +206,9 @@ impl Mirror {
         framework: &Framework,
         wanted: &BTreeSet<Role>,
     ) {
-        self.constraints.compile(framework);
+        if self.constraints.compile(framework) {
+            self.allocator.wake_all();
+        }
         for role in wanted {
             let demand = cluster.demand(framework, role);
             self.allocator.set_framework(role, &framework.id, &demand);

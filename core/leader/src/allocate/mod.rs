@@ -2,10 +2,11 @@
 //!
 //! Mesos waits for the next interval after a task finishes or an offer is declined. In Caprock,
 //! every event that frees resources or adds demand requests a run: immediately for an isolated
-//! event, and after a short delay during a burst (`pace`). The interval still sets the minimum
-//! frequency. The allocator is incremental (`mirror`): a run (`handler`) reads the changes in the
-//! `cluster`, checks filters and constraints (`restrictions`), and visits the agents with newly
-//! freed resources. `consistency` verifies this in tests, and `explain` exposes it to operators.
+//! event, and after a short delay during a burst (`pace`). Each interval visits the remaining
+//! agents on which something might be granted, which in an idle cluster are none. The allocator is
+//! incremental (`mirror`): a run (`handler`) reads the changes in the `cluster`, checks filters and
+//! constraints (`restrictions`), and visits the agents with newly freed resources. `consistency`
+//! verifies this in tests, and `explain` exposes it to operators.
 
 mod cluster;
 mod consistency;
@@ -109,6 +110,12 @@ impl Allocation {
         self.ask_for_run(cx, DurationMs::ZERO);
     }
 
+    /// Requests a run because a filter on this agent has expired.
+    pub fn filter_expired(&mut self, cx: &mut StepContext<'_>, agent: &AgentId) {
+        self.mirror.allocator.wake(agent);
+        self.mark_dirty(cx, agent);
+    }
+
     /// Requests a slightly delayed run, because more resources are likely to be freed on this agent
     /// soon and one combined offer saves calls.
     pub fn gather(&mut self, cx: &mut StepContext<'_>, agent: &AgentId) {
@@ -176,7 +183,7 @@ impl LeaderState {
         self.offer(cx, grants);
     }
 
-    /// Runs the periodic allocation over all agents, together with other periodic work.
+    /// Runs the periodic allocation, together with other periodic work.
     pub(crate) fn allocate_all(&mut self, cx: &mut StepContext<'_>) {
         self.sweep(cx);
         let grants = self.allocation_handler().run_at_interval(cx);

@@ -20,20 +20,21 @@ pub(super) struct Constraints {
 }
 
 impl Constraints {
-    /// Compiles a framework's constraints unless they are already cached.
-    pub fn compile(&mut self, framework: &Framework) {
+    /// Compiles a framework's constraints unless they are already cached. Returns whether they
+    /// have changed.
+    pub fn compile(&mut self, framework: &Framework) -> bool {
         let Some(constraints) = &framework.constraints else {
-            self.by_framework.remove(&framework.id);
-            return;
+            return self.by_framework.remove(&framework.id).is_some();
         };
         let compiled = self.by_framework.get(&framework.id);
         if compiled.is_some_and(|(source, _)| Arc::ptr_eq(source, constraints)) {
-            return;
+            return false;
         }
         // Constraints were validated when they were accepted. Unparsable ones exclude nothing.
         let parsed = OfferConstraints::parse(constraints).unwrap_or_default();
         self.by_framework
             .insert(framework.id.clone(), (Arc::clone(constraints), parsed));
+        true
     }
 
     pub fn forget(&mut self, framework: &FrameworkId) {

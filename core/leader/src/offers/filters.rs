@@ -62,6 +62,7 @@ pub(crate) struct Filters {
     ends: BTreeSet<(Millis, FrameworkId, Role, AgentId)>,
     /// The earliest expiry for which a timer was requested.
     wake_at: Option<Millis>,
+    revivals: u64,
 }
 
 /// Returns how long declined resources are filtered, or `None` if they are not.
@@ -84,6 +85,11 @@ impl Filters {
     /// Returns the filters for an agent.
     pub fn of_agent(&self, agent: &AgentId) -> Option<&FiltersOfAgent> {
         self.by_agent.get(agent)
+    }
+
+    /// Returns how often all filters of a framework in a role were removed.
+    pub fn revivals(&self) -> u64 {
+        self.revivals
     }
 
     /// Returns the number of filters for each role.
@@ -118,6 +124,10 @@ impl Filters {
         let of_agent = self.by_agent.entry(agent.clone()).or_default();
         let roles = of_agent.by_framework.entry(framework.clone()).or_default();
         let filters = roles.entry(role.clone()).or_default();
+        // There is usually one filter for each agent and framework.
+        if filters.is_empty() {
+            filters.reserve_exact(1);
+        }
         filters.push(Filter { refused, until });
         let count = self.by_role.get(role).copied().unwrap_or(0) + 1;
         self.by_role.insert_mut(role.clone(), count);
@@ -135,6 +145,7 @@ impl Filters {
 
     pub fn forget_role(&mut self, framework: &FrameworkId, role: &Role) {
         let party = (framework.clone(), role.clone());
+        self.revivals += u64::from(self.agents_of.contains_key(&party));
         for agent in self.agents_of.remove(&party).into_iter().flatten() {
             self.retain(&party, &agent, |_| false);
         }
@@ -247,7 +258,7 @@ impl OfferHandler<'_> {
             self.wake_for_filters(cx, next);
         }
         for agent in freed {
-            self.allocation.mark_dirty(cx, &agent);
+            self.allocation.filter_expired(cx, &agent);
         }
     }
 }

@@ -126,6 +126,23 @@ fn runs(harness: &Harness) -> f64 {
 }
 
 #[test]
+fn idle_cluster_runs_no_allocation_until_a_filter_expires() {
+    let mut harness = Harness::with(config());
+    agent(&mut harness, "a", "cpus:1;mem:64", &[], None);
+    let scheduler = harness.subscribe(in_roles(&["eng"], &[]));
+    harness.pass(10);
+    let offers = harness.offers(scheduler.session);
+    decline(&mut harness, &scheduler, &offers, 12.0);
+    harness.pass(2_000);
+    harness.take();
+    let before = runs(&harness);
+    harness.pass(8_000);
+    assert_eq!(runs(&harness), before);
+    harness.pass(2_100);
+    assert_eq!(names(&hosts(&harness, &scheduler)), ["a"]);
+}
+
+#[test]
 fn offer_constraints_exclude_agents() {
     let mut harness = Harness::new();
     agent(&mut harness, "a", "cpus:1;mem:64", &[("disk", "ssd")], None);

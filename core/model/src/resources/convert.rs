@@ -17,7 +17,12 @@ impl Resources {
     pub fn from_protos(protos: &[v1::Resource]) -> Result<Resources, ResourceError> {
         let mut result = Resources::new();
         for proto in protos {
-            result.insert(&Resource::from_proto(proto)?);
+            let entry = Resource::from_proto(proto)?;
+            if result.is_empty() && !entry.is_empty() {
+                // Every task keeps its resources, and a vector would start with space for four.
+                result.entries_mut().reserve_exact(protos.len().min(4));
+            }
+            result.insert(&entry);
         }
         result.within_bounds()
     }
