@@ -63,9 +63,10 @@ impl Entry {
         let numbers = ranges.iter().flat_map(|(begin, end)| begin..=end);
         let numbers = numbers.take(PORTS_MAX).filter_map(|n| n.try_into().ok());
         let agent_ports: Vec<u16> = numbers.collect();
-        let mappings = port_mappings(&info, task);
+        let networks = networks(task);
+        let mappings = port_mappings(&info, &networks);
         let mut addresses = match mappings.is_empty() {
-            true => container_addresses(task),
+            true => container_addresses(&networks),
             false => Vec::new(),
         };
         if addresses.is_empty() {
@@ -122,27 +123,27 @@ fn state(task: &Task, info: &TaskInfo) -> State {
 }
 
 /// The networks in the latest status that names any.
-fn networks(task: &Task) -> &[NetworkInfo] {
+fn networks(task: &Task) -> Vec<NetworkInfo> {
     let statuses = task.statuses.iter().rev();
-    let containers = statuses.filter_map(|status| status.container_status.as_ref());
-    let mut networks = containers.map(|container| &container.network_infos[..]);
+    let containers = statuses.filter_map(|status| status.whole().container_status);
+    let mut networks = containers.map(|container| container.network_infos);
     networks.find(|all| !all.is_empty()).unwrap_or_default()
 }
 
 /// The task's addresses on networks that other hosts can reach.
-fn container_addresses(task: &Task) -> Vec<String> {
+fn container_addresses(networks: &[NetworkInfo]) -> Vec<String> {
     let is_routed = |it: &&NetworkInfo| it.name.is_some() && !LOCAL_NETWORKS.contains(&it.name());
-    let networks = networks(task).iter().filter(is_routed);
+    let networks = networks.iter().filter(is_routed);
     let addresses = networks.flat_map(|network| &network.ip_addresses);
     addresses.filter_map(|it| it.ip_address.clone()).collect()
 }
 
 /// Pairs of a container port and a host port. The status comes first, because it has the ports
 /// that the agent chose for a host port of 0.
-fn port_mappings(info: &TaskInfo, task: &Task) -> Vec<(u32, u32)> {
+fn port_mappings(info: &TaskInfo, networks: &[NetworkInfo]) -> Vec<(u32, u32)> {
     let container = info.container.as_ref();
     let requested = container.into_iter().flat_map(|it| &it.network_infos);
-    let of_networks = networks(task).iter().chain(requested);
+    let of_networks = networks.iter().chain(requested);
     let of_networks = of_networks.flat_map(|network| &network.port_mappings);
     let of_docker = container.and_then(|container| container.docker.as_ref());
     let of_docker = of_docker.into_iter().flat_map(|it| &it.port_mappings);

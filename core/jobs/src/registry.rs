@@ -8,8 +8,8 @@ use caprock_model::role::is_within;
 use caprock_model::task::is_terminal;
 use caprock_model::{AgentId, FrameworkId, Millis, Quantities, Resource, Resources, Role};
 use caprock_proto::mesos::v1::framework_info::{Capability, capability};
-use caprock_proto::mesos::v1::{FrameworkInfo, TaskState, TaskStatus};
-use caprock_registry::{Agent, Registry, Task};
+use caprock_proto::mesos::v1::{FrameworkInfo, TaskState};
+use caprock_registry::{Agent, PackedStatus, Registry, Task};
 
 use crate::cluster::{self, Host, HostState, Quota};
 use crate::{Jobs, KnownTask};
@@ -48,7 +48,7 @@ pub fn tasks_of(registry: &Registry, framework: &FrameworkId) -> Vec<KnownTask> 
     };
     let known = |task: &Arc<Task>, state: TaskState| {
         let agent = registry.agent(&task.agent_id);
-        let is = |state| move |status: &&Arc<TaskStatus>| status.state() == state;
+        let is = |state| move |status: &&PackedStatus| status.state() == state;
         let running = task.statuses.iter().find(is(TaskState::TaskRunning));
         // Health checks overwrite the RUNNING status, so STARTING has the better start time.
         let starting = task.statuses.iter().find(is(TaskState::TaskStarting));
@@ -61,8 +61,7 @@ pub fn tasks_of(registry: &Registry, framework: &FrameworkId) -> Vec<KnownTask> 
                 address: agent.map_or_else(String::new, |agent| agent.address.to_string()),
             },
             state,
-            message: last
-                .and_then(|last| last.message.clone())
+            message: last.map(PackedStatus::message)
                 .unwrap_or_default(),
             launched_at: task.launched_at,
             running_since: since.map(Millis::from_seconds_f64),

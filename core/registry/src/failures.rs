@@ -92,8 +92,9 @@ impl Registry {
                 Reason::AgentRemoved | Reason::AgentRemovedByOperator
             )
         };
-        if let Some(status) = task.statuses.last().filter(|status| is_loss(status)) {
-            self.record_failure(moment, task, status);
+        let last = task.statuses.last().map(crate::PackedStatus::whole);
+        if let Some(status) = last.filter(is_loss) {
+            self.record_failure(moment, task, &status);
         }
     }
 }

@@ -89,6 +89,16 @@ impl Registry {
         })
     }
 
+    /// Returns the agents that were added, changed or removed since `earlier`, or `None` if the
+    /// changes have been evicted or `earlier` is not an earlier clone of this registry.
+    pub fn agent_changes_since(&self, earlier: &Self) -> Option<BTreeSet<AgentId>> {
+        let (now, then) = (&self.journal, &earlier.journal);
+        match Arc::ptr_eq(&now.origin, &then.origin) {
+            true => now.agents.since(then.agents.next),
+            false => None,
+        }
+    }
+
     /// Returns the active tasks that were added, changed or removed since `earlier`, or `None` if
     /// the changes have been evicted or `earlier` is not an earlier clone of this registry.
     pub fn task_changes_since(&self, earlier: &Self) -> Option<BTreeSet<(FrameworkId, TaskId)>> {

@@ -55,6 +55,7 @@ mod secrets;
 mod snapshot;
 mod task;
 mod task_info;
+mod task_status;
 mod upgrade;
 
 #[cfg(test)]
@@ -84,6 +85,7 @@ pub use removed::RemovedAgent;
 pub use snapshot::{Chunks, RestoreError};
 pub use task::{Kill, Task};
 pub use task_info::PackedTaskInfo;
+pub use task_status::PackedStatus;
 pub use upgrade::{Unsupported, to_revision};
 
 /// Position of an entry in the log.

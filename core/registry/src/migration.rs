@@ -1,5 +1,7 @@
 //! The state of a migration from Apache Mesos, and how the log marks Mesos agents.
 
+use std::sync::Arc;
+
 use caprock_proto::caprock::registry::MigrationRecord;
 use caprock_proto::caprock::registry::migration_record::Phase;
 
@@ -23,6 +25,15 @@ impl Agent {
 }
 
 impl Registry {
+    /// Iterates over the Mesos agents without visiting the others.
+    pub fn mesos_agents(&self) -> impl Iterator<Item = &Arc<Agent>> {
+        let first: Arc<str> = MESOS_REGISTRATION.into();
+        self.registrations
+            .range(first..)
+            .take_while(|(registration, _)| registration.starts_with(MESOS_REGISTRATION))
+            .filter_map(|(_, id)| self.agent(id))
+    }
+
     /// Returns the state of the migration.
     pub fn migration(&self) -> &MigrationRecord {
         &self.migration

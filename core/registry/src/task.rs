@@ -1,7 +1,5 @@
 //! The record of a task, from its accepted launch until it leaves the history of completed tasks.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use caprock_model::task::{executor_id_of, is_terminal};
 use caprock_model::{AgentId, ExecutorId, FrameworkId, Millis, Resources, TaskId};
@@ -11,6 +9,7 @@ use caprock_proto::mesos::v1::{KillPolicy, TaskInfo, TaskState, TaskStatus};
 use crate::LogIndex;
 use crate::outcome::Rejection;
 use crate::task_info::PackedTaskInfo;
+use crate::task_status::PackedStatus;
 
 /// One task.
 #[derive(Clone, Debug)]
@@ -28,7 +27,7 @@ pub struct Task {
     /// The latest state known to the agent. Resources are freed as soon as this is terminal.
     pub latest_state: TaskState,
     /// The latest status of each state, newest last, without `data`.
-    pub statuses: Vec<Arc<TaskStatus>>,
+    pub statuses: Vec<PackedStatus>,
     /// The UUID of the status last sent to the scheduler. It is empty if that status had none.
     pub status_uuid: Bytes,
     /// The log index of the launch.
@@ -89,20 +88,19 @@ impl Task {
         self.has_ended() && is_terminal(self.state)
     }
 
-    /// Adds a status to the history, replacing any earlier one with the same state. Its data, which
-    /// may be large, is dropped (Mesos: Master::updateTask).
-    pub(crate) fn observe(&mut self, mut status: TaskStatus) {
-        status.data = None;
+    /// Adds a status to the history, replacing any earlier one with the same state.
+    pub(crate) fn observe(&mut self, status: &TaskStatus) {
         self.statuses
             .retain(|earlier| earlier.state != status.state);
-        self.statuses.push(Arc::new(status));
+        self.statuses.reserve_exact(1);
+        self.statuses.push(PackedStatus::new(status));
     }
 
     /// Records a status from the agent. A terminal state never changes; a second terminal status
     /// only replaces the UUID so that its acknowledgement counts.
     pub(crate) fn record(
         &mut self,
-        status: TaskStatus,
+        status: &TaskStatus,
         state: TaskState,
         latest_state: TaskState,
     ) -> Result<(), Rejection> {
@@ -110,14 +108,14 @@ impl Task {
             if !is_terminal(state) {
                 return Err(Rejection::TaskEnded(self.id.clone(), self.state));
             }
-            self.status_uuid = status.uuid.clone().unwrap_or_default();
+            self.status_uuid = copy(status.uuid());
             if state == self.state {
                 self.observe(status);
             }
             return Ok(());
         }
         self.state = state;
-        self.status_uuid = status.uuid.clone().unwrap_or_default();
+        self.status_uuid = copy(status.uuid());
         if is_terminal(state) {
             self.latest_state = state;
         } else if !self.has_ended() {
@@ -129,7 +127,7 @@ impl Task {
 
     /// Records a master-generated terminal or lost status for the scheduler. A task that already
     /// terminated on its agent keeps that state.
-    pub(crate) fn lose(&mut self, status: TaskStatus, state: TaskState) {
+    pub(crate) fn lose(&mut self, status: &TaskStatus, state: TaskState) {
         if self.has_ended() {
             self.state = self.latest_state;
             return;
@@ -141,7 +139,7 @@ impl Task {
     }
 
     /// Records that the agent became unreachable. `latest_state` keeps its last report.
-    pub(crate) fn become_unreachable(&mut self, status: TaskStatus, state: TaskState) {
+    pub(crate) fn become_unreachable(&mut self, status: &TaskStatus, state: TaskState) {
         if self.end_was_told() {
             return;
         }
@@ -159,12 +157,12 @@ impl Task {
             // The scheduler now receives the latest state, which an earlier status's UUID must not
             // acknowledge.
             if report.state == report.latest_state {
-                self.status_uuid = report.status_uuid.clone();
+                self.status_uuid = copy(&report.status_uuid);
             }
             report
                 .statuses
                 .iter()
-                .for_each(|status| self.observe(status.clone()));
+                .for_each(|status| self.observe(status));
         }
         self.state = self.latest_state;
     }
@@ -178,7 +176,7 @@ impl Task {
             statuses: self
                 .statuses
                 .iter()
-                .map(|status| TaskStatus::clone(status))
+                .map(PackedStatus::whole)
                 .collect(),
             status_uuid: self.status_uuid.clone(),
             launch_index: self.launch_index,
@@ -213,12 +211,58 @@ impl Task {
         }
         task.state = state;
         task.latest_state = latest_state;
-        task.statuses = record.statuses.iter().cloned().map(Arc::new).collect();
-        task.status_uuid = record.status_uuid.clone();
+        task.statuses = record.statuses.iter().map(PackedStatus::new).collect();
+        task.status_uuid = copy(&record.status_uuid);
         task.launch_index = record.launch_index;
         task.launched_at = Millis(record.launched_ms);
         let policy = record.kill_policy;
         task.kill = record.kill_requested.then_some(Kill { policy });
         Ok(task)
+    }
+}
+
+/// Copies a UUID. A decoded one is a slice that keeps its whole log entry or snapshot piece
+/// allocated.
+fn copy(uuid: &[u8]) -> Bytes {
+    Bytes::copy_from_slice(uuid)
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::Message;
+
+    use super::*;
+
+    /// A large cluster has half a million tasks on every master.
+    #[test]
+    fn task_records_are_small() {
+        assert!(size_of::<Task>() <= 256, "{}", size_of::<Task>());
+        assert!(size_of::<PackedStatus>() <= 40);
+    }
+
+    #[test]
+    fn task_does_not_keep_the_buffer_that_it_was_decoded_from() {
+        let status = TaskStatus {
+            uuid: Some("uuid".into()),
+            ..TaskStatus::default()
+        };
+        let record = TaskRecord {
+            info: Some(TaskInfo {
+                data: Some("data".into()),
+                ..TaskInfo::default()
+            }),
+            status_uuid: "uuid".into(),
+            statuses: vec![status],
+            ..TaskRecord::default()
+        };
+        let buffer = Bytes::from(record.encode_to_vec());
+        let record = TaskRecord::decode(buffer.clone()).unwrap();
+        assert!(!buffer.is_unique());
+        let restored = Task::from_record(&record, "f".into(), "a".into()).unwrap();
+        let (mut updated, running) = (restored.clone(), TaskState::TaskRunning);
+        updated.record(&record.statuses[0], running, running).unwrap();
+        drop(record);
+        assert!(buffer.is_unique());
+        assert_eq!(restored.status_uuid, updated.status_uuid);
     }
 }

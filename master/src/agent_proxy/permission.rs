@@ -205,8 +205,8 @@ fn root_of(mut container: &ContainerId) -> &str {
 pub(super) fn runs_in(task: &Task, container: &str) -> bool {
     let statuses = task.statuses.iter();
     statuses
-        .filter_map(|status| status.container_status.as_ref()?.container_id.as_ref())
-        .any(|id| root_of(id) == container)
+        .filter_map(|status| status.whole().container_status?.container_id)
+        .any(|id| root_of(&id) == container)
 }
 
 fn executor_user(registry: &Registry, task: &Task, framework_user: &str) -> String {

@@ -1,8 +1,8 @@
 //! `/console/tasks`: the list, optionally of one `agent` or `framework`, and with `?id` one task.
 
 use caprock_model::{AgentId, FrameworkId};
-use caprock_proto::mesos::v1::{TaskState, TaskStatus};
-use caprock_registry::{Agent, Framework, Task};
+use caprock_proto::mesos::v1::TaskState;
+use caprock_registry::{Agent, Framework, PackedStatus, Task};
 use serde_json::{Value, json};
 
 use super::listing::{self, Key, Row};
@@ -85,7 +85,7 @@ pub(super) fn state(task: &Task) -> &'static str {
     }
 }
 
-fn time_ms(status: &TaskStatus) -> Option<i64> {
+fn time_ms(status: &PackedStatus) -> Option<i64> {
     status.timestamp.map(|seconds| (seconds * 1000.0) as i64)
 }
 
@@ -95,22 +95,24 @@ impl TaskRow<'_> {
         Some(&agent.info.hostname)
     }
 
-    fn message(&self) -> &str {
-        self.task.statuses.last().map_or("", |it| it.message())
+    fn message(&self) -> String {
+        let last = self.task.statuses.last();
+        last.map(PackedStatus::message).unwrap_or_default()
     }
 
     pub fn ended_ms(&self) -> Option<i64> {
         let last = self.task.statuses.last();
         last.filter(|_| self.task.has_ended())
-            .and_then(|it| time_ms(it))
+            .and_then(time_ms)
     }
 
     fn detail(&self) -> Value {
         let task = self.task;
         let info = task.info.without_resources();
-        let history = task.statuses.iter().map(|status| {
+        let history = task.statuses.iter().map(|packed| {
+            let status = packed.whole();
             json!({
-                "time_ms": time_ms(status),
+                "time_ms": time_ms(packed),
                 "state": status.state().as_str_name(),
                 "reason": status.reason.map(|_| status.reason().as_str_name()),
                 "healthy": status.healthy,
@@ -118,7 +120,7 @@ impl TaskRow<'_> {
             })
         });
         let mut statuses = task.statuses.iter().rev();
-        let container = statuses.find_map(|it| it.container_status.as_ref()?.container_id.as_ref());
+        let container = statuses.find_map(|it| it.whole().container_status?.container_id);
         let run = container.map_or("latest".to_owned(), |own| match &own.parent {
             Some(pod) => format!("{}/containers/{}", pod.value, own.value),
             None => own.value.clone(),
@@ -195,7 +197,7 @@ impl Row for TaskRow<'_> {
             &self.task.info.name(),
             &self.framework.info.name,
             self.hostname().unwrap_or_default(),
-            self.message(),
+            &self.message(),
         ]
         .join(" ")
     }
@@ -213,7 +215,8 @@ impl Row for TaskRow<'_> {
 
     fn to_json(&self) -> Value {
         let task = self.task;
-        let message = self.message().lines().next().unwrap_or_default();
+        let message = self.message();
+        let message = message.lines().next().unwrap_or_default();
         let message = match message.char_indices().nth(MESSAGE_CHARS_MAX) {
             Some((end, _)) => format!("{}…", &message[..end]),
             None => message.to_owned(),

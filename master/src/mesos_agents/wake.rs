@@ -71,8 +71,8 @@ fn missing(agents: &MesosAgents, own_address: &str) -> Vec<(Arc<Agent>, Duration
         false => (leads && !view.connected_agents.contains_key(&agent.id)).then_some(DELAY),
     };
     let candidates = registry
-        .agents()
-        .filter(|it| it.is_mesos() && it.is_reachable());
+        .mesos_agents()
+        .filter(|it| it.is_reachable());
     candidates
         .filter_map(|it| Some((Arc::clone(it), delay_of(it)?)))
         .collect()

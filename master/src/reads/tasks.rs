@@ -5,7 +5,7 @@ use std::sync::Arc;
 use caprock_model::secrets::redacted;
 use caprock_proto::mesos::v1::master::response::GetTasks;
 use caprock_proto::mesos::v1::{self, TaskState};
-use caprock_registry::{Framework, Task};
+use caprock_registry::{Framework, PackedStatus, Task};
 
 use super::Snapshot;
 
@@ -66,7 +66,7 @@ pub fn task(task: &Task) -> v1::Task {
         statuses: task
             .statuses
             .iter()
-            .map(|status| (**status).clone())
+            .map(PackedStatus::whole)
             .collect(),
         status_update_state: (!task.statuses.is_empty()).then_some(task.state as i32),
         status_update_uuid: (!task.status_uuid.is_empty()).then(|| task.status_uuid.clone()),

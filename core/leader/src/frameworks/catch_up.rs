@@ -229,6 +229,7 @@ impl<'a> Comparison<'a> {
         let last = newest.next();
         let is_last_final = last.is_some_and(|last| last.state() == task.state);
         let previous = if is_last_final { newest.next() } else { last };
+        let previous = previous.map(|it| it.whole());
         // An agent has at most one unacknowledged update of a task in flight.
         if let Some(status) = previous.filter(|it| it.uuid.is_some() && it.state() != known)
             && known != TaskState::TaskUnreachable
@@ -236,18 +237,18 @@ impl<'a> Comparison<'a> {
             self.resend(task, status);
         }
         match last.filter(|_| is_last_final) {
-            Some(status) => self.resend(task, status),
+            Some(status) => self.resend(task, status.whole()),
             None => self.report(task, task.state, Reason::Reconciliation, LATEST_STATE),
         }
     }
 
     /// Sends a recorded status. Without a UUID the scheduler does not acknowledge it.
-    fn resend(&mut self, task: &Task, status: &TaskStatus) {
+    fn resend(&mut self, task: &Task, status: TaskStatus) {
         self.events.push(event::update(TaskStatus {
             uuid: None,
             agent_id: Some(task.agent_id.to_proto()),
             executor_id: Some(task.executor_id.to_proto()),
-            ..status.clone()
+            ..status
         }));
     }
 
@@ -296,6 +297,7 @@ impl<'a> Comparison<'a> {
             let agent = view.agents.get(task.agent_id.as_str());
             let reported = agent.and_then(|agent| agent.unreachable_ms);
             let outage = last_outage(task);
+            let had_outage = outage.is_some();
             let missed_outage = outage.filter(|(at, _)| Some(*at) != reported);
             if let Some((_, status)) = missed_outage
                 && view.has_baseline
@@ -314,7 +316,7 @@ impl<'a> Comparison<'a> {
                 None => view.has_baseline && !is_terminal(task.state),
             };
             if is_stale {
-                changed.push((task, outage.is_some()));
+                changed.push((task, had_outage));
             }
         }
         let failures = interrupted.into_iter().map(event::agent_failure);
@@ -520,7 +522,8 @@ pub(crate) const RETURNED: &str = "Unreachable agent re-reregistered";
 const LATEST_STATE: &str = "Reconciliation: Latest task state";
 
 /// When the agent of a task last became unreachable, and the status that reported it.
-fn last_outage(task: &Task) -> Option<(i64, &TaskStatus)> {
-    let mut statuses = task.statuses.iter().rev();
-    statuses.find_map(|it| Some((Millis::from(it.unreachable_time.as_ref()?).0, &**it)))
+fn last_outage(task: &Task) -> Option<(i64, TaskStatus)> {
+    let status = task.statuses.iter().rfind(|it| it.has_unreachable_time)?;
+    let status = status.whole();
+    Some((Millis::from(status.unreachable_time.as_ref()?).0, status))
 }

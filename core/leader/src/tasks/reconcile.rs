@@ -134,10 +134,11 @@ fn latest_status(cx: &StepContext<'_>, task: &Task) -> TaskStatus {
     let Some(last) = task.statuses.last() else {
         return status;
     };
+    let last = last.whole();
     TaskStatus {
         healthy: last.healthy,
         check_status: last.check_status,
-        container_status: last.container_status.clone(),
+        container_status: last.container_status,
         ..status
     }
 }

@@ -98,7 +98,7 @@ pub(super) fn mark_unreachable(
         };
         let capabilities = registry.capabilities(framework_id);
         let status = loss.status(&task, capabilities);
-        Arc::make_mut(&mut task).become_unreachable(status, loss.state_for(capabilities));
+        Arc::make_mut(&mut task).become_unreachable(&status, loss.state_for(capabilities));
         registry.record_loss(moment, &task);
         tasks.push(task.clone());
         registry.add_unreachable_task(task, now);

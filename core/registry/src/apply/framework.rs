@@ -205,7 +205,7 @@ impl Registry {
         let mut task = self.take_any_task(framework_id, task_id)?;
         let capabilities = self.capabilities(framework_id);
         let status = loss.status(&task, capabilities);
-        Arc::make_mut(&mut task).lose(status, loss.state_for(capabilities));
+        Arc::make_mut(&mut task).lose(&status, loss.state_for(capabilities));
         self.add_completed_task(task.clone());
         Some(task)
     }

@@ -59,7 +59,7 @@ fn record_update(
     }
     let before = task.clone();
     let mut after = Task::clone(task);
-    after.record(status.clone(), state, latest_state)?;
+    after.record(status, state, latest_state)?;
     let frees = after.has_ended() && !before.has_ended();
     let ends = is_terminal(state) && after.status_uuid.is_empty();
     if after.end_was_told() && !before.end_was_told() {

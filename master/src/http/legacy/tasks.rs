@@ -82,7 +82,7 @@ pub fn task(o: &mut Object<'_>, task: &Task) {
     }
     let role = task.resources.allocation_role();
     o.optional("role", role.as_ref().map(|role| role.as_str()));
-    o.list("statuses", &task.statuses, |o, one| status(o, one));
+    o.list("statuses", &task.statuses, |o, one| status(o, &one.whole()));
     let command = info.command.as_ref();
     o.optional("user", command.and_then(|command| command.user.as_ref()));
     o.optional("labels", info.labels.as_ref().map(|list| &list.labels));

@@ -8,7 +8,7 @@ use caprock_model::{AgentId, FrameworkId, TaskId};
 use caprock_proto::caprock::registry::{RecordUpdates, accept_step, entry::Command};
 use caprock_proto::mesos::v1::master::{Event, event};
 use caprock_proto::mesos::v1::{self, TaskStatus};
-use caprock_registry::{Framework, Task};
+use caprock_registry::{Framework, PackedStatus, Task};
 
 use crate::acl::Viewer;
 use crate::change::Change;
@@ -163,7 +163,7 @@ impl Maker<'_> {
             let ended = find_task(framework, task_id)?;
             updated(
                 ended,
-                ended.statuses.last().map(|status| (**status).clone()),
+                ended.statuses.last().map(PackedStatus::whole),
             )
         });
         now.collect()
@@ -211,7 +211,7 @@ impl Maker<'_> {
                 .chain(before.unreachable_tasks.keys())
                 .filter_map(|task_id| find_task(completed, task_id))
                 .filter_map(|task| {
-                    updated(task, task.statuses.last().map(|status| (**status).clone()))
+                    updated(task, task.statuses.last().map(PackedStatus::whole))
                 })
                 .collect(),
             None => Vec::new(),
@@ -251,7 +251,7 @@ impl Maker<'_> {
             let task = find_task(self.change.after.framework(&framework_id)?, &task_id)?;
             let before = self.change.before.framework(&framework_id);
             let before = before.and_then(|framework| find_task(framework, &task_id));
-            let recorded = |task: &Task| task.statuses.iter().any(|s| s.uuid == status.uuid);
+            let recorded = |task: &Task| task.statuses.iter().any(|s| s.whole().uuid == status.uuid);
             // The status is a duplicate from the agent, or was ignored.
             if !recorded(task) || before.is_some_and(|task| recorded(task)) {
                 return None;

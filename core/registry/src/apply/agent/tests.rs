@@ -101,7 +101,7 @@ fn unreachable_tasks_are_stored_separately_and_use_no_resources() {
     assert!(cluster.framework("f2").used.is_empty());
     let task = unreachable_task(&cluster, "f1", "t1");
     assert_eq!((task.state, task.latest_state), (UNREACHABLE, RUNNING));
-    let last = task.statuses.last().unwrap();
+    let last = task.statuses.last().unwrap().whole();
     assert_eq!(last.message(), "health check timed out");
     assert_eq!(last.reason(), Reason::AgentRemoved);
     assert_eq!(last.unreachable_time, Some(cluster.now().to_proto()));
@@ -153,12 +153,12 @@ fn gone_agent_completes_its_tasks_and_cannot_return() {
     let tasks = ended(cluster.apply(remove_agent("a1", Removal::Gone)));
     assert_eq!(tasks[0].state, TaskState::TaskGoneByOperator);
     assert_eq!(
-        tasks[0].statuses.last().unwrap().reason(),
+        tasks[0].statuses.last().unwrap().whole().reason(),
         Reason::AgentRemovedByOperator
     );
     assert_eq!(tasks[1].state, LOST);
     assert_eq!(
-        tasks[1].statuses.last().unwrap().reason(),
+        tasks[1].statuses.last().unwrap().whole().reason(),
         Reason::AgentRemoved
     );
     assert!(cluster.registry.agent(&agent_id("a1")).is_none());
@@ -186,7 +186,7 @@ fn tasks_of_an_unregistered_agent_are_lost_for_all_frameworks() {
     let mut cluster = Cluster::with_running_task();
     let tasks = ended(cluster.apply(remove_agent("a1", Removal::Unregistered)));
     assert_eq!(tasks[0].state, LOST);
-    let message = tasks[0].statuses.last().unwrap().message().to_owned();
+    let message = tasks[0].statuses.last().unwrap().message();
     assert_eq!(message, "Agent a1.example removed: the agent unregistered");
 }
 

@@ -167,7 +167,7 @@ fn a_removed_framework_frees_everything_and_its_id_is_remembered() {
         .collect();
     let killed = TaskState::TaskKilled;
     assert_eq!(states, [("t0", killed), ("t1", killed), ("t2", FINISHED)]);
-    let status = tasks[1].statuses.last().unwrap();
+    let status = tasks[1].statuses.last().unwrap().whole();
     assert_eq!(status.message(), "Framework f1 removed");
     assert_eq!(status.reason(), Reason::FrameworkRemoved);
     for agent in ["a1", "a2"] {

@@ -40,7 +40,7 @@ fn one_status_per_state_is_kept_without_its_data() {
     let statuses = &cluster.task("t1").unwrap().statuses;
     assert_eq!(statuses.len(), 1);
     assert_eq!(
-        (statuses[0].healthy, &statuses[0].data),
+        (statuses[0].healthy, &statuses[0].whole().data),
         (Some(true), &None)
     );
 }
