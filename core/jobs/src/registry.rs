@@ -86,6 +86,8 @@ pub fn tasks_of(registry: &Registry, framework: &FrameworkId) -> Vec<KnownTask> 
 #[derive(Debug, Default)]
 pub struct AgentTracker {
     known: BTreeMap<AgentId, (Arc<Agent>, Option<Millis>)>,
+    /// The cluster at the last refresh.
+    seen: Option<(Registry, LeaderView)>,
 }
 
 impl AgentTracker {
@@ -97,30 +99,42 @@ impl AgentTracker {
         now: Millis,
     ) {
         let framework = FrameworkId::from(jobs.framework_id());
+        let ids = self.changed(registry, view).unwrap_or_else(|| {
+            let removed = self.known.keys().filter(|id| registry.agent(id).is_none());
+            let present = registry.agents().map(|agent| &agent.id);
+            present.chain(removed).cloned().collect()
+        });
         let mut changes = Vec::new();
-        for agent in registry.agents() {
-            let known = self.known.get(&agent.id);
+        for id in ids {
+            let Some(agent) = registry.agent(&id) else {
+                changes.extend(self.known.remove(&id).map(|_| (id.to_string(), None)));
+                continue;
+            };
+            let known = self.known.get(&id);
             let silent_since = silent_since(agent, view, now)
                 .map(|since| known.and_then(|(_, known)| *known).unwrap_or(since));
             if known.is_some_and(|(old, since)| Arc::ptr_eq(old, agent) && *since == silent_since) {
                 continue;
             }
             let host = host(agent, &framework, jobs.default_role(), silent_since);
-            changes.push((agent.id.to_string(), Some(host)));
-            let entry = (Arc::clone(agent), silent_since);
-            self.known.insert(agent.id.clone(), entry);
+            changes.push((id.to_string(), Some(host)));
+            self.known.insert(id, (Arc::clone(agent), silent_since));
         }
-        if self.known.len() > registry.agents().len() {
-            self.known.retain(|id, _| {
-                let exists = registry.agent(id).is_some();
-                changes.extend((!exists).then(|| (id.to_string(), None)));
-                exists
-            });
-        }
+        self.seen = Some((registry.clone(), view.clone()));
         jobs.update_hosts(changes);
         let roles = jobs.known_roles();
         let quotas: Vec<Quota> = roles.map(|it| quota(registry, &framework, it)).collect();
         jobs.set_quotas(quotas);
+    }
+
+    /// Returns the agents that have changed since the last refresh, or `None` if any may have.
+    fn changed(&self, registry: &Registry, view: &LeaderView) -> Option<Vec<AgentId>> {
+        let (earlier, before) = self.seen.as_ref()?;
+        let has_same_contacts = view.connected_agents.ptr_eq(&before.connected_agents)
+            && view.silent_agents == before.silent_agents
+            && view.mass_loss == before.mass_loss;
+        let changed = registry.agent_changes_since(earlier)?;
+        has_same_contacts.then(|| changed.into_iter().collect())
     }
 }
 
