@@ -11,13 +11,14 @@ const DELAY_MS: i64 = 2;
 const SLICE: usize = 100;
 const PAUSE: DurationMs = DurationMs(10);
 
-/// Rounds over all agent streams, in slices.
+/// One round over all agent streams after each change of leader, in slices. A new stream is
+/// notified when it opens, so an unchanged leader is not announced again.
 #[derive(Debug)]
 pub struct Announcements {
-    /// The interval between rounds.
+    /// The longest delay before a round.
     interval: DurationMs,
-    /// When the next slice is due.
-    pub at: Millis,
+    /// When the next slice is due, or `None` if the round has finished.
+    pub at: Option<Millis>,
     /// The first stream of the next slice.
     pub from: AgentSessionId,
 }
@@ -26,7 +27,7 @@ impl Announcements {
     pub fn new(interval: DurationMs) -> Self {
         Self {
             interval,
-            at: Millis::default(),
+            at: Some(Millis::default()),
             from: AgentSessionId(0),
         }
     }
@@ -34,8 +35,13 @@ impl Announcements {
     /// Restarts the round to announce a new leader to all agents.
     pub fn restart(&mut self, now: Millis, agents: usize) {
         let agents = i64::try_from(agents).unwrap_or_default();
-        self.at = now + DurationMs(agents * DELAY_MS).min(self.interval);
+        self.at = Some(now + DurationMs(agents * DELAY_MS).min(self.interval));
         self.from = AgentSessionId(0);
+    }
+
+    /// Delays the next slice.
+    pub fn postpone(&mut self, now: Millis) {
+        self.at = Some(now + self.interval);
     }
 
     /// Returns the streams, starting at `from`, to notify now.
@@ -46,8 +52,8 @@ impl Announcements {
     ) -> Vec<AgentSessionId> {
         let slice = sessions.by_ref().take(SLICE).collect();
         (self.at, self.from) = match sessions.next() {
-            Some(next) => (now + PAUSE, next),
-            None => (now + self.interval, AgentSessionId(0)),
+            Some(next) => (Some(now + PAUSE), next),
+            None => (None, AgentSessionId(0)),
         };
         slice
     }
@@ -58,24 +64,19 @@ mod tests {
     use super::*;
 
     fn next(announcements: &mut Announcements) -> (i64, u64, usize) {
-        let now = announcements.at;
+        let now = announcements.at.unwrap();
         let sessions = (announcements.from.0..250).map(AgentSessionId);
         let slice = announcements.slice(now, sessions);
         (now.0, slice[0].0, slice.len())
     }
 
     #[test]
-    fn each_agent_is_notified_once_per_round_and_again_for_a_new_leader() {
+    fn each_agent_is_notified_once_for_each_leader() {
         let mut announcements = Announcements::new(DurationMs(15_000));
         announcements.restart(Millis(0), 250);
-        let told = [(); 4].map(|()| next(&mut announcements));
-        let expected = [
-            (500, 0, 100),
-            (510, 100, 100),
-            (520, 200, 50),
-            (15_520, 0, 100),
-        ];
-        assert_eq!(told, expected);
+        let told = [(); 3].map(|()| next(&mut announcements));
+        assert_eq!(told, [(500, 0, 100), (510, 100, 100), (520, 200, 50)]);
+        assert_eq!(announcements.at, None);
         announcements.restart(Millis(15_525), 250);
         assert_eq!(next(&mut announcements), (16_025, 0, 100));
     }

@@ -149,8 +149,8 @@ impl Driver {
     async fn wait(&mut self) -> Wakeup {
         let now = clock::now();
         let timer = self.timers.next_at().map(|at| until(now, at));
-        let reannounce = until(now, self.announcements.at);
-        let following = self.term.is_none() && self.agents.len() > 0;
+        let announce = self.announcements.at.map(|at| until(now, at));
+        let announces = announce.is_some() && self.term.is_none() && self.agents.len() > 0;
         tokio::select! {
             biased;
             changed = self.leadership.changed() => match changed {
@@ -162,7 +162,7 @@ impl Driver {
             Some(session) = self.closed.recv() => Wakeup::Closed(session),
             () = sleep(timer.unwrap_or_default()), if timer.is_some() => Wakeup::Timer,
             command = self.commands.recv() => command.map_or(Wakeup::Stop, Wakeup::Command),
-            () = tokio::time::sleep(reannounce), if following => Wakeup::Reannounce,
+            () = sleep(announce.unwrap_or_default()), if announces => Wakeup::Reannounce,
         }
     }
 
@@ -568,6 +568,10 @@ impl Driver {
     }
 
     fn announce_leader(&mut self) {
+        // Agents do not follow a member that cannot name its cluster yet.
+        if self.published.registry().cluster_id().is_none() {
+            return self.announcements.postpone(clock::now());
+        }
         let sessions = self.agents.sessions_from(self.announcements.from);
         let slice = self.announcements.slice(clock::now(), sessions);
         let (stamp, standing) = (self.stamp(), self.leader_notice());

@@ -231,9 +231,8 @@ impl DriverHandle {
     pub async fn agent_message(
         &self,
         session: AgentSessionId,
-        message: from_agent::Message,
+        message: Box<from_agent::Message>,
     ) -> bool {
-        let message = Box::new(message);
         self.commands
             .send(Command::AgentMessage { session, message })
             .await

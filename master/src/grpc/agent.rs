@@ -11,8 +11,7 @@ use caprock_proto::caprock::session::mesos_agent_session_server::MesosAgentSessi
 use caprock_proto::caprock::session::{FromAgent, FromMaster, from_agent};
 use caprock_registry::{IMPORTED_REGISTRATION, MESOS_REGISTRATION, MIGRATION_REVISION};
 use caprock_tls::Peer;
-use futures::Stream;
-use futures::StreamExt;
+use futures::{Stream, StreamExt, TryStreamExt};
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
@@ -128,25 +127,25 @@ async fn read(
     origin: Origin,
     session: AgentSessionId,
     mut ended: oneshot::Receiver<()>,
-    mut from_agent: Streaming<FromAgent>,
+    from_agent: Streaming<FromAgent>,
 ) {
+    // Box immediately, because this future would reserve space for each message that it holds.
+    let mut messages = from_agent.map_ok(|received| received.message.map(Box::new));
     let peer = &origin.peer;
     loop {
         let received = tokio::select! {
             _ = &mut ended => return,
-            received = from_agent.message() => received,
+            received = messages.try_next() => received,
         };
         match received {
-            Ok(Some(FromAgent {
-                message: Some(mut message),
-            })) => {
+            Ok(Some(Some(mut message))) => {
                 // The driver closes the session when it is notified that the stream has ended.
                 if access::check_agent(&master, peer.as_ref(), agent_id(&message)).is_err()
                     || !is_of_kind(&message, origin.is_mesos)
                 {
                     break;
                 }
-                if let from_agent::Message::Attach(attach) = &mut message {
+                if let from_agent::Message::Attach(attach) = &mut *message {
                     attach.certified_id = certified_id(&master, peer.as_ref());
                     crate::secrets::disown_references(&master.published.registry(), attach);
                 }
@@ -159,7 +158,7 @@ async fn read(
                 }
             }
             // A message of a newer agent that this master does not know.
-            Ok(Some(FromAgent { message: None })) => {}
+            Ok(Some(None)) => {}
             Ok(None) => break,
             Err(status) => {
                 tracing::debug!(?session, %status, "agent stream failed");
@@ -230,4 +229,20 @@ fn count(master: &Master, message: &from_agent::Message) {
         _ => return,
     };
     master.requests.received(metric);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn size_of_future<A, B, C, D, E, F>(_: impl Fn(A, B, C, D, E) -> F) -> usize {
+        size_of::<F>()
+    }
+
+    /// Every master has one reader for each agent.
+    #[test]
+    fn reader_of_a_session_is_small() {
+        let bytes = size_of_future(read);
+        assert!(bytes <= 2_048, "{bytes}");
+    }
 }
