@@ -3,9 +3,10 @@
 //! [`wall`], which follows such steps.
 
 use std::sync::OnceLock;
-use std::time::{Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use caprock_model::{DurationMs, Millis};
+use rustix::time::{ClockId, clock_gettime};
 
 /// The steady clock: the system time when the process started, plus the time elapsed since.
 pub fn now() -> Millis {
@@ -17,6 +18,11 @@ pub fn now() -> Millis {
 /// The system clock. It can jump in both directions, so it must not be used for timeouts.
 pub fn wall() -> Millis {
     millis(SystemTime::now())
+}
+
+/// The CPU time that all threads of this process have used.
+pub fn cpu_time() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default()
 }
 
 /// A system time in milliseconds since 1970.

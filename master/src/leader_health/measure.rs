@@ -5,9 +5,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use caprock_raft_store::Latencies;
+use caprock_process::clock;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
+use super::delays::{Delays, Moment};
 use super::policy::Reading;
 use crate::driver::DriverHandle;
 use crate::machine::RegistryStore;
@@ -19,7 +20,7 @@ const TICK: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub struct Health {
     start: Instant,
-    loop_delays: Mutex<Latencies>,
+    loop_delays: Mutex<Delays>,
     transfers: AtomicU64,
     stays: AtomicU64,
 }
@@ -41,7 +42,14 @@ impl Health {
         self.start.elapsed()
     }
 
-    fn loop_delays(&self) -> MutexGuard<'_, Latencies> {
+    fn moment(&self) -> Moment {
+        Moment {
+            at: self.now(),
+            cpu: clock::cpu_time(),
+        }
+    }
+
+    fn loop_delays(&self) -> MutexGuard<'_, Delays> {
         self.loop_delays
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
@@ -52,6 +60,14 @@ impl Health {
         Reading {
             fsync: store.fsync_p99(),
             loop_delay: self.loop_delays().p99(self.now()),
+        }
+    }
+
+    /// Returns the measurements without the delay that this member's own work explains.
+    pub(super) fn reading_of_stalls(&self, store: &RegistryStore) -> Reading {
+        Reading {
+            fsync: store.fsync_p99(),
+            loop_delay: self.loop_delays().stall_p99(self.moment()),
         }
     }
 
@@ -80,16 +96,18 @@ pub async fn probe(health: Arc<Health>, driver: DriverHandle, store: RegistrySto
     let mut ticks = interval(TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        let due = ticks.tick().await;
+        // The tick itself is late if other tasks keep the runtime busy.
+        let cpu = clock::cpu_time();
+        let at = ticks.tick().await.duration_since(health.start);
         let held = is_held(&store);
-        health.loop_delays().begin(due.duration_since(health.start));
+        health.loop_delays().begin(Moment { at, cpu });
         if !driver.probe().await {
             return;
         }
         // A leader without its lease pauses deliberately.
         match held || is_held(&store) {
             true => health.loop_delays().discard(),
-            false => health.loop_delays().end(health.now()),
+            false => health.loop_delays().end(health.moment()),
         }
     }
 }

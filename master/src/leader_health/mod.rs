@@ -6,8 +6,9 @@
 //!   driver: delay of each probe ─┴► Reading ──► policy ──► ask the others ──► policy ──► transfer
 //! ```
 //!
-//! Reading order: `policy` (decides, without I/O), `measure`, `monitor` (acts).
+//! Reading order: `policy` and `delays` (decide, without I/O), `measure`, `monitor` (acts).
 
+mod delays;
 mod measure;
 mod monitor;
 mod policy;

@@ -24,7 +24,7 @@ pub async fn monitor(master: Arc<Master>, limits: Limits) {
     let mut policy = Policy::new(limits);
     loop {
         tokio::time::sleep(TICK).await;
-        let reading = master.health.reading(&master.store);
+        let reading = master.health.reading_of_stalls(&master.store);
         let now = master.health.now();
         let Some(cause) = policy.check(now, master.is_serving(), reading) else {
             continue;
