@@ -26,7 +26,7 @@ use calls::{Caller, Outcome};
 /// The maximum number of offers held for future launches. Further ones are declined.
 const OFFERS_HELD: usize = 100;
 /// The filter duration for unwanted offers.
-pub const REFUSAL: Duration = Duration::from_secs(10);
+const REFUSAL: Duration = Duration::from_secs(10);
 const REFUSAL_AT_REST: Duration = Duration::from_secs(3_600);
 /// Steady tasks per ACCEPT, so that they spread over the agents.
 const BATCH_MAX: usize = 10;

@@ -101,7 +101,6 @@ impl Options {
         );
         anyhow::ensure!(self.frameworks > 0, "at least one framework is needed");
         anyhow::ensure!(self.gateways > 0, "at least one gateway is needed");
-        anyhow::ensure!(self.kills > 0, "at least one kill is needed");
         anyhow::ensure!(
             self.tls != Mode::Require,
             "simulated agents have no certificates: --tls must be allow or off"

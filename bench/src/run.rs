@@ -15,7 +15,7 @@ use crate::cluster::{Cluster, MASTERS};
 use crate::framework::{self, AuditResult, Handle, Order, Plan};
 use crate::port::Port;
 use crate::report::{Counts, Report, Round};
-use crate::start::Start;
+use crate::start::{self, Start};
 use crate::steps::{self, Steps};
 use crate::threads::Threads;
 use crate::watch::Marks;
@@ -30,6 +30,8 @@ const CPUS_PER_AGENT: f64 = 8.0;
 const FILES_SPARE: u64 = 500;
 /// The number of declined offers that still counts as idle, because occasional launches move a few.
 const DECLINED_AT_REST: u64 = 200;
+/// The period in which declined offers are counted.
+const QUIET: Duration = Duration::from_secs(5);
 /// The interval between progress messages during a slow start.
 const TELL: Duration = Duration::from_secs(5);
 
@@ -125,11 +127,21 @@ impl Bench {
         bench.wait_until_running().await?;
         bench.audit().await?;
         bench.wait_until_answered().await?;
+        let mut span = start::SPAN;
         if bench.options.rests {
             bench.wait_until_at_rest().await?;
+            span = start::SPAN_AT_REST;
         }
         let leader = bench.cluster.leader().await?;
-        bench.start.watch(&bench.cluster.masters, leader).await?;
+        bench
+            .start
+            .watch(&bench.cluster.masters, leader, span)
+            .await?;
+        let idle = bench.start;
+        bench.say(&format!(
+            "leader {:.0} MB, follower {:.0} MB, CPU of the masters {:.1} %",
+            idle.leader_mb, idle.follower_mb, idle.cpu_percent
+        ));
         Ok(bench)
     }
 
@@ -232,7 +244,7 @@ impl Bench {
         loop {
             self.say("waiting for offers to settle");
             let before = declined();
-            tokio::time::sleep(framework::REFUSAL).await;
+            tokio::time::sleep(QUIET).await;
             if declined() - before <= DECLINED_AT_REST {
                 return Ok(());
             }

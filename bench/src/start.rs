@@ -6,8 +6,10 @@ use anyhow::Result;
 use caprock_local_cluster::Process;
 use serde::Serialize;
 
-/// How long the masters are sampled.
-const SPAN: Duration = Duration::from_secs(3);
+/// How long the masters are sampled for `caprock bench scale`. It includes one round of agent pings.
+pub(crate) const SPAN_AT_REST: Duration = Duration::from_secs(15);
+/// How long they are sampled otherwise.
+pub(crate) const SPAN: Duration = Duration::from_secs(3);
 
 /// The startup time and the idle resource usage.
 #[derive(Debug, Clone, Copy, Default, Serialize)]
@@ -22,14 +24,19 @@ pub struct Start {
 }
 
 impl Start {
-    pub(crate) async fn watch(&mut self, masters: &[Process], leader: usize) -> Result<()> {
+    pub(crate) async fn watch(
+        &mut self,
+        masters: &[Process],
+        leader: usize,
+        span: Duration,
+    ) -> Result<()> {
         let used = || -> Result<f64> {
             let all = masters.iter().map(|master| Ok(master.usage()?.cpu_seconds));
             all.sum()
         };
         let before = used()?;
-        tokio::time::sleep(SPAN).await;
-        self.cpu_percent = (used()? - before) / SPAN.as_secs_f64() * 100.0;
+        tokio::time::sleep(span).await;
+        self.cpu_percent = (used()? - before) / span.as_secs_f64() * 100.0;
         for (place, master) in masters.iter().enumerate() {
             let resident = master.usage()?.resident_mb;
             match place == leader {

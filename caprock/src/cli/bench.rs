@@ -53,7 +53,7 @@ pub struct ScaleFlags {
     /// Number of long-running tasks on each agent
     #[arg(long, default_value_t = 10)]
     pub tasks_per_agent: usize,
-    /// Number of times to kill the leader at each size
+    /// Number of times to kill the leader at each size; 0 measures only the idle cluster
     #[arg(long, default_value_t = 3)]
     pub kills: usize,
     /// Write the results as JSON to this file

@@ -61,8 +61,7 @@ pub fn tasks_of(registry: &Registry, framework: &FrameworkId) -> Vec<KnownTask> 
                 address: agent.map_or_else(String::new, |agent| agent.address.to_string()),
             },
             state,
-            message: last.map(PackedStatus::message)
-                .unwrap_or_default(),
+            message: last.map(PackedStatus::message).unwrap_or_default(),
             launched_at: task.launched_at,
             running_since: since.map(Millis::from_seconds_f64),
             healthy: last.and_then(|last| last.healthy),

@@ -173,11 +173,7 @@ impl Task {
             framework_id: self.framework_id.to_string(),
             state: self.state.into(),
             latest_state: self.latest_state.into(),
-            statuses: self
-                .statuses
-                .iter()
-                .map(PackedStatus::whole)
-                .collect(),
+            statuses: self.statuses.iter().map(PackedStatus::whole).collect(),
             status_uuid: self.status_uuid.clone(),
             launch_index: self.launch_index,
             launched_ms: self.launched_at.0,
@@ -260,7 +256,9 @@ mod tests {
         assert!(!buffer.is_unique());
         let restored = Task::from_record(&record, "f".into(), "a".into()).unwrap();
         let (mut updated, running) = (restored.clone(), TaskState::TaskRunning);
-        updated.record(&record.statuses[0], running, running).unwrap();
+        updated
+            .record(&record.statuses[0], running, running)
+            .unwrap();
         drop(record);
         assert!(buffer.is_unique());
         assert_eq!(restored.status_uuid, updated.status_uuid);

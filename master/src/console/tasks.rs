@@ -102,8 +102,7 @@ impl TaskRow<'_> {
 
     pub fn ended_ms(&self) -> Option<i64> {
         let last = self.task.statuses.last();
-        last.filter(|_| self.task.has_ended())
-            .and_then(time_ms)
+        last.filter(|_| self.task.has_ended()).and_then(time_ms)
     }
 
     fn detail(&self) -> Value {

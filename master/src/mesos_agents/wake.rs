@@ -70,9 +70,7 @@ fn missing(agents: &MesosAgents, own_address: &str) -> Vec<(Arc<Agent>, Duration
         true => (leads && migration.phase() != Phase::Imported).then_some(DELAY),
         false => (leads && !view.connected_agents.contains_key(&agent.id)).then_some(DELAY),
     };
-    let candidates = registry
-        .mesos_agents()
-        .filter(|it| it.is_reachable());
+    let candidates = registry.mesos_agents().filter(|it| it.is_reachable());
     candidates
         .filter_map(|it| Some((Arc::clone(it), delay_of(it)?)))
         .collect()

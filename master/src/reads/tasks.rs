@@ -63,11 +63,7 @@ pub fn task(task: &Task) -> v1::Task {
         agent_id: task.agent_id.to_proto(),
         state: shown_state(task) as i32,
         resources: task.resources.to_protos_for_endpoints(),
-        statuses: task
-            .statuses
-            .iter()
-            .map(PackedStatus::whole)
-            .collect(),
+        statuses: task.statuses.iter().map(PackedStatus::whole).collect(),
         status_update_state: (!task.statuses.is_empty()).then_some(task.state as i32),
         status_update_uuid: (!task.status_uuid.is_empty()).then(|| task.status_uuid.clone()),
         labels: info.labels,

@@ -288,7 +288,11 @@ fn apply(step: Step, model: &mut Model, allocator: &mut Allocator) {
         }
         Step::Forgive { which } if !model.world.refused.is_empty() => {
             let refused = &mut model.world.refused;
-            let pair = refused.iter().nth(which.index(refused.len())).cloned().unwrap();
+            let pair = refused
+                .iter()
+                .nth(which.index(refused.len()))
+                .cloned()
+                .unwrap();
             refused.remove(&pair);
             allocator.wake(&pair.1);
         }

@@ -161,10 +161,7 @@ impl Maker<'_> {
         let now = agent.tasks.iter().filter_map(|(framework_id, task_id)| {
             let framework = self.change.after.framework(framework_id)?;
             let ended = find_task(framework, task_id)?;
-            updated(
-                ended,
-                ended.statuses.last().map(PackedStatus::whole),
-            )
+            updated(ended, ended.statuses.last().map(PackedStatus::whole))
         });
         now.collect()
     }
@@ -210,9 +207,7 @@ impl Maker<'_> {
                 .keys()
                 .chain(before.unreachable_tasks.keys())
                 .filter_map(|task_id| find_task(completed, task_id))
-                .filter_map(|task| {
-                    updated(task, task.statuses.last().map(PackedStatus::whole))
-                })
+                .filter_map(|task| updated(task, task.statuses.last().map(PackedStatus::whole)))
                 .collect(),
             None => Vec::new(),
         };
@@ -251,7 +246,8 @@ impl Maker<'_> {
             let task = find_task(self.change.after.framework(&framework_id)?, &task_id)?;
             let before = self.change.before.framework(&framework_id);
             let before = before.and_then(|framework| find_task(framework, &task_id));
-            let recorded = |task: &Task| task.statuses.iter().any(|s| s.whole().uuid == status.uuid);
+            let recorded =
+                |task: &Task| task.statuses.iter().any(|s| s.whole().uuid == status.uuid);
             // The status is a duplicate from the agent, or was ignored.
             if !recorded(task) || before.is_some_and(|task| recorded(task)) {
                 return None;
