@@ -79,6 +79,10 @@ pub struct Writer {
     rotation: Option<Rotation>,
     /// Inodes and start offsets, newest first.
     index: VecDeque<(u64, u64)>,
+    /// The length of the current file after the last write.
+    length: u64,
+    /// Whether the last write left a line unfinished.
+    is_inside_line: bool,
 }
 
 impl Writer {
@@ -89,10 +93,13 @@ impl Writer {
         file: File,
         rotation: Option<Rotation>,
     ) -> io::Result<Self> {
+        let metadata = file.metadata()?;
         Ok(Self {
             directory: File::open(directory)?,
             name,
-            index: VecDeque::from([(file.metadata()?.ino(), 0)]),
+            index: VecDeque::from([(metadata.ino(), 0)]),
+            length: metadata.len(),
+            is_inside_line: false,
             file,
             rotation,
         })
@@ -105,21 +112,58 @@ impl Writer {
 
     /// Rotates at the end of a line where possible. If rotation fails, the data is still appended.
     pub fn append(&mut self, mut data: &[u8]) -> io::Result<()> {
+        let measured = self.measure();
         while let Some(rotation) = self.rotation {
             let limit = rotation.max_bytes.max(FILE_MIN_BYTES);
-            let free = limit.saturating_sub(self.file.metadata()?.len());
+            let free = limit.saturating_sub(self.length);
             let Some(fitting) = usize::try_from(free).ok().filter(|free| *free < data.len()) else {
                 break;
             };
-            let newline = data[..fitting].iter().rposition(|byte| *byte == b'\n');
-            let (head, rest) = data.split_at(newline.map_or(fitting, |at| at + 1));
-            self.file.write_all(head)?;
+            let cut = match data[..fitting].iter().rposition(|byte| *byte == b'\n') {
+                Some(newline) => newline + 1,
+                None if self.length > 0 && !self.is_inside_line => 0,
+                None => fitting,
+            };
+            let (head, rest) = data.split_at(cut);
+            self.write(head)?;
             data = rest;
             if let Err(error) = self.rotate(rotation.max_files) {
-                return self.file.write_all(data).and(Err(error));
+                return self.write(data).and(Err(error));
             }
         }
-        self.file.write_all(data)
+        self.write(data).and(measured)
+    }
+
+    fn write(&mut self, data: &[u8]) -> io::Result<()> {
+        self.file.write_all(data)?;
+        self.length += data.len() as u64;
+        if let Some(last) = data.last() {
+            self.is_inside_line = *last != b'\n';
+        }
+        Ok(())
+    }
+
+    /// Notices changes by other programs. After `truncate` or logrotate's `copytruncate`, offsets
+    /// must keep growing, or a reader would wait until the file has its previous length again.
+    fn measure(&mut self) -> io::Result<()> {
+        let previous = std::mem::replace(&mut self.length, self.file.metadata()?.len());
+        if self.length >= previous {
+            return Ok(());
+        }
+        if let Some((_, start)) = self.index.front_mut() {
+            *start += previous - self.length;
+        }
+        self.store_index(&self.index)
+    }
+
+    fn store_index(&self, index: &VecDeque<(u64, u64)>) -> io::Result<()> {
+        let (directory, name) = (&self.directory, self.name);
+        let lines = index.iter().map(|(inode, at)| format!("{inode} {at}\n"));
+        let temporary = format!(".{name}.index.next");
+        self.create(&temporary)?
+            .write_all(lines.collect::<String>().as_bytes())?;
+        renameat(directory, &temporary, directory, index_name(name))?;
+        Ok(())
     }
 
     fn rotate(&mut self, max_files: u32) -> io::Result<()> {
@@ -131,11 +175,7 @@ impl Writer {
         index.push_front((next.metadata()?.ino(), start + self.file.metadata()?.len()));
         index.truncate(max_files as usize + SPARE_ENTRIES);
         // The index comes first, so that it lists every file that a reader can open.
-        let lines = index.iter().map(|(inode, at)| format!("{inode} {at}\n"));
-        let temporary = format!(".{name}.index.next");
-        self.create(&temporary)?
-            .write_all(lines.collect::<String>().as_bytes())?;
-        renameat(directory, &temporary, directory, index_name(name))?;
+        self.store_index(&index)?;
         for number in (2..max_files).rev() {
             let (from, to) = (file_name(name, number - 1), file_name(name, number));
             allow_missing(renameat(directory, from, directory, to))?;
@@ -147,7 +187,7 @@ impl Writer {
             allow_missing(linkat(directory, name, directory, &first, AtFlags::empty()))?;
         }
         renameat(directory, &next_name, directory, name)?;
-        (self.file, self.index) = (next, index);
+        (self.file, self.index, self.length) = (next, index, 0);
         Ok(())
     }
 
@@ -302,6 +342,32 @@ mod tests {
             let sizes: Vec<u64> = (0..max_files).map(|n| size(n).unwrap().len()).collect();
             assert!(sizes.iter().all(|size| *size <= 1024) && size(max_files).is_err());
             assert_eq!(sizes.iter().sum::<u64>(), kept.len() as u64);
+        }
+    }
+
+    #[test]
+    fn lines_that_arrive_one_by_one_are_not_split() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut writer = writer(directory.path(), 4);
+        for number in 0..500 {
+            writer.append(format!("line {number}\n").as_bytes()).unwrap();
+        }
+        for number in 0..4 {
+            let text = fs::read(directory.path().join(file_name("stdout", number))).unwrap();
+            assert!(text.starts_with(b"line ") && text.ends_with(b"\n"));
+        }
+    }
+
+    #[test]
+    fn readers_continue_after_the_file_is_truncated() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut writer = writer(directory.path(), 2);
+        writer.append(b"the first line\n").unwrap();
+        fs::write(directory.path().join("stdout"), "").unwrap();
+        writer.append(b"second\n").unwrap();
+        for offset in [0, 15] {
+            let read = read_from(directory.path(), offset);
+            assert_eq!(read, (15, b"second\n".to_vec()));
         }
     }
 
