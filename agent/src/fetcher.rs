@@ -89,6 +89,7 @@ fn fetch_item(spec: &FetchSpec, item: &Item) -> Result<(), Error> {
     if let Some(dir) = target.parent() {
         fs::create_dir_all(dir).map_err(|error| Error::file("create", dir, error))?;
     }
+    let cache = spec.cache.as_ref().filter(|_| item.cache);
     match source {
         Source::Local(path) => {
             copy(&path, &target)?;
@@ -97,10 +98,10 @@ fn fetch_item(spec: &FetchSpec, item: &Item) -> Result<(), Error> {
         Source::Remote(url) => {
             // A download is verified before it enters the cache, whose key includes the checksum.
             let download = |path: &Path| {
-                download::download(url, path, spec.stall_timeout)?;
+                download::download(url.clone(), path, spec.stall_timeout)?;
                 checksum::verify(path, checksum)
             };
-            match spec.cache.as_ref().filter(|_| item.cache) {
+            match cache {
                 Some(directory) => cache::fetch(directory, &item.uri, &target, download)?,
                 None => download(&target)?,
             }
@@ -109,8 +110,14 @@ fn fetch_item(spec: &FetchSpec, item: &Item) -> Result<(), Error> {
     if item.executable {
         fs::set_permissions(&target, Permissions::from_mode(0o755))
             .map_err(|error| Error::file("chmod", &target, error))?;
-    } else if item.extract {
-        archive::extract(&target, &spec.directory)?;
+    } else if item.extract
+        && let Err(error) = archive::extract(&target, &spec.directory)
+    {
+        // A truncated archive or a proxy's error page would otherwise fail every later task too.
+        if let Some(directory) = cache {
+            cache::forget(directory, &item.uri)?;
+        }
+        return Err(error);
     }
     Ok(())
 }

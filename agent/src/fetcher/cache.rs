@@ -3,7 +3,7 @@
 //! evicts the least recently used entries.
 
 use std::fs::{self, File, Permissions};
-use std::io;
+use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
@@ -11,7 +11,7 @@ use std::time::SystemTime;
 use rustix::fs::{Mode, OFlags};
 use sha2::{Digest, Sha256};
 
-use super::error::Error;
+use super::error::{DownloadError, Error};
 
 use crate::container::account::Account;
 use crate::container::sandbox::{create_directories, own};
@@ -130,17 +130,47 @@ fn remove(path: &Path) -> io::Result<()> {
 }
 
 /// Copies a URI from a user's cache directory to `target`. If it is not cached, calls `download`
-/// with the path to write to, or waits for the fetcher that is already downloading it.
+/// with the path to write to, or waits for the fetcher that is already downloading it. As in Mesos,
+/// a cache that is full or unusable is bypassed.
 pub fn fetch(
     directory: &Path,
     uri: &str,
     target: &Path,
-    download: impl FnOnce(&Path) -> Result<(), Error>,
+    download: impl Fn(&Path) -> Result<(), Error>,
 ) -> Result<(), Error> {
+    let mut cached = match open_or_download(directory, uri, &download) {
+        Err(error @ (Error::File { .. } | Error::Download(DownloadError::Write(_)))) => {
+            // This goes to the task's log. The download reports it if that disk is full too.
+            let _ = writeln!(io::stderr(), "Bypassing the fetcher cache: {error}");
+            return download(target);
+        }
+        other => other?,
+    };
+    let copied = File::create(target).and_then(|mut file| io::copy(&mut cached, &mut file));
+    copied
+        .map(drop)
+        .map_err(|error| Error::file("write", target, error))
+}
+
+/// Removes a URI, so that the next task downloads it again.
+pub fn forget(directory: &Path, uri: &str) -> Result<(), Error> {
+    let entry = entry_of(directory, uri);
+    remove(&entry).map_err(|error| Error::file("remove", &entry, error))
+}
+
+fn entry_of(directory: &Path, uri: &str) -> PathBuf {
+    directory.join(format!("{:x}", Sha256::digest(uri)))
+}
+
+fn open_or_download(
+    directory: &Path,
+    uri: &str,
+    download: impl FnOnce(&Path) -> Result<(), Error>,
+) -> Result<File, Error> {
     let failed = |error| Error::file("use", directory, error);
-    let entry = directory.join(format!("{:x}", Sha256::digest(uri)));
+    let entry = entry_of(directory, uri);
     let partial = entry.with_extension(PARTIAL);
-    let mut cached = loop {
+    let cached = loop {
         match File::open(&entry) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             other => break other.map_err(failed)?,
@@ -151,17 +181,18 @@ pub fn fetch(
         lock.lock().map_err(failed)?;
         // The previous holder may have renamed or removed the file.
         if is_at(&lock, &partial) && !entry.exists() {
-            download(&partial)?;
+            if let Err(error) = download(&partial) {
+                // The space may be needed for a download that bypasses the cache.
+                remove(&partial).map_err(failed)?;
+                return Err(error);
+            }
             fs::rename(&partial, &entry).map_err(failed)?;
             lock.unlock().map_err(failed)?;
             break lock;
         }
     };
     cached.set_modified(SystemTime::now()).map_err(failed)?;
-    let copied = File::create(target).and_then(|mut file| io::copy(&mut cached, &mut file));
-    copied
-        .map(drop)
-        .map_err(|error| Error::file("write", target, error))
+    Ok(cached)
 }
 
 #[cfg(test)]
@@ -200,6 +231,24 @@ mod tests {
             }
         });
         assert_eq!(downloads.load(Ordering::SeqCst), 1);
+    }
+
+    #[test]
+    fn full_or_missing_cache_is_bypassed() {
+        let (cache, sandbox) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let download = |path: &Path| {
+            fs::write(path, "data").unwrap();
+            match path.starts_with(cache.path()) {
+                true => Err(DownloadError::Write(io::ErrorKind::StorageFull.into()).into()),
+                false => Ok(()),
+            }
+        };
+        for (directory, name) in [("", "first"), ("missing", "second")] {
+            let target = sandbox.path().join(name);
+            fetch(&cache.path().join(directory), "u", &target, download).unwrap();
+            assert_eq!(fs::read_to_string(target).unwrap(), "data");
+        }
+        assert_eq!(fs::read_dir(cache.path()).unwrap().count(), 0);
     }
 
     #[test]

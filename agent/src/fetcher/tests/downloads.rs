@@ -45,6 +45,27 @@ fn http_is_downloaded() {
 }
 
 #[test]
+fn archive_that_cannot_be_extracted_does_not_stay_in_the_cache() {
+    for (name, is_kept) in [("page.html", true), ("app.tar.gz", false)] {
+        let (sandbox, cache) = sandbox_and_source();
+        let (address, _) = serve_text("200 OK", "", "<html>Please log in</html>");
+        let mut wanted = item(format!("http://{address}/{name}"));
+        wanted.cache = true;
+        let fetched = fetch(&FetchSpec {
+            directory: sandbox.path().into(),
+            items: vec![wanted],
+            frameworks_home: None,
+            account: None,
+            cache: Some(cache.path().into()),
+            stall_timeout: DurationMs::from_secs(60),
+        });
+        assert_eq!(fetched.is_ok(), is_kept, "{fetched:?}");
+        let entries = fs::read_dir(cache.path()).unwrap().count();
+        assert_eq!(entries, usize::from(is_kept), "{name}");
+    }
+}
+
+#[test]
 fn http_errors_are_reported() {
     let (sandbox, _) = sandbox_and_source();
     let (address, _) = serve_text("404 Not Found", "", "");
