@@ -191,6 +191,8 @@ pub enum Error {
         .0.display()
     )]
     SeccompArchitectures(PathBuf),
+    #[error("invalid seccomp profile '{}': {name:?} is not a system call name", path.display())]
+    SeccompName { path: PathBuf, name: String },
 }
 
 impl Error {

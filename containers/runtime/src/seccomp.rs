@@ -88,12 +88,24 @@ pub fn default_profile(target: &Target<'_>) -> LinuxSeccomp {
 pub fn read(path: &Path, target: &Target<'_>) -> Result<LinuxSeccomp, Error> {
     let text = caprock_process::source::read_file(path)
         .map_err(|error| Error::io("read a seccomp profile", error))?;
-    let profile: Profile = serde_json::from_str(&text).map_err(|source| Error::SeccompSyntax {
+    let mut profile: Profile = serde_json::from_str(&text).map_err(|source| Error::SeccompSyntax {
         path: path.into(),
         source,
     })?;
+    profile.architectures.take_if(|all| all.is_empty());
+    profile.arch_map.take_if(|all| all.is_empty());
     if profile.architectures.is_some() && profile.arch_map.is_some() {
         return Err(Error::SeccompArchitectures(path.into()));
+    }
+    // Runtimes skip names that they do not know, so a stray space would allow a forbidden call.
+    let is_valid = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
+    let rules = profile.syscalls.iter().flatten();
+    let mut names = rules.flat_map(|rule| rule.name.iter().chain(&rule.names));
+    if let Some(name) = names.find(|name| !name.bytes().all(is_valid)) {
+        return Err(Error::SeccompName {
+            path: path.into(),
+            name: name.clone(),
+        });
     }
     Ok(profile.resolved(target))
 }
@@ -272,7 +284,7 @@ mod tests {
             kernel: "5.10.0",
             arch: "x86_64",
         };
-        let docker = r#"{"defaultAction":"SCMP_ACT_ERRNO","archMap":[
+        let docker = r#"{"defaultAction":"SCMP_ACT_ERRNO","architectures":[],"archMap":[
             {"architecture":"SCMP_ARCH_X86_64","subArchitectures":["SCMP_ARCH_X86"]}],"syscalls":[
             {"names":["read"],"action":"SCMP_ACT_ALLOW","args":[],"comment":"","includes":{}},
             {"names":["chown"],"action":"SCMP_ACT_ALLOW","includes":{"caps":["CAP_CHOWN"]}},
@@ -283,6 +295,9 @@ mod tests {
         let names = ["read", "chown", "kcmp", "write"].map(|name| allowed(&profile, name));
         assert_eq!(names, [true, true, false, true]);
         assert_eq!(profile.architectures().as_ref().unwrap().len(), 2);
+        std::fs::write(&path, docker.replace("chown", "chown ")).unwrap();
+        let error = read(&path, &target).unwrap_err().to_string();
+        assert!(error.contains(r#""chown ""#), "{error}");
         std::fs::write(&path, r#"{"syscalls":[]}"#).unwrap();
         let error = read(&path, &target).unwrap_err().to_string();
         assert!(
