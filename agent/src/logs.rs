@@ -350,7 +350,9 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let mut writer = writer(directory.path(), 4);
         for number in 0..500 {
-            writer.append(format!("line {number}\n").as_bytes()).unwrap();
+            writer
+                .append(format!("line {number}\n").as_bytes())
+                .unwrap();
         }
         for number in 0..4 {
             let text = fs::read(directory.path().join(file_name("stdout", number))).unwrap();

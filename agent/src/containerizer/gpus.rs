@@ -23,6 +23,8 @@ pub struct Gpus {
     spec_dirs: Vec<PathBuf>,
     /// CDI names, or indexes if there is no CDI spec.
     devices: Vec<String>,
+    /// Whether the devices were found in a CDI spec.
+    has_spec: bool,
     containers_dir: PathBuf,
     assigned: Mutex<BTreeMap<ContainerId, Assignment>>,
 }
@@ -45,6 +47,8 @@ pub enum GpuError {
     },
     #[error("the CDI spec no longer has the GPU '{0}'; restart the agent")]
     Removed(String),
+    #[error("the CDI spec for GPUs is missing or invalid; see the agent's log, and regenerate it")]
+    SpecGone,
     #[error("cannot store the GPU assignment: {0}")]
     Store(#[from] io::Error),
     #[error(transparent)]
@@ -66,7 +70,8 @@ impl Gpus {
         configured: usize,
         containers_dir: PathBuf,
     ) -> Result<Self, GpuError> {
-        let devices = match Spec::find_gpus(&spec_dirs)? {
+        let spec = Spec::find_gpus(&spec_dirs)?;
+        let devices = match &spec {
             Some(spec) => spec.names(),
             None => {
                 let count = nvidia_nodes().max(configured);
@@ -89,6 +94,7 @@ impl Gpus {
             assigned: Mutex::new(assigned.collect()),
             spec_dirs,
             devices,
+            has_spec: spec.is_some(),
             containers_dir,
         })
     }
@@ -181,12 +187,13 @@ impl Gpus {
             .environment
             .push((VISIBLE_DEVICES.into(), devices.join(",")));
         if let Some(spec) = Spec::find_gpus(&self.spec_dirs)? {
-            let known = spec.names();
-            if let Some(removed) = devices.iter().find(|device| !known.contains(device)) {
+            if let Some(removed) = devices.iter().find(|device| !spec.has(device)) {
                 return Err(GpuError::Removed(removed.clone()));
             }
             container.gpus = false;
             spec.inject(devices, has_image, container);
+        } else if self.has_spec {
+            return Err(GpuError::SpecGone);
         } else if has_image && Runtime::find(Some(Path::new(NVIDIA_HOOK)), PathBuf::new()).is_ok() {
             container.gpus = true;
         } else {
@@ -206,9 +213,14 @@ impl Gpus {
 
 /// The variables that select devices for a plain command, which can see all of them.
 pub(super) fn environment(devices: &[String]) -> impl Iterator<Item = (String, String)> {
-    let names = [VISIBLE_DEVICES, "CUDA_VISIBLE_DEVICES"].into_iter();
-    let names = names.filter(move |_| !devices.is_empty());
-    names.map(move |name| (name.to_string(), devices.join(",")))
+    let variables = [
+        (VISIBLE_DEVICES, devices.join(",")),
+        ("CUDA_VISIBLE_DEVICES", devices.join(",")),
+        // By default CUDA numbers the fastest GPU first, unlike the driver and CDI specs.
+        ("CUDA_DEVICE_ORDER", "PCI_BUS_ID".to_string()),
+    ];
+    let variables = variables.into_iter().filter(move |_| !devices.is_empty());
+    variables.map(|(name, value)| (name.to_string(), value))
 }
 
 /// The number of `/dev/nvidiaN` nodes.

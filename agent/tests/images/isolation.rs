@@ -134,7 +134,7 @@ containerEdits:
     let plain = |id| {
         one_gpu(command_task(
             id,
-            "echo gpu $CUDA_VISIBLE_DEVICES; sleep 1000",
+            "test $CUDA_DEVICE_ORDER = PCI_BUS_ID && echo gpu $CUDA_VISIBLE_DEVICES; sleep 1000",
         ))
     };
     serve(&mut world, plain("t2"), "gpu 1\n").await;
@@ -145,6 +145,11 @@ containerEdits:
     );
     stop(&mut world, "t1").await;
     serve(&mut world, plain("t4"), "gpu 0\n").await;
+
+    stop(&mut world, "t4").await;
+    fs::write(specs.path().join("gpu.yaml"), "").unwrap();
+    let status = failure(&mut world, one_gpu(docker("t5", "app", &[], "true"))).await;
+    assert!(status.message().contains("CDI spec"), "{status:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,7 +1,7 @@
 //! GPUs described by the Container Device Interface (CDI): spec files that list the device nodes,
 //! mounts, environment variables and hooks that each device needs in a container.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -11,10 +11,20 @@ use serde::{Deserialize, Serialize};
 
 use crate::container::{Container, Device, Mount};
 
-/// The GPUs of one vendor.
+const NVIDIA: &str = "nvidia.com/gpu";
+/// The device that stands for all others.
+const ALL: &str = "all";
+
+/// The GPUs of one vendor, which may be described by several files.
+#[derive(Debug, Clone)]
+pub struct Spec {
+    /// In ascending precedence.
+    files: Vec<SpecFile>,
+}
+
 #[derive(Debug, Clone, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Spec {
+struct SpecFile {
     kind: String,
     devices: Vec<NamedDevice>,
     /// Applied once if the container gets any of the devices.
@@ -89,60 +99,88 @@ pub struct SpecError {
 }
 
 impl Spec {
-    /// Finds the spec of the kind `VENDOR/gpu`. A later directory takes precedence. Files that
+    /// Finds the specs of the kind `VENDOR/gpu`. A later directory takes precedence. Files that
     /// cannot be parsed are logged and skipped, because they may describe other devices.
     pub fn find_gpus(directories: &[PathBuf]) -> Result<Option<Self>, SpecError> {
-        let mut found = None;
+        let mut files = Vec::new();
         for directory in directories {
             let paths = spec_files(directory).map_err(|error| SpecError {
                 path: directory.clone(),
                 source: error.into(),
             })?;
             for path in paths {
-                match Self::read(&path) {
-                    Ok(spec) if spec.kind.ends_with("/gpu") => found = Some(spec),
+                match SpecFile::read(&path) {
+                    Ok(file) if file.has_gpus() => files.push(file),
                     Ok(_) => {}
                     Err(error) => tracing::warn!(%error, "ignoring a CDI spec"),
                 }
             }
         }
-        Ok(found)
+        // A host with NVIDIA cards often has an integrated GPU of another vendor as well.
+        let nvidia = files.iter().find(|file| file.kind == NVIDIA);
+        let Some(kind) = nvidia.or(files.last()).map(|file| file.kind.clone()) else {
+            return Ok(None);
+        };
+        files.retain(|file| file.kind == kind);
+        Ok(Some(Self { files }))
     }
 
-    fn read(path: &Path) -> Result<Self, SpecError> {
-        fn parse(path: &Path) -> Result<Spec, Box<dyn std::error::Error + Send + Sync>> {
-            // JSON is a subset of YAML.
-            Ok(serde_saphyr::from_str(
-                &caprock_process::source::read_file(path)?,
-            )?)
+    /// Each device name, with the position of the file that defines it.
+    fn devices(&self) -> BTreeMap<&str, (usize, &NamedDevice)> {
+        let mut devices = BTreeMap::new();
+        for (position, file) in self.files.iter().enumerate() {
+            for device in file.devices.iter().filter(|device| device.name != ALL) {
+                devices.insert(device.name.as_str(), (position, device));
+            }
         }
-        parse(path).map_err(|source| SpecError {
-            path: path.to_path_buf(),
-            source,
-        })
+        devices
     }
 
-    /// One name for each GPU. Vendors list a GPU by index, by UUID and as part of `all`.
+    /// Whether a device of this name exists.
+    pub fn has(&self, name: &str) -> bool {
+        self.devices().contains_key(name)
+    }
+
+    /// One name for each GPU or partition. Vendors list a GPU under several names, such as its
+    /// index and its UUID, so names with the same device nodes are one GPU.
     pub fn names(&self) -> Vec<String> {
-        let names = self.devices.iter().map(|device| device.name.as_str());
-        let names = names.filter(|name| *name != "all");
-        let indexed: BTreeMap<u32, &str> = names
-            .clone()
-            .filter_map(|name| Some((name.parse().ok()?, name)))
-            .collect();
-        match indexed.is_empty() {
-            true => names.map(str::to_string).collect(),
-            false => indexed.into_values().map(str::to_string).collect(),
-        }
+        let devices = self.devices().into_values();
+        let mut devices: Vec<&NamedDevice> = devices.map(|(_, device)| device).collect();
+        // CUDA understands indexes and UUIDs, but not names such as `gpu0` or `0:1`.
+        devices.sort_by_key(|device| {
+            let is_uuid = device.name.starts_with("GPU-") || device.name.starts_with("MIG-");
+            (device.name.parse().unwrap_or(u32::MAX), !is_uuid)
+        });
+        let has_indexes = devices.first().is_some_and(|device| device.is_indexed());
+        let mut seen = BTreeSet::new();
+        devices.retain(|device| match device.nodes() {
+            nodes if nodes.is_empty() => device.is_indexed() || !has_indexes,
+            nodes => seen.insert(nodes),
+        });
+        // A GPU that is split into partitions (MIG) cannot be used as a whole.
+        let all = self.devices();
+        let is_split = |device: &NamedDevice| {
+            let index = device.name.strip_prefix("gpu").unwrap_or(&device.name);
+            let prefix = format!("{index}:");
+            let mut names = all.keys();
+            names.any(|name| name.trim_start_matches("mig").starts_with(&prefix))
+        };
+        let split = all.values().filter(|(_, device)| is_split(device));
+        let split = split.map(|(_, device)| device.nodes());
+        let split: BTreeSet<_> = split.filter(|nodes| !nodes.is_empty()).collect();
+        devices.retain(|device| !split.contains(&device.nodes()));
+        devices.iter().map(|device| device.name.clone()).collect()
     }
 
     /// Gives the named devices to a container. One without an image has the host's driver
     /// already, and hooks would modify the host's files, so it gets neither mounts nor hooks.
     pub fn inject(&self, names: &[String], has_image: bool, container: &mut Container) {
-        let devices = self.devices.iter();
-        let devices = devices.filter(|device| names.contains(&device.name));
-        let devices = devices.map(|device| &device.container_edits);
-        for edits in std::iter::once(&self.container_edits).chain(devices) {
+        let known = self.devices();
+        let devices = names.iter().filter_map(|name| known.get(name.as_str()));
+        let files: BTreeSet<usize> = devices.clone().map(|(position, _)| *position).collect();
+        let common = files.iter().map(|at| &self.files[*at].container_edits);
+        let own = devices.map(|(_, device)| &device.container_edits);
+        for edits in common.chain(own) {
             for (name, value) in edits.env.iter().filter_map(|pair| pair.split_once('=')) {
                 container.environment.retain(|(known, _)| known != name);
                 container.environment.push((name.into(), value.into()));
@@ -150,7 +188,7 @@ impl Spec {
             for node in &edits.device_nodes {
                 container.devices.retain(|known| known.target != node.path);
                 container.devices.push(Device {
-                    source: node.host_path.as_ref().unwrap_or(&node.path).clone(),
+                    source: node.source().into(),
                     target: node.path.clone(),
                     access: node.permissions.as_deref().unwrap_or("rwm").into(),
                 });
@@ -169,6 +207,46 @@ impl Spec {
         }
         let mounts = &mut container.mounts;
         mounts.sort_by_key(|mount| mount.target.components().count());
+    }
+}
+
+impl SpecFile {
+    fn read(path: &Path) -> Result<Self, SpecError> {
+        fn parse(path: &Path) -> Result<SpecFile, Box<dyn std::error::Error + Send + Sync>> {
+            let text = caprock_process::source::read_file(path)?;
+            // YAML rejects some JSON, such as files that are indented with tabs.
+            match serde_json::from_str(&text) {
+                Ok(file) => Ok(file),
+                Err(_) => Ok(serde_saphyr::from_str(&text)?),
+            }
+        }
+        parse(path).map_err(|source| SpecError {
+            path: path.to_path_buf(),
+            source,
+        })
+    }
+
+    /// NVIDIA's management spec has the kind of a GPU, but no device other than `all`.
+    fn has_gpus(&self) -> bool {
+        self.kind.ends_with("/gpu") && self.devices.iter().any(|device| device.name != ALL)
+    }
+}
+
+impl NamedDevice {
+    fn is_indexed(&self) -> bool {
+        self.name.parse::<u32>().is_ok()
+    }
+
+    /// The paths of its device nodes, in the container and on the host.
+    fn nodes(&self) -> BTreeSet<(&Path, &Path)> {
+        let nodes = self.container_edits.device_nodes.iter();
+        nodes.map(|node| (&*node.path, node.source())).collect()
+    }
+}
+
+impl Node {
+    fn source(&self) -> &Path {
+        self.host_path.as_ref().unwrap_or(&self.path)
     }
 }
 
@@ -226,3 +304,6 @@ impl Hook {
         stage.get_or_insert_default().push(hook);
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -22,7 +22,7 @@ use crate::error::DescribeError;
 use crate::{capabilities, command, docker};
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 /// The default `PATH`.
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";

@@ -88,10 +88,11 @@ pub fn default_profile(target: &Target<'_>) -> LinuxSeccomp {
 pub fn read(path: &Path, target: &Target<'_>) -> Result<LinuxSeccomp, Error> {
     let text = caprock_process::source::read_file(path)
         .map_err(|error| Error::io("read a seccomp profile", error))?;
-    let mut profile: Profile = serde_json::from_str(&text).map_err(|source| Error::SeccompSyntax {
-        path: path.into(),
-        source,
-    })?;
+    let mut profile: Profile =
+        serde_json::from_str(&text).map_err(|source| Error::SeccompSyntax {
+            path: path.into(),
+            source,
+        })?;
     profile.architectures.take_if(|all| all.is_empty());
     profile.arch_map.take_if(|all| all.is_empty());
     if profile.architectures.is_some() && profile.arch_map.is_some() {

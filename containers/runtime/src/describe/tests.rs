@@ -42,6 +42,13 @@ fn described(info: &str, command: &str, resolved: Resolved) -> Result<Container,
 const RUN: &str = r#"{"shell":false}"#;
 const MESOS: &str = r#"{"type":"MESOS","mesos":{}}"#;
 
+/// A container without variables, for the tests of other modules.
+pub(crate) fn plain_container() -> Container {
+    let mut container = docker(&[]).unwrap();
+    container.environment.clear();
+    container
+}
+
 fn docker(parameters: &[(&str, &str)]) -> Result<Container, DescribeError> {
     docker_with(parameters, resolved())
 }
