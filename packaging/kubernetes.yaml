@@ -113,7 +113,8 @@ spec:
             httpGet: {path: /ready, port: http, scheme: HTTPS}
             periodSeconds: 5
             timeoutSeconds: 3
-          # Not /ready: restarting a master does not help while the cluster has no leader.
+          # Do not use /ready here, because restarting a master does not help while the cluster has
+          # no leader.
           livenessProbe:
             httpGet: {path: /health, port: http, scheme: HTTPS}
             periodSeconds: 10

@@ -40,7 +40,8 @@ fn main() -> Result<(), Box<dyn Error>> {
         .btree_map(".")
         .bytes(".")
         .codec_path("crate::codec::SmallBuffers")
-        // `google.protobuf.Duration` is printed like any other message, so it has to be ours.
+        // `google.protobuf.Duration` is printed like any other message, so it must be generated
+        // here.
         .compile_well_known_types(true)
         .include_file("proto.rs")
         .emit_rerun_if_changed(false)

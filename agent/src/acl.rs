@@ -55,9 +55,9 @@ impl Action {
 /// The owner of a container.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Owner<'a> {
-    /// The user of the executor that it is, or that it lies below.
+    /// The container is an executor of this user, or is nested in one.
     Executor(&'a str),
-    /// No executor's.
+    /// The container belongs to no executor.
     Standalone,
 }
 
@@ -155,7 +155,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_users_of_a_launch_count() {
+    fn launch_is_authorized_for_the_parent_user_and_the_command_user() {
         let acls: Acls = serde_json::from_str(
             r#"{"launch_nested_containers_as_user": [
                 {"principals": {"type": "ANY"}, "users": {"values": ["web", "db"]}},

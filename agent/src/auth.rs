@@ -17,7 +17,7 @@ use crate::config::AgentConfig;
 /// The sender of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Caller {
-    /// With a principal if authentication is on.
+    /// An operator, with a principal if authentication is on.
     Operator(Option<String>),
     Executor(ExecutorIdentity),
 }
@@ -41,7 +41,7 @@ pub struct ExecutorIdentity {
 }
 
 impl ExecutorIdentity {
-    /// The token that proves it.
+    /// Signs a token with these claims.
     pub fn token(&self, key: &Key) -> String {
         let claims = [
             ("fid", &self.framework),
@@ -113,8 +113,7 @@ impl Authenticator {
 
     /// The caller of a request. Executors also use the operator API, to launch nested containers.
     ///
-    /// # Errors
-    /// The answer 401.
+    /// # Errors Returns the 401 response.
     pub fn authenticate(
         &self,
         realm: Realm,
@@ -196,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn operators_have_secrets() {
+    fn operators_authenticate_with_their_password() {
         let authenticator = Authenticator {
             credentials: Credentials::parse("alice wonder").unwrap(),
             enabled: vec![Flag::ReadOnly],
@@ -207,7 +206,7 @@ mod tests {
             caller.map_err(|reply| reply.status().as_u16())
         };
         assert_eq!(status(Realm::ReadOnly, &HeaderMap::new()), Err(401));
-        // alice:wonder
+        // The header encodes `alice:wonder`.
         let headers = with("Basic YWxpY2U6d29uZGVy");
         let alice = Caller::Operator(Some("alice".into()));
         assert_eq!(status(Realm::ReadOnly, &headers), Ok(alice));
@@ -222,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn authentication_needs_its_files() {
+    fn authentication_requires_its_credential_and_key_files() {
         let config = AgentConfig {
             authenticate_http_readonly: true,
             ..AgentConfig::default()

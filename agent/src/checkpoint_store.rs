@@ -27,13 +27,13 @@ const MIB: usize = 1024 * 1024;
 /// The reason why the store cannot be used. Each message is one line for an operator.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    /// Another process has it open.
+    /// Another process has the store open.
     #[error("the work dir {} is in use by another agent", .0.display())]
     InUse(PathBuf),
     /// The directory was created by another program.
     #[error("{} was not written by a Caprock agent", .0.display())]
     Foreign(PathBuf),
-    /// A later version of Caprock wrote it.
+    /// A later version of Caprock wrote the store.
     #[error("{} has format {found}; this version reads format {FORMAT}", .path.display())]
     Newer { path: PathBuf, found: String },
     /// The directory cannot be read or written.

@@ -19,7 +19,7 @@ use crate::secrets;
 use judge::{CheckJudge, HealthJudge};
 use probe::Probe;
 
-/// The checks that run, by container.
+/// The running checks, by container.
 #[derive(Debug)]
 pub struct Checks {
     containerizer: Containerizer,

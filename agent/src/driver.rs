@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use caprock_agent_core::recovery::Recovered;
-use caprock_agent_core::{Agent, Effect, Effects, Input, Moment, Signal};
+use caprock_agent_core::{Agent, Effect, Effects, Input, LogLevel, LogLine, Moment, Signal};
 use caprock_model::Millis;
 use caprock_process::clock;
 use tokio::runtime::Handle;
@@ -27,9 +27,9 @@ use crate::timers::Timers;
 const BATCH_MAX: usize = 256;
 
 /// The timeout for the final messages to the masters when the agent exits.
-const FAREWELL_TIMEOUT: Duration = Duration::from_secs(2);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Everything that the loop works with.
+/// The state machine and the components that perform its effects.
 #[derive(Debug)]
 pub struct Driver {
     pub agent: Agent,
@@ -97,7 +97,7 @@ impl Loop {
         loop {
             if let Some(ended) = self.commit() {
                 self.send();
-                self.say_farewell().await;
+                self.flush_and_close_links().await;
                 return ended;
             }
             self = match tokio::spawn(self.turn()).await {
@@ -268,14 +268,7 @@ impl Loop {
             Effect::StopChecks(container) => self.checks.stop(&container),
             Effect::CollectSandbox(container) => self.containerizer.collect(&container),
             Effect::Wake { at, key } => self.timers.set(key, at),
-            Effect::Log {
-                warning: true,
-                text,
-            } => tracing::warn!("{text}"),
-            Effect::Log {
-                warning: false,
-                text,
-            } => tracing::info!("{text}"),
+            Effect::Log(line) => log(*line),
             Effect::LinkVolumes { container, volumes } => {
                 self.containerizer.link_volumes(&container, &volumes);
             }
@@ -291,7 +284,7 @@ impl Loop {
     }
 
     /// Closes the links and waits for their final messages to reach the masters.
-    async fn say_farewell(&mut self) {
+    async fn flush_and_close_links(&mut self) {
         let mut open = self.links.close_all();
         let drained = async {
             while open > 0 {
@@ -303,6 +296,43 @@ impl Loop {
             }
         };
         // An unresponsive master does not get its message.
-        let _ = tokio::time::timeout(FAREWELL_TIMEOUT, drained).await;
+        let _ = tokio::time::timeout(FLUSH_TIMEOUT, drained).await;
+    }
+}
+
+/// Writes a line of the state machine to the process log.
+fn log(line: LogLine) {
+    let LogLine {
+        level,
+        message,
+        agent,
+        framework,
+        executor,
+        task,
+        epoch,
+        term,
+        detail,
+    } = line;
+    match level {
+        LogLevel::Info => tracing::info!(
+            agent,
+            framework,
+            executor,
+            task,
+            epoch,
+            term,
+            detail,
+            "{message}"
+        ),
+        LogLevel::Warn => tracing::warn!(
+            agent,
+            framework,
+            executor,
+            task,
+            epoch,
+            term,
+            detail,
+            "{message}"
+        ),
     }
 }

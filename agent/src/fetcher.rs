@@ -34,7 +34,7 @@ use source::Source;
 /// The work of one fetcher process.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FetchSpec {
-    /// The sandbox.
+    /// The sandbox into which the URIs are fetched.
     pub directory: PathBuf,
     pub items: Vec<Item>,
     /// `--frameworks-home`, the base of relative paths.
@@ -48,7 +48,7 @@ pub struct FetchSpec {
     pub cache: Option<PathBuf>,
 }
 
-/// One URI.
+/// One URI to fetch, with its options.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Item {
     pub uri: String,

@@ -57,7 +57,7 @@ pub struct Context {
 }
 
 impl Context {
-    /// The context for the request of this caller.
+    /// Returns the context for a request from this caller.
     fn of(&self, caller: &Caller) -> Self {
         Self {
             principal: caller.principal().map(str::to_owned),

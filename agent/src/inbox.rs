@@ -47,7 +47,7 @@ pub struct EventStream {
     pub sender: caprock_http::stream::Sender,
 }
 
-/// A handle; cheap to clone.
+/// A cheaply cloneable handle to the driver's input queue.
 #[derive(Debug, Clone)]
 pub struct Inbox {
     sender: mpsc::Sender<Message>,
@@ -69,7 +69,7 @@ impl Inbox {
         self.send(Message::Input(input)).await;
     }
 
-    /// A session with a master begins.
+    /// Reports that a session with a master has opened.
     pub async fn link_up(&self, link: LinkId, outbox: Outbox) {
         self.send(Message::LinkUp { link, outbox }).await;
     }

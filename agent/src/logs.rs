@@ -28,7 +28,7 @@ const MARKER: &str = "rotate-logs";
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rotation {
     pub max_bytes: u64,
-    /// Including the current file.
+    /// The maximum number of files, including the current one.
     pub max_files: u32,
 }
 
@@ -181,7 +181,7 @@ impl Writer {
             allow_missing(renameat(directory, from, directory, to))?;
         }
         if max_files > 1 {
-            // A link instead of a rename, so that the current file is never missing.
+            // Use a link instead of a rename, so that the current file is never missing.
             let first = file_name(name, 1);
             allow_missing(unlinkat(directory, &first, AtFlags::empty()))?;
             allow_missing(linkat(directory, name, directory, &first, AtFlags::empty()))?;

@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_is_detected() {
+    fn unconfigured_resources_are_detected() {
         let total = resources(None, "*", Path::new("/"), 0).unwrap();
         assert!(total.cpus().to_f64() >= 1.0);
         assert_eq!(total.ports().iter().collect::<Vec<_>>(), [(31000, 32000)]);

@@ -99,8 +99,8 @@ where
     }
 }
 
-/// The master is down. Back off, because reconnects from thousands of agents would slow down the
-/// next leader.
+/// Returns whether the connection was refused, which means that the master is down. The agent then
+/// backs off, because reconnects from thousands of agents would slow down the next leader.
 fn is_refused(error: &(dyn Error + 'static)) -> bool {
     let mut causes = anyhow::Chain::new(error).filter_map(|e| e.downcast_ref::<io::Error>());
     causes.any(|error| error.kind() == io::ErrorKind::ConnectionRefused)

@@ -170,7 +170,7 @@ fn own_identity(
 ) -> anyhow::Result<Start> {
     let hostname = config.hostname.clone().unwrap_or_else(machine::hostname);
     let (host, _) = advertised.rsplit_once(':').unwrap_or((advertised, ""));
-    // Whose identity is damaged starts as a new agent.
+    // An agent whose identity record is damaged starts as a new agent.
     let id = recovery::agent_id_in(&restored.records).ok().flatten();
     Ok(Start {
         folder: CertificateDir::new(config.work_dir.join("tls")),

@@ -25,7 +25,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(3);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
-/// Larger than all secrets together.
+/// The maximum response size, which exceeds all secrets together.
 const RESPONSE_MAX_BYTES: usize = 128 * 1024 * 1024;
 
 type Values = BTreeMap<String, Bytes>;

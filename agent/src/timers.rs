@@ -22,12 +22,12 @@ impl Timers {
         self.by_time.insert((at, key));
     }
 
-    /// When the next one is due.
+    /// Returns when the next timer is due.
     pub fn next(&self) -> Option<Millis> {
         self.by_time.first().map(|(at, _)| *at)
     }
 
-    /// Takes the next one out, if it is due.
+    /// Removes and returns the next timer, if it is due.
     pub fn pop_due(&mut self, now: Millis) -> Option<TimerKey> {
         if self.next()? > now {
             return None;

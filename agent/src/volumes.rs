@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn a_volume_outlives_its_links_and_goes_when_deleted() {
+    fn volume_outlives_its_links_until_it_is_deleted() {
         let work = tempfile::tempdir().unwrap();
         let of = [volume("eng/web", "v1")];
         make(work.path(), &of).unwrap();
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn links_do_not_lead_out_of_the_sandbox() {
+    fn links_cannot_escape_the_sandbox() {
         let work = tempfile::tempdir().unwrap();
         make(work.path(), &[volume("eng/web", "v1")]).unwrap();
         let sandbox = work.path().join("sandbox");

@@ -278,13 +278,13 @@ async fn processes_of_a_killed_launcher_are_killed() {
             world.agent = AgentProcess::start_on(world.master.address, world.work.path(), port);
         }
         world.master.hear_state("t1", TaskState::TaskFailed).await;
-        // Their resources are offered again from now on.
+        // The processes must be gone, because their resources are offered again from now on.
         assert!(is_over(command) && is_over(&server));
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_grace_period_is_for_all_processes() {
+async fn grace_period_applies_to_all_processes() {
     let mut world = world().await;
     // The shell exits immediately, and its child cleans up.
     let script = "sh -c 'trap \"echo $$ > told; while ! test -e go; do sleep 0.01; done; \
@@ -345,7 +345,7 @@ async fn read_only_volumes_cannot_be_written() {
     assert_eq!(fs::read_to_string(output).unwrap(), "text");
 }
 
-/// A container with these fields.
+/// Builds a container description with these fields.
 fn container(fields: &str) -> ContainerInfo {
     let json = format!(r#"{{"type":"MESOS",{fields}}}"#);
     ContainerInfo::from_json(json.as_bytes()).unwrap()
@@ -359,7 +359,7 @@ fn text_of(file: &Path) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn sigterm_leaves_tasks_and_sigusr1_does_not() {
+async fn sigterm_keeps_tasks_running_and_sigusr1_kills_them() {
     let mut world = world().await;
     world.master.launch(command_task("t1", "sleep 1000"));
     world.master.hear_state("t1", TaskState::TaskRunning).await;

@@ -138,7 +138,7 @@ fn http_goes_through_the_proxy() {
         head.starts_with(&format!("GET {uri} HTTP/1.1\r\n")),
         "{head}"
     );
-    // "user:p@ss"
+    // The header encodes `user:p@ss`.
     assert!(head.contains("Basic dXNlcjpwQHNz\r\n"), "{head}");
 }
 

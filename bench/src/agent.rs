@@ -184,7 +184,7 @@ impl Simulated {
                 self.links.down(link);
                 self.step(Input::LinkDown(link));
             }
-            // It has no executors, no readers and no operator.
+            // A simulated agent has no executors, readers or operator.
             Message::Call(_) | Message::View(_) | Message::Stop => {}
         }
     }

@@ -18,7 +18,7 @@ struct Tasks {
     lost: BTreeSet<String>,
 }
 
-/// How far a task has come on an agent.
+/// The state of a task on its agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Life {
     Runs,
@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_is_lost_once() {
+    fn lost_task_is_counted_once() {
         let ledger = Ledger::default();
         assert!(ledger.lose("a"));
         assert!(!ledger.lose("a"));

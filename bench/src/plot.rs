@@ -123,7 +123,7 @@ fn spread(out: &mut String, report: &Report, scale: &Scale) {
                 continue;
             };
             times.push(ms);
-            // Spread a little, so that equal times do not hide each other.
+            // Offset the dots slightly, so that equal times do not hide each other.
             let y = middle + (index % 5) as f64 * 3.0 - 6.0;
             push(
                 out,
@@ -243,7 +243,7 @@ mod tests {
         assert_eq!(svg.matches("<circle").count(), 4);
         assert_eq!(svg.matches("<polyline").count(), PHASES.len());
         assert!(svg.contains("k: kill, p: pause"), "{svg}");
-        // 320 ms is the largest; the grid ends at the next line.
+        // The largest time is 320 ms, and the grid ends at the next line above it.
         assert!(
             svg.contains(">350 ms<") && !svg.contains(">400 ms<"),
             "{svg}"

@@ -69,10 +69,10 @@ pub struct Round {
     /// The time of the fault, since the start of the run.
     pub at_seconds: f64,
     pub complete: bool,
-    /// In the order of [`PHASES`].
+    /// The times of the phases, in the order of [`PHASES`].
     #[serde(flatten)]
     pub times: Times,
-    /// In the order of the report's steps.
+    /// The times of the steps, in the order of the report's steps.
     pub steps_ms: [Option<f64>; STEPS.len()],
 }
 

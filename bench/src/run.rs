@@ -33,7 +33,7 @@ const DECLINED_AT_REST: u64 = 200;
 /// The period in which declined offers are counted.
 const QUIET: Duration = Duration::from_secs(5);
 /// The interval between progress messages during a slow start.
-const TELL: Duration = Duration::from_secs(5);
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
 struct Bench {
     options: Options,
@@ -162,7 +162,7 @@ impl Bench {
             if now != last {
                 (last, moved) = (now, Instant::now());
             }
-            if told.elapsed() >= TELL {
+            if told.elapsed() >= PROGRESS_INTERVAL {
                 self.say(&format!("{now} of {goal} {what}"));
                 told = Instant::now();
             }

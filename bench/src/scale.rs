@@ -8,14 +8,14 @@ use crate::plot::{line, push, text};
 use crate::report::Report;
 use crate::{Options, run};
 
-/// One size of the cluster.
+/// The results for one cluster size.
 #[derive(Debug, Clone, Serialize)]
 pub struct Size {
     pub agents: usize,
     pub tasks: usize,
     /// The figures in the order of [`FIGURES`], with `None` for any that timed out.
     pub figures: [Option<f64>; FIGURES.len()],
-    /// Whether nothing was lost, doubled or broken.
+    /// Whether no task was lost or started twice, no stream broke, and every round was complete.
     pub clean: bool,
 }
 
@@ -159,7 +159,7 @@ fn panel(out: &mut String, corner: (f64, f64), title: &str, points: &[(f64, f64)
     }
 }
 
-/// Three digits are enough for a figure.
+/// Rounds a figure to three digits.
 pub fn round(value: f64) -> String {
     match value {
         value if value < 10.0 => format!("{value:.1}"),

@@ -6,7 +6,7 @@ use anyhow::Result;
 use caprock_local_cluster::Process;
 use serde::Serialize;
 
-/// How long the masters are sampled for `caprock bench scale`. It includes one round of agent pings.
+/// How long `caprock bench scale` samples the masters. It includes one round of agent pings.
 pub(crate) const SPAN_AT_REST: Duration = Duration::from_secs(15);
 /// How long they are sampled otherwise.
 pub(crate) const SPAN: Duration = Duration::from_secs(3);

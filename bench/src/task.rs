@@ -1,4 +1,4 @@
-//! The tasks of the simulated agents: command tasks that seem to sleep.
+//! The tasks of the simulated agents, which only pretend to run `sleep`.
 
 use std::time::Duration;
 
@@ -57,7 +57,7 @@ pub fn room(offer: &Offer) -> usize {
     // Scalars have three decimals; their sum as floating point may have more.
     let fits = |have: f64, each: f64| ((have * 1000.0).round() / (each * 1000.0)).floor();
     let tasks = fits(sum("cpus"), CPUS).min(fits(sum("mem"), MEM));
-    // Never negative, and far below what a usize holds.
+    // The cast is safe, because the value is not negative and far below the maximum of `usize`.
     #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss)]
     let whole = tasks.clamp(0.0, 1e6) as usize;
     whole

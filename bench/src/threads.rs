@@ -5,7 +5,7 @@ use std::io;
 
 use tokio::runtime::{Builder, Handle, Runtime};
 
-/// A runtime that a task may drop.
+/// A runtime that can be dropped from within an asynchronous task.
 #[derive(Debug)]
 pub struct Threads {
     pub handle: Handle,

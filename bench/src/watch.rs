@@ -121,7 +121,7 @@ impl Watch {
         }
     }
 
-    /// An agent is attached in this term.
+    /// Records that an agent is attached in this term.
     pub fn attached(&self, agent: usize, term: u64) {
         let mut state = self.lock();
         state.set_attached(agent, term);
@@ -160,7 +160,8 @@ impl Watch {
         self.lock().sessions
     }
 
-    /// A framework gets an offer. Its id begins with that of the leadership that made it.
+    /// Records that a framework received an offer. The offer ID begins with the master ID of the
+    /// leader that made it.
     pub fn offer(&self, framework: usize, offer: &str) {
         let maker = offer.rsplit_once('-').map_or(offer, |(maker, _)| maker);
         let mut state = self.lock();
@@ -184,7 +185,7 @@ impl Watch {
         }
     }
 
-    /// A task whose launch was sent at this time is TASK_RUNNING.
+    /// Records that a task that was launched at this time is TASK_RUNNING.
     pub fn running(&self, sent: Instant) {
         if let Some(round) = self.lock().round.as_mut().filter(|r| sent >= r.began) {
             let at = round.began.elapsed();
@@ -192,7 +193,7 @@ impl Watch {
         }
     }
 
-    /// A framework knows that its sampled tasks run.
+    /// Records that reconciliation has told a framework that its sampled tasks are running.
     pub fn reconciled(&self, framework: usize) {
         let mut state = self.lock();
         let frameworks = state.frameworks;

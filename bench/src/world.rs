@@ -10,9 +10,9 @@ use crate::watch::Watch;
 
 /// The maximum number of notes kept, because more would add nothing.
 const NOTES_MAX: usize = 200;
-const REFUSALS_TOLD: u64 = 5;
+const REFUSALS_REPORTED: u64 = 5;
 
-/// One world per run.
+/// The shared state of one run.
 #[derive(Debug)]
 pub struct World {
     pub ledger: Ledger,
@@ -39,9 +39,9 @@ pub struct Counts {
     pub declined: AtomicU64,
     /// Framework streams that closed, broke or restarted.
     pub streams_broken: AtomicU64,
-    /// Calls of frameworks that got no success.
+    /// Framework calls that did not succeed.
     pub calls_failed: AtomicU64,
-    /// Acknowledgements, declines and questions that frameworks had to send.
+    /// Acknowledgements, declines and reconciliations that frameworks had to send.
     pub calls_due: AtomicU64,
     /// The number of those calls that have completed, successfully or not.
     pub calls_done: AtomicU64,
@@ -80,7 +80,7 @@ impl World {
     /// Records a launch that was dropped because its offer was invalid. Only the first few are
     /// reported.
     pub fn refused(&self, task: &str, why: &str) {
-        if self.counts.refused.fetch_add(1, Ordering::Relaxed) < REFUSALS_TOLD {
+        if self.counts.refused.fetch_add(1, Ordering::Relaxed) < REFUSALS_REPORTED {
             self.note(format!("launch of {task} was refused: {why}"));
         }
     }

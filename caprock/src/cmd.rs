@@ -1,4 +1,4 @@
-//! One file per command.
+//! The implementations of the commands, one file per command.
 
 pub mod agent;
 pub mod agents;

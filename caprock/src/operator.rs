@@ -74,7 +74,7 @@ fn own() -> anyhow::Result<Option<LocalCertificate>> {
     let master = caprock_master::pki::folder_in(MASTER.as_ref());
     match master.load() {
         Ok(own) => Ok(own.filter(|own| own.is_valid(SystemTime::now()))),
-        // It belongs to another user.
+        // The certificate belongs to another user.
         Err(IdentityError::File { error, .. })
             if error.kind() == std::io::ErrorKind::PermissionDenied =>
         {

@@ -39,7 +39,7 @@ pub fn print<R: Row>(format: Format, rows: &[R], what: &str) -> anyhow::Result<(
     }
 }
 
-/// Prints one thing as a JSON document.
+/// Prints one value as a JSON document.
 pub fn print_one(thing: &impl Serialize) -> anyhow::Result<()> {
     write_out(format!("{}\n", serde_json::to_string_pretty(thing)?).as_bytes())
 }
@@ -132,7 +132,7 @@ fn table<R: Row>(rows: &[R]) -> Table {
     table
 }
 
-/// `4` for 4.0 and `0.25` for 0.25.
+/// Formats a number without trailing zeros: `4` for 4.0, and `0.25` for 0.25.
 pub fn number(value: f64) -> String {
     let rounded = (value * 1000.0).round() / 1000.0;
     rounded.to_string()

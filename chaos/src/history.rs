@@ -23,7 +23,7 @@ pub const CLIENT_FILE: &str = "client.jsonl";
 /// Lines are on disk after this time at the latest.
 const FLUSH: Duration = Duration::from_millis(200);
 
-/// One line.
+/// One line of the history file.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Record {
     pub at: u64,
@@ -227,7 +227,7 @@ pub enum Fact {
         state: String,
         /// How often each of its tasks started.
         starts: Vec<usize>,
-        /// It started before a task of the job that it depends on.
+        /// Whether the job started before a task of a job that it depends on.
         started_early: bool,
     },
     /// The number of instances of a service.

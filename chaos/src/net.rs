@@ -1,5 +1,5 @@
-//! The network between the processes of a run: proxies before the masters, or namespaces of the
-//! kernel, with the same rules for each pair.
+//! The network between the processes of a run. It consists of either proxies in front of the
+//! masters or network namespaces, with the same rules for each pair.
 
 mod kernel;
 

@@ -143,7 +143,7 @@ impl Nodes {
         }
     }
 
-    /// The process is about to exit by itself, and is not restarted.
+    /// Records that the process is about to exit by itself and must not be restarted.
     pub fn expect_exit(&self, name: &str) {
         if let Some(node) = self.lock().get_mut(name) {
             node.wanted = false;

@@ -23,7 +23,7 @@ const DIGEST: Duration = Duration::from_secs(30);
 /// Log text that a healthy process never writes.
 const BAD_WORDS: [&str; 3] = ["panicked at", "members differ", "corrupt"];
 
-/// Runs, and leaves the history in the directory.
+/// Performs a run, and leaves its history in the directory.
 pub async fn run(settings: Settings) -> Result<()> {
     let dir = settings.dir.clone();
     std::fs::create_dir_all(&dir)?;

@@ -69,7 +69,7 @@ pub struct World {
     gateways: Mutex<Vec<SocketAddr>>,
     pub has_disks: bool,
     pub faketime: Option<PathBuf>,
-    /// Filled once the workload runs; nemeses reach the schedulers through it.
+    /// The workload, once it is running. Faults reach the schedulers through it.
     pub work: std::sync::OnceLock<Work>,
 }
 

@@ -17,7 +17,7 @@ use crate::{ClientError, Masters, sandbox};
 /// Set on errors of the proxy itself. A 404 without it comes from a master or an agent that
 /// predates the proxy.
 const PROXY_ERROR: &str = "caprock-proxy-error";
-/// Longer than the proxy waits for an agent, so that its error arrives.
+/// This is longer than the proxy's own timeout, so that the client receives the proxy's error.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A client of one agent.

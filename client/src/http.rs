@@ -194,7 +194,8 @@ fn broken(address: &str, error: &(dyn std::error::Error + 'static)) -> ClientErr
     }
 }
 
-/// `//host:port/path` (Mesos leaves the scheme out) or an absolute URL.
+/// Parses a `Location` header, which is either `//host:port/path`, as Mesos sends it, or an
+/// absolute URL.
 fn redirect_target(response: &Response<Incoming>, encrypted: bool) -> Option<String> {
     let location = response.headers().get(header::LOCATION)?.to_str().ok()?;
     let scheme = if encrypted { HTTPS } else { "" };

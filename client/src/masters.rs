@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn rotates_from_the_preferred_one() {
+    fn rotation_starts_at_the_preferred_master() {
         let mut m: Masters = "a:1,b:2,c:3".parse().unwrap();
         m.prefer(2);
         let order: Vec<&str> = m.in_order().map(|(_, a)| a).collect();

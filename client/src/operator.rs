@@ -39,7 +39,7 @@ pub struct Operator {
 }
 
 impl Operator {
-    /// A client that waits up to `patience` for a leader.
+    /// Creates a client that waits up to `patience` for a leader.
     pub fn new(masters: Masters, patience: Duration) -> Self {
         Operator {
             http: Http::default(),

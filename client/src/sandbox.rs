@@ -23,7 +23,8 @@ const DEADLINE: Duration = Duration::from_secs(30);
 pub struct Piece {
     /// Where the piece begins, in bytes.
     pub offset: u64,
-    /// Its text, with as many bytes as it has in the file; empty at the end of the file.
+    /// The text, which has the same length in bytes as in the file. It is empty at the end of the
+    /// file.
     pub data: String,
 }
 
@@ -72,7 +73,8 @@ pub async fn read_bytes(
 /// Bytes of a log, with their position in everything that the task has written to it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogChunk {
-    /// Later than requested if rotation has deleted those bytes. Without data, the end of the log.
+    /// The position of the data. It is later than requested if rotation has deleted those bytes.
+    /// Without data, it is the end of the log.
     pub offset: u64,
     pub data: Bytes,
 }
@@ -111,7 +113,7 @@ async fn read_range(
             StatusCode::OK,
         ];
         let response = expect_status(&address, response, &expected).await?;
-        // The first number of `bytes FIRST-LAST/SIZE`, `bytes */SIZE` or a length.
+        // Extracts the first number from `bytes FIRST-LAST/SIZE`, `bytes */SIZE` or a plain length.
         let number_in = |name| {
             let text = response.headers().get(name)?.to_str().ok()?;
             text.split([' ', '-', '/'])

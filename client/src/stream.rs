@@ -100,7 +100,7 @@ mod tests {
             assert!(server.read(&mut [0; 1024]).await.unwrap() > 0, "a request");
             let head = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n";
             server.write_all(head).await.unwrap();
-            // One record: two bytes of an event.
+            // Send one record that holds a two-byte event.
             server.write_all(b"4\r\n2\n\x08\x03\r\n").await.unwrap();
             // Read until the client disconnects.
             while server.read(&mut [0; 1024]).await.unwrap() > 0 {}

@@ -48,7 +48,7 @@ pub enum NoUpstream {
 pub enum Undelivered {
     /// The scheduler has left.
     Gone,
-    /// Its buffer is full.
+    /// The scheduler's event buffer is full.
     TooSlow,
 }
 

@@ -80,7 +80,7 @@ pub enum EventKind {
     Heartbeat,
     /// State for the gateway's record of the scheduler's tasks. It is not forwarded.
     Baseline,
-    /// Anything else.
+    /// Any other event, which is forwarded unchanged.
     Ordinary,
 }
 

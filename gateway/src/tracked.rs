@@ -27,7 +27,7 @@ const DECODED_BYTES_PER_BYTE: usize = 32;
 #[derive(Debug)]
 pub struct Subscribe {
     pub call: Call,
-    /// None if the client does not track a view, and must not receive baselines.
+    /// The scheduler's view, or `None` if the client tracks none and must not receive baselines.
     pub view: Option<SchedulerView>,
     /// The call continues an earlier stream, and must not evict a newer scheduler.
     pub resumes: bool,

@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_match_permissive_decides() {
+    fn permissive_setting_applies_if_no_entry_matches() {
         assert!(Acls::new(None).unwrap().may_register(None, "x"));
         let strict: Acls = serde_json::from_str(r#"{"permissive": false}"#).unwrap();
         assert!(!strict.may_register(Some("alice"), "x"));

@@ -121,7 +121,7 @@ impl Series {
         let partial = self.dir.join(format!(".{}partial", self.prefix));
         let name = format!("{}{}{EXTENSION}", self.prefix, at.format(TIME_FORMAT));
         let path = self.dir.join(name);
-        // A crash may have left one behind.
+        // A crash may have left a partial file behind.
         remove_if_present(&partial)?;
         let written = write_verified(&partial, pieces);
         if written.is_err() {
@@ -275,7 +275,7 @@ mod tests {
         series.prune(2, &dir.path().join(kept[1])).unwrap();
         assert_eq!(names(dir.path()), kept);
 
-        // After the clock was set back, the new file is not the last in order.
+        // After the clock was set back, the new file does not sort last.
         assert_eq!(series.newest(200).unwrap(), Some(180));
         series.prune(1, &dir.path().join(kept[0])).unwrap();
         assert_eq!(series.list().unwrap(), [(180, dir.path().join(kept[0]))]);

@@ -725,7 +725,7 @@ mod tests {
     }
 
     #[test]
-    fn a_percentage_may_have_its_sign() {
+    fn percent_sign_is_optional() {
         assert_eq!((percent("25%"), percent("100")), (Ok(25), Ok(100)));
         for bad in ["", "%", "101%", "-1%", "2.5%"] {
             assert!(percent(bad).is_err(), "{bad:?} was accepted");

@@ -44,7 +44,7 @@ pub struct Master {
     pub acls: Arc<Acls>,
     pub gateway: Gateway,
     pub agent_proxy: Relay,
-    /// Like `agent_proxy`, for Mesos agents.
+    /// The relay to Mesos agents. `agent_proxy` is the one to Caprock agents.
     pub mesos_proxy: Relay,
     pub agent_versions: crate::grpc::AgentVersions,
     pub identities: Identities,

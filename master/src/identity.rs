@@ -75,12 +75,13 @@ impl MasterIdentity {
         }
     }
 
-    /// `master@ip:port`, libprocess' name for a master.
+    /// Returns `master@ip:port`, the libprocess name of this master.
     pub fn pid(&self) -> String {
         format!("master@{}:{}", self.ip, self.port)
     }
 
-    /// `MasterInfo` with a fresh id: ids made under one leadership never recur in another.
+    /// Builds a `MasterInfo` with a new ID, so that IDs generated in one term never recur in
+    /// another.
     pub fn master_info(&self) -> MasterInfo {
         let capability = |kind: master_info::capability::Type| master_info::Capability {
             r#type: Some(kind as i32),

@@ -49,7 +49,8 @@ use crate::reads::Answers;
 use crate::requests::Requests;
 use crate::{secrets, watchdog};
 
-/// How long a stopping leader waits for another to take over, once the others can do without it.
+/// How long a stopping leader waits for another member to take over, once the others have a quorum
+/// without it.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long open requests may take to end when the process stops.
 const DRAIN: Duration = Duration::from_millis(500);
@@ -58,7 +59,7 @@ const STREAM_WAIT: Duration = Duration::from_secs(60);
 /// The maximum size of an agent's message. The largest is its full report when it attaches.
 const AGENT_MESSAGE_BYTES_MAX: usize = 256 << 20;
 
-/// The parts that run beside the server.
+/// The background components that run alongside the server.
 struct Parts {
     raft_threads: RaftThreads,
     master: Arc<Master>,

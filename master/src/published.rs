@@ -43,7 +43,7 @@ pub struct Published {
     identities: watch::Sender<Arc<Identities>>,
     changes: broadcast::Sender<Arc<Change>>,
     applied_at_ms: AtomicI64,
-    /// Zero before this process has written or read a snapshot.
+    /// The size of the last snapshot, or zero before this process has written or read one.
     snapshot_bytes: AtomicU64,
     scheduler_streams: AtomicUsize,
     agent_streams: AtomicUsize,
@@ -63,7 +63,7 @@ pub struct Timings {
 }
 
 impl Published {
-    /// An empty state.
+    /// Creates an empty state.
     pub fn new(shown: Shown) -> Self {
         Self {
             shown,

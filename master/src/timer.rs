@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_distribution_needs_two_times() {
+    fn distribution_needs_two_samples() {
         let timer = Timer::default();
         let written = |timer: &Timer| {
             let mut values = Values::default();

@@ -155,7 +155,7 @@ async fn subscription_is_opened_replaced_and_closed() {
 }
 
 #[tokio::test]
-async fn operators_see_a_framework_come_and_go() {
+async fn operator_stream_reports_added_and_removed_frameworks() {
     let cluster = Cluster::start(1, |_| {});
     let master = cluster.leader(None).await;
     let mut events = common::events(master.address).await;

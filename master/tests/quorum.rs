@@ -91,7 +91,7 @@ async fn a_stream_outlives_its_leader() {
     cluster.lose(leader);
     let next = cluster.leader(Some(leader)).await.id;
     assert_ne!(next, leader);
-    // The stream is the same, and so is its id: the call is held until it is subscribed again.
+    // The stream and its ID are unchanged. The call is held until the gateway has resubscribed.
     let held = cluster.master(held_by).scheduler(&stream_id, &revive).await;
     assert_eq!(held.status, 202, "{}", held.text());
     let frameworks = cluster

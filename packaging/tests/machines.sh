@@ -29,7 +29,7 @@ address() { echo "10.77.0.$1"; }
 # masters [ID=]: prints the three addresses in the format of the flags.
 masters() { echo "$(address 1):5050,$(address 2):5050,$(address 3):5050"; }
 
-# make_network COUNT
+# make_network COUNT: creates the bridge and one network namespace for each machine.
 make_network() {
   local number space
   ip netns add "$prefix-switch"

@@ -105,7 +105,7 @@ mod tests {
 
     #[test]
     fn protobuf_without_a_required_field_is_refused() {
-        // Call { kill { } }
+        // The bytes encode `Call { kill { } }`.
         assert_eq!(
             decode::<Call>(MediaType::Protobuf, &[0x32, 0][..]),
             Err(BadBody::Protobuf { message: "Call" })

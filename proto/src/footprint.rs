@@ -124,7 +124,7 @@ mod tests {
     use crate::mesos::v1::offer::Operation;
 
     #[test]
-    fn empty_messages_count_with_their_structs() {
+    fn empty_messages_count_with_the_size_of_their_structs() {
         let json = serde_json::json!({"accept": {"operations": [{}, {}, {}]}});
         let protobuf = Call::from_json_value(&json).unwrap().encode_to_vec();
         assert_eq!(
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn brackets_in_strings_are_text() {
+    fn brackets_in_json_strings_are_not_counted() {
         assert_eq!(of_json(br#"{"a":"[[\"[[","b":[[]],"c":[]}"#).depth, 3);
     }
 }

@@ -44,7 +44,7 @@ pub enum RecordIoError {
     TooLong {
         /// The length that the stream declares.
         length: u64,
-        /// The limit.
+        /// The maximum accepted length.
         max_record_bytes: usize,
     },
 }

@@ -195,7 +195,7 @@ mod tests {
 
     #[test]
     fn unknown_enum_value_after_a_known_one_is_handled_as_prost_does() {
-        // Found by fuzzing.
+        // Regression test for an input that fuzzing found.
         let known = crate::mesos::v1::Resource {
             name: "cpus".to_owned(),
             r#type: 0,
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn an_overrun_is_an_error() {
+    fn submessage_longer_than_its_parent_is_an_error() {
         assert!(missing_fields(Offer::TABLE, &[0x0a, 5, 0]).is_err());
         assert!(missing_fields(Offer::TABLE, &[0x0a]).is_err());
     }

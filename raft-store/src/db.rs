@@ -265,7 +265,7 @@ fn check_contents(path: &Path) -> Result<(), OpenError> {
         })
     };
     if !names.iter().any(|name| name == "CURRENT") {
-        // That file is written only after CURRENT is on disk.
+        // The SYNCED file is written only after CURRENT is on disk.
         if names.iter().any(|name| name == damage::FILE) {
             return Err(OpenError::Damaged {
                 path: path.to_owned(),

@@ -7,11 +7,11 @@ use std::time::Duration;
 /// leadership, exits and closes its connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Departure {
-    /// Its connection was closed.
+    /// The leader's connection was closed.
     Disconnected,
-    /// Its watchdog reported that its process had exited.
+    /// The leader's watchdog reported that its process had exited.
     Exited,
-    /// It asked another member to take over.
+    /// The leader transferred leadership to another member.
     Transferred,
 }
 
@@ -20,7 +20,7 @@ pub enum Departure {
 pub struct LastContact {
     /// The term of that leader.
     pub term: u64,
-    /// Its member ID.
+    /// The leader's member ID.
     pub leader: crate::MemberId,
     /// The time since its last message.
     pub silence: Duration,

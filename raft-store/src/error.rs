@@ -21,7 +21,6 @@ pub enum OpenError {
     /// The directory cannot be created, read or written.
     #[error("cannot use the data directory {}: {reason}", path.display())]
     Unreadable {
-        /// The directory.
         path: PathBuf,
         /// The operating system's error.
         reason: String,
@@ -31,36 +30,26 @@ pub enum OpenError {
         "the directory {} holds no Caprock log; specify the data directory of a member",
         path.display()
     )]
-    NoStore {
-        /// The directory.
-        path: PathBuf,
-    },
+    NoStore { path: PathBuf },
     /// The directory must be empty but is not.
     #[error(
         "the directory {} is not empty; choose an empty one, or one that does not exist yet",
         path.display()
     )]
-    NotEmpty {
-        /// The directory.
-        path: PathBuf,
-    },
+    NotEmpty { path: PathBuf },
     /// Another process has the directory open.
     #[error(
         "the data directory {} is in use by another process; stop that process, or choose \
          another directory",
         path.display()
     )]
-    Locked {
-        /// The directory.
-        path: PathBuf,
-    },
+    Locked { path: PathBuf },
     /// The directory contains unrelated data.
     #[error(
         "the directory {} does not hold a Caprock log ({reason}); choose an empty directory",
         path.display()
     )]
     ForeignFormat {
-        /// The directory.
         path: PathBuf,
         /// The unexpected content.
         reason: String,
@@ -72,7 +61,6 @@ pub enum OpenError {
         path.display()
     )]
     NewerFormat {
-        /// The directory.
         path: PathBuf,
         /// The format on disk.
         found: u32,
@@ -86,7 +74,6 @@ pub enum OpenError {
         path.display()
     )]
     OtherMember {
-        /// The directory.
         path: PathBuf,
         /// The id on disk.
         found: MemberId,
@@ -100,7 +87,6 @@ pub enum OpenError {
         path.display()
     )]
     OtherCluster {
-        /// The directory.
         path: PathBuf,
         /// The cluster on disk.
         found: String,
@@ -116,7 +102,6 @@ pub enum OpenError {
         path.display()
     )]
     OldEpoch {
-        /// The directory.
         path: PathBuf,
         /// The epoch on disk.
         found: u64,
@@ -129,10 +114,7 @@ pub enum OpenError {
          start this machine with an empty data directory and a new id, and add it with `caprock \
          quorum add`"
     )]
-    Removed {
-        /// The id.
-        member_id: MemberId,
-    },
+    Removed { member_id: MemberId },
     /// The peers know this member id with another disk.
     #[error(
         "member {member_id} already belongs to cluster {cluster_id} with another disk; the \
@@ -141,7 +123,6 @@ pub enum OpenError {
          directory"
     )]
     WipedMember {
-        /// The id.
         member_id: MemberId,
         /// The cluster that knows it.
         cluster_id: String,
@@ -154,7 +135,6 @@ pub enum OpenError {
         REPLACE
     )]
     Damaged {
-        /// The directory.
         path: PathBuf,
         /// A description of the damage.
         reason: String,
@@ -167,7 +147,6 @@ pub enum OpenError {
         REPLACE
     )]
     RolledBack {
-        /// The directory.
         path: PathBuf,
         /// An acknowledged entry that is missing.
         lost_index: u64,
@@ -178,19 +157,13 @@ pub enum OpenError {
         path.display()
     )]
     DiskFull {
-        /// The directory.
         path: PathBuf,
         /// The free space, or the operating system's error.
         reason: String,
     },
     /// openraft rejected the stored data, or the request contradicts it.
     #[error("the data directory {} cannot be used: {reason}", path.display())]
-    Unusable {
-        /// The directory.
-        path: PathBuf,
-        /// The cause.
-        reason: String,
-    },
+    Unusable { path: PathBuf, reason: String },
 }
 
 /// An error from proposing a command.
@@ -215,10 +188,7 @@ pub enum ProposeError {
     },
     /// The command may have been committed, or may still be. Only its effects show which.
     #[error("the outcome of the proposal is unknown: {reason}")]
-    Unknown {
-        /// The cause.
-        reason: String,
-    },
+    Unknown { reason: String },
     /// The store is stopped; nothing was logged.
     #[error("the replicated log is stopped")]
     Stopped,
@@ -238,7 +208,6 @@ pub enum TransferError {
     BadTarget {
         /// The target of the transfer.
         to: MemberId,
-        /// The cause.
         reason: String,
     },
     /// There is no other voter that could take over.
@@ -264,23 +233,15 @@ pub enum MemberError {
         /// The current leader, if known.
         leader: Option<Leader>,
     },
-    /// The id or address cannot be used.
+    /// The member ID or address cannot be used.
     #[error("cannot change member {member_id}: {reason}")]
-    Refused {
-        /// The member.
-        member_id: MemberId,
-        /// The cause.
-        reason: String,
-    },
+    Refused { member_id: MemberId, reason: String },
     /// Another change is in progress.
     #[error("another membership change is in progress; try again when it has finished")]
     InProgress,
     /// The change may or may not have been made.
     #[error("the outcome of the change is unknown: {reason}")]
-    Unknown {
-        /// The cause.
-        reason: String,
-    },
+    Unknown { reason: String },
     /// The store is stopped.
     #[error("the replicated log is stopped")]
     Stopped,

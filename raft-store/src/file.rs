@@ -27,35 +27,29 @@ pub enum FileError {
     /// The file cannot be read.
     #[error("cannot read {}: {reason}", path.display())]
     Unreadable {
-        /// The file.
         path: PathBuf,
         /// The operating system's error.
         reason: String,
     },
-    /// It is not a snapshot file.
+    /// The file is not a snapshot.
     #[error("{} is not a Caprock snapshot", path.display())]
-    Foreign {
-        /// The file.
-        path: PathBuf,
-    },
-    /// A newer version wrote it.
+    Foreign { path: PathBuf },
+    /// A newer version wrote the file.
     #[error(
         "the snapshot {} has format {found}, but this version reads formats up to {known}; use \
          the version that saved it, or a newer one",
         path.display()
     )]
     Newer {
-        /// The file.
         path: PathBuf,
-        /// Its format.
+        /// The file's format version.
         found: u32,
         /// The newest format that this version reads.
         known: u32,
     },
-    /// It is incomplete or was changed.
+    /// The file is incomplete or was modified.
     #[error("the snapshot {} is damaged ({reason}); use another copy", path.display())]
     Damaged {
-        /// The file.
         path: PathBuf,
         /// A description of the damage.
         reason: String,
@@ -71,7 +65,7 @@ pub struct SnapshotInfo {
     pub saved_at_ms: i64,
     /// The version of the member that saved it.
     pub version: String,
-    /// The cluster.
+    /// The ID of the cluster.
     pub cluster_id: String,
     /// The cluster's epoch.
     pub epoch: u64,
@@ -90,7 +84,7 @@ pub struct SnapshotInfo {
 /// A snapshot file whose checksum was verified.
 #[derive(Debug)]
 pub struct SnapshotFile {
-    /// Its description.
+    /// The snapshot's description.
     pub info: SnapshotInfo,
     /// The state, in the chunks that the state machine wrote.
     pub chunks: Vec<Bytes>,

@@ -205,7 +205,7 @@ pub(crate) async fn wait_for_late_members(node: &Node) {
     }
 }
 
-/// Whether a quorum, this member included, wants to form the same cluster.
+/// Returns whether a quorum, including this member, wants to form the same cluster.
 fn agree(node: &Node, peers: &Peers, log: &Throttle) -> bool {
     let mine = node.options.first_quorum();
     let mut agreeing = 1;
@@ -387,8 +387,8 @@ async fn bind_self(node: &Node) {
 /// On the leader: binds a member's id to a disk. Returns the disk that the id is bound to, which is
 /// the first one that was logged.
 async fn bind(node: &Node, member_id: MemberId, disk_id: String) -> Result<String, ProposeError> {
-    // Its log may be shorter than before: until its id is bound it has acknowledged nothing that
-    // counts, except while the cluster formed.
+    // The member's log may be shorter than before. Until its ID is bound, its acknowledgements do
+    // not count, except while the cluster is being formed.
     let last_index = node.metrics().last_log_index.unwrap_or(0);
     node.rollback.note_binding(member_id, last_index);
     if let Err(error) = node

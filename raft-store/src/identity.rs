@@ -87,7 +87,7 @@ impl MemberIdentity {
         self.get().disk_id
     }
 
-    /// Empty until the cluster is formed and known here.
+    /// Returns the cluster ID, which is empty until this member knows that the cluster is formed.
     pub(crate) fn cluster_id(&self) -> String {
         self.get().cluster_id
     }
@@ -214,7 +214,7 @@ pub(crate) fn put(db: &Db, batch: &mut WriteBatch, value: &StoreIdentity) {
     batch.put_cf(db.family(META), KEY, value.encode_to_vec());
 }
 
-/// A new id for a disk or a cluster.
+/// Generates a random ID for a disk or a cluster.
 pub(crate) fn random_id() -> String {
     if let (Some(high), Some(low)) = (simulation::random(), simulation::random()) {
         return uuid::Uuid::from_u64_pair(high, low).to_string();

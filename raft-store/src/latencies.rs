@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// Older samples are dropped.
+/// The age at which a sample is dropped.
 const SPAN: Duration = Duration::from_secs(10);
 /// The maximum number of samples; the oldest are dropped first.
 const SAMPLES_MAX: usize = 4_096;
@@ -87,7 +87,7 @@ mod tests {
         assert_eq!(latencies.p99(ms(2_000)), ms(1));
         one(&mut latencies, 2_000, 600);
         assert_eq!(latencies.p99(ms(3_000)), ms(600));
-        // Ten seconds later it is forgotten.
+        // Ten seconds later, the sample has expired.
         assert_eq!(latencies.p99(ms(13_000)), Duration::ZERO);
     }
 

@@ -24,9 +24,9 @@ const LEASES: u32 = 4;
 /// The leader of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Leader {
-    /// Its id.
+    /// The leader's member ID.
     pub member_id: MemberId,
-    /// Its `host:port`.
+    /// The leader's `host:port` address.
     pub address: String,
 }
 
@@ -50,7 +50,7 @@ pub enum Leadership {
     },
     /// This member is the leader.
     Leading {
-        /// This member.
+        /// This member's ID and address.
         leader: Leader,
         /// The term, as in `Ready`.
         term: u64,

@@ -104,7 +104,7 @@ pub type MemberId = u64;
 /// A position in the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LogIndex(
-    /// Starts at 0, which is the initial membership entry.
+    /// The index starts at 0, which is the initial membership entry.
     pub u64,
 );
 

@@ -56,7 +56,7 @@ mod tests {
         LogId::new(CommittedLeaderId::new(term), index)
     }
 
-    /// Member 2 answers a candidate whose log ends with entry 90 of term 5.
+    /// Records member 2's vote for a candidate whose log ends with entry 90 of term 5.
     fn vote(indexes: &MatchIndexes, term: u64, last: Option<LogId>, granted: bool) {
         let vote = Vote::new(term, 1);
         let request = VoteRequest::new(vote, Some(id(5, 90)));
@@ -77,7 +77,7 @@ mod tests {
     #[test]
     fn possibly_diverged_logs_are_searched() {
         let indexes = MatchIndexes::default();
-        // The end of a deposed leader's log, which no other member has.
+        // The voter's log ends with entries of a deposed leader, which no other member has.
         vote(&indexes, 6, Some(id(4, 95)), true);
         assert!(!indexes.covers(6, 2, id(1, 1)));
         vote(&indexes, 6, Some(id(5, 80)), true);

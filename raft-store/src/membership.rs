@@ -224,7 +224,8 @@ impl Node {
             Ok(Err(RaftError::APIError(error))) => return Err(classify(self, error)),
             Err(_) => return Err(timed_out()),
         };
-        // The next change is decided on the metrics, which are updated a moment after the answer.
+        // The next change is validated against the metrics, which are updated shortly after the
+        // response.
         let is_known = |metrics: &Metrics| *metrics.membership_config.log_id() >= Some(log_id);
         let wait = self.raft.wait(Some(limit));
         let known = wait.metrics(is_known, "the membership change").await;

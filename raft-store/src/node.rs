@@ -237,7 +237,7 @@ impl Node {
         Routes::new(server)
     }
 
-    /// None once the store is closed.
+    /// Returns the snapshot store, or `None` once the store is closed.
     pub(crate) fn snapshots(&self) -> Option<Arc<SnapshotStore>> {
         self.snapshots
             .lock()

@@ -42,7 +42,7 @@ pub struct Options {
     pub keep_entries_after_snapshot: u64,
     /// Proposals beyond this number are refused with `Overloaded`.
     pub max_in_flight_proposals: usize,
-    /// A proposal that is not applied by then is reported as unknown.
+    /// A proposal that is not applied within this time is reported as having an unknown outcome.
     pub propose_timeout_ms: u64,
     /// Larger commands are rejected. By default, any request (64 MiB) fits into the log, because a
     /// rejection that no retry can fix would leave the sender without a response.
@@ -141,7 +141,7 @@ impl Options {
     }
 }
 
-/// `1=host:port,2=host:port`, as on the command line.
+/// Formats members as on the command line: `1=host:port,2=host:port`.
 pub(crate) fn describe_members(members: &BTreeMap<MemberId, String>) -> String {
     let parts: Vec<String> = members
         .iter()

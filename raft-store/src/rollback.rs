@@ -75,7 +75,7 @@ impl Rollback {
         let same_log = !cluster_id.is_empty()
             && cluster_id == self.identity.cluster_id()
             && epoch == self.identity.epoch();
-        // Builds with these faults must show that the checks which they disable are needed.
+        // These injected faults disable the check, so that tests can show that it is needed.
         if !same_log || faults::is(Fault::WipedAdmitted) || faults::is(Fault::DamageAccepted) {
             return;
         }

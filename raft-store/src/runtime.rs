@@ -9,7 +9,7 @@ use rand::rngs::StdRng;
 
 use crate::simulation;
 
-/// Tokio's runtime; see `simulation::enter`.
+/// Tokio's runtime, with a random number generator that `simulation::enter` can seed.
 #[derive(Debug)]
 pub(crate) struct Runtime(TokioRuntime);
 

@@ -46,7 +46,8 @@ impl Node {
         Ok(pieces(snapshot, &description))
     }
 
-    /// A snapshot that contains this entry: the current one, or one that is taken now.
+    /// Returns a snapshot that contains this entry, and takes a new one if the current one is too
+    /// old.
     async fn snapshot_of(&self, wanted: LogIndex) -> Result<Arc<Generation>, ProposeError> {
         let mut status = self.status.subscribe();
         loop {

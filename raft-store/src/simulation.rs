@@ -110,7 +110,7 @@ pub(crate) fn random() -> Option<u64> {
     Some(number)
 }
 
-/// How long disk work takes that a real member does on another thread.
+/// Returns the simulated duration of disk work that a real member does on another thread.
 pub(crate) fn work_time() -> Option<Duration> {
     random().map(|number| Duration::from_micros(number % 20_000))
 }

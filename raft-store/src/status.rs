@@ -24,40 +24,40 @@ const STEADY_PACE: Duration = Duration::from_millis(20);
 /// A member's current Raft role.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Role {
-    /// Was elected, but may have lost its quorum since. See `Status::has_quorum_lease`.
+    /// This member was elected, but may have lost its quorum since. See `Status::has_quorum_lease`.
     Leader,
-    /// Follows a leader, or waits for one.
+    /// This member follows a leader, or is waiting for one.
     Follower,
-    /// Stands for election.
+    /// This member is campaigning in an election.
     Candidate,
-    /// Receives the log, has no vote; also a member that no cluster has admitted yet.
+    /// This member receives the log without voting, or has not been admitted to a cluster yet.
     #[default]
     Learner,
-    /// Shut down, or failed: see `Status::failure`.
+    /// This member has shut down or failed. See `Status::failure`.
     Stopped,
 }
 
 /// One member of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberStatus {
-    /// Its id.
+    /// The member's ID.
     pub id: MemberId,
-    /// Its `host:port`.
+    /// The member's `host:port` address.
     pub address: String,
     /// Whether it is a voter or only receives the log. During a change, this is the new value.
     pub voter: bool,
     /// Whether a membership change that promotes or demotes it is in progress.
     pub vote_changes: bool,
-    /// The last entry it is known to have. Only the leader knows.
+    /// The last entry that the member is known to have. Only the leader sets it.
     pub matched_index: Option<LogIndex>,
-    /// How many entries it is behind the leader. Only the leader knows.
+    /// How many entries the member is behind the leader. Only the leader sets it.
     pub lag_entries: Option<u64>,
 }
 
 /// A member's view of the cluster. An index of 0 stands for "nothing yet".
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Status {
-    /// This member.
+    /// This member's ID.
     pub member_id: MemberId,
     /// Empty until the cluster is formed.
     pub cluster_id: String,
@@ -87,7 +87,7 @@ pub struct Status {
     pub is_ready_to_lead: bool,
     /// The error that stopped the store. It does not restart without intervention.
     pub failure: Option<String>,
-    /// It stopped because its disk is full: see [`crate::wait_for_free_space`].
+    /// Whether the store stopped because its disk is full. See [`crate::wait_for_free_space`].
     pub disk_full: bool,
 }
 
@@ -154,7 +154,7 @@ fn role(metrics: &Metrics) -> Role {
 
 fn members(metrics: &Metrics, addresses: &Addresses) -> Vec<MemberStatus> {
     let membership = &metrics.membership_config;
-    // Two sets while the voters change.
+    // There are two sets of voters during a membership change.
     let sets = membership.membership().get_joint_config();
     let last = metrics.last_log_index.unwrap_or(0);
     let describe = |(id, node): (&MemberId, &openraft::BasicNode)| {
@@ -218,7 +218,7 @@ fn describe(
     }
 }
 
-/// A requested stop is not a failure.
+/// Returns the error that stopped the store. A requested stop does not count.
 fn failure(fatal: &openraft::errors::Fatal<crate::types::TypeConfig>) -> Option<String> {
     match fatal {
         openraft::errors::Fatal::Stopped => None,

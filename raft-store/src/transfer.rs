@@ -22,7 +22,7 @@ impl Node {
                 tokio::time::sleep(FOLLOWED_POLL).await;
             }
         };
-        // A member that takes longer is down, not starting.
+        // A member that takes longer than this is assumed to be down instead of starting.
         let limit = Duration::from_millis(self.options.lease_ms() * 2);
         let _in_vain = tokio::time::timeout(limit, others).await;
         self.transfer_leadership(None).await
@@ -64,7 +64,8 @@ impl Node {
         self.wait_for_other_leader(target, term).await
     }
 
-    /// A leader that was elected a moment ago has votes, but no follower has answered its entries.
+    /// Waits for the first response of a follower. A newly elected leader has votes, but no
+    /// acknowledged entries yet.
     async fn wait_for_first_answer(&self) {
         let expects_one = |metrics: &Metrics| {
             let mut voters = metrics.membership_config.voter_ids();

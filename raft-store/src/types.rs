@@ -40,7 +40,7 @@ pub(crate) enum Command {
     User(Bytes),
     /// Gives the cluster its id.
     Formed { cluster_id: String },
-    /// Binds a member id to the disk that it acknowledges with.
+    /// Binds a member ID to the disk that stores the entries which the member acknowledges.
     Bound {
         member_id: MemberId,
         disk_id: String,
@@ -86,9 +86,9 @@ impl fmt::Debug for Reply {
 pub(crate) struct ClusterState {
     /// Empty until the cluster is formed.
     pub(crate) cluster_id: String,
-    /// 0 until the cluster is formed; a recovery begins a higher one.
+    /// The epoch, which is 0 until the cluster is formed and increases with each recovery.
     pub(crate) epoch: u64,
-    /// Which disk each member id acknowledges with.
+    /// The ID of the disk that each member ID is bound to.
     pub(crate) disks: BTreeMap<MemberId, String>,
     /// The members as of the last applied membership.
     pub(crate) members: BTreeSet<MemberId>,

@@ -88,7 +88,7 @@ async fn terminating_an_agent_with_sigusr1_kills_its_tasks() -> Result<()> {
     let status = cluster.agents[0].ended().await;
     assert!(status.success(), "{status}");
     cluster.wait_for_agents(0).await;
-    // The agent reports the kill, or the master the removal, whichever is first.
+    // Either the agent reports the kill or the master reports the removal, whichever comes first.
     loop {
         framework.next().await?;
         let last = framework.statuses["t"]

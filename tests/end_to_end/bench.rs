@@ -49,7 +49,7 @@ fn small_failover_bench_reports_no_losses_or_duplicates() -> Result<()> {
 }
 
 #[test]
-fn sizes_are_compared_with_agents_that_share_connections() -> Result<()> {
+fn scale_bench_compares_sizes_with_shared_connections() -> Result<()> {
     let output = Command::new(binary())
         .args([
             "bench",

@@ -131,7 +131,7 @@ async fn is_heard(address: &str, path: &str, material: Material) -> Result<bool>
     else {
         return Ok(false);
     };
-    // PERMISSION_DENIED and UNAUTHENTICATED
+    // These are the gRPC codes PERMISSION_DENIED and UNAUTHENTICATED.
     let is_denied = answer
         .headers()
         .get("grpc-status")

@@ -39,7 +39,7 @@ async fn logs_can_be_read_and_the_memory_limit_can_be_changed() -> Result<()> {
         .address();
     let mut framework = Framework::subscribe(cluster.target(), "clusterd").await?;
     let gate = cluster.dir.path().join("gate");
-    // It has asked for 32 MB.
+    // The task has requested 32 MB.
     let script = format!(
         "echo hello; until test -e {}; do sleep 0.05; done; head -c 64M /dev/zero | tail | wc",
         gate.display()

@@ -86,7 +86,7 @@ async fn containerized_server_survives_leader_and_agent_restarts() -> Result<()>
     let registry = TestRegistry::start(Access::Password("alice".into(), "s3cret".into()));
     let image = registry.push("web/server:1", &TestImage::busybox());
     let mut cluster = Cluster::start(3, 0).await?;
-    // "alice:s3cret"
+    // The login encodes `alice:s3cret`.
     let logins = format!(
         r#"{{"auths":{{"{}":{{"auth":"YWxpY2U6czNjcmV0"}}}}}}"#,
         registry.address()

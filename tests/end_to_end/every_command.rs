@@ -18,8 +18,8 @@ enum Case {
     StartSpareMaster,
 }
 
-/// The cluster itself consists of the first two. The others start or need clusters of their own,
-/// and have their own tests.
+/// The commands without a case. The test cluster itself runs the first two. The others need their
+/// own clusters, and have their own tests.
 const WITHOUT_CASE: [&str; 5] = ["master", "gateway", "dev", "bench", "migrate"];
 
 /// The cases run in this order on one cluster.

@@ -88,7 +88,7 @@ async fn resumed_leader_does_not_serve_stale_state() -> Result<()> {
     let weigh = async |address: &str, weight: usize| {
         let weights = format!(r#"{{"weight_infos":[{{"role":"r","weight":{weight}}}]}}"#);
         let call = format!(r#"{{"type":"UPDATE_WEIGHTS","update_weights":{weights}}}"#);
-        // It fails if there is an election meanwhile.
+        // The change fails if an election happens in the meantime.
         eventually("a leader that takes a weight", async || {
             let answer = wire::post(address, "/api/v1", &json, call.as_bytes()).await?;
             anyhow::ensure!(answer.status == 200, answer.text());

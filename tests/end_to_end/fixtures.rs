@@ -56,7 +56,7 @@ async fn cluster_of_a_released_version_resumes_after_an_upgrade() -> Result<()> 
         cluster.assert_members_agree().await;
 
         cluster.start_agent_at(WORKER_PORT, &[&format!("--attributes=name:{WORKER}")])?;
-        tasks_come_to_their_ends(&cluster, &answers).await?;
+        tasks_reach_their_final_states(&cluster, &answers).await?;
     }
     Ok(())
 }
@@ -131,10 +131,10 @@ async fn jobs_certificates_and_audit_trail_of_a_release_survive_an_upgrade() -> 
 
 /// Checks that the frameworks receive each task's final state, and can run new tasks on the same
 /// agents.
-async fn tasks_come_to_their_ends(cluster: &Cluster, answers: &Value) -> Result<()> {
+async fn tasks_reach_their_final_states(cluster: &Cluster, answers: &Value) -> Result<()> {
     let mut away = subscribe_again(cluster, answers, "away").await?;
     away.wait_for("away-ends", TaskState::TaskFinished).await?;
-    // It would hold offers that the other one waits for.
+    // Otherwise this framework would hold offers that the other one waits for.
     drop(away);
 
     let mut present = subscribe_again(cluster, answers, "present").await?;

@@ -152,7 +152,7 @@ fn read_by(page: &str) -> Vec<&str> {
 }
 
 #[tokio::test]
-async fn pages_work_below_the_path_of_a_proxy() -> Result<()> {
+async fn pages_work_behind_a_reverse_proxy_with_a_path_prefix() -> Result<()> {
     let world = World::start(&[]).await?;
     for address in world.masters() {
         let proxy = proxy(address).await?;

@@ -67,7 +67,7 @@ async fn private_image_runs_on_the_bridge_and_keeps_its_volume() -> Result<()> {
         "--resources=cpus:2;mem:1024;disk:100;ports:[{port}-{port}]"
     )])?;
     cluster.wait_for_agents(1).await;
-    // "alice:s3cret"
+    // The login encodes `alice:s3cret`.
     let login = json!({"auths": {registry.address(): {"auth": "YWxpY2U6czNjcmV0"}}});
     let (login, masters) = (
         write(&cluster, "login", &login.to_string())?,

@@ -91,7 +91,7 @@ async fn no_job_is_lost_or_duplicated_when_leaders_are_killed() -> Result<()> {
     let file = write_jobs(cluster.dir.path(), 40, 1.0)?;
     let ids = texts(&job(&cluster, &["submit", &file]));
     for _ in 0..3 {
-        // Some run and others wait.
+        // Some jobs are running and others are waiting.
         let before = eventually("a job that has begun", async || {
             let begun = begun(cluster.dir.path()).map_err(|error| error.to_string())?;
             (!begun.is_empty())

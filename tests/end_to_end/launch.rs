@@ -1,4 +1,4 @@
-//! A framework runs tasks.
+//! Tests that a framework can run tasks.
 
 use std::time::{Duration, Instant};
 
@@ -29,7 +29,7 @@ async fn command_runs_and_its_resources_are_offered_again() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_failing_command_fails_and_a_killed_one_is_killed() -> Result<()> {
+async fn failed_and_killed_commands_report_their_states() -> Result<()> {
     let cluster = Cluster::start(1, 1).await?;
     let mut framework = Framework::subscribe(cluster.target(), "ends").await?;
     framework.launch("fails", "exit 3").await?;

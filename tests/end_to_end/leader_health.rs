@@ -11,7 +11,7 @@ use caprock_tests::process::{Signal, signal_process};
 use caprock_tests::slow_disk::SlowDisk;
 use caprock_tests::{Cluster, Steady, eventually};
 
-/// More than the longest election timeout of a lasting leader.
+/// A pause that exceeds the longest election timeout of `LASTING_LEADER`.
 const AWAY: Duration = Duration::from_secs(5);
 
 /// The term and the leader's id as each member knows them.
@@ -72,7 +72,7 @@ async fn graceful_leader_stops_are_invisible_to_frameworks() -> Result<()> {
 }
 
 /// Waits until this member has stepped down because it reported itself unhealthy.
-async fn gives_way(cluster: &Cluster, leader: usize, complaint: &str) {
+async fn steps_down(cluster: &Cluster, leader: usize, complaint: &str) {
     eventually("another leader", async || {
         let now = cluster.leader().await;
         let log = cluster.masters[leader].log();
@@ -106,7 +106,7 @@ async fn leader_with_a_slow_disk_transfers_leadership() -> Result<()> {
         eprintln!("skipped: this test needs root and a cgroup v1 with blkio");
         return Ok(());
     };
-    gives_way(&cluster, leader, "disk is slow").await;
+    steps_down(&cluster, leader, "disk is slow").await;
     drop(slow);
     steady.goes_on(5).await;
     steady.stop().await?;
@@ -165,7 +165,7 @@ async fn cpu_starved_leader_transfers_leadership() -> Result<()> {
     steady.goes_on(5).await;
     let leader = cluster.leader().await;
     let stutter = Stutter::of(cluster.masters[leader].pid().expect("the leader runs"));
-    gives_way(&cluster, leader, "event loop is late").await;
+    steps_down(&cluster, leader, "event loop is late").await;
     drop(stutter);
     steady.goes_on(5).await;
     steady.stop().await?;

@@ -15,7 +15,7 @@ fn libmesos() -> Option<PathBuf> {
     given("CAPROCK_TEST_LIBMESOS")
 }
 
-/// `clients/libmesos_scheduler.py`
+/// A running `clients/libmesos_scheduler.py`.
 pub struct Driver(Program);
 
 impl Driver {

@@ -295,13 +295,16 @@ async fn agent_follows_membership_changes_across_restarts() -> Result<()> {
     let second = start_member(&cluster, 2, &address, &format!("1={first}"), &[])?;
     cluster.masters.push(second);
     quorum(&first, &["add", &format!("2={address}")]).await?;
-    let told = format!("the masters are {first}, {address}");
-    eventually("the agent's word of the new member", async || {
+    let members = format!("{first}, {address}");
+    eventually("the agent to log the new member", async || {
         let log = cluster.agents[0].log();
-        if log.contains(&told) {
+        let mut changes = log
+            .lines()
+            .filter(|line| line.contains("list of masters changed"));
+        if changes.any(|line| line.contains(&members)) {
             Ok(())
         } else {
-            Err("not told")
+            Err("not logged yet")
         }
     })
     .await;

@@ -192,7 +192,7 @@ async fn mesos_cluster_switches_to_caprock_masters_and_back() -> Result<()> {
     assert_eq!(weights, json!([{"role": "test", "weight": 2.5}]));
     kill(&mut web, "stale").await?;
 
-    // The switch. A driver with a fixed address never subscribes again, so it is restarted.
+    // Switch to Caprock. A driver with a fixed address never resubscribes, so it is restarted.
     mesos_master.kill()?;
     drop(driver);
     cluster.masters[0].start_again()?;
@@ -258,7 +258,7 @@ async fn mesos_cluster_switches_to_caprock_masters_and_back() -> Result<()> {
     cluster.assert_members_agree().await;
     assert_same_processes(dir, &["kept", "db"])?;
 
-    // Back to the Mesos master, which learns the new task and reservation from the agent.
+    // Switch back to the Mesos master, which learns the new task and reservation from the agent.
     cluster
         .masters
         .iter()

@@ -37,7 +37,7 @@ pub fn on_own_machines(test: &str, work: impl Future<Output = Result<()>>) -> Re
     Ok(())
 }
 
-/// Some machines, by their names.
+/// A set of simulated machines, by name.
 pub struct Machines {
     pub dir: TempDir,
     names: Vec<String>,
@@ -47,7 +47,7 @@ impl Machines {
     /// Machines with the addresses 10.7.0.1, 10.7.0.2 and so on.
     pub fn new(names: &[&str]) -> Result<Self> {
         run("ip", &["link", "set", "lo", "up"])?;
-        // Where `ip netns` keeps the names.
+        // `ip netns` keeps the names of namespaces in this directory.
         run("mount", &["-t", "tmpfs", "none", "/run"])?;
         run("ip", &["link", "add", "hub", "type", "bridge"])?;
         run("ip", &["link", "set", "hub", "up"])?;
@@ -81,7 +81,7 @@ impl Machines {
         self.dir.path().join(name)
     }
 
-    /// Starts `caprock ARGUMENTS` there.
+    /// Starts `caprock ARGUMENTS` on a machine.
     pub fn start(&self, name: &str, arguments: &[String]) -> Result<Process> {
         let program = binary().display().to_string();
         let on_machine = ["netns", "exec", name, &program].map(str::to_owned);

@@ -120,7 +120,7 @@ async fn cluster_is_recovered_from_one_survivor() -> Result<()> {
     Ok(())
 }
 
-/// The first master, with another directory.
+/// Starts the first master on a restored data directory.
 fn start_restored(cluster: &Cluster, dir: &str) -> Result<Process> {
     let (address, port) = (cluster.masters[0].address(), cluster.masters[0].port);
     let arguments = [

@@ -114,7 +114,7 @@ async fn volume_data_survives_all_failures_and_is_deleted_on_destroy() -> Result
     Ok(())
 }
 
-/// DESTROY and UNRESERVE by an operator.
+/// Destroys the volume and releases the reservation through operator calls.
 async fn everything_is_undone(cluster: &Cluster, of: Resource) -> Result<()> {
     let folder: PathBuf = cluster
         .dir

@@ -1,4 +1,4 @@
-//! Everything that was accepted is on disk.
+//! Tests that everything that was accepted survives a restart.
 
 use anyhow::{Context, Result};
 use caprock_proto::mesos::v1::{FrameworkInfo, TaskState, TaskStatus};

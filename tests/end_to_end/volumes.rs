@@ -23,7 +23,7 @@ fn grow(of: Resource, by: u32, id: &str) -> offer::Operation {
     }
 }
 
-/// SHRINK_VOLUME by an operator.
+/// Sends an operator's SHRINK_VOLUME call.
 async fn shrink(cluster: &Cluster, of: Resource, by: f64) -> Result<()> {
     let call = master::call::ShrinkVolume {
         agent_id: agent_of(cluster).await?.agent_info.id,
@@ -125,7 +125,7 @@ async fn a_volume_grows_and_shrinks_while_leaders_die_and_keeps_its_data() -> Re
     shrink(&cluster, large, 96.0).await?;
     cluster.kill_leader().await;
     wait_for_size(&cluster, 32).await;
-    // The offers that it has are of the leader that died.
+    // The framework's offers came from the leader that died.
     framework.connect().await?;
     run(&mut framework, "after-shrinking", read, &volume(32, "v1")).await?;
     cluster.assert_members_agree().await;
@@ -207,7 +207,7 @@ async fn read_only_volume_cannot_be_written() -> Result<()> {
         &read_only(of.clone()),
     )
     .await?;
-    // That was one task's view; the next one may write.
+    // Only that task's mount was read-only, so the next task can write.
     run(&mut framework, "writer-again", "touch data/new", &of).await?;
     let name = folder.join("new");
     name.exists().then_some(()).context("it is written")

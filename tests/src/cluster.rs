@@ -31,7 +31,7 @@ pub fn test_dir() -> Result<TempDir> {
 /// A cluster that is stopped when the test ends.
 #[derive(Debug)]
 pub struct Cluster {
-    // Agents first: they are dropped, and so killed, before the masters.
+    // The agents. They come first so that they are dropped, and so killed, before the masters.
     pub agents: Vec<Process>,
     pub masters: Vec<Process>,
     pub dir: TempDir,

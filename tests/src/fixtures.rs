@@ -88,7 +88,7 @@ pub fn pack(archive: &Path, dir: &Path, names: &[String]) -> Result<()> {
     ended_well(&mut tar)
 }
 
-/// Unpacks them there.
+/// Unpacks such an archive into a directory.
 pub fn unpack(archive: &Path, dir: &Path) -> Result<()> {
     let mut tar = Command::new("tar");
     tar.arg("--extract")

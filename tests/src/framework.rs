@@ -30,12 +30,12 @@ pub struct Framework {
 }
 
 impl Framework {
-    /// A partition-aware framework with a long failover timeout, subscribed.
+    /// Subscribes a partition-aware framework with a long failover timeout.
     pub async fn subscribe(masters: Masters, name: &str) -> Result<Self> {
         Self::subscribe_as(masters, info(name)).await
     }
 
-    /// A framework with other properties, subscribed.
+    /// Subscribes a framework with a custom `FrameworkInfo`.
     pub async fn subscribe_as(masters: Masters, info: FrameworkInfo) -> Result<Self> {
         let mut framework = Framework {
             scheduler: Scheduler::new(masters, info),
@@ -220,7 +220,7 @@ impl Framework {
         }
     }
 
-    /// ACCEPT with one LAUNCH.
+    /// Sends an ACCEPT with one LAUNCH.
     pub async fn accept(&self, offer: &Offer, tasks: Vec<TaskInfo>) -> Result<(), ClientError> {
         let operation = offer::Operation {
             r#type: Some(operation::Type::Launch as i32),

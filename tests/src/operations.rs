@@ -144,7 +144,7 @@ pub async fn finished(framework: &mut Framework, id: &str) -> Result<OperationSt
         if framework.scheduler().call(call).await.is_ok() {
             return Ok(status);
         }
-        // Its leader has died: the agent sends the status again, through the next one.
+        // The leader has died, so the agent will resend the status through the next one.
     }
 }
 

@@ -81,7 +81,7 @@ impl Process {
         format!("127.0.0.1:{}", self.port)
     }
 
-    /// SIGKILL, as if the machine had lost power.
+    /// Sends SIGKILL, as if the machine had lost power.
     pub fn kill(&mut self) {
         let killed = self.process.kill();
         killed.expect("an own child can be killed");

@@ -183,7 +183,7 @@ impl WireScheduler {
         let Some(chunk) = chunk.context("no event in time")?? else {
             return Ok(None);
         };
-        // Some clients rely on it: one record is one chunk.
+        // Some clients rely on each record being one chunk.
         let end = chunk.iter().position(|byte| *byte == b'\n');
         let (length, record) = chunk.split_at(end.context("no RecordIO")? + 1);
         let length: usize = std::str::from_utf8(length)?.trim().parse()?;

@@ -1,1 +1,1 @@
-//! Nothing: what matters is in Cargo.toml.
+//! This crate has no code. Its Cargo.toml unifies the features of shared dependencies.

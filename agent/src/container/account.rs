@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_users_are_named() {
+    fn error_names_the_unknown_user() {
         let text = lookup("no-such-user-here").unwrap_err().to_string();
         assert!(text.contains("'no-such-user-here'"), "{text}");
         assert_eq!(user_name(PASSWD, 1000), "alice");

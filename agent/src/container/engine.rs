@@ -41,7 +41,7 @@ pub struct EngineContainer {
     pub engine: Engine,
     /// The container's name in the engine.
     pub name: String,
-    /// Set once the container has started.
+    /// The engine's state of the container, once it has started.
     pub seen: Option<EngineState>,
 }
 

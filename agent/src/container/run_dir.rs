@@ -22,7 +22,8 @@ use crate::logs::Rotation;
 const SPEC: &str = "spec.json";
 const PROCESSES: &str = "processes";
 const STATUS: &str = "status";
-/// Renamed to the status file. It is allocated before the command can fill the disk.
+/// A placeholder that is later renamed to the status file. It is allocated before the command can
+/// fill the disk.
 const RESERVED_STATUS: &str = ".status";
 const RESERVED_BYTES: usize = 16;
 const GRACE: &str = "grace";
@@ -61,9 +62,9 @@ pub struct LaunchInfo {
     pub program: String,
     /// `argv`, with the name of the program first.
     pub arguments: Vec<String>,
-    /// In order; later entries override earlier ones.
+    /// The environment variables. Later entries override earlier ones.
     pub environment: Vec<(String, String)>,
-    /// The sandbox.
+    /// The working directory, which is the sandbox.
     pub directory: PathBuf,
     /// `None` means the agent's user.
     pub account: Option<Account>,
@@ -77,7 +78,8 @@ pub struct LaunchInfo {
     /// Set if the command runs inside another container.
     #[serde(default)]
     pub inside: Option<Box<ExecSpec>>,
-    /// None: the logs are not rotated, unless the task has `log-opt` settings.
+    /// The log rotation settings. If `None`, logs are rotated only if the task has `log-opt`
+    /// settings.
     #[serde(default)]
     pub log_rotation: Option<Rotation>,
     /// The arguments that make this binary a launcher. The stored name is that of the first
@@ -98,7 +100,7 @@ pub struct GroupPaths {
 /// A container's cgroup, recorded so that a restarted agent can find it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct GroupRecord {
-    /// Relative to the root of each hierarchy.
+    /// The cgroup's path, relative to the root of each hierarchy.
     pub path: PathBuf,
     /// Whether limits apply regardless of `--isolation`.
     pub is_always_limited: bool,
@@ -221,7 +223,7 @@ impl RunDir {
         self.write_atomically(name, &serde_json::to_string(record)?)
     }
 
-    /// None if the record is missing, or was cut short by a power failure.
+    /// Reads a record, or returns `None` if it is missing or was truncated by a power failure.
     pub fn read_record<T: DeserializeOwned>(&self, name: &str) -> Option<T> {
         serde_json::from_slice(&fs::read(self.path.join(name)).ok()?).ok()
     }
@@ -597,7 +599,7 @@ mod tests {
     }
 
     #[test]
-    fn a_held_lock_means_alive() {
+    fn locked_spec_means_that_the_launcher_is_running() {
         let temporary = tempfile::tempdir().unwrap();
         let run = RunDir::new(temporary.path(), &ContainerId::from("c1"));
         let path = run.create(&spec()).unwrap();

@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn the_tasks_of_a_pod_do_not_disturb_each_other() {
+    fn pod_task_sandboxes_can_be_created_concurrently() {
         let work = tempfile::tempdir().unwrap();
         let create = |number: usize| {
             let spec = pod_task(&format!("c{number}"), &format!("t{number}"));
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_do_not_lead_out_of_the_work_dir() {
+    fn ids_cannot_escape_the_work_directory() {
         for bad in ["", ".", "..", "a/b", "../../etc", "a\0b"] {
             let mut spec = launch_spec("c1");
             spec.executor_id = bad.into();

@@ -3,7 +3,7 @@
 use caprock_agent_core::{ContainerResources, LaunchSpec};
 use caprock_proto::mesos::v1::CommandInfo;
 
-/// A custom executor in a container of this name, with a command that does nothing.
+/// Builds the launch of a custom executor that does nothing, in a container of this name.
 pub fn launch_spec(container: &str) -> LaunchSpec {
     LaunchSpec {
         container: container.into(),

@@ -22,7 +22,7 @@ const FORGOTTEN_AFTER: Duration = Duration::from_secs(24 * 60 * 60);
 #[derive(Debug)]
 pub struct Groups {
     hierarchies: Hierarchies,
-    /// `--cgroups_root`
+    /// The parent cgroup of all containers (`--cgroups_root`).
     root: PathBuf,
     policy: Policy,
     /// The resources of containers whose tasks have changed since their launch was ordered.

@@ -26,7 +26,7 @@ impl Containerizer {
         self.remove_from_engine(run).await;
         let cleared = run.clone();
         let work = move || clear_files(&cleared, directory);
-        // Joining fails only during shutdown.
+        // Awaiting the task fails only during shutdown.
         let id = tokio::task::spawn_blocking(work).await.ok().flatten();
         if let (Some(id), Ok(networks)) = (id, &self.settings().tools.networks) {
             networks.detach(&id).await;
@@ -65,7 +65,8 @@ fn clear_files(run: &RunDir, directory: Option<PathBuf>) -> Option<String> {
     Some(bundle.id)
 }
 
-/// Ignores the current settings, because a previous agent may have created the cgroup.
+/// Kills the container's processes and removes its cgroup. It ignores the current settings, because
+/// a previous agent may have created the cgroup.
 fn end_group(run: &RunDir) -> io::Result<()> {
     let Some(record) = run.group() else {
         return Ok(());

@@ -51,7 +51,7 @@ struct Queue {
     containers_dir: PathBuf,
     work_dir: PathBuf,
     policy: CollectionPolicy,
-    /// Ordered by termination time.
+    /// The terminated containers, ordered by termination time.
     ended: BTreeMap<(Millis, ContainerId), ()>,
     groups: Option<Arc<Groups>>,
     counts: Arc<Counts>,
@@ -140,7 +140,7 @@ impl Queue {
                 tracing::debug!(%error, "cannot reserve disk space for checkpoints");
             }
         });
-        // Joining fails only during shutdown.
+        // Awaiting the task fails only during shutdown.
         let _ = removed.await;
     }
 }

@@ -20,13 +20,13 @@ use crate::volumes;
 /// Everything that is needed to launch a container.
 #[derive(Debug)]
 pub(super) struct ContainerConfig {
-    /// Unique on this machine.
+    /// An ID that is unique on this machine.
     pub id: String,
     /// The field that requires an OCI runtime, if any.
     pub needs_root: Option<&'static str>,
     /// Set if the command runs inside another container.
     pub inside: Option<Box<ExecSpec>>,
-    /// Executors must be able to reach the agent.
+    /// Whether the container runs an executor, which must be able to reach the agent.
     pub is_executor: bool,
     /// The ancestor whose network it uses.
     pub network_of: Option<String>,
@@ -41,7 +41,7 @@ pub(super) struct ContainerConfig {
     pub info: ContainerInfo,
     /// If `None`, it stays in the agent's cgroup.
     pub group: Option<cgroups::Request>,
-    /// In order; later entries override earlier ones.
+    /// The environment variables. Later entries override earlier ones.
     pub environment: Vec<(String, String)>,
     /// `None` means the agent's user.
     pub account: Option<Account>,

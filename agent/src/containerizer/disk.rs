@@ -22,7 +22,7 @@ use crate::volumes;
 
 #[derive(Debug, Serialize, Deserialize)]
 struct Record {
-    /// 0: the container has no `disk` resource.
+    /// The disk limit, or 0 if the container has no `disk` resource.
     limit_bytes: u64,
     /// Persistent volumes are part of the `disk` resource, so they count against it.
     volumes: Vec<PathBuf>,

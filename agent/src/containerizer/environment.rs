@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_command_task_knows_its_role() {
+    fn command_task_gets_its_role_variable() {
         let mut spec = launch_spec("c1");
         spec.is_command_task = true;
         spec.allocation_role = Some("eng".into());
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn an_executor_knows_its_own_grace_period() {
+    fn executor_gets_its_own_grace_period_variable() {
         let mut spec = launch_spec("c1");
         spec.shutdown_grace = Some(DurationMs(90_000));
         assert_eq!(of(&spec)["MESOS_EXECUTOR_SHUTDOWN_GRACE_PERIOD"], "90secs");

@@ -69,7 +69,7 @@ impl Exits {
     }
 
     /// Changes whenever the state machine releases a container.
-    pub fn watch_given_up(&self) -> watch::Receiver<()> {
+    pub fn watch_releases(&self) -> watch::Receiver<()> {
         self.given_up.subscribe()
     }
 

@@ -32,7 +32,7 @@ pub struct Gpus {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 struct Assignment {
     devices: Vec<String>,
-    /// How many of them are reserved. The others belonged to finished tasks of an executor.
+    /// How many of the devices are reserved. The others belonged to finished tasks of an executor.
     reserved: usize,
 }
 
@@ -141,7 +141,8 @@ impl Gpus {
         Ok(devices)
     }
 
-    /// Follows the tasks of an executor. A running container cannot get additional devices.
+    /// Adjusts the reservation when an executor's tasks change. A running container cannot get
+    /// additional devices.
     pub fn resize(&self, container: &ContainerId, resources: &ContainerResources) {
         let needed = count_of(resources);
         let mut assigned = self.assigned();

@@ -133,7 +133,7 @@ impl Containerizer {
             Err(error) => {
                 let processes = launched.processes;
                 let killed = move || signal::send(processes, Signal::KILL);
-                // Joining fails only during shutdown.
+                // Awaiting the task fails only during shutdown.
                 let _ = tokio::task::spawn_blocking(killed).await;
                 if let Err(error) = launched.launcher.child.wait().await {
                     tracing::warn!(%error, "cannot wait for the Docker client");

@@ -11,11 +11,11 @@ const BYTES_PER_MB: f64 = 1_048_576.0;
 /// The flags that determine how containers are limited.
 #[derive(Debug, Clone)]
 pub struct Policy {
-    /// `--isolation`
+    /// The enabled isolators (`--isolation`).
     pub isolation: Isolation,
-    /// `--cgroups_enable_cfs`
+    /// Whether CPU quotas are enforced (`--cgroups_enable_cfs`).
     pub cpu_quota: bool,
-    /// `--cgroups_limit_swap`
+    /// Whether swap counts against memory limits (`--cgroups_limit_swap`).
     pub limit_swap: bool,
 }
 
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_of_a_task_go_beyond_its_request() {
+    fn task_limits_may_exceed_its_request() {
         let policy = policy("posix/cpu,posix/mem");
         let more = policy.limits(&resources(&[("cpus", 2.0), ("mem", 128.0)]), false);
         assert_eq!((more.cpus, more.cpu_quota), (Some(0.5), Some(2.0)));

@@ -28,7 +28,7 @@ pub(super) struct Sharing {
 #[derive(Debug, Serialize, Deserialize)]
 struct Record {
     init: u32,
-    /// Only root can enter it. Its subdirectory `shm` is the pod's `/dev/shm`.
+    /// A directory that only root can enter. Its subdirectory `shm` is the pod's `/dev/shm`.
     directory: PathBuf,
 }
 

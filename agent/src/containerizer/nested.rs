@@ -290,7 +290,7 @@ impl Containerizer {
             return Some(exit);
         }
         // A pod has no process, so it ends when the state machine releases it.
-        let mut given_up = self.shared.exits.watch_given_up();
+        let mut given_up = self.shared.exits.watch_releases();
         self.find_running(id)?;
         while self.find_running(id).is_some() {
             given_up.changed().await.ok()?;
@@ -443,7 +443,7 @@ impl Containerizer {
             Err(_) => {
                 // This was a session or a failed launch.
                 if let (Some(session), Some(directory)) = (run.processes(), directory) {
-                    // This scans /proc. Joining fails only during shutdown.
+                    // This scans /proc. Awaiting the task fails only during shutdown.
                     let _ = tokio::task::spawn_blocking(move || {
                         signal::kill_abandoned_session(session.command, &directory);
                     })

@@ -11,7 +11,7 @@ use rustix::io::Errno;
 const FILES: [&str; 2] = [".docker/config.json", ".dockercfg"];
 const MAX_BYTES: u64 = 1 << 20;
 
-/// Follows no symbolic link, which could lead to another user's logins.
+/// Reads the login without following symbolic links, which could lead to another user's logins.
 pub(super) fn read(sandbox: &Path) -> io::Result<Option<Vec<u8>>> {
     let sandbox = File::open(sandbox)?;
     let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;

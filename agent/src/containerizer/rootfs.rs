@@ -37,7 +37,7 @@ const NO_NAME_SERVER: &str = "the container has no name server, because the host
 /// The description of an OCI container.
 #[derive(Debug)]
 pub(super) struct OciContainer {
-    /// Unique on this machine.
+    /// An ID that is unique on this machine.
     pub id: String,
     pub info: ContainerInfo,
     pub command: CommandInfo,
@@ -46,13 +46,13 @@ pub(super) struct OciContainer {
     pub sandbox: PathBuf,
     pub parent_sandbox: Option<PathBuf>,
     pub persistent_volumes: Vec<VolumeMount>,
-    /// Executors must be able to reach the agent.
+    /// Whether the container runs an executor, which must be able to reach the agent.
     pub is_executor: bool,
     /// The ancestor whose network it uses.
     pub network_of: Option<String>,
     /// The pod whose network it shares.
     pub pod: Option<Pod>,
-    /// Includes the host ports that it may map.
+    /// The container's resources, including the host ports that it may map.
     pub resources: ContainerResources,
     /// The cgroup that has its limits.
     pub group: Option<PathBuf>,

@@ -15,19 +15,19 @@ use crate::secrets::Resolver;
 pub struct Settings {
     pub work_dir: PathBuf,
     pub environment: environment::Settings,
-    /// `--switch_user`
+    /// Whether tasks run as their own users (`--switch_user`).
     pub switch_user: bool,
-    /// `--frameworks_home`
+    /// The base directory for relative URIs (`--frameworks_home`).
     pub frameworks_home: Option<PathBuf>,
-    /// `--fetcher_stall_timeout`
+    /// How long a download may stall (`--fetcher_stall_timeout`).
     pub fetcher_stall_timeout: DurationMs,
     /// The launcher binary, and the arguments that precede the launcher's own.
     pub launcher_program: PathBuf,
     pub launcher_arguments: Vec<String>,
     pub collection: CollectionPolicy,
-    /// `--image_gc_delay`
+    /// How long unused images are kept (`--image_gc_delay`).
     pub image_gc_delay: DurationMs,
-    /// `--image_gc_config`
+    /// The policy for deleting images when disk space is low (`--image_gc_config`).
     pub image_gc: Option<ImageGc>,
     pub tools: Tools,
     pub secrets: Resolver,
@@ -49,11 +49,11 @@ impl Settings {
 /// When sandboxes are garbage-collected.
 #[derive(Debug, Clone, Copy)]
 pub struct CollectionPolicy {
-    /// `--gc_delay`
+    /// How long sandboxes are kept (`--gc_delay`).
     pub delay: DurationMs,
-    /// `--disk_watch_interval`
+    /// The interval between disk usage checks (`--disk_watch_interval`).
     pub disk_watch_interval: DurationMs,
-    /// `--gc_disk_headroom`
+    /// The fraction of the disk to keep free (`--gc_disk_headroom`).
     pub disk_headroom: f64,
 }
 

@@ -129,7 +129,7 @@ impl Containerizer {
             tracing::warn!(%error, "cannot change the grace period of a container");
         }
         let (counts, run) = (Arc::clone(&self.shared.counts), run.clone());
-        // Walks /proc.
+        // This scans /proc, which blocks.
         tokio::task::spawn_blocking(move || {
             let bundle = run.bundle().ok().flatten().map(|record| record.bundle);
             let chosen = (signal == Signal::TERM).then(|| signal::chosen_to_stop(&run));
@@ -240,7 +240,7 @@ pub struct Session {
 }
 
 impl Session {
-    /// Signals its processes.
+    /// Signals the session's processes.
     pub fn signal(&self, signal: Signal) {
         let pid = self.pid;
         // The first two cases scan /proc, which blocks.

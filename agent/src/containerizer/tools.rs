@@ -42,9 +42,9 @@ pub struct Tools {
     pub allowed: Allowed,
     pub gpus: Arc<Gpus>,
     pub disk: DiskPolicy,
-    /// None: logs are only rotated for tasks that ask for it.
+    /// The log rotation settings. If `None`, logs are rotated only for tasks that ask for it.
     pub log_rotation: Option<Rotation>,
-    /// None: `--fetcher-cache-size` is 0.
+    /// The fetcher cache, or `None` if `--fetcher-cache-size` is 0.
     pub fetcher_cache: Option<Cache>,
 }
 
@@ -54,7 +54,7 @@ pub struct Allowed {
     pub host_paths: HostPaths,
     /// Whether containers of the type DOCKER may run.
     pub docker: bool,
-    /// `--docker_config`
+    /// The registry logins (`--docker_config`).
     pub docker_config: Option<String>,
     pub defaults: Defaults,
 }

@@ -52,13 +52,13 @@ fn unpack(file: &Path, directory: &Path) -> io::Result<()> {
     let fresh = tempfile::Builder::new()
         .prefix(".unpacking-")
         .tempdir_in(directory)?;
-    unpack_afresh(file, fresh.path())?;
+    unpack_into_empty_dir(file, fresh.path())?;
     merge(fresh.path(), directory)?;
     fresh.close()
 }
 
 /// Neither library writes outside the directory, even through links.
-fn unpack_afresh(file: &Path, dir: &Path) -> io::Result<()> {
+fn unpack_into_empty_dir(file: &Path, dir: &Path) -> io::Result<()> {
     let (start, input) = peek(File::open(file)?)?;
     match start.as_slice() {
         [b'P', b'K', 3, 4, ..] | [b'P', b'K', 5, 6, ..] => unzip(file, dir),

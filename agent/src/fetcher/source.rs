@@ -10,7 +10,7 @@ use super::error::Error;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Source {
     Local(PathBuf),
-    /// By HTTP, HTTPS, FTP or FTPS.
+    /// A URL with the scheme HTTP, HTTPS, FTP or FTPS.
     Remote(Url),
 }
 

@@ -69,7 +69,7 @@ fn a_checksum_is_verified() {
 }
 
 #[test]
-fn output_files_stay_inside() {
+fn output_files_cannot_escape_the_sandbox() {
     let (sandbox, source) = sandbox_and_source();
     let file = source.path().join("a");
     fs::write(&file, "x").unwrap();
@@ -87,7 +87,7 @@ fn output_files_stay_inside() {
 }
 
 #[test]
-fn a_missing_file_is_named() {
+fn error_names_the_missing_file() {
     let (sandbox, _) = sandbox_and_source();
     let text = fetch_into(sandbox.path(), &[item("/no/such/file")])
         .unwrap_err()
@@ -122,7 +122,7 @@ fn whitespace_around_a_uri_is_trimmed() {
 }
 
 #[test]
-fn a_pipe_is_not_waited_for() {
+fn named_pipe_does_not_block_the_fetcher() {
     let (sandbox, source) = sandbox_and_source();
     let pipe = source.path().join("pipe");
     let mode = rustix::fs::Mode::RUSR;

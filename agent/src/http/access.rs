@@ -167,7 +167,7 @@ fn use_of(call: &Call) -> Option<ContainerUse<'_>> {
             let of = call.kill_container.as_ref()?;
             (Action::Kill, &of.container_id, None)
         }
-        // Too low a limit kills.
+        // Setting too low a limit kills the container.
         Type::UpdateContainerMemoryLimit => {
             let of = call.update_container_memory_limit.as_ref()?;
             (Action::Kill, &of.container_id, None)

@@ -20,7 +20,7 @@ use super::{Context, Refusal, access, nested};
 
 type Query = BTreeMap<String, String>;
 
-/// `/containers`
+/// Serves `/containers`.
 pub async fn containers(
     context: &Context,
     headers: &HeaderMap,
@@ -45,7 +45,7 @@ pub async fn containers(
     Ok(write(headers, query, &Value::Array(rows)))
 }
 
-/// `/monitor/statistics`
+/// Serves `/monitor/statistics`.
 pub async fn statistics(
     context: &Context,
     headers: &HeaderMap,

@@ -51,7 +51,7 @@ pub struct Part {
     pub is_fresh: bool,
 }
 
-/// `/files/browse`
+/// Serves `/files/browse`.
 pub async fn browse(
     context: &Context,
     headers: &HeaderMap,
@@ -78,7 +78,7 @@ fn row(info: &FileInfo) -> Value {
     })
 }
 
-/// `/files/read`
+/// Serves `/files/read`.
 pub async fn read(context: &Context, headers: &HeaderMap, query: &Query) -> Result<Reply, Refusal> {
     let path = path_of(query)?;
     let offset = number_of(query, "offset")?;
@@ -111,8 +111,9 @@ fn text_of(data: &[u8], may_grow: bool) -> String {
     text
 }
 
-/// `/files/download`: the bytes as they are; all, or those of a `Range`. With `rotated=true`, the
-/// range refers to a whole log with its rotated files, and the answer has the bytes of one file.
+/// Serves `/files/download`, which returns the raw bytes of a file or of a `Range`. With
+/// `rotated=true`, the range refers to a whole log including its rotated files, and the response
+/// has the bytes of one file.
 pub async fn download(
     context: &Context,
     headers: &HeaderMap,
@@ -454,7 +455,7 @@ mod tests {
     }
 
     #[test]
-    fn text_is_as_long_as_its_bytes() {
+    fn text_conversion_preserves_the_byte_length() {
         let cases: [(&[u8], &str); 8] = [
             (b"plain\n", "plain\n"),
             ("gr\u{fc}n".as_bytes(), "gr\u{fc}n"),

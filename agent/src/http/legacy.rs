@@ -11,7 +11,7 @@ use super::{Context, Refusal, state};
 
 type Query = BTreeMap<String, String>;
 
-/// `/state`
+/// Serves `/state`.
 pub async fn state(
     context: &Context,
     headers: &HeaderMap,
@@ -25,12 +25,12 @@ pub async fn state(
     Ok(write(headers, query, &document))
 }
 
-/// `/flags`
+/// Serves `/flags`.
 pub fn flags(context: &Context, headers: &HeaderMap, query: &Query) -> Reply {
     write(headers, query, &json!({ "flags": context.config.flags() }))
 }
 
-/// `/version`
+/// Serves `/version`.
 pub fn version(headers: &HeaderMap, query: &Query) -> Reply {
     write(headers, query, &Value::Object(version::fields()))
 }

@@ -16,7 +16,7 @@ use serde_json::json;
 use super::legacy::write;
 use super::{Context, Refusal, container_metrics};
 
-/// `/metrics/snapshot`
+/// Serves `/metrics/snapshot`.
 pub async fn snapshot(
     context: &Context,
     headers: &HeaderMap,
@@ -31,7 +31,7 @@ pub async fn snapshot(
     Ok(write(headers, query, &json!(of(context, &view).named)))
 }
 
-/// `/metrics`
+/// Serves `/metrics`.
 pub async fn for_prometheus(context: &Context, headers: &HeaderMap) -> Result<Reply, Refusal> {
     let view = context.view().await?;
     let (counters, gauges) = container_metrics::of(context, &view).await;

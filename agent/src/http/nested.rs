@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_are_listed_from_the_outside() {
+    fn container_ids_are_listed_outermost_first() {
         assert_eq!(
             path_of(&nested(&["pod", "task", "s"])).unwrap(),
             ["pod", "task", "s"]
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn resources_are_for_containers_with_cgroups_of_their_own() {
+    fn resources_require_a_separate_cgroup() {
         let resources = caprock_model::Resources::parse("cpus:1", "*").unwrap();
         let mut wanted = LaunchContainer {
             resources: resources.to_protos(),

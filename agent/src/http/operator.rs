@@ -87,7 +87,7 @@ async fn respond(
     }
 }
 
-/// The inner type belongs to streamed bodies only.
+/// Rejects `Message-Content-Type`, which applies only to streamed request bodies.
 fn refuse_message_type(headers: &HeaderMap) -> Result<(), Refusal> {
     if headers.contains_key(session::MESSAGE_CONTENT_TYPE) {
         let text = "Expecting 'Message-Content-Type' to be not set for non-streaming requests";
@@ -96,7 +96,7 @@ fn refuse_message_type(headers: &HeaderMap) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// The inner accept type applies only to streamed responses.
+/// Rejects `Message-Accept`, which applies only to streamed responses.
 fn refuse_message_accept(headers: &HeaderMap, kind: Type) -> Result<(), Refusal> {
     let is_streamed = matches!(
         kind,
@@ -167,7 +167,7 @@ fn validate(call: &Call) -> Result<(), MissingField> {
     }
 }
 
-/// The level is restored after the given duration.
+/// Sets the logging level, which is restored after the given duration.
 fn set_logging_level(context: &Context, call: &Call) -> Result<Reply, Refusal> {
     let wanted = call.set_logging_level.unwrap_or_default();
     let Ok(nanoseconds) = u64::try_from(wanted.duration.nanoseconds) else {

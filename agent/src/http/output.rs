@@ -25,7 +25,7 @@ use crate::logs;
 const LOOK_INTERVAL: Duration = Duration::from_millis(50);
 const PIECE_BYTES: usize = 16 * 1024;
 
-/// Answers with the stream.
+/// Responds with a stream of the container's output.
 pub async fn attach(context: &Context, headers: &HeaderMap, call: &Call) -> Result<Reply, Refusal> {
     let media = session::output_media(headers)?;
     let wanted = call.attach_container_output.clone().unwrap_or_default();

@@ -202,7 +202,7 @@ mod tests {
     const RUN: &str = "slaves/S0/frameworks/F/executors/E/runs";
 
     #[test]
-    fn only_sandboxes_have_paths() {
+    fn only_sandbox_paths_are_accepted() {
         let parse = |path: &str| SandboxFile::parse(Path::new("/w"), Some("S0"), path);
         let real = parse(&format!("/w/{RUN}/c1/a/b")).unwrap();
         assert_eq!(real.root, Path::new("/w").join(RUN).join("c1"));
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn links_do_not_lead_out() {
+    fn links_cannot_escape_the_sandbox() {
         let work = tempfile::tempdir().unwrap();
         let run = work.path().join(RUN).join("c1");
         fs::create_dir_all(run.join("dir")).unwrap();

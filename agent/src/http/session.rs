@@ -30,7 +30,7 @@ pub const MESSAGE_CONTENT_TYPE: &str = "message-content-type";
 /// Media type of the records of a streamed answer.
 pub const MESSAGE_ACCEPT: &str = "message-accept";
 
-/// `--http_heartbeat_interval`
+/// The default of Mesos' `--http_heartbeat_interval`.
 pub const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(30);
 const RECORD_MAX_BYTES: usize = 4 << 20;
 const RECORDS_WAITING: usize = 16;
@@ -103,7 +103,7 @@ impl Records {
     }
 }
 
-/// JSON unless the client asks for protobuf; records are the only form of this answer.
+/// Selects the media type of the output records: JSON, unless the client asks for protobuf.
 pub fn output_media(headers: &HeaderMap) -> Result<MediaType, Refusal> {
     if !accept::allows(headers, accept::RECORDIO) {
         let text = "Expecting 'Accept' to allow application/recordio";

@@ -12,7 +12,7 @@ use super::Context;
 use super::containers::proto_value;
 use crate::container::sandbox;
 
-/// The whole document.
+/// Builds the `/state` document.
 pub fn document(context: &Context, view: &AgentView) -> Value {
     let mut document = version::fields();
     let info = &view.info;
@@ -266,7 +266,7 @@ fn labels(labels: &Labels) -> Value {
     labels.labels.iter().map(proto_value).collect()
 }
 
-/// An infinite number is a string here.
+/// Converts a number to JSON. Infinity becomes a string.
 fn number(value: f64) -> Value {
     if value.is_infinite() {
         json!("Infinity")

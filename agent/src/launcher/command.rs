@@ -48,7 +48,8 @@ fn cannot_execute(info: &LaunchInfo, error: io::Error) -> Error {
     Error::io(format!("execute '{}'", info.program), error)
 }
 
-/// Done before the change of user, who may not be allowed to traverse the directories above.
+/// Enters the sandbox. This precedes the change of user, who may not be allowed to traverse its
+/// parent directories.
 fn enter_sandbox(info: &LaunchInfo) -> Result<(), Error> {
     std::env::set_current_dir(&info.directory).map_err(|error| {
         let sandbox = info.directory.display();
@@ -82,7 +83,7 @@ fn program_path(info: &LaunchInfo) -> PathBuf {
         .unwrap_or_else(|| program.to_path_buf())
 }
 
-/// Returns only on failure.
+/// Sets the rlimits, drops privileges and execs the command. Returns only on failure.
 pub(super) fn become_command(spec_path: &Path) -> Error {
     let info = match RunDir::of_spec(spec_path).read_spec() {
         Ok(info) => info,

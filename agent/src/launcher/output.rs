@@ -22,7 +22,7 @@ const CHUNK_BYTES: usize = 64 * 1024;
 /// copies the remaining output.
 #[derive(Debug)]
 pub(super) struct Output {
-    /// Until the thread has it.
+    /// The copier, which is kept here until its thread starts.
     copier: Option<Copier>,
     thread: Option<JoinHandle<()>>,
     /// Closed to stop the copier.
@@ -44,7 +44,8 @@ struct Stream {
 }
 
 impl Output {
-    /// Starts no thread, because the launcher needs to be single-threaded until the command runs.
+    /// Redirects the output to pipes. It starts no thread, because the launcher must be
+    /// single-threaded until the command runs.
     pub fn redirect(sandbox: &Path, rotation: Option<Rotation>) -> io::Result<Self> {
         let (stdout, stdout_pipe) = Stream::new(io::stdout(), sandbox, "stdout", rotation)?;
         let (stderr, stderr_pipe) = Stream::new(io::stderr(), sandbox, "stderr", rotation)?;

@@ -6,10 +6,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
 
-/// `--host-path-volumes`
+/// The value of `--host-path-volumes`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum HostPaths {
-    /// As in Mesos and Docker.
+    /// Any path is allowed, as in Mesos and Docker.
     #[default]
     Any,
     None,

@@ -542,7 +542,7 @@ mod tests {
     }
 
     #[test]
-    fn only_docker_makes_directories_of_the_host() {
+    fn only_docker_containers_create_missing_host_directories() {
         let fixture = Fixture::new();
         let new = [r#""mode":"RW","container_path":"/a","host_path":"@HOST/new/one""#];
         assert!(
@@ -559,7 +559,7 @@ mod tests {
     }
 
     #[test]
-    fn a_driver_for_all_volumes_takes_names() {
+    fn volume_driver_treats_relative_paths_as_volume_names() {
         let fixture = Fixture::new();
         let volume = [r#""mode":"RW","container_path":"/a","host_path":"db""#];
         let source = |has_driver| {
@@ -571,7 +571,7 @@ mod tests {
     }
 
     #[test]
-    fn paths_of_the_host_can_be_forbidden() {
+    fn host_paths_can_be_forbidden() {
         let mut fixture = Fixture::new();
         let allowed = fixture.path("host/allowed");
         fs::create_dir(&allowed).unwrap();

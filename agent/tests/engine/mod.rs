@@ -68,7 +68,7 @@ impl Drop for Engine {
         drop(removed);
         let ended = self.service.kill().and_then(|()| self.service.wait());
         drop(ended);
-        // It leaves its directory mounted on itself.
+        // The engine leaves its directory bind-mounted on itself.
         let overlay = self.dir.path().join("root/overlay");
         while Command::new("umount")
             .arg(&overlay)

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::super::{get_json, open_session, output_of, request, send, text_of};
 use super::{DOCKER, MESOS, World, command, is_clean, sandbox, task, until, world};
 
-/// Only in the image.
+/// A command that prints `busybox` only inside the image.
 const WHERE: &str = "readlink /bin/cat";
 
 async fn running(container: &str, script: &str) -> Option<(World, tempfile::TempDir, String)> {

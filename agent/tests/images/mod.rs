@@ -266,7 +266,7 @@ async fn container_address_is_reported_and_released() {
         return;
     };
     let joined = MESOS.replace(r#""mesos""#, r#""network_infos":[{"name":"lab"}],"mesos""#);
-    // With and without an image.
+    // Test containers both with and without an image.
     let plain = r#"{"type":"MESOS","network_infos":[{"name":"lab"}]}"#;
     for (id, container) in [("image", joined.as_str()), ("plain", plain)] {
         let script = "ls /sys/class/net; grep -c 10.9.8.7 /etc/hosts; sleep 1000";
@@ -325,7 +325,7 @@ async fn a_custom_executor_in_a_container_reaches_its_agent() {
         text.contains(r#""type":"LAUNCH""#) && text.contains(&format!(r#"{{"value":"{task}"}}"#))
     };
     until("the executor has got its task", || is_delivered("t1"));
-    // It has 32 MB for each of its tasks.
+    // The container gets 32 MB for each of its tasks.
     let limit = || {
         let used = groups(world.work.path())[0].usage().unwrap();
         used.statistics.mem_limit_bytes

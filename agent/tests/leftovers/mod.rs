@@ -85,7 +85,7 @@ fn below(dir: &Path) -> Vec<PathBuf> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nothing_is_left_of_many_containers() {
+async fn many_containers_leave_nothing_behind() {
     if !rustix::process::geteuid().is_root() {
         return;
     }

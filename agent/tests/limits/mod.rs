@@ -95,7 +95,7 @@ async fn plain_task_finds_its_limits_in_its_own_cgroup() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn containers_are_not_in_the_group_of_the_agent() {
+async fn containers_are_not_in_the_agents_cgroup() {
     if !is_root() {
         return;
     }

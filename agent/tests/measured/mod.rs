@@ -37,7 +37,7 @@ async fn usage_fetches_and_removals_appear_in_metrics() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn containers_are_measured_by_their_control_groups() {
+async fn containers_are_measured_by_their_cgroups() {
     if !rustix::process::geteuid().is_root() {
         return;
     }

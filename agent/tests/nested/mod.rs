@@ -33,7 +33,7 @@ fn launch(agent: &AgentProcess, id: &Value, script: &str) -> u16 {
     status
 }
 
-/// The raw wait(2) word.
+/// Waits for a container, and returns its raw wait(2) status.
 fn wait(agent: &AgentProcess, id: &Value) -> Value {
     let (status, text) = call(agent, "WAIT_CONTAINER", &json!({"container_id": id}));
     assert_eq!(status, 200, "{text}");

@@ -130,7 +130,7 @@ fn named_volume_is_initialized_from_the_image_and_outlives_its_container() {
             let docker = parameters(&[volume, &bound]);
             world.master.launch(task(id, script, &docker));
             if id == "t3" {
-                // Without its programs.
+                // The task fails, because the empty volume hides the image's programs.
                 world.master.hear_state(id, TaskState::TaskFailed).await;
                 continue;
             }
@@ -189,7 +189,7 @@ fn each_docker_network_option_changes_the_request() {
         };
         for name in [&[option.name], option.aliases].concat() {
             let changed = wanted(&format!(r#"{{"key":"{name}","value":"{example}"}}"#));
-            // It changes nothing in Docker, either.
+            // Only `expose` changes nothing, as in Docker.
             assert_eq!(changed == wanted(""), name == "expose", "{name}");
             count += 1;
         }

@@ -22,9 +22,9 @@ const TASK_MEM_MB: f64 = 1.0;
 /// The way in which a measurement's tasks are run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
-    /// Our custom executor, one per agent.
+    /// Tasks run in the benchmark's custom executor, one per agent.
     Custom,
-    /// The command `true`.
+    /// Tasks run the command `true`.
     Command,
 }
 

@@ -12,7 +12,7 @@ use crate::figures::{Figures, Times};
 /// The first tasks start the executor.
 pub const WARM_UP_TASKS: usize = 20;
 
-/// ACCEPT to RUNNING with an executor that runs already.
+/// Measures the time from ACCEPT to RUNNING with an executor that is already running.
 pub async fn custom(masters: usize, agents: usize, tasks: usize) -> Result<Figures> {
     let mut figures = Figures::default();
     let run = run(masters, agents, tasks, Kind::Custom).await?;
@@ -20,7 +20,7 @@ pub async fn custom(masters: usize, agents: usize, tasks: usize) -> Result<Figur
     Ok(figures)
 }
 
-/// ACCEPT to RUNNING and to FINISHED of the command `true`.
+/// Measures the time from ACCEPT to RUNNING and to FINISHED for the command `true`.
 pub async fn command(masters: usize, agents: usize, tasks: usize) -> Result<Figures> {
     let mut figures = Figures::default();
     let run = run(masters, agents, tasks, Kind::Command).await?;

@@ -36,7 +36,7 @@ pub async fn measure(
     phase: Duration,
 ) -> Result<Figures> {
     let mut load = Load::start(Bench::start(masters, agents, Kind::Custom).await?, 64).await?;
-    // The leader is the member whose time is scarce.
+    // Measure the leader, because it is the bottleneck.
     let leader = load.bench.cluster.leader().await;
     let address = load.bench.cluster.masters[leader].address();
     let mut totals = [Total::default(); 2];

@@ -15,7 +15,7 @@ use crate::figures::{Figures, Times};
 use crate::latency;
 
 const NOW: Millis = Millis(1_000_000);
-/// Each measurement is repeated so often, and the shortest time counts.
+/// The number of repetitions of each measurement. The shortest time counts.
 const ROUNDS: usize = 3;
 const AGENTS: usize = 100;
 const OPERATIONS: [&str; 6] = [

@@ -58,7 +58,7 @@ impl Caller {
 
     /// Whether so many calls are queued that more tasks would only use memory.
     pub fn is_behind(&self) -> bool {
-        // Each call holds one of the two until it is answered.
+        // Each call holds a reference to one of the two limits until it is answered.
         Arc::strong_count(&self.calls) + Arc::strong_count(&self.answers) > WAITING_MAX
     }
 

@@ -43,7 +43,7 @@ impl Framework {
             // failed leader.
             self.world.refused(id, status.message());
         } else if started.is_none() && !accepted && state == TaskState::TaskUnknown {
-            // The call failed, and that is counted.
+            // The call failed, which is counted separately.
         } else {
             let runs = match started {
                 None => "never started",

@@ -73,7 +73,7 @@ pub struct SetContextFlags {
     pub client_key: Option<PathBuf>,
 }
 
-/// A name is also the name of a directory.
+/// Validates a context name, which is also used as a directory name.
 fn name(text: &str) -> Result<String, String> {
     let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || "-_.@".contains(letter);
     let starts_well = text.starts_with(|letter: char| letter.is_ascii_alphanumeric());

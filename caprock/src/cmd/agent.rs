@@ -1,4 +1,4 @@
-//! `caprock agent`.
+//! `caprock agent`: runs an agent.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-//! `caprock agents`.
+//! `caprock agents`: lists the agents.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -13,7 +13,7 @@ use crate::block_on;
 use crate::cli::QueryFlags;
 use crate::output::{self, Row, ago, now_ms, number};
 
-/// One agent.
+/// One agent in the output.
 #[derive(Debug, Serialize)]
 struct AgentRow {
     id: String,
@@ -21,7 +21,7 @@ struct AgentRow {
     address: String,
     state: &'static str,
     version: String,
-    /// `caprock` or `mesos`.
+    /// The kind of agent, `caprock` or `mesos`.
     kind: String,
     /// The version of that software. `version` is that of the Mesos API.
     software_version: Option<String>,

@@ -1,4 +1,4 @@
-//! `caprock bench`.
+//! `caprock bench`: benchmarks a cluster on this machine.
 
 use std::path::Path;
 use std::process::ExitCode;

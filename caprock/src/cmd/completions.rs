@@ -1,4 +1,4 @@
-//! `caprock completions SHELL`.
+//! `caprock completions`: prints a completion script for a shell.
 
 use std::process::ExitCode;
 

@@ -64,7 +64,7 @@ pub fn run(flags: &ContextFlags) -> anyhow::Result<ExitCode> {
 }
 
 fn set(flags: &SetContextFlags) -> anyhow::Result<()> {
-    // Later commands run in other directories.
+    // Store absolute paths, because later commands run in other directories.
     let absolute = |path: &Option<PathBuf>| path.as_ref().map(std::path::absolute).transpose();
     let login = Login {
         identity: absolute(&flags.identity)?,

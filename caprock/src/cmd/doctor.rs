@@ -17,7 +17,7 @@ struct Check {
     name: String,
     status: Health,
     detail: String,
-    /// Empty if the status is ok.
+    /// What to change. It is empty if the check passed.
     advice: String,
 }
 

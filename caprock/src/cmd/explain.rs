@@ -37,7 +37,8 @@ pub fn run(flags: &ExplainFlags) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// The master knows objects by ID and by name. Anything else is looked up as a prefix of an ID.
+/// Fetches an explanation. The master finds objects by ID or name, and any other text is looked up
+/// as an ID prefix.
 async fn fetch(operator: &Operator, flags: &ExplainFlags) -> anyhow::Result<bytes::Bytes> {
     let unknown = match operator.get_path(&path(flags, &flags.name)).await {
         Err(error @ ClientError::Status { status: 404, .. }) => error,
@@ -275,7 +276,7 @@ fn rest(all: usize, out: &mut String) -> Told {
     }
 }
 
-/// `cpus:4; mem:512`, or `nothing`.
+/// Formats amounts as `cpus:4; mem:512`, or as `nothing`.
 pub fn amounts(amounts: &Amounts) -> String {
     if amounts.is_empty() {
         return "nothing".to_owned();

@@ -1,4 +1,4 @@
-//! `caprock frameworks`.
+//! `caprock frameworks`: lists the frameworks.
 
 use std::process::ExitCode;
 
@@ -11,7 +11,7 @@ use crate::cli::FrameworksFlags;
 use crate::cmd::agents::summary;
 use crate::output::{self, Row, ago, now_ms};
 
-/// One framework.
+/// One framework in the output.
 #[derive(Debug, Serialize)]
 struct FrameworkRow {
     id: String,

@@ -1,4 +1,4 @@
-//! `caprock gateway`.
+//! `caprock gateway`: runs a gateway.
 
 use std::process::ExitCode;
 

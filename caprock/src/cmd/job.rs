@@ -103,7 +103,7 @@ impl Client {
     }
 
     /// A client whose timeout outlasts a failover.
-    fn patient(target: &Target) -> Self {
+    fn with_failover_timeout(target: &Target) -> Self {
         let timeout = target.timeout.max(WAIT_TIMEOUT);
         Self(Operator::new(target.masters.clone(), timeout))
     }

@@ -43,7 +43,7 @@ impl Row for MachineRow {
     }
 }
 
-/// Every command prints the schedule as it is afterwards.
+/// Runs a command, and then prints the resulting schedule.
 pub fn run(flags: &MaintenanceFlags) -> anyhow::Result<ExitCode> {
     let query = match &flags.command {
         MaintenanceCommand::List(query) => query,

@@ -1,4 +1,4 @@
-//! `caprock man DIR`.
+//! `caprock man`: writes the manual pages.
 
 use std::path::Path;
 use std::process::ExitCode;

@@ -1,4 +1,4 @@
-//! `caprock master`.
+//! `caprock master`: runs a master.
 
 use std::process::ExitCode;
 

@@ -12,7 +12,7 @@ use crate::cli::QueryFlags;
 use crate::cmd::agents::summary;
 use crate::output::{self, Row};
 
-/// One offer.
+/// One offer in the output.
 #[derive(Debug, Serialize)]
 struct OfferRow {
     id: String,

@@ -1,4 +1,4 @@
-//! `caprock roles`.
+//! `caprock roles`: lists the roles with their weights.
 
 use std::process::ExitCode;
 
@@ -12,7 +12,7 @@ use crate::cli::QueryFlags;
 use crate::cmd::agents::summary;
 use crate::output::{self, Row, number};
 
-/// One role.
+/// One role in the output.
 #[derive(Debug, Serialize)]
 struct RoleRow {
     role: String,

@@ -1,4 +1,4 @@
-//! `caprock service list|show|resolve`
+//! `caprock service`: lists, shows and resolves services.
 
 use std::process::ExitCode;
 

@@ -26,7 +26,7 @@ const RECENT_MS: i64 = 60 * 60 * 1000;
 /// renewal has failed.
 const LIFETIME_LEFT_MIN: f64 = 0.25;
 
-/// The values are the exit statuses of a monitoring plugin.
+/// The result of a check. The values are the exit statuses of a monitoring plugin.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Health {

@@ -1,4 +1,4 @@
-//! `caprock tasks`.
+//! `caprock tasks`: lists the tasks.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -13,7 +13,7 @@ use crate::cli::TasksFlags;
 use crate::cmd::agents::summary;
 use crate::output::{self, Row, first_paragraph};
 
-/// One task.
+/// One task in the output.
 #[derive(Debug, Serialize)]
 struct TaskRow {
     id: String,

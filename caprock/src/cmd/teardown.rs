@@ -1,4 +1,4 @@
-//! `caprock framework teardown`.
+//! `caprock framework teardown`: removes a framework and kills its tasks.
 
 use std::process::ExitCode;
 

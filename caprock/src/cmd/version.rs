@@ -1,4 +1,4 @@
-//! `caprock version`.
+//! `caprock version`: prints the version.
 
 use std::process::ExitCode;
 

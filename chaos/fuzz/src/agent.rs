@@ -25,7 +25,7 @@ const TIME: u8 = 4;
 const RESTART: u8 = 5;
 const LINK: u8 = 6;
 const KINDS: u8 = 7;
-/// The message comes with the highest epoch and term so far.
+/// A flag that sends the message with the highest epoch and term so far.
 const TRUE_TERM: u8 = 0x80;
 
 /// Runs each piece as one input to the agent.
@@ -44,7 +44,7 @@ fn play(told: &mut Harness, input: &[u8]) {
             CONTAINER_EXITED => told.exited(piece.bytes),
             TIME => told.pass(i64::from(piece.bytes.first().copied().unwrap_or(1)) * 100),
             RESTART => told.restart(),
-            // LINK, the last kind.
+            // The only remaining kind is LINK.
             _ => told.relink(),
         }
     }

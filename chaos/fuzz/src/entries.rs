@@ -7,7 +7,7 @@ use prost::Message;
 
 use crate::{leader, pieces};
 
-/// Each piece is one entry.
+/// Applies each piece of the input as one entry.
 pub fn run(input: &[u8]) {
     let mut registry = Registry::new(Limits::default());
     for piece in pieces::cut(input) {

@@ -52,7 +52,7 @@ fn play(input: &[u8]) -> Harness {
             AGENT => told.agent(piece.bytes, true_ids),
             TIME => told.pass(i64::from(piece.bytes.first().copied().unwrap_or(1)) * 100),
             ELECTION => told.elect(),
-            // AGENT_RETURNS, the last kind.
+            // The only remaining kind is AGENT_RETURNS.
             _ => told.agent_returns(),
         }
     }

@@ -28,11 +28,11 @@ pub mod zookeeper;
 /// A fuzz target.
 #[derive(Clone, Copy, Debug)]
 pub struct Target {
-    /// Also the name of its file below `fuzz/fuzz_targets`.
+    /// The target's name, which is also its file name in `fuzz/fuzz_targets`.
     pub name: &'static str,
     /// Runs one input, and panics if a guarantee is violated.
     pub run: fn(&[u8]),
-    /// Valid inputs.
+    /// Returns valid inputs to start from.
     pub seeds: fn() -> Vec<Vec<u8>>,
 }
 

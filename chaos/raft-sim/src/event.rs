@@ -19,9 +19,9 @@ pub struct Event {
 /// A member's state, as far as it is observed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct View {
-    /// Its current term.
+    /// The member's current term.
     pub term: u64,
-    /// Its Raft role.
+    /// The member's Raft role.
     pub role: Role,
     /// The leader that it follows.
     pub leader: Option<MemberId>,
@@ -44,7 +44,7 @@ pub struct View {
 pub enum What {
     /// A member's process started; `life` counts its starts.
     Started { member: MemberId, life: u64 },
-    /// It opened its disk and found this log there: index and term of each entry.
+    /// The member opened its disk and found this log, given as the index and term of each entry.
     Opened {
         member: MemberId,
         log: Vec<(u64, u64)>,
@@ -73,7 +73,7 @@ pub enum What {
     Leaves { member: MemberId },
     /// This member lost its disk: it has to be replaced.
     Wiped { member: MemberId },
-    /// The nemesis or the operator did something.
+    /// An action of the fault injector or the operator.
     Note(String),
 }
 

@@ -22,9 +22,9 @@ pub struct Plan {
     pub loss_ppm: u64,
     /// Bounds of the time of a sync, in microseconds.
     pub sync_us: (u64, u64),
-    /// See `caprock_raft_store::Options`.
+    /// The number of entries between snapshots; see `caprock_raft_store::Options`.
     pub snapshot_every_entries: u64,
-    /// See `caprock_raft_store::Options`.
+    /// The number of entries kept after a snapshot; see `caprock_raft_store::Options`.
     pub keep_entries_after_snapshot: u64,
     /// The time at which faults start. They stop at `calm_ms`.
     pub faults_from_ms: u64,
@@ -42,7 +42,7 @@ pub struct Plan {
     pub wipe_from_ms: Option<u64>,
     /// The operator changes the quorum.
     pub changes_members: bool,
-    /// See `caprock_raft_store::Options`.
+    /// The number of bytes between snapshots; see `caprock_raft_store::Options`.
     pub snapshot_every_bytes: u64,
     /// If set, a member's disk is rolled back after this time. Only in runs that lose no disk.
     pub rollback_from_ms: Option<u64>,
@@ -51,7 +51,7 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// The plan of a seed.
+    /// Derives the plan from a seed.
     pub fn of(seed: u64) -> Self {
         let mut rng = Rng::new(seed).fork(1);
         let slow_network = rng.chance(25);

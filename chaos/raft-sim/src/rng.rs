@@ -23,12 +23,12 @@ impl Rng {
         self.0.next_u64()
     }
 
-    /// A number of `[low, high]`.
+    /// Returns a random number in `[low, high]`.
     pub fn between(&mut self, low: u64, high: u64) -> u64 {
         low + self.next() % (high - low + 1)
     }
 
-    /// True in `percent` of the cases.
+    /// Returns true with a probability of `percent`.
     pub fn chance(&mut self, percent: u64) -> bool {
         self.next() % 100 < percent
     }

@@ -57,7 +57,7 @@ struct DiskState {
 }
 
 impl World {
-    /// The world of a plan.
+    /// Creates the world for a plan.
     pub fn new(plan: Plan) -> Self {
         Self(Arc::new(Mutex::new(Inner {
             plan,
@@ -191,13 +191,13 @@ impl World {
         std::mem::take(&mut self.get().due_resignations)
     }
 
-    /// The member lost its disk: it has to be replaced.
+    /// Records that the member lost its disk and has to be replaced.
     pub fn note_wiped(&self, id: MemberId) {
         self.record(What::Wiped { member: id });
         self.get().wiped.insert(id);
     }
 
-    /// The disk of this member is rolled back. The operator does not know that.
+    /// Records that the member's disk is rolled back, without the operator's knowledge.
     pub fn note_rolled_back(&self, id: MemberId) {
         self.get().rolled_back = Some(id);
     }

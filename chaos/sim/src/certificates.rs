@@ -47,18 +47,18 @@ impl World {
     }
 
     /// Whether members accept the agent's connections. A new agent uses a join token.
-    pub fn is_let_in(&self, agent: usize) -> bool {
+    pub fn is_admitted(&self, agent: usize) -> bool {
         self.certificate(agent)
             .is_none_or(|own| self.now < own.ends)
     }
 
     /// Periodically checks whether the agent's certificate is due for renewal.
-    pub fn look_at_certificate(&mut self, agent: usize, life: u32) {
+    pub fn check_certificate_renewal(&mut self, agent: usize, life: u32) {
         if !self.agents[agent].process.lives(life) {
             return;
         }
         let lifetime = self.case.pace.certificate();
-        self.after(lifetime / 8, Event::LookAtCertificate { agent, life });
+        self.after(lifetime / 8, Event::CheckCertificateRenewal { agent, life });
         let valid = self.certificate(agent).filter(|own| self.now < own.ends);
         let is_young = valid.is_some_and(|own| self.now < own.ends - lifetime / 2);
         let Some(leader) = self.quorum.leader else {

@@ -63,7 +63,7 @@ pub enum Event {
         member: usize,
     },
     /// An agent checks whether its certificate is due for renewal.
-    LookAtCertificate {
+    CheckCertificateRenewal {
         agent: usize,
         life: u32,
     },

@@ -260,7 +260,7 @@ impl World {
         }
     }
 
-    /// A member's end of a pipe is gone.
+    /// Handles the closing of a member's end of a pipe.
     pub fn member_pipe_ended(&mut self, member: usize, pipe: PipeId, client: Node) {
         let leads = self.members[member].office.is_some();
         let known = self.members[member].hellos.remove(&pipe).is_some();

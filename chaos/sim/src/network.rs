@@ -51,7 +51,7 @@ pub enum Payload {
 /// A connection between two processes.
 #[derive(Debug)]
 pub struct Pipe {
-    /// Client and server.
+    /// The client node and the server node.
     pub ends: [Node; 2],
     pub open: [bool; 2],
     /// The arrival time of the last message in each direction, which keeps messages in order.

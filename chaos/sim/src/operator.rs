@@ -265,7 +265,7 @@ impl World {
         }
     }
 
-    /// An operation of the plan begins, or is tried again.
+    /// Starts or retries an operation of the plan.
     pub fn operate(&mut self, number: usize, attempt: u32) {
         if number == usize::MAX {
             return self.calm_operations();

@@ -93,7 +93,7 @@ impl World {
         let candidates = self.candidates();
         match self.rngs.quorum.pick(&candidates).copied() {
             Some(winner) => self.elect(winner),
-            // The event that changes this schedules the next election.
+            // The event that makes an election possible again will schedule it.
             None if self.members.iter().any(|member| member.process.alive) => {
                 self.call_election();
             }
@@ -233,7 +233,7 @@ impl World {
         }
     }
 
-    /// The log before this has been replaced by a snapshot at this member.
+    /// Returns the position before which this member's log has been replaced by a snapshot.
     fn base_of(&self, member: usize) -> usize {
         let snapshot = self.members[member].snapshot.as_ref();
         snapshot.map_or(0, |snapshot| snapshot.length)
@@ -305,7 +305,7 @@ impl World {
     /// Starts to replicate a leader's proposal.
     pub fn propose(&mut self, member: usize, id: ProposalId, entry: Entry) {
         if !self.is_in_office(member) {
-            // It does not know yet that it was deposed.
+            // The leader does not know yet that it was deposed.
             return self.answer_late(member, id, ProposalFailure::Unknown);
         }
         let mut in_doubt = false;

@@ -12,7 +12,7 @@ use crate::world::World;
 pub struct Request {
     pub from: Node,
     pub member: usize,
-    /// The member has it and has not answered it.
+    /// Whether the member has received the call and not answered it yet.
     pub taken: bool,
     pub asked: Asked,
 }
@@ -111,7 +111,7 @@ impl World {
         self.step_member(member, input);
     }
 
-    /// A member answers.
+    /// Sends a member's response to a call.
     pub fn reply(&mut self, member: usize, request: RequestId, reply: Reply) {
         let from = self.requests.get_mut(&request).map(|known| {
             known.taken = false;

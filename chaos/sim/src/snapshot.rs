@@ -47,7 +47,7 @@ impl World {
         }
     }
 
-    /// A member that is far behind gets the leader's state instead of entries.
+    /// Installs the leader's state on a member that is too far behind for entries.
     pub fn install_snapshot(&mut self, member: usize, leader: usize) {
         let Some(snapshot) = self.members[leader].snapshot.clone() else {
             return;
@@ -77,7 +77,7 @@ impl World {
             self.close_pipe(pipe, end);
         }
         if self.quorum.leader == Some(member) {
-            // However quickly it restarts, it starts as a follower.
+            // However quickly the member restarts, it starts as a follower.
             self.lose_leader();
         }
         self.members[member].process.die();

@@ -196,7 +196,7 @@ impl World {
         }
     }
 
-    /// A property does not hold: the run ends here.
+    /// Records a violated property, which ends the run.
     pub fn fail(&mut self, property: &'static str, text: String) {
         self.note(|| format!("VIOLATION of {property}: {text}"));
         let at = self.now - START;
@@ -241,7 +241,7 @@ impl World {
                 self.network.pipes.get(pipe)?.node(*to)
             }
             E::Dial { agent, .. }
-            | E::LookAtCertificate { agent, .. }
+            | E::CheckCertificateRenewal { agent, .. }
             | E::ContainerTold { agent, .. } => Node::Agent(*agent),
             E::Call(call) => Node::Member(call.member),
             E::Reply { request, .. } | E::CallFailed { request } => {
@@ -323,7 +323,9 @@ impl World {
 
         match event {
             E::DiskDone { agent, life } => self.disk_done(agent, life),
-            E::LookAtCertificate { agent, life } => self.look_at_certificate(agent, life),
+            E::CheckCertificateRenewal { agent, life } => {
+                self.check_certificate_renewal(agent, life)
+            }
             E::Container {
                 agent,
                 container,

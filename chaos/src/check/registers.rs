@@ -95,7 +95,7 @@ fn of_key(calls: &[Done<'_>], key: &str, violations: &mut Vec<String>) -> Vec<Ca
                         }
                     }
                     Some((_, Outcome::Unknown, _)) | None => {
-                        // It has taken effect before the first read of it ended.
+                        // The write took effect before the first read that saw it ended.
                         if let Some(end) = read.get(value) {
                             let end = (*end).max(begin);
                             of_key.push(Call { begin, end, act });

@@ -1,4 +1,4 @@
-//! A wall clock that jumps forwards and backwards.
+//! Makes a wall clock jump forwards and backwards.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! kill -9 of masters.
+//! Kills masters with SIGKILL.
 
 use std::time::Duration;
 
@@ -31,7 +31,7 @@ pub async fn all(world: &World, span: Duration) -> Result<()> {
     const KIND: &str = "kill-all";
     let fault = world.begin(KIND, "all masters");
     let slots = world.slots();
-    // Each is signalled before any is waited for.
+    // Signal all masters before waiting for any of them.
     let kills = slots.iter().map(|slot| world.nodes.kill(&slot.name));
     futures::future::join_all(kills).await;
     tokio::time::sleep(span / 4).await;

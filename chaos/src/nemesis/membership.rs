@@ -24,7 +24,7 @@ pub async fn replace(world: &World, random: &mut StdRng) -> Result<()> {
         if member(world, old.member).await == Some(None) {
             return Ok(());
         }
-        // It may have been elected meanwhile.
+        // The member may have been elected in the meantime.
         if world.leader().as_ref() == Some(&name) {
             world.admin()?.transfer_leader(None).await?;
         }

@@ -200,7 +200,7 @@ pub async fn gateway(world: &World, random: &mut StdRng, span: Duration) -> Resu
     lost_masters(world, random, span, "gateway").await
 }
 
-/// A process loses the leader, some master, or all.
+/// Selects the masters that a process loses: the leader, a random master, or all of them.
 async fn lost_masters(
     world: &World,
     random: &mut StdRng,

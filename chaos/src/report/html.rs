@@ -8,7 +8,7 @@ use super::Report;
 const LANE: usize = 14;
 const CHART: usize = 120;
 const LEFT: usize = 130;
-/// Latencies of a millisecond to 100 seconds.
+/// The latency axis spans five decades, from one millisecond to 100 seconds.
 const DECADES: f64 = 5.0;
 const COLOURS: [&str; 7] = [
     "#c0392b", "#2980b9", "#27ae60", "#8e44ad", "#d35400", "#16a085", "#7f8c8d",

@@ -50,7 +50,7 @@ impl Book {
         true
     }
 
-    /// The task is sent to the master.
+    /// Records that the task is being sent to the master.
     pub fn launch(&mut self, id: &str, kind: TaskKind, agent: &str) {
         let task = Task {
             kind,

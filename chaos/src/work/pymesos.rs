@@ -20,7 +20,7 @@ const TIMEOUT: Duration = Duration::from_secs(90);
 pub struct Client;
 
 impl Client {
-    /// Starts it with the cluster's other processes. No fault targets it.
+    /// Starts the client with the cluster's other processes. No fault targets it.
     pub fn start(world: &World, python: &Path, address: &str) -> Result<Self> {
         let dir = &world.settings.dir;
         let script = dir.join("pymesos_chaos.py");
@@ -42,7 +42,7 @@ impl Client {
         Ok(Client)
     }
 
-    /// Makes it finish and write its verdict.
+    /// Makes the client finish and write its verdict.
     pub async fn finish(&self, world: &World) {
         world.nodes.stop(NAME, TIMEOUT).await;
     }

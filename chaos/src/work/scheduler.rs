@@ -28,7 +28,7 @@ const SILENCE: Duration = Duration::from_secs(40);
 const LONG_AT_START: u64 = 3;
 const LONG_EVERY: Duration = Duration::from_secs(240);
 
-/// Where it subscribes.
+/// The addresses at which a scheduler subscribes.
 #[derive(Debug, Clone)]
 pub enum Home {
     /// Always this address, like a client that was given only one.
@@ -328,7 +328,8 @@ impl Scheduler {
             let call = calls::call(&framework, "KILL", "kill", kill);
             self.send(connected, Op::Kill { task }, call, |_| {});
         }
-        // Behind a gateway or a member it relies on its stream, unless an ACCEPT went unanswered.
+        // Behind a gateway or a member, the scheduler relies on its stream unless an ACCEPT went
+        // unanswered.
         let only_doubtful = matches!(self.home, Home::Fixed(_));
         let questions = self.shared.book().due_questions(only_doubtful);
         if !questions.is_empty() {

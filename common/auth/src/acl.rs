@@ -33,7 +33,7 @@ const IGNORED: [&str; 7] = [
 #[serde(try_from = "Map<String, Value>")]
 pub struct Common {
     permissive: Option<bool>,
-    /// Contains no empty list.
+    /// The entries for each action. Empty lists are omitted.
     lists: BTreeMap<Action, Vec<Entry>>,
     bindings: Vec<Binding>,
 }
@@ -44,7 +44,7 @@ struct Entry {
     objects: Entity,
 }
 
-/// One side of an entry.
+/// The subjects or the objects of an ACL entry.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 struct Entity {
@@ -175,7 +175,7 @@ impl Common {
         });
         match matching {
             Some(entry) => entry.principals.allows(principal) && entry.objects.allows(object),
-            // A file that was written without secrets in mind must not hand them to everybody.
+            // An ACL file that does not mention secrets must not grant everyone access to them.
             None if matches!(action, Action::UseSecrets | Action::ManageSecrets)
                 && !self.has_list(action) =>
             {

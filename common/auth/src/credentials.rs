@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_right_secret_passes() {
+    fn only_the_correct_secret_authenticates() {
         let json = r#"{"credentials":[{"principal":"alice","secret":"won:der"}]}"#;
         let credentials = Credentials::parse(json).unwrap();
         let check = |pair: &str| {

@@ -17,7 +17,7 @@ pub const GET: &[Method] = &[Method::GET];
 pub const POST: &[Method] = &[Method::POST];
 pub const PUT: &[Method] = &[Method::PUT];
 pub const DELETE: &[Method] = &[Method::DELETE];
-/// Every method.
+/// The method list of a route that accepts every HTTP method.
 pub const ANY: &[Method] = &[];
 
 /// How the ACLs apply to a row.
@@ -219,7 +219,7 @@ impl Rule {
         }
     }
 
-    /// Rejects a change that a web page requests which may only read.
+    /// Rejects a modifying request from a web page whose origin is only allowed to read.
     ///
     /// # Errors
     /// The response 403.

@@ -24,12 +24,12 @@ impl std::fmt::Debug for Key {
 }
 
 impl Key {
-    /// The key of a secret.
+    /// Creates a key from a secret.
     pub fn new(secret: &[u8]) -> Self {
         Self(Hmac::new_from_slice(secret).expect("HMAC takes keys of any length"))
     }
 
-    /// A token with these claims. It does not expire.
+    /// Signs a token with these claims. The token does not expire.
     pub fn sign(&self, claims: &Claims) -> String {
         let payload = serde_json::to_string(claims).expect("strings serialize to JSON");
         let [header, payload] = [HEADER, &payload].map(|part| URL_SAFE_NO_PAD.encode(part));
@@ -38,7 +38,7 @@ impl Key {
         format!("{signed}.{}", URL_SAFE_NO_PAD.encode(code))
     }
 
-    /// The claims of a token that was signed with this key.
+    /// Verifies a token's signature and returns its claims.
     pub fn verify(&self, token: &str) -> Option<Claims> {
         let (signed, code) = token.rsplit_once('.')?;
         let (header, payload) = signed.split_once('.')?;

@@ -5,11 +5,11 @@
 use http::HeaderMap;
 use http::header::{ACCEPT, ACCEPT_ENCODING, CONTENT_TYPE};
 
-/// `application/json`.
+/// The media type of JSON.
 pub const JSON: &str = "application/json";
-/// `application/x-protobuf`.
+/// The media type of protobuf.
 pub const PROTOBUF: &str = "application/x-protobuf";
-/// `application/recordio`.
+/// The media type of a RecordIO stream.
 pub const RECORDIO: &str = "application/recordio";
 
 /// Whether the request accepts a response of this media type (`type/subtype`). A request without an

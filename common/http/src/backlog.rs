@@ -26,7 +26,7 @@ pub struct Backlog(Mutex<Option<Stall>>);
 #[derive(Debug)]
 struct Stall {
     since: Instant,
-    /// The length that the queue has if nothing was read since then.
+    /// The length that the queue would have if nothing had been read since the stall began.
     waiting: usize,
 }
 

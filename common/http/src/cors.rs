@@ -118,7 +118,8 @@ impl Cors {
                 _ => return Err(Box::new(foreign_origin())),
             }
         }
-        // The leader has another `Host`, and must not judge a forwarded request again.
+        // The leader sees a different `Host`, so it must not check the origin of a forwarded
+        // request again.
         request.headers_mut().remove(ORIGIN);
         request.headers_mut().remove(SEC_FETCH_SITE);
         Ok(())
@@ -211,7 +212,7 @@ mod tests {
         assert!(!answer.contains_key(ACCESS_CONTROL_ALLOW_CREDENTIALS));
     }
 
-    /// `None` if a POST is rejected, else whether it may only read.
+    /// Returns `None` if a POST is rejected, and otherwise whether it is limited to reading.
     fn admitted(cors: &Cors, headers: &[(&str, &str)]) -> Option<bool> {
         let mut request = Request::post("/jobs").header(HOST, "m1:5050");
         for (name, value) in headers {

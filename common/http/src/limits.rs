@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn large_requests_share_the_memory_and_small_ones_always_have_some() {
+    fn large_requests_share_the_memory_limit_and_small_ones_are_exempt() {
         let limits = Limits {
             max_request_memory: 1 << 20,
             ..Limits::default()

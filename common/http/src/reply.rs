@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn errors_are_bare_text() {
+    async fn errors_are_plain_text() {
         let reply = method_not_allowed(&[Method::POST], &Method::GET);
         assert_eq!(reply.headers()[ALLOW], "POST");
         assert_eq!(
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn large_bodies_are_zipped_on_request_only() {
+    async fn large_bodies_are_gzipped_only_on_request() {
         let mut request = HeaderMap::new();
         let large = "x".repeat(GZIP_FROM_BYTES);
         let plain = json(&request, None, large.clone());

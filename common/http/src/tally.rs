@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// The number of places that each key holds. A key without any uses no memory.
+/// Counts the slots that each key holds. A key without any uses no memory.
 #[derive(Debug)]
 pub struct Tally<K>(Arc<Mutex<BTreeMap<K, usize>>>);
 
@@ -21,7 +21,7 @@ impl<K> Default for Tally<K> {
 }
 
 impl<K: Ord + Clone> Tally<K> {
-    /// Takes a place, or returns `None` if the key already holds `limit` places.
+    /// Takes a slot, or returns `None` if the key already holds `limit` slots.
     pub fn take(&self, key: K, limit: usize) -> Option<Place<K>> {
         let mut counts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if counts.get(&key).copied().unwrap_or(0) >= limit {

@@ -1,4 +1,4 @@
-//! What clients see on the wire.
+//! Tests the raw bytes that clients receive from the server.
 
 mod wire;
 
@@ -102,7 +102,7 @@ impl Service for Threads {
 fn moved_connection_is_served_while_the_main_runtime_is_blocked() -> io::Result<()> {
     let mut members = Builder::new_multi_thread();
     let members = members.thread_name("members").enable_all().build()?;
-    // It runs only while this thread waits in it.
+    // This runtime makes progress only while this thread blocks on it.
     let port = Builder::new_current_thread().enable_all().build()?;
     let address = port.block_on(async {
         let listener = server::bind(([127, 0, 0, 1], 0).into())?;

@@ -37,7 +37,7 @@ pub struct Process {
 }
 
 impl Process {
-    /// Starts it.
+    /// Starts the process.
     pub fn start(name: &str, spec: Spec) -> Result<Self> {
         let mut process = Self {
             name: name.to_owned(),
@@ -108,7 +108,7 @@ impl Process {
         }
     }
 
-    /// Returns its log so far.
+    /// Returns the process's log so far.
     pub fn log(&self) -> String {
         let log = std::fs::read(&self.spec.log).unwrap_or_default();
         String::from_utf8_lossy(&log).into_owned()
@@ -119,7 +119,7 @@ impl Process {
         log.lines().last().unwrap_or("the log is empty").to_owned()
     }
 
-    /// Sends it a signal.
+    /// Sends a signal to the process.
     ///
     /// # Errors
     /// Fails if the process is not running.

@@ -16,7 +16,7 @@ pub struct SmallDisk {
 }
 
 impl SmallDisk {
-    /// An empty disk.
+    /// Mounts an empty disk.
     ///
     /// # Errors
     /// Fails if this user cannot mount filesystems.
@@ -44,7 +44,7 @@ impl SmallDisk {
         &self.path
     }
 
-    /// Fills it with a file until not another byte fits.
+    /// Fills the disk completely with one file.
     ///
     /// # Errors
     /// Fails if writing fails for another reason.

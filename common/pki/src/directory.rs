@@ -56,8 +56,8 @@ impl LocalCertificate {
         self.begins <= now && now < self.ends
     }
 
-    /// Whether to renew it: it is dated in the future, half of its lifetime has passed, or `signs`
-    /// is another CA than its issuer.
+    /// Returns whether the certificate must be renewed: it is dated in the future, half of its
+    /// lifetime has passed, or it was not issued by the signing CA `signs`.
     pub fn is_old(&self, now: SystemTime, signs: Option<&CertificateDer<'_>>) -> bool {
         let life = self.ends.duration_since(self.begins).unwrap_or_default();
         now < self.begins
@@ -65,13 +65,13 @@ impl LocalCertificate {
             || signs.is_some_and(|signs| !self.is_signed_by(signs))
     }
 
-    /// Whether this CA issued it.
+    /// Returns whether this CA issued the certificate.
     pub fn is_signed_by(&self, authority: &CertificateDer<'_>) -> bool {
         let own = self.certificate.chain.first();
         own.is_some_and(|own| names_issuer(own, authority))
     }
 
-    /// Returns it as TLS material.
+    /// Converts the certificate to TLS material.
     pub fn material(&self) -> Material {
         Material {
             own: Some(self.certificate.clone()),
@@ -86,7 +86,7 @@ impl LocalCertificate {
 pub struct CertificateDir(PathBuf);
 
 impl CertificateDir {
-    /// The directory does not have to exist yet.
+    /// Creates a handle for the directory, which does not have to exist yet.
     pub fn new(path: PathBuf) -> Self {
         Self(path)
     }

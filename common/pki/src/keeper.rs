@@ -164,7 +164,7 @@ impl Start {
             self.folder.store(&own)?;
         }
         if self.applicant.role == Role::Agent && self.applicant.id.is_none() {
-            // Without checkpoints this process must not pass for a registered agent.
+            // Without checkpoints, this process must not be mistaken for a registered agent.
             tls.replace(own.material()).map_err(unusable)?;
             let wanted = &RenewRequest {
                 names: names.clone(),

@@ -50,7 +50,7 @@ impl Request {
         &self.bytes
     }
 
-    /// The key with its certificate.
+    /// Combines the private key with its issued certificate.
     pub fn signed(&self, chain: Vec<CertificateDer<'static>>) -> OwnCertificate {
         OwnCertificate {
             chain,

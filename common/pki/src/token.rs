@@ -74,7 +74,7 @@ fn pin(authority: &[u8]) -> [u8; PIN_BYTES] {
     pin
 }
 
-// The one place where the secret is printed.
+// This is the only place where the secret is printed.
 impl fmt::Display for JoinToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { pin, id, secret } = self;

@@ -134,7 +134,8 @@ async fn refuse_plain_text(mut tcp: TcpStream) -> io::Result<()> {
     Ok(())
 }
 
-/// The two frames of HTTP/2 that end a connection: empty SETTINGS, and GOAWAY with the reason.
+/// Builds the two HTTP/2 frames that close a connection: an empty SETTINGS, and a GOAWAY with the
+/// reason.
 fn go_away(text: &str) -> Vec<u8> {
     const INADEQUATE_SECURITY: u8 = 12;
     let length = u8::try_from(8 + text.len()).unwrap_or(8);

@@ -35,7 +35,7 @@ pub struct FilesError {
 }
 
 impl Files {
-    /// Whether there is nothing to read.
+    /// Returns whether no file is configured.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }

@@ -17,7 +17,7 @@ use crate::explain;
 use crate::handle::{Settings, Shared};
 use crate::trust::VerifiedChain;
 
-/// One connection.
+/// A connection, either TLS or plaintext.
 #[derive(Debug)]
 pub struct Stream(Kind);
 

@@ -79,7 +79,7 @@ fn bare(mode: Mode) -> Tls {
     Tls::new(mode).unwrap()
 }
 
-/// Both ends of a used connection, and the peer that the server saw.
+/// Both ends of an established connection, and the peer that the server saw.
 type Met = (Stream, Stream, Peer);
 
 struct Server {

@@ -137,7 +137,7 @@ impl Trust {
         }
     }
 
-    /// Why an open connection has to be closed, if it has to.
+    /// Returns the reason why an open connection must be closed, if there is one.
     pub(crate) fn reason_to_close(&self, peer: &VerifiedChain) -> Option<&'static str> {
         if self.revoked.contains(&peer.serial) {
             return Some("the peer's certificate was revoked");

@@ -18,9 +18,9 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// The current subscription.
 #[derive(Debug, Clone, Default)]
 pub struct Link {
-    /// Grows with each subscription.
+    /// A counter that increases with each subscription.
     pub number: u64,
-    /// None while there is no stream.
+    /// The subscribed client, or `None` while there is no stream.
     pub scheduler: Option<Scheduler>,
 }
 

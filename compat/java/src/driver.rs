@@ -38,12 +38,12 @@ pub enum Request {
     },
 }
 
-/// A driver in any state.
+/// A scheduler driver, which may or may not be running.
 #[derive(Debug)]
 pub struct Driver {
     config: Config,
     shared: Arc<Shared>,
-    /// Held until the driver is started.
+    /// The receiver of requests, which is kept here until the driver is started.
     requests: Mutex<Option<UnboundedReceiver<Request>>>,
 }
 
@@ -170,7 +170,7 @@ impl Driver {
             .filter_map(|operation| operation.launch.as_mut())
             .flat_map(|launch| &mut launch.task_infos);
         for task in tasks {
-            // Frameworks may leave the id out where the driver knows it.
+            // Frameworks may omit the framework ID, which the driver fills in.
             if let Some(executor) = &mut task.executor {
                 let known = || self.shared.offers().framework_id.clone();
                 executor.framework_id = executor.framework_id.take().or_else(known);
@@ -283,7 +283,7 @@ impl Drop for Driver {
 impl Shared {
     /// Aborts the driver, and tells the framework why.
     pub fn fail(&self, message: String) {
-        tracing::error!("{message}");
+        tracing::error!(error = %message, "aborting the scheduler driver");
         self.life.tell(Callback::Error(message));
     }
 

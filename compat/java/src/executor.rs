@@ -27,7 +27,7 @@ pub enum Callback {
     LaunchTask(Box<TaskInfo>),
     KillTask(TaskId),
     FrameworkMessage(Vec<u8>),
-    /// The final callback, like an error.
+    /// Like an error, this is the final callback.
     Shutdown,
     Error(String),
 }
@@ -39,12 +39,12 @@ enum Request {
     Stop,
 }
 
-/// A driver in any state.
+/// An executor driver, which may or may not be running.
 #[derive(Debug)]
 pub struct ExecutorDriver {
     life: Arc<Life<Callback>>,
     requests: UnboundedSender<Request>,
-    /// Held until the driver is started.
+    /// The receiver of requests, which is kept here until the driver is started.
     unread: Mutex<Option<UnboundedReceiver<Request>>>,
 }
 
@@ -70,7 +70,7 @@ impl ExecutorDriver {
             && let Some(callbacks) = self.life.begin()
             && let Err(message) = self.spawn(executor, callbacks, requests)
         {
-            tracing::error!("{message}");
+            tracing::error!(error = %message, "cannot start the executor driver");
             self.life.end();
             self.life.tell(Callback::Error(message));
         }

@@ -9,7 +9,7 @@ use std::time::Duration;
 /// be delivered first, but the peer may be gone.
 const STOP_MAX: Duration = Duration::from_secs(10);
 
-/// Numbers of Mesos' `Status`.
+/// The values of Mesos' `Status` enum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Status {
     NotStarted = 1,

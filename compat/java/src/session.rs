@@ -29,7 +29,7 @@ const UNNOTICED: Duration = Duration::from_secs(10);
 pub const PAUSE_MIN: Duration = Duration::from_millis(50);
 pub const PAUSE_MAX: Duration = Duration::from_secs(2);
 
-/// A driver that runs.
+/// The state of a running driver's connection.
 #[derive(Debug)]
 pub struct Session {
     scheduler: Scheduler,
@@ -40,12 +40,12 @@ pub struct Session {
     state: State,
 }
 
-/// What the framework believes.
+/// The connection state as the framework sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
     New,
     Connected,
-    /// It was told `disconnected`, or may have missed events. `reregistered` comes next.
+    /// The framework received `disconnected`, or may have missed events. `reregistered` comes next.
     Disconnected,
 }
 
@@ -309,7 +309,7 @@ pub fn is_refusal(error: &ClientError) -> bool {
     }
 }
 
-/// An agent or an executor is gone.
+/// Converts a FAILURE event for a lost agent or executor to a callback.
 fn failed(failure: event::Failure) -> Option<Callback> {
     let agent_id = failure.agent_id?;
     Some(match failure.executor_id {

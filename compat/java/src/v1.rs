@@ -51,7 +51,7 @@ enum End {
 }
 
 impl Connection {
-    /// Also returns the queue for the framework's requests.
+    /// Creates a connection, and the queue for the framework's requests.
     pub fn new(
         address: Address,
         credential: Option<Credential>,
@@ -89,7 +89,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Runs from `connected` to `disconnected`.
+    /// Serves one connection, from the `connected` callback to `disconnected`.
     async fn serve(&mut self, callbacks: &mpsc::Sender<Callback>) -> End {
         let subscribe = loop {
             match self.requests.recv().await {

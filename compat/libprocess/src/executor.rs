@@ -57,7 +57,7 @@ pub fn read(message: &Message, limits: &Limits) -> Result<Call, Box<Reply>> {
     })
 }
 
-/// Whether this is the answer to [`reconnect`].
+/// Returns whether a message is a driver's response to [`reconnect`].
 pub fn returns(message: &Message) -> bool {
     message.name.ends_with(REREGISTER)
 }
@@ -119,7 +119,7 @@ pub fn write(event: Event, subscribed: &event::Subscribed, returns: bool) -> Opt
         }
         event::Type::Launch => {
             let run = v0::RunTaskMessage {
-                // Older drivers require both.
+                // Older drivers require both fields.
                 framework_id: Some(framework_id),
                 pid: Some(String::new()),
                 framework: subscribed.framework_info.clone(),

@@ -55,12 +55,12 @@ impl Message {
 pub struct Letter {
     pub from: Pid,
     pub message: Message,
-    /// The request that brought it.
+    /// The HTTP request that carried the message.
     pub parts: Parts,
 }
 
 impl Letter {
-    /// Applies the messages of an access table.
+    /// Checks a message against an access table.
     ///
     /// # Errors
     /// The message is not declared, or a web page sent it.

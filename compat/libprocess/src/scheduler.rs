@@ -74,7 +74,7 @@ fn subscription(call: v0::SubscribeCall) -> Option<FromScheduler> {
     })
 }
 
-/// The answer to a SUBSCRIBE.
+/// Builds the response to a driver's registration.
 pub fn registered(subscribed: &event::Subscribed, returns: bool) -> Message {
     let registered = v0::FrameworkRegisteredMessage {
         framework_id: subscribed.framework_id.clone(),
@@ -86,7 +86,7 @@ pub fn registered(subscribed: &event::Subscribed, returns: bool) -> Message {
     }
 }
 
-/// Aborts the driver.
+/// Builds the error message, which aborts the driver.
 pub fn error(message: String) -> Message {
     Message::new(
         "FrameworkErrorMessage",

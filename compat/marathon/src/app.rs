@@ -80,7 +80,7 @@ pub(crate) fn convert(mut app: Source<'_>, id: &str, name: &str) -> Job {
     job
 }
 
-/// Returns the number of instances.
+/// Converts the app's resources, and returns its number of instances.
 fn resources(app: &mut Source<'_>, job: &mut Job) -> u32 {
     for (field, default, least) in [("cpus", 1.0, 0.01), ("mem", 128.0, 1.0)] {
         let mut amount = app.number(field).unwrap_or(default);

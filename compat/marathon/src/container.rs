@@ -36,7 +36,7 @@ pub(crate) fn convert(
 
 fn volumes(container: &mut Source<'_>, secrets: &Secrets, job: &mut Job) {
     let mut all = container.objects("volumes");
-    // Other entries refer to the persistent ones.
+    // Handle persistent volumes first, because other entries refer to them.
     all.sort_by_key(|volume| !volume.has("persistent"));
     let mut volumes: Vec<Value> = Vec::new();
     for mut volume in all {

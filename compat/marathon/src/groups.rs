@@ -93,7 +93,7 @@ impl Walk {
         }
     }
 
-    /// `/prod/web` becomes `prod-web`.
+    /// Derives a job name from an app ID. For example, `/prod/web` becomes `prod-web`.
     fn name(&mut self, id: &str) -> String {
         let words = id.split(|c: char| !c.is_ascii_alphanumeric());
         let words: Vec<&str> = words.filter(|word| !word.is_empty()).collect();

@@ -40,7 +40,7 @@ pub struct Converted {
 /// A field that was not translated, or whose meaning has changed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Note {
-    /// Such as `container.docker.privileged`.
+    /// The path of the field, such as `container.docker.privileged`.
     pub field: String,
     pub text: String,
 }

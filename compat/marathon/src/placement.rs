@@ -1,4 +1,4 @@
-//! Constraints and roles.
+//! Converts the constraints and roles of an app.
 
 use serde_json::{Value, json};
 

@@ -27,7 +27,7 @@ pub(crate) struct Port {
 #[derive(Debug)]
 pub(crate) struct Ports {
     pub all: Vec<Port>,
-    /// The app declares none, so it has Marathon's default port.
+    /// Whether the app declares no ports, and so has Marathon's default port.
     pub is_default: bool,
     has_network: bool,
 }

@@ -12,7 +12,7 @@ pub(crate) type Notes = RefCell<Vec<Note>>;
 /// An object of a definition. Dropping it reports the fields that are left.
 #[derive(Debug)]
 pub(crate) struct Source<'a> {
-    /// Such as `container.docker`; empty for the app.
+    /// The object's path, such as `container.docker`. It is empty for the app itself.
     path: String,
     fields: Map<String, Value>,
     notes: &'a Notes,

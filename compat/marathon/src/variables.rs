@@ -11,9 +11,9 @@ use crate::source::Source;
 pub(crate) struct Variables {
     /// The shell expression for each name.
     values: BTreeMap<String, String>,
-    /// Those that a program may read although the command does not mention them.
+    /// The variables that a program may read although the command does not mention them.
     implicit: BTreeSet<String>,
-    /// Those that the app sets itself.
+    /// The variables that the app sets itself.
     own: BTreeSet<String>,
     pub has_port_names: bool,
 }

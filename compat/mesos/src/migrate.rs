@@ -52,7 +52,7 @@ fn address_in(pid: &str) -> &str {
 /// The response to `GET /migration`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {
-    /// `none`, `imported`, `switched` or `finished`.
+    /// The phase of the migration: `none`, `imported`, `switched` or `finished`.
     pub phase: String,
     /// The address of the Mesos master of the last import.
     pub source: String,

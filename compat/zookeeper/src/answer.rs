@@ -27,7 +27,7 @@ pub struct Folder {
 }
 
 impl Folder {
-    /// The answer to the first message.
+    /// Builds the response to a connect message.
     pub fn connected(&self, connect: &Connect, new_session: i64) -> Vec<u8> {
         // Sessions hold no state here, so any session from another server can be resumed.
         let session = match connect.session {

@@ -53,7 +53,8 @@ impl Failure {
     pub(crate) fn is_transient(&self) -> bool {
         match self {
             Self::Connection(_) | Self::Expired => true,
-            // Connection loss, operation timeout, session expired and session moved.
+            // These codes mean connection loss, operation timeout, session expired and session
+            // moved.
             Self::Refused { code, .. } => matches!(code, -4 | -7 | -112 | -118),
             Self::Answer(_) => false,
         }

@@ -6,7 +6,7 @@ use crate::wire::{Malformed, Reader};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Connect {
     pub timeout_ms: i32,
-    /// 0 for a new session.
+    /// The session to resume, or 0 for a new one.
     pub session: i64,
     pub password: Vec<u8>,
     /// Whether the message has the read-only flag, which clients since 3.4 send and expect in the

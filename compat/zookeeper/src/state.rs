@@ -47,7 +47,7 @@ pub struct State {
 }
 
 impl State {
-    /// Does not connect before the first operation.
+    /// Creates the state. It does not connect before the first operation.
     pub fn new(url: ZkUrl) -> Self {
         let connection = None;
         Self { url, connection }

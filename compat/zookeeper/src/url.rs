@@ -8,10 +8,10 @@ const PORT: u16 = 2181;
 /// The location of a directory in ZooKeeper.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ZkUrl {
-    /// `user:password`.
+    /// The credential, as `user:password`.
     pub credential: Option<String>,
     pub servers: Vec<String>,
-    /// Begins with a slash, and does not end with one.
+    /// The znode path, which begins with a slash and does not end with one.
     pub path: String,
 }
 

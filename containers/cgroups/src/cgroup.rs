@@ -271,7 +271,7 @@ mod tests {
     use crate::test_support::Unified;
 
     #[test]
-    fn controllers_are_enabled_on_the_way_down() {
+    fn controllers_are_enabled_in_every_ancestor() {
         let tree = Unified::new("cpu io memory hugetlb pids");
         tree.file("cgroup.subtree_control", "memory io");
         tree.file("caprock/cgroup.subtree_control", "");

@@ -13,12 +13,12 @@ pub enum Controller {
     CpuAccounting,
     Memory,
     Pids,
-    /// In version 1 only.
+    /// Device access control, which is a controller only in v1.
     Devices,
 }
 
 impl Controller {
-    /// The kernel's name.
+    /// Returns the kernel's name for the controller.
     pub fn name(self) -> &'static str {
         match self {
             Self::Cpu => "cpu",

@@ -19,7 +19,8 @@ pub struct Hierarchy {
     pub version: Version,
     pub mount: PathBuf,
     pub read_only: bool,
-    /// Empty if it only tracks processes, as systemd's own does.
+    /// The hierarchy's controllers. It is empty for one that only tracks processes, such as
+    /// systemd's.
     pub controllers: Vec<String>,
     /// This process's cgroup, relative to `mount`.
     pub own: PathBuf,
@@ -104,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_machine_with_both_versions() {
+    fn hybrid_host_has_hierarchies_of_both_versions() {
         let mounts = "\
 22 1 254:0 / / rw,relatime - ext4 /dev/vda rw
 32 23 0:29 / /sys/fs/cgroup rw,relatime - tmpfs tmpfs rw,mode=755
@@ -113,7 +114,7 @@ mod tests {
 41 32 0:38 / /sys/fs/cgroup/systemd rw - cgroup cgroup rw,xattr,name=systemd
 42 32 0:39 / /sys/fs/cgroup/unified ro,relatime - cgroup2 cgroup2 rw";
         let own = "9:name=systemd:/\n5:pids:/\n4:memory:/user/a:b\n1:cpu,cpuacct:/\n0::/init.scope";
-        // Pids is not mounted.
+        // The pids controller is not mounted.
         let expected = [
             ("/sys/fs/cgroup/systemd", "", ""),
             ("/sys/fs/cgroup/memory", "memory", "user/a:b"),
@@ -129,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_part_is_seen_in_a_container() {
+    fn mount_in_a_container_shows_only_a_subtree() {
         let mounts = "\
 7 1 0:30 /docker/c1/below /mnt/part rw - cgroup2 cgroup2 rw
 8 1 0:30 /docker/c1 /sys/fs/my\\040cgroup rw - cgroup2 cgroup2 rw,nsdelegate";
@@ -154,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_mounted() {
+    fn no_hierarchy_is_found_without_cgroup_mounts() {
         assert!(hierarchies("", "0::/").is_empty());
         assert!(hierarchies("1 2 0:3 / /tmp rw - tmpfs  rw", "0::/").is_empty());
     }

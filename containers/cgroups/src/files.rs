@@ -50,7 +50,7 @@ pub fn write(path: &Path, value: impl Display) -> io::Result<()> {
         .map_err(|error| named(format!("write '{value}' to"), path, error))
 }
 
-/// `None` if the kernel has no such file.
+/// Reads a file, or returns `None` if the kernel does not provide it.
 pub fn read_if_there(path: &Path) -> io::Result<Option<String>> {
     match read(path) {
         Ok(text) => Ok(Some(text)),
@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn errors_name_the_file_and_keep_their_number() {
+    fn errors_name_the_file_and_keep_their_errno() {
         let path = Path::new("/nowhere/cpu.max");
         let error = write(path, "max").unwrap_err();
         assert_eq!(errno(&error), Some(Errno::NOENT));
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_whole_words() {
+    fn keys_match_only_whole_words() {
         let text = "oom 3\noom_kill 2\noom_group_kill 1";
         assert_eq!(value_of(text, "oom_kill"), Some(2));
         assert_eq!(value_of(text, "oom"), Some(3));

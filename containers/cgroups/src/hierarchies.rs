@@ -24,7 +24,7 @@ impl Hierarchies {
         // A kernel without cgroups has no such file.
         let own = files::read_if_there(Path::new("/proc/self/cgroup"))?.unwrap_or_default();
         let mut found = detect::hierarchies(&mounts, &own);
-        // Another mount may hide it.
+        // Skip hierarchies that another mount hides.
         found.retain(|hierarchy| hierarchy.mount.join("cgroup.procs").exists());
         if found.is_empty() {
             let text = "no cgroups are mounted: mount -t cgroup2 none /sys/fs/cgroup; \

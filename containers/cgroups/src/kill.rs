@@ -164,7 +164,7 @@ pub fn processes_below(dir: &Path) -> io::Result<BTreeSet<u32>> {
 /// A reference to a process that is safe against PID reuse, where the kernel allows that.
 enum Handle {
     Held(OwnedFd),
-    /// Before Linux 5.3.
+    /// A plain process ID, for kernels before Linux 5.3.
     Number(Pid),
 }
 

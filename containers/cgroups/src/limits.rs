@@ -10,7 +10,7 @@ use crate::controller::Controller;
 use crate::detect::Version;
 use crate::{files, soft_limit};
 
-/// The absence of a limit on bytes or processes.
+/// The value that means no limit on bytes or processes.
 pub const UNLIMITED: u64 = u64::MAX;
 
 const SHARES_PER_CPU: f64 = 1024.0;
@@ -37,7 +37,7 @@ pub struct Limits {
     pub memory_bytes: Option<u64>,
     /// Memory plus swap, as in `docker run --memory-swap`. At least `memory_bytes`.
     pub memory_and_swap_bytes: Option<u64>,
-    /// Processes and threads.
+    /// The maximum number of processes and threads.
     pub pids: Option<u64>,
 }
 
@@ -51,7 +51,7 @@ fn weight(shares: u64) -> u64 {
     1 + (shares - SHARES.start()) * 9_999 / (SHARES.end() - SHARES.start())
 }
 
-/// Microseconds in each period.
+/// Returns the CPU quota in microseconds per period.
 fn quota_us(cpus: f64) -> u64 {
     match cpus.is_finite() {
         true => ((cpus * PERIOD_US as f64) as u64).max(MIN_QUOTA_US),
@@ -212,7 +212,7 @@ impl Cgroup {
     }
 }
 
-/// None if the group does not exist or has no CPU controller.
+/// Reads the CPU quota, or returns `None` if the cgroup does not exist or has no CPU controller.
 fn read_quota(version: Version, dir: &Path) -> io::Result<Option<u64>> {
     let file = match version {
         Version::V1 => "cpu.cfs_quota_us",
@@ -456,7 +456,7 @@ mod tests {
         assert_eq!(set(70), 100);
         assert_eq!(set(90), 90);
         assert_eq!(set(200), 200);
-        // Nothing can run in less than 32 MB.
+        // A lower limit is raised to the minimum of 32 MB.
         tree.file("c1/memory.current", "0");
         assert_eq!(set(1), 32);
     }
@@ -487,7 +487,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn limits_survive_json(
+        fn limits_round_trip_through_json(
             cpus in proptest::option::of(0.0..100.0_f64),
             quota in proptest::option::of(prop_oneof![0.0..100.0_f64, Just(f64::INFINITY)]),
             memory_bytes in any::<Option<u64>>(),
@@ -495,7 +495,7 @@ mod tests {
             let limits = Limits { cpus, cpu_quota: quota, memory_bytes, ..Limits::default() };
             let text = serde_json::to_string(&limits).unwrap();
             let read: Limits = serde_json::from_str(&text).unwrap();
-            // Decimal digits can round the last bit.
+            // The conversion to decimal text can change the last bit.
             let close = |a: Option<f64>, b: Option<f64>| match (a, b) {
                 (Some(a), Some(b)) => a == b || (a - b).abs() < 1e-9,
                 (a, b) => a == b,

@@ -98,7 +98,7 @@ impl Cgroup {
     }
 }
 
-/// The first line of the message.
+/// Returns the first line of the OOM status message.
 fn reason(limit: Option<u64>, peak: Option<u64>) -> String {
     // The kernel reclaims before it kills, so the peak may be slightly below the limit.
     let reached = |limit: u64| peak.is_none_or(|peak| peak >= limit - limit / 16);
@@ -112,7 +112,7 @@ fn reason(limit: Option<u64>, peak: Option<u64>) -> String {
     format!("{cause}: Requested: {requested} Maximum Used: {used}")
 }
 
-/// Mesos uses the largest unit that divides the amount.
+/// Formats a size as Mesos does, in the largest unit that divides it.
 fn bytes(amount: u64) -> String {
     let units = [(30, "GB"), (20, "MB"), (10, "KB")];
     let fits = |(shift, _): &&(u32, &str)| amount > 0 && amount.trailing_zeros() >= *shift;

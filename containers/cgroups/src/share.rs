@@ -47,7 +47,8 @@ impl Hierarchies {
         Ok(all)
     }
 
-    /// If the agent runs in a container, that may have less than the host.
+    /// Measures the available resources. If the agent runs in a container, they may be less than
+    /// the host's.
     fn machine(&self) -> io::Result<Machine> {
         let limit = |controller: Controller, names: [&str; 2]| {
             let Ok(hierarchy) = self.find(controller) else {
@@ -108,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn the_agent_keeps_a_part_of_every_machine() {
+    fn resources_are_reserved_for_the_agent_on_every_machine_size() {
         assert_eq!(left_to_agent(256 * GIB, 4_194_304), (GIB, 262_144));
         assert_eq!(left_to_agent(8 * GIB, 32_768), (GIB / 2, 2_048));
         assert_eq!(left_to_agent(2 * GIB, 32_768), (GIB / 4, 2_048));

@@ -12,7 +12,7 @@ use crate::files;
 const FILE: &str = "memory.soft_limit_in_bytes";
 const ATTRIBUTE: &str = "user.caprock.soft_limit";
 
-/// Sets it to a number of bytes, or to `-1` for none.
+/// Sets the soft limit to a number of bytes, or to `-1` for no limit.
 pub(crate) fn write(dir: &Path, value: &str) -> io::Result<()> {
     files::write(&dir.join(FILE), value)?;
     if files::read_limit(&dir.join(FILE))?.is_some() {

@@ -160,7 +160,7 @@ impl Cgroup {
     }
 }
 
-/// `None` if the kernel has no such file, or says that there is no limit.
+/// Reads a number, or returns `None` if the file does not exist or says that there is no limit.
 fn number(path: &Path) -> io::Result<Option<u64>> {
     let text = files::read_if_there(path)?;
     Ok(text.as_deref().and_then(files::parse_limit))

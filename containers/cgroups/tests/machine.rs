@@ -15,7 +15,7 @@ use caprock_cgroups::{Cgroup, Controller, Hierarchies, LAUNCHERS, Limits, UNLIMI
 use rustix::process::Signal;
 use rustix::thread::CpuSet;
 
-/// Generous even for an emulated machine.
+/// A timeout that is generous even for an emulated machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A cgroup whose processes are killed when the test ends.
@@ -307,7 +307,7 @@ fn kill_reaches_daemons_stopped_and_forking_processes() {
     assert!(!test.group.processes().unwrap().is_empty());
     test.group.kill().unwrap();
     assert_eq!(test.group.processes().unwrap().len(), 0);
-    // The limit is the old one, and the group can be used again.
+    // The previous limit is restored, and the cgroup can be used again.
     assert_eq!(test.group.usage().unwrap().pids_limit, Some(200));
     let pid = test.run("exec sleep 100");
     assert!(test.group.processes().unwrap().contains(&pid));
@@ -398,7 +398,7 @@ fn the_agent_keeps_its_share_of_the_machine() {
     let pids: u64 = read("/proc/sys/kernel/pid_max").trim().parse().unwrap();
     assert!(usage.pids_limit.unwrap() < pids);
     assert!(all.child(LAUNCHERS).exists());
-    // The next agent does it again.
+    // A restarted agent prepares the cgroups again.
     hierarchies.prepare(all.path()).unwrap();
     assert_eq!(all.usage().unwrap().statistics.mem_limit_bytes, Some(limit));
 }
@@ -479,7 +479,7 @@ fn container_above_its_request_is_killed_first() {
     until("one uses what it was promised", || {
         modest.usage().unwrap().statistics.mem_total_bytes > Some(70_000_000)
     });
-    // It never has as much as the other one.
+    // This container never uses as much memory as the other one.
     test.run_in(&greedy, "exec tail /dev/zero");
     until("one of them goes", || {
         greedy.oom_kills().unwrap() + modest.oom_kills().unwrap() > 0
@@ -499,7 +499,7 @@ fn containers_cannot_starve_the_host_of_cpu() {
         ..Limits::default()
     })
     .unwrap();
-    // All on the same CPU: the children of this thread inherit that.
+    // Pin everything to one CPU. The children of this thread inherit the affinity.
     let mut one = CpuSet::new();
     let allowed = rustix::thread::sched_getaffinity(None).unwrap();
     one.set(

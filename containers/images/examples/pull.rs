@@ -1,5 +1,5 @@
-//! Pulls an image by hand, and says where its layers are:
-//! `cargo run -p caprock-images --example pull -- DIR NAME [REGISTRY [DOCKER-CONFIG]]`.
+//! Pulls an image manually, and prints the directories of its layers: `cargo run -p caprock-images
+//! --example pull -- DIR NAME [REGISTRY [DOCKER-CONFIG]]`.
 
 use std::process::ExitCode;
 

@@ -51,7 +51,7 @@ pub enum Part {
 /// An image in an archive.
 #[derive(Debug)]
 pub struct Entry {
-    /// Full names, or bare tags.
+    /// The image's full names or bare tags.
     pub names: Vec<String>,
     form: Form,
 }

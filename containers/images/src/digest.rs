@@ -15,7 +15,7 @@ pub enum Hasher {
 }
 
 impl Hasher {
-    /// Uses the algorithm of the expected digest.
+    /// Creates a hasher that uses the algorithm of the expected digest.
     pub fn like(expected: &Digest) -> Result<Self, PullError> {
         match expected.algorithm() {
             DigestAlgorithm::Sha256 => Ok(Self::Sha256(Sha256::new())),

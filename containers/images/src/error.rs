@@ -117,7 +117,7 @@ pub enum ConfigError {
         present: &'static str,
         missing: &'static str,
     },
-    /// Has no source, because a decoding error would quote part of the password.
+    /// This variant has no source, because a decoding error would quote part of the password.
     #[error("'auth' must be user:password in Base64, as `docker login` writes it")]
     Auth,
     #[error("the login for '{registry}': {source}")]

@@ -227,7 +227,7 @@ fn login(entry: &Map<String, Value>) -> Result<Option<Login>, ConfigError> {
     }
 }
 
-/// `user:password` in Base64.
+/// Decodes `user:password` from Base64.
 fn password(auth: &str) -> Result<Login, ConfigError> {
     let packed: String = auth.split_whitespace().collect();
     let bytes = BASE64.decode(packed).map_err(|_| ConfigError::Auth)?;
@@ -235,7 +235,7 @@ fn password(auth: &str) -> Result<Login, ConfigError> {
     let (user, password) = text.split_once(':').ok_or(ConfigError::Auth)?;
     Ok(Login::Password {
         user: user.to_owned(),
-        // `echo` and some versions of Docker append these.
+        // `echo` and some versions of Docker append these characters to the password.
         password: password.trim_end_matches(['\0', '\r', '\n']).to_owned(),
     })
 }

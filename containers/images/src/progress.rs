@@ -46,7 +46,7 @@ impl Progress {
     }
 }
 
-/// In the units of `docker pull`.
+/// Formats a size in the units that `docker pull` uses.
 fn amount(done: u64, all: u64) -> String {
     let (unit, name) = if all < 1_000_000 {
         (1000, "kB")

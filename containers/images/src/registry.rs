@@ -48,7 +48,7 @@ pub struct Timeouts {
 #[derive(Debug)]
 pub struct Registry {
     client: Client,
-    /// `https://HOST:PORT`
+    /// The registry's URL, such as `https://HOST:PORT`.
     address: String,
     endpoint: Endpoint,
     login: Option<Login>,

@@ -27,7 +27,7 @@ const TOKEN: &str = "a-token-of-the-test";
 #[derive(Debug, Clone)]
 pub struct TestImage {
     layers: Vec<Layer>,
-    /// `Env`, `Cmd`, `User` and the like.
+    /// The image configuration, with fields such as `Env`, `Cmd` and `User`.
     pub config: Value,
 }
 
@@ -56,7 +56,8 @@ impl Default for TestImage {
 }
 
 impl TestImage {
-    /// Busybox with all its applets, the users `root` and `nobody`, and a shell as its command.
+    /// Builds an image with BusyBox and all its applets, the users `root` and `nobody`, and a shell
+    /// as its command.
     pub fn busybox() -> Self {
         let program = fs::read(BUSYBOX)
             .unwrap_or_else(|error| panic!("{BUSYBOX}, of the package busybox-static: {error}"));
@@ -339,7 +340,7 @@ impl TestRegistry {
         format!("{}/{name}", self.address)
     }
 
-    /// An index under a name, with images that were pushed to the same repository.
+    /// Stores an index under a name. Its images must already be in the same repository.
     pub fn push_index(&self, name: &str, images: &[(&TestImage, Value)]) -> String {
         let (repository, tag) = name.split_once(':').expect("a tag");
         let entries = images.iter().map(|(image, platform)| {
@@ -361,7 +362,7 @@ impl TestRegistry {
         format!("{}/{name}", self.address)
     }
 
-    /// Any content, at `/v2/PATH`.
+    /// Serves arbitrary content at `/v2/PATH`.
     pub fn put(&self, path: &str, media_type: &str, content: &[u8]) {
         let mut contents = self.shared.contents.lock().expect("no panic");
         let content = (media_type.to_owned(), content.to_vec());

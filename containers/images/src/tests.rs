@@ -91,7 +91,7 @@ fn image(contents: &[&str]) -> TestImage {
     })
 }
 
-/// The only file of a layer.
+/// Returns the content of a layer's only file.
 fn content(layer: &Path) -> String {
     let file = std::fs::read_dir(layer).unwrap().next().unwrap().unwrap();
     std::fs::read_to_string(file.path()).unwrap()

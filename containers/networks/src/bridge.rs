@@ -172,7 +172,7 @@ mod tests {
 
     #[test]
     #[cfg(target_endian = "little")]
-    fn routes_as_the_kernel_writes_them() {
+    fn kernel_routing_table_is_parsed() {
         let text = "Iface\tDestination\tGateway \tFlags\tRefCnt\tUse\tMetric\tMask\t\tMTU\tWindow\n\
             eth0\t00000000\t0100000A\t0003\t0\t0\t0\t00000000\t0\t0\t0\n\
             caprock0\t00001AAC\t00000000\t0001\t0\t0\t0\t0000FFFF\t0\t0\t0\n";

@@ -58,7 +58,7 @@ pub enum RequestError {
     DuplicateNetwork(String),
     #[error("host port {0} is mapped more than once")]
     DuplicatePort(u16),
-    /// Mesos uses the same words.
+    /// The text matches Mesos.
     #[error(
         "'{field}': Port mappings are only supported for bridge and user-defined networks, not \
          for {network}"
@@ -67,7 +67,7 @@ pub enum RequestError {
         field: &'static str,
         network: &'static str,
     },
-    /// Mesos uses the same first words.
+    /// The beginning of the text matches Mesos.
     #[error("Port [{0}] not included in resources: a host port must be one of the task's 'ports'")]
     PortNotOffered(u16),
     #[error("no host port is free for container port {0}: add more 'ports' to the task")]

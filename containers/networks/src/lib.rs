@@ -70,7 +70,7 @@ const NAMESPACE: &str = "ns";
 /// Settings that apply to all containers.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// `--network-cni-config-dir`
+    /// The directories with CNI configurations (`--network-cni-config-dir`).
     pub config_dirs: Vec<PathBuf>,
     /// `--network-cni-plugins-dir`, or [`PLUGIN_DIRS`] by default.
     pub plugin_dirs: Vec<PathBuf>,
@@ -79,9 +79,9 @@ pub struct Settings {
     /// A command that calls [`namespace::make`] with the path that is appended to it.
     pub namespace_command: Vec<OsString>,
     pub bridge: Bridge,
-    /// `--default-container-dns`
+    /// The fallback DNS settings (`--default-container-dns`).
     pub default_dns: DefaultDns,
-    /// Timeout for one plugin order.
+    /// Timeout for one plugin call.
     pub plugin_timeout: Duration,
     /// Delay before a failed detach is retried.
     pub retry_delay: Duration,
@@ -163,7 +163,7 @@ impl Networks {
         let mut builder = fs::DirBuilder::new();
         builder.recursive(true).mode(0o700);
         builder.create(&settings.state_dir)?;
-        // Plugins and runtimes are told where it is.
+        // The path must be absolute, because it is passed to plugins and runtimes.
         settings.state_dir = settings.state_dir.canonicalize()?;
         let mut names = Names::default();
         for container in containers_in(&settings.state_dir)? {
@@ -230,7 +230,7 @@ impl Networks {
                 tokio::spawn(async move { this.detach_later(&container).await });
             }
         });
-        // Joining fails only during shutdown.
+        // Awaiting the task fails only during shutdown.
         let _ = detached.await;
     }
 

@@ -50,7 +50,7 @@ fn raise_loopback() -> io::Result<()> {
     // The sender, address family and device type are left unspecified.
     message.extend([0; 8]);
     message.extend(LOOPBACK.to_ne_bytes());
-    // The flags, and which of them change.
+    // Set the flags, and then the mask of the flags to change.
     message.extend(IFF_UP.to_ne_bytes());
     message.extend(IFF_UP.to_ne_bytes());
 

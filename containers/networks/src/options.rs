@@ -11,7 +11,7 @@ use crate::ports::{self, PortMapping};
 /// The parsed options.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Options {
-    /// `network`: the names in order.
+    /// The network names from the `network` option, in order.
     pub networks: Vec<String>,
     pub aliases: Vec<String>,
     pub addresses: Vec<IpAddr>,
@@ -51,7 +51,7 @@ enum Name {
     DnsSearch,
     DnsOption,
     AddHost,
-    /// Informational only, as in Docker.
+    /// This option is informational only, as in Docker.
     Expose,
     Refused(&'static str),
 }
@@ -197,7 +197,7 @@ fn word(text: &str) -> Result<String, RequestError> {
     Ok(text.to_string())
 }
 
-/// `name:address` or `name=address`.
+/// Parses `name:address` or `name=address`.
 fn extra_host(text: &str) -> Result<ExtraHost, RequestError> {
     let Some((name, address_text)) = text.split_once(['=', ':']) else {
         return Err(RequestError::invalid(text, "NAME:ADDRESS"));

@@ -29,10 +29,10 @@ pub(crate) struct Plugins {
     pub timeout: Duration,
 }
 
-/// The parameters of a plugin order.
+/// The parameters of a plugin call.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Call<'a> {
-    /// `ADD` or `DEL`
+    /// The CNI command, `ADD` or `DEL`.
     pub command: &'static str,
     pub container: &'a str,
     /// `None` if the namespace no longer exists.

@@ -12,7 +12,7 @@ use crate::error::RequestError;
 pub struct PortMapping {
     /// The host address to listen on, or `None` for all.
     pub host_address: Option<IpAddr>,
-    /// 0 until one of the task's ports is assigned.
+    /// The host port, or 0 until one of the task's ports is assigned.
     pub host_port: u16,
     pub container_port: u16,
     pub protocol: Protocol,
@@ -68,7 +68,7 @@ fn port(number: u32, field: &'static str) -> Result<u16, RequestError> {
     })
 }
 
-/// `[[address:]host port:]container port[/protocol]`; both ports may be ranges.
+/// Parses `[[address:]host port:]container port[/protocol]`. Both ports may be ranges.
 pub(crate) fn published(text: &str) -> Result<Vec<PortMapping>, RequestError> {
     let failed = |problem| RequestError::InvalidPublish {
         value: text.into(),

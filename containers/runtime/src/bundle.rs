@@ -29,7 +29,7 @@ pub struct Bundle {
     /// The container's own directory, on a file system that supports overlay upper directories. It
     /// is created if needed, and can be deleted after the container exits.
     pub path: PathBuf,
-    /// Unique on this machine: letters, digits, `_`, `+`, `-` and `.`.
+    /// An ID that is unique on this machine, made of letters, digits, `_`, `+`, `-` and `.`.
     pub id: String,
     pub root: Root,
     pub runtime: Runtime,
@@ -275,7 +275,7 @@ fn read_pid(dir: &Path) -> io::Result<u32> {
     text.trim().parse().map_err(io::Error::other)
 }
 
-/// Does not block, because the runtime connects before it exits.
+/// Receives the terminal. This does not block, because the runtime connects before it exits.
 fn take_terminal(listener: &UnixListener) -> io::Result<OwnedFd> {
     listener.set_nonblocking(true)?;
     console::receive(&listener.accept()?.0)

@@ -6,7 +6,7 @@ use oci_spec::runtime::{Capabilities, Capability, LinuxCapabilities};
 use crate::describe::Defaults;
 use crate::error::{DescribeError, ValueError};
 
-/// In the order of the kernel's bits.
+/// All capabilities, in the order of the kernel's bits.
 const ALL: [Capability; 41] = [
     Capability::Chown,
     Capability::DacOverride,

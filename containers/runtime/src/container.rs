@@ -17,9 +17,9 @@ use crate::cdi::Hook;
 pub struct Container {
     /// The program and its arguments.
     pub args: Vec<String>,
-    /// Names are unique.
+    /// The environment variables. Their names are unique.
     pub environment: Vec<(String, String)>,
-    /// A path inside the container.
+    /// The working directory inside the container.
     pub working_dir: PathBuf,
     pub user: User,
     /// Supplementary groups, by name or number.
@@ -149,7 +149,7 @@ pub struct Mount {
     /// Options in the syntax of mount(8), such as `rshared` or `nosuid`.
     #[serde(default)]
     pub options: Vec<String>,
-    /// `None` binds the source.
+    /// The file system type, or `None` for a bind mount.
     #[serde(default)]
     pub file_system: Option<String>,
     /// A missing source is created as a copy of the image's contents at the target.

@@ -76,17 +76,18 @@ pub struct Resolved {
 /// Defaults and restrictions from the agent's flags.
 #[derive(Debug, Clone)]
 pub struct Defaults {
-    /// `--sandbox-directory`
+    /// The sandbox path inside containers that have an image (`--sandbox-directory`).
     pub sandbox_directory: PathBuf,
     /// `--effective-capabilities`, `--bounding-capabilities`: names with or without `CAP_`.
     pub effective_capabilities: Option<Vec<String>>,
     pub bounding_capabilities: Option<Vec<String>>,
-    /// `--seccomp-config-dir` and `--seccomp-profile-name`
+    /// The directory of seccomp profiles (`--seccomp-config-dir`). The next field is
+    /// `--seccomp-profile-name`.
     pub seccomp_dir: Option<PathBuf>,
     pub seccomp_profile: Option<String>,
-    /// `--default-container-shm-size`
+    /// The default size of `/dev/shm` (`--default-container-shm-size`).
     pub shm_size_bytes: u64,
-    /// `--disallow-sharing-agent-pid-namespace`, `--disallow-sharing-agent-ipc-namespace`
+    /// False with `--disallow-sharing-agent-pid-namespace`. The next field is the same for IPC.
     pub may_share_pid: bool,
     pub may_share_ipc: bool,
     /// Whether `privileged` containers are allowed.
@@ -271,7 +272,7 @@ fn of_docker(
     Ok(())
 }
 
-/// Sorted, so that a volume comes before the volumes inside it.
+/// Returns the image's volumes, sorted so that each comes before the volumes inside it.
 fn image_volumes(image: Option<&Config>) -> Vec<PathBuf> {
     let declared = image.and_then(|image| image.volumes().as_ref());
     let declared = declared.into_iter().flatten();

@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_rule_forbids_everything() {
+    fn first_rule_denies_all_devices() {
         let found = find(&[device("/dev/full", "/dev/full")]).unwrap();
         let rules = rules(&found, &[], false);
         assert!(!rules[0].allow());

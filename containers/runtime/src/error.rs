@@ -71,7 +71,7 @@ pub enum DescribeError {
     MissingDockerInfo,
     #[error("a container of type DOCKER needs an image")]
     MissingImage,
-    /// Mesos uses the same first words.
+    /// The beginning of the text matches Mesos.
     #[error(
         "Shell specified but no command value provided: set 'shell' to false to run the image's \
          command"

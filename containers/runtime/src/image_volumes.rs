@@ -41,7 +41,7 @@ pub fn add(container: &mut Container, root: &Path, bundle: &Path) -> io::Result<
             ..Mount::default()
         });
     }
-    // First, so that they never hide a volume of the task.
+    // Insert them first, so that they never hide a volume of the task.
     container.mounts.splice(0..0, added);
     Ok(())
 }

@@ -133,9 +133,9 @@ pub struct ExecRequest {
     pub args: Vec<String>,
     /// Variables that are added to the container's.
     pub environment: Vec<(String, String)>,
-    /// Defaults to the container's.
+    /// The working directory, which defaults to the container's.
     pub working_dir: Option<PathBuf>,
-    /// Defaults to the container's.
+    /// The user, which defaults to the container's.
     pub account: Option<Account>,
     /// If set, the command gets a terminal, whose master side is sent to the socket in the
     /// request's directory: see [`crate::console`].

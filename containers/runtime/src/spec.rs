@@ -51,7 +51,7 @@ pub struct Found {
     /// The capabilities that the host can grant.
     pub capabilities: Capabilities,
     pub seccomp: Option<LinuxSeccomp>,
-    /// Files like `/etc/hosts`.
+    /// The mounts of network files such as `/etc/hosts`.
     pub files: Vec<Mount>,
     /// The host path of the init binary.
     pub init: Option<PathBuf>,

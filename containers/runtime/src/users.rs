@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn links_stay_in_the_image() {
+    fn symbolic_links_resolve_within_the_image() {
         let root = tempfile::tempdir().unwrap();
         assert!(Users::read(root.path()).unwrap().passwd.is_empty());
         std::fs::create_dir_all(root.path().join("etc/real")).unwrap();

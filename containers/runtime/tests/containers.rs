@@ -1,4 +1,4 @@
-//! What programs in containers see and may do, with real runtimes.
+//! Tests what programs in containers can see and do, with real runtimes.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
@@ -149,7 +149,7 @@ fn docker_options_take_effect() {
 }
 
 #[test]
-fn a_small_init_passes_signals_on() {
+fn init_process_forwards_signals() {
     with_each_runtime(|machine| {
         let script = "touch $MESOS_SANDBOX/ready; exec sleep 600";
         let running = machine.container(&docker(&[("init", "")]), script);

@@ -23,6 +23,7 @@ use crate::framework::Framework;
 use crate::ids::Ids;
 use crate::input::{ConnectionId, Input, LinkId, Moment, RequestId, TimerKey};
 use crate::link::Link;
+use crate::log_line::LogLine;
 use crate::metrics::Counters;
 use crate::operations::PendingOperation;
 use crate::status_updates::Stream;
@@ -117,7 +118,7 @@ impl Agent {
         self.now = moment.now;
         self.ids.seed(moment.entropy);
         if self.phase == Phase::Ended {
-            return self.answer_at_the_end(&input);
+            return self.reject_call_at_exit(&input);
         }
         match input {
             Input::Start(recovered) => self.start(recovered),
@@ -160,7 +161,7 @@ impl Agent {
 
     /// Replies to a call that arrives when the process is about to exit, because every call must be
     /// answered.
-    fn answer_at_the_end(&mut self, input: &Input) {
+    fn reject_call_at_exit(&mut self, input: &Input) {
         if let Input::Subscribe { request, .. } | Input::Call { request, .. } = input {
             self.reply(
                 *request,
@@ -278,18 +279,13 @@ impl Agent {
         self.effects.append(&mut effects);
     }
 
-    pub(crate) fn log(&mut self, text: impl Into<String>) {
-        self.emit(Effect::Log {
-            warning: false,
-            text: text.into(),
-        });
+    pub(crate) fn log(&mut self, line: LogLine) {
+        self.emit(Effect::Log(Box::new(line)));
     }
 
-    pub(crate) fn warn(&mut self, text: impl Into<String>) {
-        self.emit(Effect::Log {
-            warning: true,
-            text: text.into(),
-        });
+    /// Logs a warning that has no fields.
+    pub(crate) fn warn(&mut self, message: &'static str) {
+        self.log(LogLine::warn(message));
     }
 
     pub(crate) fn wake(&mut self, at: Millis, key: TimerKey) {

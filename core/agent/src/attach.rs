@@ -16,6 +16,7 @@ use crate::executor::Executor;
 use crate::fence::Leadership;
 use crate::framework::Framework;
 use crate::input::{LinkId, TimerKey};
+use crate::log_line::LogLine;
 use crate::task::Task;
 use crate::view::{ExecutorKind, ExecutorState, Phase};
 
@@ -115,7 +116,7 @@ impl Agent {
 
     /// Reports an executor's exit. If an attachment is in progress, the exit is sent once it
     /// completes.
-    pub(crate) fn tell_exit(&mut self, exited: ExecutorExited) {
+    pub(crate) fn report_executor_exit(&mut self, exited: ExecutorExited) {
         let state = self.attachment.as_mut().map(|found| &mut found.state);
         if let Some(State::Asked { exits, .. }) = state {
             exits.push(exited);
@@ -152,10 +153,11 @@ impl Agent {
             return;
         }
         if !self.identity.agent_id.is_empty() && self.identity.agent_id != attached.agent_id {
-            self.warn(format!(
-                "ignoring registration response: the leader identified agent {} as {}",
-                self.identity.agent_id, attached.agent_id
-            ));
+            self.log(
+                LogLine::warn("ignoring registration response for another agent ID")
+                    .agent(&self.identity.agent_id)
+                    .detail(format!("the leader sent {}", attached.agent_id)),
+            );
             return;
         }
         if self.identity.agent_id.is_empty() || self.identity.cluster_id != attached.cluster_id {
@@ -172,10 +174,11 @@ impl Agent {
         let now = self.now;
         let exits = self.establish(attached.master_id, silence);
         self.wake(now + silence, TimerKey::MasterSilence);
-        self.log(format!(
-            "attached as {} in term {} of epoch {}",
-            self.identity.agent_id, leadership.term, leadership.epoch
-        ));
+        self.log(
+            LogLine::info("registered with the leader")
+                .agent(&self.identity.agent_id)
+                .leadership(leadership.epoch, leadership.term),
+        );
         for exited in exits {
             self.tell_leader(from_agent::Message::ExecutorExited(exited));
         }
@@ -207,15 +210,14 @@ impl Agent {
 
     pub(crate) fn refused(&mut self, link: LinkId, refused: &Refused) {
         if refused.shutdown {
-            self.warn(format!(
-                "the leader asked this agent to shut down: {}",
-                refused.reason
-            ));
+            self.log(
+                LogLine::warn("the leader asked this agent to shut down").detail(&refused.reason),
+            );
             self.shut_down_by_leader(&refused.reason);
             return;
         }
         // The attachment timer will retry.
-        self.warn(format!("the leader refused this agent: {}", refused.reason));
+        self.log(LogLine::warn("the leader refused this agent").detail(&refused.reason));
         let established = self
             .attachment
             .as_ref()
@@ -259,7 +261,7 @@ impl Agent {
     }
 
     /// Records that a message arrived from the leader.
-    pub(crate) fn heard_from(&mut self, link: LinkId) {
+    pub(crate) fn note_leader_contact(&mut self, link: LinkId) {
         let now = self.now;
         if let Some(found) = self.attachment.as_mut().filter(|found| found.link == link) {
             found.heard_at = now;

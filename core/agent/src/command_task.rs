@@ -43,7 +43,7 @@ impl Agent {
         self.limit_launch(container);
     }
 
-    /// Asks the shell to launch a task's process.
+    /// Asks the I/O shell to launch a task's process.
     pub(crate) fn launch_process(
         &mut self,
         framework: &FrameworkId,
@@ -317,7 +317,7 @@ impl Agent {
             let status = self.termination_status(framework, executor, id, termination);
             self.apply_status(framework, executor, status);
         }
-        self.process_over(framework, executor, id, None);
+        self.after_process_exit(framework, executor, id, None);
     }
 
     /// Handles the exit of a task's process. The cause determines the task's terminal state.
@@ -371,11 +371,11 @@ impl Agent {
             }
             self.apply_status(framework, executor, status);
         }
-        self.process_over(framework, executor, id, wait_status);
+        self.after_process_exit(framework, executor, id, wait_status);
     }
 
     /// Updates the executor after one of its processes has exited.
-    fn process_over(
+    fn after_process_exit(
         &mut self,
         framework: &FrameworkId,
         executor: &ExecutorId,
@@ -386,7 +386,7 @@ impl Agent {
             return;
         };
         match found.kind {
-            ExecutorKind::Pods => self.pod_task_over(framework, executor, id),
+            ExecutorKind::Pods => self.pod_task_terminated(framework, executor, id),
             ExecutorKind::Command | ExecutorKind::Custom => {
                 self.executor_gone(framework, executor, wait_status);
             }
@@ -441,7 +441,7 @@ fn end_state(cause: Option<KillCause>, wait_status: Option<i32>) -> TaskState {
     }
 }
 
-/// The executor that a command task is shown under (Mesos: Slave::getExecutorInfo).
+/// Builds the executor info under which a command task is listed (Mesos: Slave::getExecutorInfo).
 pub(crate) fn command_executor_info(
     config: &Config,
     framework: &v1::FrameworkId,

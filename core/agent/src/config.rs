@@ -6,7 +6,7 @@ use caprock_proto::mesos::v1::AgentInfo;
 /// The settings of the state machine. The I/O shell has additional ones.
 #[derive(Debug, Clone)]
 pub struct Config {
-    /// Hostname, port, resources, attributes and domain; without an id.
+    /// The agent's hostname, port, resources, attributes and domain. It has no ID.
     pub info: AgentInfo,
     /// The version reported to the masters.
     pub version: String,
@@ -17,15 +17,16 @@ pub struct Config {
     pub capabilities: AgentCapabilities,
     /// `--executor_registration_timeout`, which also limits how long a command may take to start.
     pub executor_registration_timeout: DurationMs,
-    /// `--executor_reregistration_timeout`
+    /// `--executor_reregistration_timeout`: how long executors have to resubscribe after an agent
+    /// restart.
     pub executor_reregistration_timeout: DurationMs,
-    /// `--executor_shutdown_grace_period`
+    /// `--executor_shutdown_grace_period`: how long an executor has to exit before it is killed.
     pub executor_shutdown_grace_period: DurationMs,
-    /// `--recover`
+    /// `--recover`: what happens to running containers after a restart.
     pub recover: Recover,
     /// `--strict`: damaged checkpoints are fatal.
     pub strict: bool,
-    /// `--reconfiguration_policy`
+    /// `--reconfiguration_policy`: which configuration changes a restart allows.
     pub reconfiguration_policy: ReconfigurationPolicy,
     /// `--registration_backoff_factor`: the initial delay before Attach is retried.
     pub registration_backoff_factor: DurationMs,
@@ -50,7 +51,7 @@ pub struct Config {
     pub max_finished_launches: usize,
 }
 
-/// `--recover`
+/// The values of `--recover`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Recover {
     /// Keep running containers.
@@ -60,7 +61,7 @@ pub enum Recover {
     Cleanup,
 }
 
-/// `--reconfiguration_policy`
+/// The values of `--reconfiguration_policy`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum ReconfigurationPolicy {
     /// Any change of the agent's information is fatal.

@@ -18,7 +18,7 @@ pub struct ContainerResources {
     pub requests: BTreeMap<String, f64>,
     /// The limits that differ from the requests. Infinity means unlimited.
     pub limits: BTreeMap<String, f64>,
-    /// The ports of the host that it may use.
+    /// The host ports that the container may use.
     pub ports: Vec<RangeInclusive<u64>>,
 }
 

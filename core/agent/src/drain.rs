@@ -8,6 +8,7 @@ use caprock_proto::mesos::v1::{DrainConfig, KillPolicy, TaskState, TaskStatus};
 
 use crate::agent::Agent;
 use crate::checkpoint::Key;
+use crate::log_line::LogLine;
 use crate::task::Task;
 use crate::view::ExecutorKind;
 
@@ -51,7 +52,7 @@ impl Agent {
                 Some(_) => "draining; killing all tasks",
                 None => "no longer draining",
             };
-            self.log(text);
+            self.log(LogLine::info(text));
             self.drain = drain;
             self.mark(Key::Drain);
         }
@@ -107,7 +108,7 @@ impl Agent {
     }
 
     /// Marks a terminal status as caused by the drain, overriding the executor's reason.
-    pub(crate) fn say_draining(&self, framework: &FrameworkId, status: &mut TaskStatus) {
+    pub(crate) fn mark_as_drained(&self, framework: &FrameworkId, status: &mut TaskStatus) {
         let Some(drain) = &self.drain else { return };
         let state = status.state();
         if !matches!(state, TaskState::TaskKilling | TaskState::TaskKilled) {

@@ -11,6 +11,7 @@ use caprock_proto::mesos::v1::{
 use crate::checkpoint::Write;
 use crate::container_resources::ContainerResources;
 use crate::input::{ConnectionId, LinkId, RequestId, TimerKey};
+use crate::log_line::LogLine;
 use crate::volumes::{Volume, VolumeMount};
 
 /// The effects of one step.
@@ -76,7 +77,7 @@ pub enum Effect {
     /// the same key.
     Wake { at: Millis, key: TimerKey },
     /// Write a message to the process log.
-    Log { warning: bool, text: String },
+    Log(Box<LogLine>),
     /// Exit the process, either with an error message or after a graceful shutdown.
     Exit { error: Option<String> },
 }
@@ -99,7 +100,7 @@ pub struct LaunchSpec {
     pub command: CommandInfo,
     pub container_info: Option<ContainerInfo>,
     pub resources: ContainerResources,
-    /// User to run as; the shell decides by `--switch-user`.
+    /// The user to run as. The I/O shell applies it only with `--switch-user`.
     pub user: Option<String>,
     /// Whether the framework checkpoints, so that the container survives an agent restart.
     pub checkpoint: bool,
@@ -134,14 +135,14 @@ impl HasSecrets for LaunchSpec {
 /// The answer to an executor's call.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Reply {
-    /// 202 without body.
+    /// Respond with 202 and no body.
     Accepted,
-    /// 200 and the event stream of this connection (answer to SUBSCRIBE only).
+    /// Respond to SUBSCRIBE with 200 and the event stream of this connection.
     Stream(ConnectionId),
-    /// 400 with this text.
+    /// Respond with 400 and this text.
     BadRequest(String),
-    /// 403 with this text.
+    /// Respond with 403 and this text.
     Forbidden(String),
-    /// 503 with this text.
+    /// Respond with 503 and this text.
     Unavailable(String),
 }

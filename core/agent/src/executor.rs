@@ -115,7 +115,7 @@ impl Executor {
         period.map(DurationMs::from)
     }
 
-    /// Whether it can still be given tasks.
+    /// Returns whether the executor can still receive tasks.
     pub fn is_live(&self) -> bool {
         matches!(
             self.state,

@@ -22,7 +22,7 @@ pub(crate) fn exit_code(wait_status: i32) -> Option<i32> {
     (wait_status & 0x7f == 0).then_some((wait_status >> 8) & 0xff)
 }
 
-/// strsignal(3) on Linux.
+/// The signal descriptions that strsignal(3) returns on Linux.
 const SIGNALS: [&str; 32] = [
     "",
     "Hangup",

@@ -138,8 +138,12 @@ impl Agent {
 
     /// Resends a finished task's terminal update, with the usual retries. Returns false if its
     /// outcome is unknown.
-    pub(crate) fn tell_end_again(&mut self, framework: &FrameworkId, task: &TaskId) -> bool {
-        if self.has_told_end(framework, task) {
+    pub(crate) fn resend_terminal_update(
+        &mut self,
+        framework: &FrameworkId,
+        task: &TaskId,
+    ) -> bool {
+        if self.has_pending_terminal_update(framework, task) {
             return true;
         }
         let Some(status) = self

@@ -16,7 +16,7 @@ use crate::view::{ExecutorKind, ExecutorState, ExecutorView, FrameworkView, Task
 
 impl Agent {
     /// Moves a terminated executor to the history once it has no unacknowledged updates.
-    pub(crate) fn remove_executor_if_over(
+    pub(crate) fn remove_executor_if_done(
         &mut self,
         framework: &FrameworkId,
         executor: &ExecutorId,

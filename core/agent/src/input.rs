@@ -33,9 +33,9 @@ pub enum TimerKey {
     Destroy(ContainerId),
     /// Send SIGKILL to a command task whose grace period after SIGTERM has expired.
     EscalateKill(ContainerId),
-    /// `max_completion_time` of a command task.
+    /// The `max_completion_time` of a command task has expired.
     MaxCompletion(ContainerId),
-    /// The leader has not been heard from.
+    /// The deadline for the next message from the leader.
     MasterSilence,
     /// Send HEARTBEAT on an executor's stream.
     ExecutorHeartbeat(ConnectionId),
@@ -84,7 +84,7 @@ pub enum Input {
     PullBegan(ContainerId),
     /// The image pull has succeeded or failed.
     PullEnded(ContainerId),
-    /// The URIs are fetched and the process runs.
+    /// The URIs have been fetched and the process is running.
     ContainerStarted {
         container: ContainerId,
         pid: u32,
@@ -112,9 +112,9 @@ pub enum Input {
         container: ContainerId,
         status: TaskStatus,
     },
-    /// The time that a [`crate::Effect::Wake`] asked for has come.
+    /// A timer that was set with [`crate::Effect::Wake`] has fired.
     Timer(TimerKey),
-    /// SIGUSR1: kill the executors, unregister, exit.
+    /// The agent received SIGUSR1, so it kills its executors, unregisters and exits.
     Retire,
 }
 
@@ -127,7 +127,7 @@ pub struct Limitation {
     pub resources: Vec<Resource>,
 }
 
-/// Wall-clock time that the shell stamps on each step, and a source of fresh ids.
+/// The wall-clock time and the entropy that the I/O shell supplies with each step.
 #[derive(Debug, Clone, Copy)]
 pub struct Moment {
     pub now: Millis,

@@ -1,10 +1,11 @@
-//! KILL of a task (Mesos: Slave::killTask).
+//! Handles the order to kill a task (Mesos: Slave::killTask).
 
 use caprock_model::{ExecutorId, FrameworkId, TaskId};
 use caprock_proto::caprock::session;
 use caprock_proto::mesos::v1::{KillPolicy, TaskState, task_status::Reason};
 
 use crate::agent::Agent;
+use crate::log_line::LogLine;
 use crate::subscribe::kill_event;
 use crate::task::KillCause;
 use crate::view::{ExecutorKind, ExecutorState};
@@ -14,9 +15,11 @@ impl Agent {
         let framework = FrameworkId::from(order.framework_id);
         let id = TaskId::from(order.task_id);
         let Some(owner) = self.frameworks.get(&framework) else {
-            self.log(format!(
-                "ignoring kill of task {id} of unknown framework {framework}"
-            ));
+            self.log(
+                LogLine::info("ignoring kill of a task of an unknown framework")
+                    .framework(&framework)
+                    .task(&id),
+            );
             return;
         };
         let Some(executor) = owner.placed.get(&id).cloned() else {
@@ -53,9 +56,11 @@ impl Agent {
     fn kill_of_unknown(&mut self, framework: &FrameworkId, id: &TaskId) {
         let over = self.finished.get(framework, id).is_some();
         if over || self.stream(framework, id).is_some() {
-            self.log(format!(
-                "ignoring kill of terminal task {id} of framework {framework}"
-            ));
+            self.log(
+                LogLine::info("ignoring kill of a terminal task")
+                    .framework(framework)
+                    .task(id),
+            );
             return;
         }
         let executor = ExecutorId::from(id.as_str());

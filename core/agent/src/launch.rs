@@ -16,6 +16,7 @@ use crate::container_resources::ContainerResources;
 use crate::executor::Executor;
 use crate::finished::Over;
 use crate::framework::Framework;
+use crate::log_line::LogLine;
 use crate::task::Task;
 use crate::view::{ExecutorKind, ExecutorState, Phase};
 
@@ -83,9 +84,9 @@ impl Agent {
             return;
         };
         if self.phase != Phase::Ready || self.identity.agent_id.is_empty() {
-            self.log(format!(
-                "ignoring launch for framework {framework}: the agent is shutting down"
-            ));
+            self.log(
+                LogLine::info("ignoring launch: the agent is shutting down").framework(&framework),
+            );
             return;
         }
         if self
@@ -93,9 +94,10 @@ impl Agent {
             .get(&framework)
             .is_some_and(|found| found.terminating)
         {
-            self.log(format!(
-                "ignoring launch for framework {framework}: the framework is being removed"
-            ));
+            self.log(
+                LogLine::info("ignoring launch: the framework is being removed")
+                    .framework(&framework),
+            );
             return;
         }
         let index = request.launch_index;
@@ -103,7 +105,7 @@ impl Agent {
         tasks.retain(|task| self.is_fresh_launch(&framework, task, &request));
         let executor = ExecutorId::from(&request.executor.executor_id);
         if tasks.is_empty() {
-            return self.give_executor_back(&framework, &executor, &request);
+            return self.release_executor(&framework, &executor, &request);
         }
         request.executor.framework_id = Some(framework.to_proto());
         self.know_framework(&framework, &request.framework);
@@ -146,8 +148,8 @@ impl Agent {
         {
             let same = over.launch_index == index;
             self.counters.repeated_launches += 1;
-            if same && !self.tell_end_again(framework, task) {
-                self.tell_lost_in_restart(framework, task, &request.framework);
+            if same && !self.resend_terminal_update(framework, task) {
+                self.report_lost_in_restart(framework, task, &request.framework);
             }
             return false;
         }
@@ -157,7 +159,7 @@ impl Agent {
             .and_then(|found| found.task(task));
         let Some(earlier) = earlier else {
             let over = self.finished.get(framework, task).is_some();
-            if !over && self.has_told_end(framework, task) {
+            if !over && self.has_pending_terminal_update(framework, task) {
                 // An update saying that the agent does not know the task is in flight.
                 return false;
             }
@@ -202,7 +204,7 @@ impl Agent {
 
     /// Reports a task that was abandoned in an agent restart, because its framework does not
     /// checkpoint or its checkpoint was corrupt. It is not run again.
-    fn tell_lost_in_restart(
+    fn report_lost_in_restart(
         &mut self,
         framework: &FrameworkId,
         task: &TaskId,
@@ -312,11 +314,11 @@ impl Agent {
             self.remember_finished(framework, &id, request.launch_index, Some(status.clone()));
             self.enqueue_update(framework, executor, status);
         }
-        self.give_executor_back(framework, executor, request);
+        self.release_executor(framework, executor, request);
     }
 
     /// Tells the leader to release the resources of an executor that this launch will not start.
-    fn give_executor_back(
+    fn release_executor(
         &mut self,
         framework: &FrameworkId,
         executor: &ExecutorId,

@@ -121,7 +121,7 @@ impl Agent {
         if self.orphans.remove(container).is_some() {
             self.mark(Key::Orphan(container.clone()));
             self.emit(Effect::CollectSandbox(container.clone()));
-            self.go_on_retiring();
+            self.continue_retiring();
         }
     }
 
@@ -221,9 +221,9 @@ impl Agent {
         }
         self.emit(Effect::CollectSandbox(container));
         self.mark(Key::Run(framework.clone(), executor.clone()));
-        self.remove_executor_if_over(framework, executor);
+        self.remove_executor_if_done(framework, executor);
         self.recovered_if_complete();
-        self.go_on_retiring();
+        self.continue_retiring();
     }
 
     pub(crate) fn tell_executor_exited(
@@ -232,7 +232,7 @@ impl Agent {
         executor: &ExecutorId,
         wait_status: Option<i32>,
     ) {
-        self.tell_exit(session::ExecutorExited {
+        self.report_executor_exit(session::ExecutorExited {
             framework_id: framework.to_string(),
             executor_id: executor.to_string(),
             wait_status: wait_status.unwrap_or(-1),

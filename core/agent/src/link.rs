@@ -9,6 +9,7 @@ use caprock_model::{DurationMs, Millis};
 use crate::agent::Agent;
 use crate::fence::{Leadership, Sender};
 use crate::input::LinkId;
+use crate::log_line::LogLine;
 
 /// An open session.
 #[derive(Debug, Clone, Default)]
@@ -85,7 +86,7 @@ impl Agent {
             }
             Some(from_master::Message::Order(order)) => {
                 if self.admit(link, sender) {
-                    self.heard_from(link);
+                    self.note_leader_contact(link);
                     self.order(order);
                 }
             }
@@ -106,12 +107,9 @@ impl Agent {
         let leadership = sender.leadership;
         let ours = &self.identity.cluster_id;
         if !ours.is_empty() && !standing.cluster_id.is_empty() && *ours != standing.cluster_id {
-            let text = format!(
-                "ignoring a master of cluster {}: this agent belongs to cluster {ours}",
-                standing.cluster_id
-            );
+            let detail = format!("expected cluster {ours}, found {}", standing.cluster_id);
             self.set_leadership(link, None);
-            self.warn(text);
+            self.log(LogLine::warn("ignoring a master of another cluster").detail(detail));
             return;
         }
         if !standing.is_leader && !standing.cluster_id.is_empty() {
@@ -149,7 +147,7 @@ impl Agent {
         if self.fence.refuses(sender) {
             return;
         }
-        self.heard_from(link);
+        self.note_leader_contact(link);
         if self.attachment.is_none() && !ping.attached {
             // The leader is waiting for this agent, so attach now even if the clock was set back.
             let now = self.now;

@@ -7,6 +7,7 @@ use caprock_proto::caprock::session::Members;
 use crate::agent::Agent;
 use crate::checkpoint::Key;
 use crate::effect::Effect;
+use crate::log_line::LogLine;
 
 impl Agent {
     pub(crate) fn learn_masters(&mut self, members: Members) {
@@ -14,7 +15,7 @@ impl Agent {
         if masters.is_empty() || masters == self.identity.masters {
             return;
         }
-        self.log(format!("the masters are {}", masters.join(", ")));
+        self.log(LogLine::info("list of masters changed").detail(masters.join(", ")));
         self.identity.masters = masters;
         self.mark(Key::Identity);
         self.follow_masters();

@@ -12,6 +12,7 @@ use caprock_proto::mesos::v1::{self, OperationState, OperationStatus};
 use crate::agent::Agent;
 use crate::checkpoint::Key;
 use crate::input::TimerKey;
+use crate::log_line::LogLine;
 
 /// An operation whose status is not acknowledged.
 #[derive(Debug, Clone)]
@@ -130,7 +131,9 @@ impl Agent {
             .get(&key)
             .and_then(|found| found.status.uuid.as_ref());
         if waiting.is_none_or(|uuid| uuid.value != order.status_uuid) {
-            self.log("ignoring unexpected operation status acknowledgement");
+            self.log(LogLine::info(
+                "ignoring unexpected operation status acknowledgement",
+            ));
             return;
         }
         self.operations.remove(&key);

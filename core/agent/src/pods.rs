@@ -38,7 +38,7 @@ impl Agent {
 
     /// Handles a terminated task of a pod. Unless it finished successfully, the rest of its group
     /// is killed. The executor terminates with its last task.
-    pub(crate) fn pod_task_over(
+    pub(crate) fn pod_task_terminated(
         &mut self,
         framework: &FrameworkId,
         executor: &ExecutorId,

@@ -14,18 +14,18 @@ impl Agent {
             let task = TaskId::from(reference.task_id.as_str());
             let owner = self.frameworks.get(&framework);
             let here = owner.is_some_and(|found| found.task(&task).is_some());
-            // A task with a corrupt record may still have pending updates, none of which need be
-            // terminal.
-            let told = here || self.has_told_end(&framework, &task);
-            if !told && !self.tell_end_again(&framework, &task) {
-                self.tell_unknown(reference);
+            // A task with a corrupt record may still have pending updates, but possibly no terminal
+            // one.
+            let told = here || self.has_pending_terminal_update(&framework, &task);
+            if !told && !self.resend_terminal_update(&framework, &task) {
+                self.report_unknown_task(reference);
             }
         }
     }
 
     /// Reports that a task is unknown. The leader says whether the framework is partition-aware,
     /// because the agent may have no record of it (Mesos: ReconcileTasksMessage.framework).
-    fn tell_unknown(&mut self, reference: &TaskReference) {
+    fn report_unknown_task(&mut self, reference: &TaskReference) {
         let framework = FrameworkId::from(reference.framework_id.as_str());
         let task = TaskId::from(reference.task_id.as_str());
         let executor = ExecutorId::from(task.as_str());

@@ -57,11 +57,11 @@ impl Agent {
         for framework in frameworks {
             self.shut_down_framework(&framework);
         }
-        self.go_on_retiring();
+        self.continue_retiring();
     }
 
     /// Completes the shutdown once nothing is running.
-    pub(crate) fn go_on_retiring(&mut self) {
+    pub(crate) fn continue_retiring(&mut self) {
         let idle = self.owners.is_empty() && self.orphans.is_empty();
         if self.phase == Phase::Retiring && idle {
             self.end_retirement();

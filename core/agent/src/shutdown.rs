@@ -7,6 +7,7 @@ use crate::agent::Agent;
 use crate::checkpoint::Key;
 use crate::effect::Effect;
 use crate::input::TimerKey;
+use crate::log_line::LogLine;
 use crate::subscribe::shutdown_event;
 use crate::task::KillCause;
 use crate::view::{ExecutorKind, ExecutorState};
@@ -15,9 +16,11 @@ impl Agent {
     /// Handles a scheduler's SHUTDOWN call.
     pub(crate) fn shutdown_order(&mut self, framework: &FrameworkId, executor: &ExecutorId) {
         if self.executor(framework, executor).is_none() {
-            self.log(format!(
-                "ignoring shutdown of unknown executor {executor} of framework {framework}"
-            ));
+            self.log(
+                LogLine::info("ignoring shutdown of an unknown executor")
+                    .framework(framework)
+                    .executor(executor),
+            );
             return;
         }
         let grace = self.config.executor_shutdown_grace_period;

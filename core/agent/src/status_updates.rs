@@ -15,6 +15,7 @@ use caprock_proto::mesos::v1::TaskStatus;
 use crate::agent::Agent;
 use crate::checkpoint::Key;
 use crate::input::TimerKey;
+use crate::log_line::LogLine;
 
 /// The number of acknowledged UUIDs kept per stream, to detect updates that an executor resends
 /// because it missed ACKNOWLEDGED.
@@ -236,17 +237,20 @@ impl Agent {
         let framework = FrameworkId::from(order.framework_id.as_str());
         let task = TaskId::from(order.task_id.as_str());
         let Some(stream) = self.streams.get_mut(&(framework.clone(), task.clone())) else {
-            self.log(format!(
-                "ignoring acknowledgement for task {task} of framework {framework}: no update is \
-                 pending"
-            ));
+            self.log(
+                LogLine::info("ignoring acknowledgement: no update is pending")
+                    .framework(&framework)
+                    .task(&task),
+            );
             return;
         };
         let expected = stream.head().and_then(|status| status.uuid.clone());
         if expected.as_ref() != Some(&order.uuid) {
-            self.log(format!(
-                "ignoring acknowledgement for task {task} of framework {framework}: unexpected UUID"
-            ));
+            self.log(
+                LogLine::info("ignoring acknowledgement with an unexpected UUID")
+                    .framework(&framework)
+                    .task(&task),
+            );
             return;
         }
         let Some((sequence, status)) = stream.pending.pop_front() else {
@@ -280,7 +284,11 @@ impl Agent {
     }
 
     /// Whether a terminal update of this task waits for its acknowledgement.
-    pub(crate) fn has_told_end(&self, framework: &FrameworkId, task: &TaskId) -> bool {
+    pub(crate) fn has_pending_terminal_update(
+        &self,
+        framework: &FrameworkId,
+        task: &TaskId,
+    ) -> bool {
         let ended = |stream: &Stream| {
             stream
                 .pending

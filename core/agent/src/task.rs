@@ -14,7 +14,7 @@ const MAX_STATUSES: usize = 50;
 pub(crate) struct Task {
     pub info: Arc<TaskInfo>,
     pub launch_index: u64,
-    /// Launch index of the group that it belongs to; 0 for a task that was launched alone.
+    /// The launch index of the task's group, or 0 for a task that was launched alone.
     pub group_index: u64,
     /// Whether the task has been sent to the executor.
     pub delivered: bool,

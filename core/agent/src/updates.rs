@@ -15,6 +15,7 @@ use crate::agent::Agent;
 use crate::checkpoint::Key;
 use crate::executor::Termination;
 use crate::history::task_view;
+use crate::log_line::LogLine;
 
 impl Agent {
     /// A status that the agent itself reports.
@@ -171,9 +172,11 @@ impl Agent {
         let ours = self.agent_id().map(|id| id.to_proto());
         if status.agent_id.is_some() && status.agent_id != ours {
             self.counters.invalid_status_updates += 1;
-            self.warn(format!(
-                "dropping status update from executor {executor}: it has another agent's ID"
-            ));
+            self.log(
+                LogLine::warn("dropping status update with another agent's ID")
+                    .framework(framework)
+                    .executor(executor),
+            );
             return;
         }
         let uuid = status.uuid.clone().unwrap_or_default();
@@ -248,7 +251,7 @@ impl Agent {
         executor: &ExecutorId,
         mut status: TaskStatus,
     ) {
-        self.say_draining(framework, &mut status);
+        self.mark_as_drained(framework, &mut status);
         let id = TaskId::from(&status.task_id);
         let Some(found) = self.frameworks.get_mut(framework) else {
             return;
@@ -305,6 +308,6 @@ impl Agent {
             self.remember_finished(framework, task, over.launch_index, status);
         }
         self.mark(Key::Task(framework.clone(), task.clone()));
-        self.remove_executor_if_over(framework, &executor_id);
+        self.remove_executor_if_done(framework, &executor_id);
     }
 }

@@ -120,16 +120,16 @@ pub enum ExecutorKind {
 /// The life cycle state of an executor (Mesos: Executor::State in src/slave/slave.hpp).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ExecutorState {
-    /// The container is being launched; tasks wait.
+    /// The container is being launched, and its tasks are queued.
     Registering,
     Running,
-    /// It was told to stop, or its container is being destroyed.
+    /// The executor was told to shut down, or its container is being destroyed.
     Terminating,
-    /// The container is gone; updates wait for their acknowledgement.
+    /// The container has exited, but some updates are not acknowledged yet.
     Terminated,
 }
 
-/// A task.
+/// A snapshot of one task's state.
 #[derive(Debug, Clone)]
 pub struct TaskView {
     pub id: TaskId,
@@ -185,7 +185,7 @@ impl ExecutorView {
             .chain(&self.completed_tasks)
     }
 
-    /// The persistent volumes that it and its tasks were given.
+    /// Returns the persistent volumes of the executor and its tasks.
     pub fn volumes(&self) -> Vec<Volume> {
         let of_tasks = self.tasks().map(|task| &task.info.resources);
         let all = of_tasks.chain([&self.info.resources]);

@@ -11,7 +11,7 @@ use crate::effect::Effect;
 /// A persistent volume on the agent's disk.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Volume {
-    /// The role that it is reserved to; ids are unique within it.
+    /// The role for which the volume is reserved. Volume IDs are unique within a role.
     pub role: String,
     pub id: String,
     pub disk: Disk,
@@ -32,7 +32,7 @@ pub enum Disk {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VolumeMount {
     pub volume: Volume,
-    /// Relative to the sandbox.
+    /// The mount path, relative to the sandbox.
     pub container_path: String,
     pub read_only: bool,
     pub shared: bool,

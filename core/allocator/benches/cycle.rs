@@ -36,7 +36,7 @@ fn decline_offers_49th(bencher: Bencher<'_, '_>, agents: usize) {
     bench_full(bencher, &allocator, &Filters::new(&refusals));
 }
 
-/// Adding agents to 50 frameworks, with one cycle for each of them.
+/// Measures adding agents to a cluster with 50 frameworks, with one cycle per agent.
 #[divan::bench(args = [1_000, 5_000, 10_000], sample_count = 10, sample_size = 1)]
 fn add_agents(bencher: Bencher<'_, '_>, agents: usize) {
     let cluster = Cluster::new(agents, 50, &flat(1));
@@ -69,7 +69,8 @@ fn large_and_small_quota_full(bencher: Bencher<'_, '_>, sorter: Sorter) {
     bench_full(bencher, &large_and_small(sorter), &Unrestricted);
 }
 
-/// The next cycle: all roles have reached their limits, and a quarter of the cluster is free.
+/// Measures the following cycle, when all roles have reached their limits and a quarter of the
+/// cluster is free.
 #[divan::bench(args = [Sorter::Drf, Sorter::Random], sample_count = 5, sample_size = 1)]
 fn large_and_small_quota_empty(bencher: Bencher<'_, '_>, sorter: Sorter) {
     let mut allocator = large_and_small(sorter);

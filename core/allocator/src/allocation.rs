@@ -36,7 +36,7 @@ pub enum Reason {
     NothingLeft,
     /// The free resources are reserved for roles other than this one and its ancestors.
     ReservedToOthers,
-    /// The agent has GPUs, and the framework does not ask for them.
+    /// The agent has GPUs, and the framework lacks the GPU_RESOURCES capability.
     GpuAgent,
     /// The agent is in another region, and the framework is not region-aware.
     RemoteAgent,

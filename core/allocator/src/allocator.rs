@@ -18,7 +18,7 @@ use crate::request::{
 };
 use crate::restrictions::Restrictions;
 
-/// One active agent.
+/// The allocator's state for one active agent.
 #[derive(Debug, Clone)]
 struct Agent {
     supply: AgentSupply,

@@ -13,7 +13,7 @@ use crate::shares::{Dimensions, accumulate, difference, removal};
 use crate::tree::Tree;
 use caprock_model::faults::{self, Fault};
 
-/// One role.
+/// The allocator's state for one role.
 #[derive(Debug, Clone)]
 pub(crate) struct RoleState {
     pub(crate) role: Role,
@@ -36,7 +36,8 @@ pub(crate) struct Book {
     pub(crate) roles: Vec<RoleState>,
     vacant: Vec<u32>,
     by_name: BTreeMap<Role, u32>,
-    /// The number of the last cycle, followed by how many agents had free resources in it.
+    /// The number of the last cycle. The next field counts the agents that had free resources in
+    /// it.
     pub(crate) cycle: u64,
     pub(crate) agents: u32,
 }

@@ -20,13 +20,13 @@ pub struct AgentFacts {
 /// Whether an agent may be offered, and if not, why.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AgentCondition {
-    /// It may be offered.
+    /// The agent may be offered.
     Active,
     /// The agent has not attached to this leader, or its stream broke.
     NotAttached,
     /// The agent does not respond.
     Unreachable,
-    /// An operator has deactivated it.
+    /// An operator has deactivated the agent.
     Deactivated,
     /// An operator is draining the agent.
     Draining,
@@ -53,7 +53,7 @@ impl From<AgentFacts> for AgentCondition {
 }
 
 impl AgentCondition {
-    /// Whether it may be offered.
+    /// Returns whether an agent in this condition may be offered.
     pub fn may_be_offered(self) -> bool {
         self == Self::Active
     }

@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_alternative_is_enough() {
+    fn meeting_one_alternative_minimum_is_enough() {
         let enough = |text: &str, alternatives: &[&str]| {
             let resources = Resources::parse(text, "*").unwrap();
             let alternatives: Vec<_> = alternatives

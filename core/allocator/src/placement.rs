@@ -113,8 +113,8 @@ mod tests {
         assert_eq!(Placement::BinPack.score(&quantities(""), &capacity), 0.0);
     }
 
-    /// Six tasks on the four nodes: the small ones are filled first, then one large node
-    /// after the other, though each could take two.
+    /// Six tasks are placed on four nodes. The small nodes fill up first, and then one large node
+    /// after the other.
     #[test]
     fn weighted_placement_fills_small_nodes_first() {
         let capacity = [

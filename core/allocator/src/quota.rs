@@ -141,7 +141,7 @@ impl Quotas {
         accumulate(&mut self.account(top).consumed, change);
     }
 
-    /// Forgets a role.
+    /// Removes a role's quota account.
     pub(crate) fn forget(&mut self, top: u32) {
         self.touch(top);
         self.guaranteed.remove(&top);
@@ -160,7 +160,7 @@ impl Quotas {
         !self.guaranteed.is_empty()
     }
 
-    /// Begins a cycle.
+    /// Prepares the accounts for a new cycle.
     pub(crate) fn prepare(&mut self, dimensions: &Dimensions) {
         self.required.clear();
         self.required.resize(dimensions.len(), 0);

@@ -73,12 +73,12 @@ pub struct FrameworkDemand {
 /// An agent and its free resources.
 #[derive(Debug, Clone)]
 pub struct AgentSupply {
-    /// The agent.
+    /// The agent's ID.
     pub id: AgentId,
     /// The resources that are neither offered nor allocated, in unallocated form. This always
     /// includes one copy of each shared volume.
     pub available: Resources,
-    /// Whether its total has `gpus`, free or not.
+    /// Whether the agent has GPUs, free or not.
     pub has_gpus: bool,
     /// Whether the agent is in a different region from the master.
     pub is_remote: bool,

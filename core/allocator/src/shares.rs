@@ -12,7 +12,7 @@ use caprock_model::faults::{self, Fault};
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Dimensions {
     names: Vec<Name>,
-    /// Zero for names that do not count in shares.
+    /// The cluster total of each resource, or zero if it does not count towards shares.
     totals: Vec<i64>,
     /// Incremented whenever a total changes, because that changes all shares.
     version: u64,
@@ -74,7 +74,7 @@ impl Dimensions {
         }
     }
 
-    /// Adds the scalar amount of an entry, if it is one.
+    /// Adds an entry's amount to a vector, unless the entry is not a scalar.
     pub(crate) fn add_entry(&mut self, vector: &mut Vec<i64>, entry: &Resource) {
         if let Some(scalar) = entry.scalar() {
             let at = self.intern(entry.name());

@@ -27,9 +27,9 @@ struct Node {
     children: BTreeMap<Box<str>, u32>,
     /// The children under which some framework wants offers, in allocation order.
     order: Vec<u32>,
-    /// The role whose frameworks get their turns here.
+    /// The role whose frameworks are served at this node.
     role: u32,
-    /// Whether it is in the order of its parent.
+    /// Whether the node is in its parent's allocation order.
     is_active: bool,
 }
 
@@ -48,7 +48,7 @@ impl Node {
     }
 }
 
-/// All roles.
+/// The hierarchy of all roles.
 #[derive(Debug, Clone)]
 pub(crate) struct Tree {
     nodes: Vec<Node>,
@@ -73,7 +73,7 @@ pub(crate) struct Walk {
 }
 
 impl Walk {
-    /// Begins again at the first role.
+    /// Restarts the traversal at the first role.
     pub(crate) fn restart(&mut self) {
         self.path.clear();
         self.path.push((ROOT, 0));

@@ -39,7 +39,7 @@ impl Catalog {
         catalog
     }
 
-    /// The registry that it describes.
+    /// Returns the registry state that this catalog indexes.
     pub fn registry(&self) -> &Arc<Registry> {
         &self.registry
     }

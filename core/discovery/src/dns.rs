@@ -75,7 +75,7 @@ pub type Resolve<'a> = &'a mut dyn FnMut(&str) -> Vec<IpAddr>;
 #[derive(Clone, Debug)]
 pub struct Server {
     pub domains: Vec<Domain>,
-    /// For answers and for negative answers.
+    /// The TTL of both positive and negative answers.
     pub ttl_seconds: u32,
     /// Whether queries for other domains are forwarded instead of refused.
     pub forwards: bool,
@@ -216,7 +216,7 @@ impl Lookup<'_> {
         if !hosts.is_empty() && (wants(RecordType::A) || wants(RecordType::AAAA)) {
             let addresses = self.addresses(hosts);
             if addresses.is_empty() {
-                // A negative answer would be cached, although the service is there.
+                // Clients would cache a negative answer although the service exists.
                 return ResponseCode::ServFail;
             }
             let all = addresses.into_iter().map(RData::from);

@@ -14,7 +14,7 @@ const SERVICE_LABEL: &str = "caprock_job_version";
 const DISCOVERY_LABEL: &str = "caprock_discovery";
 /// Networks whose addresses are only valid on their agent.
 const LOCAL_NETWORKS: [&str; 4] = ["bridge", "default", "host", "mesos-bridge"];
-/// A task can hold all the ports of its agent.
+/// Limits the ports listed per task, because a task can hold all the ports of its agent.
 const PORTS_MAX: usize = 100;
 
 /// A task in the catalog.
@@ -96,7 +96,7 @@ impl Entry {
         })
     }
 
-    /// Whether clients should use it.
+    /// Returns whether clients should use this instance.
     pub fn is_healthy(&self) -> bool {
         self.instance.state == State::Healthy
     }

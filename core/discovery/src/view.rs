@@ -10,16 +10,16 @@ use crate::Entry;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum State {
-    /// It is not running yet, or has not passed its first health check.
+    /// The instance is not running yet, or has not passed its first health check.
     Starting,
     Healthy,
     Unhealthy,
-    /// Its kill was requested.
+    /// The instance is being killed.
     Stopping,
 }
 
 impl State {
-    /// The name in JSON.
+    /// Returns the state's name as it appears in JSON.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Starting => "starting",
@@ -35,7 +35,7 @@ impl State {
 pub struct Port {
     pub name: Option<String>,
     pub number: u16,
-    /// Such as `tcp`; none if the task does not declare it.
+    /// The protocol, such as `tcp`, if the task declares one.
     pub protocol: Option<String>,
 }
 
@@ -74,14 +74,14 @@ impl Instance {
     }
 }
 
-/// `GET /services/NAME`
+/// The response of `GET /services/NAME`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Service {
     pub name: String,
     pub instances: Vec<Instance>,
 }
 
-/// A line of `GET /services`.
+/// One entry in the response of `GET /services`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Summary {
     pub name: String,
@@ -92,7 +92,7 @@ pub struct Summary {
     pub total: usize,
 }
 
-/// `GET /services`
+/// The response of `GET /services`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Services {
     pub services: Vec<Summary>,

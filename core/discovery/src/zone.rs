@@ -30,9 +30,9 @@ pub struct Cluster<'a> {
 /// The data of a name that exists. Hosts are IP addresses or host names.
 #[derive(Debug, Default)]
 pub(crate) struct Node {
-    /// For A and AAAA records.
+    /// The hosts for A and AAAA records.
     pub hosts: Vec<String>,
-    /// For SRV records.
+    /// The hosts and ports for SRV records.
     pub endpoints: Vec<(String, u16)>,
 }
 
@@ -92,7 +92,7 @@ impl Cluster<'_> {
         })
     }
 
-    /// `TASK.FRAMEWORK`, `_TASK._PROTOCOL.FRAMEWORK` or `_PORT._TASK._PROTOCOL.FRAMEWORK`.
+    /// Looks up `TASK.FRAMEWORK`, `_TASK._PROTOCOL.FRAMEWORK` or `_PORT._TASK._PROTOCOL.FRAMEWORK`.
     fn tasks(&self, labels: &[&str], on_agents: bool) -> Option<Node> {
         let prefixed = labels.iter().map_while(|label| label.strip_prefix('_'));
         let prefixed: Vec<&str> = prefixed.collect();
@@ -133,7 +133,7 @@ impl Cluster<'_> {
     }
 }
 
-/// Users also write the underscores of a job's name, which its label has as hyphens.
+/// Accepts underscores in a job's name, although its DNS label has hyphens instead.
 fn key_of(labels: &[&str]) -> Key {
     labels.iter().rev().map(|it| it.replace('_', "-")).collect()
 }
@@ -151,7 +151,7 @@ fn endpoints(
         return ports.map(|n| (entry.agent_address.clone(), *n)).collect();
     }
     let matches = |port: &&Port| {
-        // Marathon writes `tcp,udp` for a port with both.
+        // Marathon writes `tcp,udp` for a port that uses both protocols.
         let speaks = |all: &str| all.split(',').any(|one| name::label(one) == protocol);
         let label = port.name.as_deref().map(name::label);
         port.protocol.as_deref().map_or(is_generic, speaks)

@@ -54,7 +54,7 @@ pub struct RoleOfFramework {
 /// A quota and its consumption.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct QuotaLine {
-    /// The role that it is set on.
+    /// The role on which the quota is set.
     pub role: String,
     pub guarantees: Amounts,
     pub limits: Amounts,

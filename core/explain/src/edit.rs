@@ -23,7 +23,7 @@ role-sorter=drf|random
 framework-sorter=drf|random
 min-allocatable=RESOURCES";
 
-/// One change.
+/// One hypothetical change to a cluster view.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Edit {
     Guarantee(Role, Name, Option<Scalar>),
@@ -189,7 +189,7 @@ fn agents(text: &str) -> Result<Edit, String> {
     Ok(Edit::Agents(count, resources))
 }
 
-/// Alternatives are separated by `|`, as for the flag of a master.
+/// Parses alternatives separated by `|`, as in `--min-allocatable-resources`.
 fn minimum(text: &str) -> Result<Vec<Quantities>, String> {
     let alternatives = text.split('|').filter(|part| !part.trim().is_empty());
     let parsed = alternatives.map(|part| Quantities::parse(part).map_err(|e| e.to_string()));

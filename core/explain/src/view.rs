@@ -104,7 +104,7 @@ impl ClusterView {
         }
     }
 
-    /// One cycle over everything that is free.
+    /// Runs one allocation cycle over all free resources.
     pub fn allocate(&self) -> Allocation {
         let agents = self.supplies();
         allocate_within(

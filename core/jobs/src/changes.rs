@@ -59,7 +59,8 @@ impl std::fmt::Debug for Write<'_> {
     }
 }
 
-/// None for a record that is absent or deleted. The runner reports corrupt ones when it starts.
+/// Reads a record, or returns `None` if it is absent or deleted. The runner reports corrupt records
+/// when it starts.
 fn read<'a, T: Deserialize<'a>>(value: Option<&'a [u8]>) -> Option<T> {
     serde_json::from_slice(value?).ok()
 }

@@ -23,7 +23,7 @@ const PORTS_MAX: u32 = 100;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{field}: {text}")]
 pub struct Problem {
-    /// Such as `cpus` or `service.health.http`.
+    /// The path of the field, such as `cpus` or `service.health.http`.
     pub field: &'static str,
     pub text: String,
 }

@@ -14,13 +14,13 @@ const HOSTNAME: &str = "hostname";
 pub enum HostState {
     #[default]
     Active,
-    /// It keeps its tasks but accepts no new ones.
+    /// The agent keeps its tasks but accepts no new ones.
     Inactive,
-    /// Its tasks have to move to other agents.
+    /// The agent's tasks have to move to other agents.
     Draining,
 }
 
-/// An agent.
+/// An agent, as the job runner sees it.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Host {
     /// Resources available to the runner's default role, without persistent volumes. `ports` is the
@@ -37,7 +37,8 @@ pub struct Host {
     pub silent_since: Option<Millis>,
     /// Its persistent volumes, whether or not they are in use.
     pub volumes: Resources,
-    /// If it has reservations: all resources except volumes, and what other frameworks use of them.
+    /// Set if the agent has reservations. It holds all resources except volumes, and the part of
+    /// them that other frameworks use.
     pub reservations: Option<(Resources, Resources)>,
 }
 

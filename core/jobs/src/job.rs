@@ -137,7 +137,7 @@ pub struct Job {
     pub ended_at: Option<Millis>,
     /// Why the job failed.
     pub reason: String,
-    /// By index. A schedule has no runs of its own.
+    /// The runs, ordered by index. A schedule has no runs of its own.
     pub runs: Vec<Run>,
     /// The most recent versions of a service.
     pub history: BTreeMap<u32, Version>,
@@ -197,7 +197,7 @@ impl Job {
             && matches!(self.phase, Phase::Active | Phase::Blocked)
     }
 
-    /// The number of runs that it should have.
+    /// Returns the number of runs that the job should have.
     pub fn width(&self) -> usize {
         match (self.is_scheduled(), self.spec.every_agent) {
             (true, _) => 0,
@@ -249,7 +249,7 @@ impl Job {
                 .is_some_and(|old| old.is_healthy() && !old.draining && old.version != self.version)
     }
 
-    /// Every specification from which it may still start tasks.
+    /// Returns every specification from which the job may still start tasks.
     pub fn specs(&self) -> impl Iterator<Item = &Arc<Spec>> {
         let fallback = self.fallback.iter().map(|fallback| &fallback.spec);
         [&self.spec]
@@ -344,7 +344,7 @@ pub struct Ended {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Agent {
     pub id: String,
-    /// host:port
+    /// The agent's address as `host:port`.
     pub address: String,
 }
 
@@ -361,9 +361,9 @@ pub struct Live {
     pub number: u32,
     pub task: String,
     pub agent: Agent,
-    /// Includes the number of ports.
+    /// The task's resources, including the number of its ports.
     pub resources: Quantities,
-    /// In the order of `$PORT0`, `$PORT1`.
+    /// The task's ports, in the order of `$PORT0`, `$PORT1`.
     pub ports: Vec<u64>,
     pub named_ports: BTreeMap<String, u64>,
     /// Whether it holds persistent volumes, which are not in `resources`.
@@ -376,7 +376,7 @@ pub struct Live {
     /// The last result of that check.
     pub healthy: Option<bool>,
     pub healthy_since: Option<Millis>,
-    /// It has been healthy for the service's `min_healthy_time`.
+    /// Whether the task has been healthy for the service's `min_healthy_time`.
     pub stable: bool,
     pub unreachable_since: Option<Millis>,
     /// When the leader lost contact with its agent, which precedes `unreachable_since`.
@@ -386,7 +386,7 @@ pub struct Live {
     pub killed: Option<Killed>,
     /// The version of the service that it runs.
     pub version: u32,
-    /// This leader launched it, so one clock has measured its whole duration.
+    /// Whether this leader launched the task, so that one clock has measured its whole duration.
     pub seen_whole: bool,
 }
 
@@ -397,7 +397,7 @@ impl Live {
         since.map_or(DurationMs::ZERO, |since| now.since(since))
     }
 
-    /// Since when nothing is known about it.
+    /// Returns when contact with the task was lost.
     pub fn lost_since(&self) -> Option<Millis> {
         let times = self.silent_since.into_iter().chain(self.unreachable_since);
         times.min()

@@ -54,7 +54,7 @@ const LEARNT_MAX: usize = 1_000;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
     pub key: String,
-    /// JSON. An empty value deletes the record.
+    /// The record as JSON. An empty value deletes the record.
     pub value: Vec<u8>,
 }
 
@@ -89,7 +89,7 @@ pub struct Jobs {
     common: Common,
     pub(crate) jobs: BTreeMap<JobId, Job>,
     learnt: BTreeMap<String, Learnt>,
-    /// By the name of the service and the index of the instance.
+    /// The volume claims, by service name and instance index.
     claims: BTreeMap<(String, Index), Claim>,
 
     /// Agents by ID.
@@ -98,7 +98,7 @@ pub struct Jobs {
     hosts_known: bool,
     /// The state of an agent or the reachability of a task changed since the last tick.
     hosts_changed: bool,
-    /// By role.
+    /// The quotas, by role.
     quotas: BTreeMap<String, Quota>,
     roles: roles::Roles,
 
@@ -145,7 +145,7 @@ pub struct Jobs {
     trouble: String,
     /// Set by [`Jobs::restore_disabled`]: the jobs whose records cannot be read, with those keys.
     disabled: Option<BTreeMap<JobId, Vec<Key>>>,
-    /// Some master only knows schema 1.
+    /// Whether any master supports only schema 1 of the job records.
     older_masters: bool,
     /// This is a copy in which [`Jobs::plan`] tries a submission.
     planning: bool,
@@ -196,7 +196,7 @@ impl Jobs {
         self.reconcile(now, Vec::new());
     }
 
-    /// Performs everything that is due.
+    /// Performs all work that is due at the current time.
     pub fn tick(&mut self, now: Millis) {
         if self.disabled.is_some() {
             return;

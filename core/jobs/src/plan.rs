@@ -12,7 +12,7 @@ use crate::spec::Spec;
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Plan {
     pub name: String,
-    /// The service or schedule that would be updated.
+    /// The ID of the service or schedule that would be updated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<JobId>,
     pub action: PlannedAction,
@@ -23,7 +23,7 @@ pub struct Plan {
     pub stops: Vec<AgentTasks>,
     /// The number of tasks that cannot start now.
     pub unplaced: usize,
-    /// Why they cannot start.
+    /// The reason why those tasks cannot start.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub reason: String,
     /// What else the user should know, such as a pause for promotion.
@@ -42,7 +42,7 @@ pub enum PlannedAction {
 /// A field that differs. A value is null if the field is absent or has its default.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
-    /// Such as `count` or `env.PORT`.
+    /// The path of the field, such as `count` or `env.PORT`.
     pub field: String,
     pub old: Value,
     pub new: Value,

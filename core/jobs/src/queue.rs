@@ -48,10 +48,10 @@ pub struct Item {
     pub priority: i32,
     /// The expected duration, if it is known.
     pub expected: Option<DurationMs>,
-    /// Includes the number of ports.
+    /// The required resources, including the number of ports.
     pub demand: Quantities,
     pub service: bool,
-    /// It replaces an instance that is still running.
+    /// Whether the run replaces an instance that is still running.
     pub replacement: bool,
     /// [`Placement::allows`] may exclude agents that other runs can use.
     pub constrained: bool,
@@ -77,7 +77,7 @@ pub struct Node {
 /// How undesirable a node is for a run. Earlier fields weigh more.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Penalty {
-    /// Higher the more recently the run failed there.
+    /// A penalty that is higher the more recently the run failed on this node.
     pub failed: usize,
     /// Tasks of the job on agents with the same value of the `spread` attribute.
     pub same_attribute: u32,
@@ -89,7 +89,7 @@ pub struct Penalty {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum QuotaFit {
     Now,
-    /// After batch tasks have finished.
+    /// The run fits once batch tasks have finished.
     Later,
     Never,
 }
@@ -120,7 +120,7 @@ pub trait Placement {
     fn placed(&mut self, _item: &Item, _node: usize) {}
 }
 
-/// No placement rules.
+/// A [`Placement`] that imposes no rules.
 #[derive(Clone, Copy, Debug)]
 pub struct Anywhere;
 
@@ -190,7 +190,7 @@ struct Reservation {
     node: usize,
     /// When the run is expected to start, if that can be predicted.
     at: Option<Millis>,
-    /// What it leaves to other runs.
+    /// The resources that remain for other runs.
     spare: Quantities,
 }
 
@@ -460,11 +460,11 @@ mod tests {
             order: Order::Fcfs,
             backfill: true,
         };
-        // The first one gets all 4 in 50 seconds.
+        // The first job gets all 4 CPUs in 50 seconds.
         let items = vec![item(1, 4, 0), item(2, 1, 50), item(3, 1, 51), item(4, 1, 0)];
         let mut nodes = [node(3, 4, &[(50, 1)])];
         assert_eq!(started(rules, items, &mut nodes), [2]);
-        // It needs 3 of 4: one CPU is always spare.
+        // The first job needs 3 of 4 CPUs, so one is always spare.
         let items = vec![item(1, 3, 0), item(2, 1, 0), item(3, 1, 0)];
         let mut nodes = [node(2, 4, &[(50, 2)])];
         assert_eq!(started(rules, items, &mut nodes), [2]);
@@ -492,7 +492,7 @@ mod tests {
     proptest! {
         /// No agent is overcommitted, and backfill only adds launches.
         #[test]
-        fn no_agent_is_overfull_and_backfill_only_adds(
+        fn no_agent_is_overcommitted_and_backfill_only_adds_launches(
             wanted in prop::collection::vec((1u32..6, 0i64..40, 0i32..3), 1..30),
             agents in prop::collection::vec((0u32..8, 0i64..40), 1..5),
             order in prop::sample::select(vec![Order::Fcfs, Order::Sjf]),

@@ -52,7 +52,7 @@ impl Key {
         }
     }
 
-    /// None for a key that only a newer release knows.
+    /// Parses a key, or returns `None` if only a newer release knows it.
     pub fn parse(text: &str) -> Option<Self> {
         let parts: Vec<&str> = text.splitn(4, '/').collect();
         Some(match parts[..] {
@@ -203,7 +203,7 @@ impl Stored for Claim {
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct JobRecord {
-    /// Absent in schema 1.
+    /// The schema version, which is absent in schema 1.
     #[serde(default)]
     schema: u32,
     id: u64,
@@ -232,7 +232,7 @@ pub(crate) struct JobRecord {
     ended_at: Option<i64>,
     #[serde(default, skip_serializing_if = "is_default")]
     reason: String,
-    // Schema 2.
+    // Added in schema 2.
     #[serde(default, skip_serializing_if = "is_default")]
     action_key: String,
     #[serde(default, skip_serializing_if = "is_default")]
@@ -438,7 +438,7 @@ pub(crate) struct RunRecord {
     outcome: Option<OutcomeRecord>,
     #[serde(skip_serializing_if = "Option::is_none")]
     last: Option<EndedRecord>,
-    // Schema 2.
+    // Added in schema 2.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     earlier: Vec<EndedRecord>,
     #[serde(skip_serializing_if = "Vec::is_empty")]

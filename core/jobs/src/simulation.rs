@@ -11,7 +11,7 @@ use crate::queue::{Anywhere, Item, Node, Rules, plan, sort};
 #[derive(Clone, Debug)]
 pub struct Work {
     pub submitted: Millis,
-    /// How long it runs.
+    /// The job's actual run time.
     pub takes: DurationMs,
     /// The duration that its user declared.
     pub declared: Option<DurationMs>,
@@ -21,9 +21,9 @@ pub struct Work {
 /// How long each job waited, and when the last one had ended.
 #[derive(Clone, Debug, Default)]
 pub struct Report {
-    /// In the order of the workload.
+    /// The waiting time of each job, in the order of the workload.
     pub waits: Vec<DurationMs>,
-    /// From the first submission to the last end.
+    /// The time from the first submission until the last job finished.
     pub makespan: DurationMs,
 }
 
@@ -36,7 +36,7 @@ pub fn run(rules: Rules, agents: &[Quantities], workload: &[Work]) -> Report {
         makespan: DurationMs::ZERO,
     };
     let mut nodes: Vec<Node> = agents.iter().map(empty).collect();
-    // When they end, and when they were expected to; by node.
+    // The running jobs, ordered by the time at which they finish.
     let mut running: BTreeSet<(Millis, usize, usize)> = BTreeSet::new();
     let mut expected: Vec<Millis> = vec![Millis(0); workload.len()];
     let mut waiting: Vec<Item> = Vec::new();

@@ -12,7 +12,7 @@ use crate::schema;
 /// A job as it is submitted.
 #[derive(Clone, Debug, PartialEq, serde::Serialize, serde::Deserialize)]
 pub struct Spec {
-    /// Can be used instead of the job's ID.
+    /// The job's name, which can be used instead of its ID.
     pub name: String,
     /// A shell command. If it is empty, the entrypoint of the image runs.
     #[serde(default, deserialize_with = "fields::command")]
@@ -55,7 +55,7 @@ pub struct Spec {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[serde(deserialize_with = "fields::environment")]
     pub labels: BTreeMap<String, String>,
-    /// Higher values go first.
+    /// Jobs with higher priorities start first.
     #[serde(
         default,
         skip_serializing_if = "is_default",

@@ -32,7 +32,7 @@ pub(crate) struct Place {
     pub number: u32,
 }
 
-/// `report.17.0.1`: the first task of run 0 of job 17.
+/// Returns the task ID. For example, `report.17.0.1` is the first task of run 0 of job 17.
 pub(crate) fn id(name: &str, place: &Place) -> String {
     format!("{name}.{}.{}.{}", place.job, place.index, place.number)
 }

@@ -81,7 +81,7 @@ pub struct Counts {
 pub struct Detail {
     #[serde(flatten)]
     pub summary: Summary,
-    /// Needed to locate the sandboxes.
+    /// The runner's framework ID, which is needed to locate the sandboxes.
     pub framework_id: String,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub after: Vec<JobId>,
@@ -116,7 +116,7 @@ pub struct VolumeSummary {
     pub id: String,
     pub agent_id: String,
     pub hostname: String,
-    /// None if the agent was removed.
+    /// The volume's size, or `None` if the agent was removed.
     pub size_mb: Option<f64>,
 }
 
@@ -236,7 +236,7 @@ impl Jobs {
         jobs.map(|job| summary(job, &explainer)).collect()
     }
 
-    /// One job.
+    /// Returns one job with its tasks.
     ///
     /// # Errors
     /// There is no such job.
@@ -266,7 +266,7 @@ impl Jobs {
         })
     }
 
-    /// The queue.
+    /// Returns a summary of the queue.
     pub fn queue(&self) -> Queue {
         let counts = self.jobs.values().map(counts);
         let sum = |sum: Counts, next: Counts| Counts {

@@ -61,21 +61,21 @@ pub enum SubscribeError {
 pub enum Reply {
     /// 202 with no body: the call was accepted, and is durable if its type promises that.
     Accepted,
-    /// 200 without body.
+    /// Respond with 200 and no body.
     Ok,
-    /// 200 and the event stream of this session (answer to SUBSCRIBE only).
+    /// Respond to SUBSCRIBE with 200 and the event stream of this session.
     Stream(SessionId),
-    /// 200 and an event stream that closes after an ERROR event.
+    /// Respond with 200 and an event stream that closes after an ERROR event.
     Refused(SessionId, SubscribeError),
-    /// 400 with this text.
+    /// Respond with 400 and this text.
     BadRequest(String),
-    /// 403 with this text.
+    /// Respond with 403 and this text.
     Forbidden(String),
-    /// 404 with this text.
+    /// Respond with 404 and this text.
     NotFound(String),
-    /// 409 with this text.
+    /// Respond with 409 and this text.
     Conflict(String),
-    /// 501.
+    /// Respond with 501.
     NotImplemented,
     /// 503 with this text: this member is not the leader, or the log is overloaded.
     Unavailable(String),

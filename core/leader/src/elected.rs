@@ -26,7 +26,7 @@ impl LeaderState {
             self.drains.recover(cx.registry, cx.now);
         }
         self.windows.clear_machines();
-        self.look_at_machines(cx);
+        self.check_maintenance_schedule(cx);
         self.recover_frameworks(cx);
         cx.wake(
             cx.now + cx.config.allocation_interval,

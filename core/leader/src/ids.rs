@@ -23,7 +23,8 @@ impl NewIds {
         }
     }
 
-    /// `<master id>-0000`, `-0001`, ... (Mesos: Master::newFrameworkId).
+    /// Returns the next framework ID: `<master id>-0000`, `-0001` and so on (Mesos:
+    /// Master::newFrameworkId).
     pub fn framework(&mut self) -> FrameworkId {
         let number = next(&mut self.frameworks);
         FrameworkId::from(format!("{}-{number:04}", self.master))

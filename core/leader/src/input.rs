@@ -76,7 +76,7 @@ pub struct Caller {
     /// Whether this is a gateway's SUBSCRIBE that resumes a stream. It never displaces another
     /// stream.
     pub resumes: bool,
-    /// For a SUBSCRIBE that asks for missed events: what the scheduler believes.
+    /// The scheduler's view of its tasks, for a SUBSCRIBE that asks for missed events.
     pub view: Option<Arc<SchedulerView>>,
     /// The offers from previous leaders that the call refers to, as recorded by a gateway.
     pub former_offers: Vec<Offer>,

@@ -21,7 +21,7 @@ impl LeaderState {
         self.sweep_imported(cx);
         self.sweep_agents(cx);
         self.sweep_unresolved(cx);
-        self.look_at_machines(cx);
+        self.check_maintenance_schedule(cx);
         self.advance_drains(cx);
         self.offer_handler().make_inverse_offers(cx);
     }
@@ -63,7 +63,7 @@ impl LeaderState {
     fn sweep_agents(&mut self, cx: &mut StepContext<'_>) {
         for agent in self.agents.stale(cx.registry) {
             let reason = RemovalReason::Unhealthy;
-            let pending = PendingAgentRemoval::told_late(cx, &agent, reason);
+            let pending = PendingAgentRemoval::unreported(cx, &agent, reason);
             self.agent_was_removed(cx, &pending);
         }
     }

@@ -10,7 +10,7 @@ mod switch;
 
 macro_rules! faults {
     ($($(#[$attribute:meta])* $name:ident,)*) => {
-        /// One fault.
+        /// A fault that tests can inject.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Fault {
             $($(#[$attribute])* $name,)*

@@ -143,31 +143,31 @@ macro_rules! plain_to_proto {
 }
 
 proto_id!(
-    /// An agent of the cluster.
+    /// The ID of an agent.
     AgentId
 );
 proto_id!(
-    /// A framework that subscribed once.
+    /// The ID of a framework, assigned when it first subscribes.
     FrameworkId
 );
 proto_id!(
-    /// A task, unique among the live tasks of its framework.
+    /// The ID of a task, unique among the live tasks of its framework.
     TaskId
 );
 proto_id!(
-    /// An executor, unique within its framework on one agent.
+    /// The ID of an executor, unique within its framework on one agent.
     ExecutorId
 );
 proto_id!(
-    /// An offer of one agent's resources to one framework.
+    /// The ID of an offer of one agent's resources to one framework.
     OfferId
 );
 proto_id!(
-    /// A container on an agent; nested containers are known by their parent.
+    /// The ID of a container on an agent. Nested containers are identified through their parent.
     ContainerId
 );
 proto_id!(
-    /// An offer operation that wants feedback.
+    /// The ID of an offer operation for which the framework wants status updates.
     OperationId
 );
 plain_to_proto!(

@@ -88,7 +88,7 @@ pub fn resources_mut(operation: &mut Operation) -> Vec<&mut Vec<v1::Resource>> {
     lists
 }
 
-/// The single resources that an operation names.
+/// Returns the operation's fields that hold a single resource instead of a list.
 pub fn resource_mut(operation: &mut Operation) -> Vec<&mut v1::Resource> {
     let mut found = Vec::new();
     if let Some(grow) = &mut operation.grow_volume {

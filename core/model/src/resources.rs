@@ -52,12 +52,12 @@ impl Resources {
         Self { entries: None }
     }
 
-    /// The entries in order.
+    /// Returns the entries as a sorted slice.
     pub fn entries(&self) -> &[Resource] {
         self.entries.as_deref().map_or(&[], Vec::as_slice)
     }
 
-    /// The entries in order.
+    /// Iterates over the entries in sorted order.
     pub fn iter(&self) -> std::slice::Iter<'_, Resource> {
         self.entries().iter()
     }

@@ -20,7 +20,7 @@ impl Role {
         self.as_str() == ANY
     }
 
-    /// The first component of the path: quota is set on it.
+    /// Returns the first component of the path, which is the role that quota is set on.
     pub fn top_level(&self) -> &str {
         self.as_str().split('/').next().unwrap_or(ANY)
     }
@@ -86,7 +86,7 @@ pub fn validate_syntax(name: &str) -> Result<(), String> {
 }
 
 fn validate_component(component: &str) -> Result<(), String> {
-    /// Tab, LF, VT, FF, CR, blank and DEL, as Mesos lists them.
+    /// The characters that Mesos forbids in a role: tab, LF, VT, FF, CR, space and DEL.
     const FORBIDDEN: [char; 7] = ['\t', '\n', '\x0b', '\x0c', '\r', ' ', '\x7f'];
 
     if matches!(component, "." | ".." | ANY) {

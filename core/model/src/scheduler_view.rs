@@ -87,7 +87,7 @@ fn staging(task: &TaskInfo, executor: Option<&ExecutorInfo>) -> (String, KnownTa
     (task.task_id.value.clone(), known)
 }
 
-/// Whether [`launches`] found nothing.
+/// Returns whether the ACCEPT creates no tasks or operations.
 pub fn is_empty(launches: &SchedulerView) -> bool {
     launches.tasks.is_empty() && launches.operations.is_empty()
 }

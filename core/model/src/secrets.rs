@@ -18,7 +18,7 @@ pub fn redacted<T: Redact + Clone>(message: &T) -> T {
 
 /// A message that may hold secrets.
 pub trait Redact {
-    /// Removes their values.
+    /// Removes the values of all secrets in the message.
     fn redact(&mut self);
 }
 

@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn without_partition_awareness_absence_is_lost() {
+    fn absent_tasks_are_reported_as_lost_without_partition_awareness() {
         let aware = Capabilities {
             partition_aware: true,
             ..Default::default()

@@ -246,7 +246,8 @@ mod tests {
         ] {
             assert_eq!(format_duration(DurationMs(ms)), text);
         }
-        // Neither whole minutes nor whole seconds: a fraction of the larger unit.
+        // The duration is neither whole minutes nor whole seconds, so it is a fraction of the
+        // larger unit.
         assert_eq!(format_duration(DurationMs(60_006)), "1.0001mins");
     }
 

@@ -51,7 +51,7 @@ impl Member {
     }
 }
 
-/// The large cluster, built once.
+/// Returns the large cluster, which is built only once.
 fn large() -> &'static Member {
     static LARGE: OnceLock<Member> = OnceLock::new();
     LARGE.get_or_init(|| {

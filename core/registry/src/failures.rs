@@ -1,8 +1,8 @@
 //! Events for failed tasks. They are derived while an entry is applied, so a failure needs no log
 //! entry of its own and a repeated status update is recorded once.
 //!
-//! Every member must derive the same records: changing what is stored here needs a new revision.
-//! The records therefore hold only facts, and readers put them into words.
+//! Every member must derive the same records, so changing what is stored here needs a new revision.
+//! The records therefore hold only facts, and readers format the messages.
 
 use std::collections::BTreeMap;
 
@@ -60,7 +60,7 @@ impl Registry {
             ("hostname", agent.map_or("", |agent| &agent.info.hostname)),
             ("state", status.state().as_str_name()),
             ("reason", reason),
-            // Statistics follow the first paragraph.
+            // Keep only the first paragraph, because the rest of the message holds statistics.
             ("cause", status.message().split("\n\n").next().unwrap_or("")),
             ("user", user.as_ref().unwrap_or(&framework.info.user)),
             ("framework_user", &framework.info.user),
@@ -127,7 +127,7 @@ mod tests {
         Command::RecordUpdates(RecordUpdates { updates })
     }
 
-    /// The states of the failures after the command was applied twice.
+    /// Applies the command twice, and returns the task states of the recorded failures.
     fn failures(command: &Command, revision: u32) -> Vec<String> {
         let mut registry = Cluster::with_running_task().registry;
         let mut entry = crate::entry(Millis(7), command.clone());
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_is_recorded_once_and_only_when_all_members_do() {
+    fn failure_is_recorded_once_and_only_if_all_members_support_it() {
         let failed = update(TaskState::TaskFailed, None);
         assert_eq!(failures(&failed, 5), ["TASK_FAILED"]);
         assert_eq!(failures(&failed, 4), [""; 0]);

@@ -154,7 +154,7 @@ impl Framework {
         self.tasks.get(id)
     }
 
-    /// Whether it was removed.
+    /// Returns whether the framework was removed.
     pub fn is_completed(&self) -> bool {
         self.unregistered_at.is_some()
     }

@@ -19,7 +19,7 @@ type CertificateKey = (i32, Arc<str>, Bytes);
 #[derive(Clone, Debug, Default)]
 pub struct Identities {
     pub(crate) generation: u64,
-    /// The last one signs.
+    /// The trusted CAs. The last one signs new certificates.
     pub(crate) authorities: Arc<[AuthorityRecord]>,
     pub(crate) tokens: Map<Arc<str>, Arc<JoinTokenRecord>>,
     certificates: Map<CertificateKey, Arc<CertificateRecord>>,

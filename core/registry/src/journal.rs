@@ -37,7 +37,8 @@ pub(crate) struct Journal {
     frameworks: Pages<FrameworkId>,
     tasks: Pages<(FrameworkId, TaskId)>,
     rules: u64,
-    /// Shared by clones. A restored registry has another one, and its numbers start again.
+    /// Identifies the journal across clones. A restored registry gets a new origin, and its
+    /// sequence numbers restart.
     origin: Arc<()>,
 }
 

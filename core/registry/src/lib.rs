@@ -106,14 +106,14 @@ pub const JOBS_REVISION: u32 = 2;
 /// The first revision that supports CAs, join tokens and certificates.
 pub const IDENTITY_REVISION: u32 = 3;
 
-/// The revision from which on members enforce the name in a join token, and do not identify an
-/// agent by a host name in a certificate of the cluster's own CA.
+/// The first revision whose members enforce the name in a join token, and do not identify an agent
+/// by a host name in a certificate of the cluster's own CA.
 pub const CERTIFIED_NAMES_REVISION: u32 = 5;
 
 /// The first revision whose members know secrets. None may be written before.
 pub const SECRETS_REVISION: u32 = 5;
 
-/// The revision from which on an audit record has a time of its own.
+/// The first revision in which an audit record has its own timestamp.
 pub const AUDIT_TIME_REVISION: u32 = 5;
 
 /// The first revision whose members keep the details of events, and record task failures.

@@ -6,13 +6,13 @@ use caprock_model::DurationMs;
 /// members, so they are constants instead of flags.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Mesos: `--max_completed_frameworks`.
+    /// The maximum number of completed frameworks (Mesos: `--max_completed_frameworks`).
     pub completed_frameworks: usize,
-    /// Mesos: `--max_completed_tasks_per_framework`.
+    /// The maximum number of completed tasks (Mesos: `--max_completed_tasks_per_framework`).
     pub completed_tasks_per_framework: usize,
-    /// Mesos: `--max_unreachable_tasks_per_framework`.
+    /// The maximum number of unreachable tasks (Mesos: `--max_unreachable_tasks_per_framework`).
     pub unreachable_tasks_per_framework: usize,
-    /// Mesos: `--registry_max_agent_count`.
+    /// The maximum number of removed agents (Mesos: `--registry_max_agent_count`).
     pub removed_agents: usize,
     /// The maximum number of idempotency keys to keep.
     pub idempotency_keys: usize,

@@ -186,10 +186,10 @@ pub enum Rejection {
     TokenEnded,
     #[error("The join token has been used as often as it may be")]
     TokenUsed,
-    /// The role that it is for.
+    /// The join token is only valid for the given role.
     #[error("The join token is one for the role {0}")]
     TokenOfOtherRole(&'static str),
-    /// Role and id.
+    /// The identity with this role and ID is already in use.
     #[error("The identity {0}/{1} has a certificate already, of another key")]
     IdentityTaken(&'static str, String),
     #[error("The certificates of {0}/{1} are revoked: it joins with a new token")]

@@ -350,7 +350,7 @@ proptest! {
     }
 
     #[test]
-    fn two_members_agree(entries in entries()) {
+    fn same_entries_give_the_same_state_on_two_members(entries in entries()) {
         let mut first = Registry::new(LIMITS);
         let mut second = Registry::new(LIMITS);
         let outcomes = apply_all(&mut first, 1, &entries);

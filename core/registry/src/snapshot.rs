@@ -1,10 +1,10 @@
 //! Serialises the state as a stream of chunks and restores it. Snapshots are written to disk and
 //! sent to lagging members.
 //!
-//! header, maintenance, removed agents, agents, frameworks, completed frameworks, executors,
-//! operations, tasks (live, unreachable, completed), idempotency keys, quotas, weights, records of
-//! jobs, secrets, authorities, join tokens, certificates, the audit trail, trailer.
-//! Each chunk only refers to chunks before it; derived data is not written but computed again.
+//! The chunks are in this order: header, maintenance, removed agents, agents, frameworks, completed
+//! frameworks, executors, operations, tasks (live, unreachable, completed), idempotency keys,
+//! quotas, weights, job records, secrets, CAs, join tokens, certificates, the audit trail, trailer.
+//! Each chunk refers only to earlier chunks. Derived data is recomputed instead of being written.
 
 mod restore;
 

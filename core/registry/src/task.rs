@@ -11,7 +11,7 @@ use crate::outcome::Rejection;
 use crate::task_info::PackedTaskInfo;
 use crate::task_status::PackedStatus;
 
-/// One task.
+/// The registry's record of one task.
 #[derive(Clone, Debug)]
 pub struct Task {
     pub id: TaskId,
@@ -40,7 +40,7 @@ pub struct Task {
     pub is_command: bool,
 }
 
-/// The scheduler asked for the task to be killed.
+/// A pending request to kill a task.
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct Kill {
     pub policy: Option<KillPolicy>,

@@ -44,8 +44,8 @@ impl Cluster {
         }
     }
 
-    /// Agent `a1` with 4 cpus, 1024 MB and 10 ports, and framework `f1` of role `eng`,
-    /// which is partition-aware.
+    /// Creates a cluster with agent `a1` (4 CPUs, 1024 MB, 10 ports) and the partition-aware
+    /// framework `f1` of role `eng`.
     pub fn with_agent_and_framework() -> Self {
         let mut cluster = Self::new();
         cluster.done(admit("a1"));
@@ -140,7 +140,7 @@ impl Cluster {
         self.registry.framework(&FrameworkId::from(id)).unwrap()
     }
 
-    /// A task of `f1`.
+    /// Returns a task of framework `f1`.
     pub fn task(&self, id: &str) -> Option<&Task> {
         self.framework("f1")
             .task(&TaskId::from(id))

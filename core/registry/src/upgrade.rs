@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_present_format_is_read() {
+    fn only_the_current_format_is_read() {
         assert_eq!(check_format(FORMAT), Ok(()));
         assert_eq!(check_format(0), Err(Unsupported::NoFormat));
         assert_eq!(

@@ -168,7 +168,7 @@ impl AgentRig {
         self.master_in(link, (1, term), message)
     }
 
-    /// A message of a leader of that epoch and term.
+    /// Delivers a message from a leader of the given epoch and term.
     pub fn master_in(
         &mut self,
         link: LinkId,
@@ -294,7 +294,7 @@ impl AgentRig {
         })
     }
 
-    /// Launches a command task and lets its process run; STARTING and RUNNING acknowledged.
+    /// Launches a command task, starts its process, and acknowledges STARTING and RUNNING.
     pub fn run(&mut self, task: TaskInfo) -> ContainerId {
         let effects = self.launch(task);
         let container = launches(&effects)[0].container.clone();

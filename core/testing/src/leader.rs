@@ -69,7 +69,7 @@ pub fn first_entry() -> Entry {
     caprock_registry::entry(START, create)
 }
 
-/// The caller that has this stream.
+/// Returns a caller that uses this stream ID.
 pub fn caller(session: SessionId) -> Caller {
     Caller {
         stream_id: Some(stream_id(session)),
@@ -98,7 +98,7 @@ impl LeaderRig {
         Self::default()
     }
 
-    /// The leader of an empty cluster.
+    /// Creates the leader of an empty cluster with these settings.
     pub fn with(config: Config) -> Self {
         let mut rig = Self {
             leader: Leader::new(config),
@@ -140,7 +140,7 @@ impl LeaderRig {
         self.next
     }
 
-    /// One step, and all steps that follow from applying its proposals.
+    /// Runs one step, and all steps that follow from applying its proposals.
     pub fn step(&mut self, input: Input) {
         // Pongs make up most steps of a long wait. The next other step checks their effects.
         let is_pong = matches!(
@@ -227,7 +227,7 @@ impl LeaderRig {
         self.step(applied);
     }
 
-    /// Lets time pass; timers fire in their order.
+    /// Advances the clock and fires the due timers in order.
     pub fn pass(&mut self, duration_ms: i64) {
         let end = self.now + DurationMs(duration_ms);
         let mut at_once = 0;
@@ -255,7 +255,7 @@ impl LeaderRig {
         self.connect(attach)
     }
 
-    /// An agent opens a stream and attaches.
+    /// Opens a stream for an agent and attaches the agent.
     pub fn connect(&mut self, attach: Attach) -> AgentSessionId {
         let session = AgentSessionId(self.fresh());
         self.step(Input::AgentConnected {
@@ -318,7 +318,7 @@ impl LeaderRig {
         })
     }
 
-    /// The framework subscribes again under its id.
+    /// Resubscribes a framework under its existing ID.
     pub fn resubscribe(&mut self, scheduler: &Scheduler, info: FrameworkInfo) -> Scheduler {
         let id = Some(FrameworkId {
             value: scheduler.id.clone(),

@@ -83,7 +83,7 @@ pub(super) fn session_of(gateway: &Gateway, stream: &Reply) -> Option<Arc<Shared
         .find(headers::text(stream.headers(), &STREAM_ID)?)
 }
 
-/// The next event of a stream; none at its end.
+/// Returns the next event of a stream, or `None` at its end.
 pub(super) async fn next_event(events: &mut Body) -> Option<Box<Event>> {
     let Ok(chunk) = events.frame().await?;
     Message::decode(stream::unframe(chunk.data_ref()?))

@@ -14,6 +14,6 @@ pub use reference::api_reference;
 /// The text of the 503 response when there is no leader (Mesos: src/master/http.cpp `redirect`).
 pub const NO_LEADER: &str = "No leader elected";
 
-/// How to close a cluster that runs commands for anonymous callers.
+/// The advice for securing a cluster that runs commands for anonymous callers.
 pub const AUTHENTICATION_FIX: &str = "start the masters with --tls require, or with --credentials, \
                        --authenticate-http-frameworks and --authenticate-http-readwrite";

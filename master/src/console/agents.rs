@@ -45,7 +45,7 @@ pub(super) fn show(reader: &Reader) -> Built {
     Ok(detail)
 }
 
-/// The most important thing to know about an agent, in one word.
+/// Returns a one-word summary of an agent's state.
 pub(super) fn state(snapshot: &Snapshot, agent: &Agent) -> &'static str {
     match agent.drain {
         _ if !agent.is_reachable() => "unreachable",

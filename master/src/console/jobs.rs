@@ -78,7 +78,7 @@ async fn ask<T: Send + 'static>(
     })
 }
 
-/// The state of the API, except that a service with missing instances is degraded.
+/// Returns the job's state as in the API, except that a service with missing instances is degraded.
 fn state(job: &Summary) -> &'static str {
     match job.state {
         State::Running | State::Queued if job.kind == "service" && job.tasks.waiting > 0 => {
@@ -132,7 +132,7 @@ impl Row for &Summary {
 
 struct RunRow<'a> {
     run: &'a Task,
-    /// The address instead, if the agent has left the cluster.
+    /// The agent's hostname, or its address if it has left the cluster.
     hostname: &'a str,
 }
 

@@ -68,7 +68,7 @@ pub async fn handle(
         ConsoleEndpoint::Roles => reader.build(roles::show).await?,
         ConsoleEndpoint::Jobs => jobs::show(reader).await?,
     };
-    // Ages are computed from this, because the browser's clock may be wrong.
+    // The console computes ages from this time, because the browser's clock may be wrong.
     value["now_ms"] = clock::wall().0.into();
     let mut reply = reply::json(&parts.headers, None, value.to_string());
     let no_store = HeaderValue::from_static("no-store");
@@ -76,7 +76,7 @@ pub async fn handle(
     Ok(reply)
 }
 
-/// The page or one of its files.
+/// Serves the console's page or one of its files.
 pub fn asset(parts: &Parts) -> Reply {
     let path = route::normalize(parts.uri.path()).unwrap_or_default();
     match caprock_console::asset(&path, &parts.headers) {

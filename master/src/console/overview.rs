@@ -53,7 +53,7 @@ pub(super) fn show(reader: &Reader, jobs: Value) -> Value {
     overview
 }
 
-/// Evenly spaced agents that run something.
+/// Returns an evenly spaced sample of the agents that run tasks.
 fn sample(snapshot: &Snapshot) -> Value {
     let busy = snapshot.reachable_agents();
     let busy: Vec<_> = busy.filter(|agent| !agent.used.is_empty()).collect();

@@ -45,7 +45,7 @@ pub async fn handle(master: &Master, principal: Option<String>, parts: &Parts) -
 }
 
 struct Request {
-    /// Empty for all services.
+    /// The service name, or an empty string for all services.
     name: String,
     parameters: BTreeMap<String, String>,
     headers: HeaderMap,

@@ -34,7 +34,7 @@ pub struct Stamp {
     pub epoch: u64,
     /// The term of this member's leadership, or else the highest that it knows.
     pub term: u64,
-    /// Its member ID if it is the leader, or 0.
+    /// This member's ID if it is the leader, or 0.
     pub leader_id: u64,
 }
 
@@ -132,7 +132,7 @@ impl Agents {
         }
     }
 
-    /// The sessions from this one on.
+    /// Returns the open sessions, starting at this one.
     pub fn sessions_from(&self, first: AgentSessionId) -> impl Iterator<Item = AgentSessionId> {
         self.streams.range(first..).map(|(session, _)| *session)
     }

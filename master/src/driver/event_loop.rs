@@ -593,7 +593,7 @@ impl Driver {
                     term: self.known_term(),
                 };
                 let registry = self.published.registry();
-                // A new leader disconnects every framework. The election is the event for that.
+                // A new leader disconnects every framework. The election event already covers that.
                 let command = match entry.command {
                     Some(entry::Command::DisconnectFramework(_)) if self.is_new_leader => {
                         audit::encode(&self.store, *entry)
@@ -628,7 +628,7 @@ impl Driver {
     fn deliver(&mut self, session: SessionId, event: Arc<Event>) {
         match self.sessions.deliver(session, event) {
             Ok(()) | Err(Undelivered::Unknown) => {}
-            // The guard of the stream reports it.
+            // The stream's guard reports the disconnect.
             Err(Undelivered::Gone) => {}
             Err(Undelivered::TooSlow) => {
                 tracing::warn!(

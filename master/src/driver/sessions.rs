@@ -20,7 +20,7 @@ pub enum Answer {
 /// The receiving end of a scheduler's stream. Dropping it notifies the driver of the disconnect.
 #[derive(Debug)]
 pub struct EventStream {
-    /// For the `Mesos-Stream-Id` header.
+    /// The value of the `Mesos-Stream-Id` header.
     pub stream_id: String,
     /// The error, if the stream closes after an ERROR event.
     pub error: Option<SubscribeError>,
@@ -212,7 +212,8 @@ mod tests {
             sessions.deliver(SessionId(7), event),
             Err(Undelivered::Unknown)
         );
-        // What was queued before the cut is still delivered, then the stream ends.
+        // Events that were queued before the disconnect are still delivered, and then the stream
+        // ends.
         for _ in 0..backlog::capacity(2) {
             assert!(stream.events.try_recv().is_ok());
         }

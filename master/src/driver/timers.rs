@@ -19,12 +19,12 @@ impl Timers {
         self.pending.insert((at, self.made), key);
     }
 
-    /// When the next one is due.
+    /// Returns when the next timer is due.
     pub fn next_at(&self) -> Option<Millis> {
         self.pending.keys().next().map(|(at, _)| *at)
     }
 
-    /// Takes the earliest one that is due.
+    /// Removes and returns the earliest timer that is due.
     pub fn pop_due(&mut self, now: Millis) -> Option<TimerKey> {
         let entry = self.pending.first_entry()?;
         (entry.key().0 <= now).then(|| entry.remove())

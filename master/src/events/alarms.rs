@@ -98,7 +98,7 @@ pub(super) async fn run(master: &Master) {
 }
 
 async fn lead(master: &Master, term: u64) {
-    // By then every member that is up has answered this leader.
+    // After this delay, every running member has responded to this leader.
     tokio::time::sleep(SILENCE_MAX).await;
     let mut alarms = Alarms::recorded(&master.published.registry_to_keep());
     let (mut certificates, mut certificates_due) = (Problems::new(), Instant::now());

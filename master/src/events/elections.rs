@@ -9,7 +9,8 @@ use caprock_raft_store::{Departure, LastContact, ProposeError};
 use super::notice::{self, Notice};
 use crate::context::Master;
 
-/// A transfer waits no longer for its event, because the leader's disk may be why it steps down.
+/// How long a transfer waits for its event to be written. The wait is bounded, because a slow disk
+/// may be why the leader steps down.
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_millis(250);
 const RETRY: Duration = Duration::from_millis(100);
 

@@ -17,7 +17,7 @@ use crate::context::Master;
 /// An event that is about to be recorded.
 #[derive(Debug, Clone)]
 pub(crate) struct Notice {
-    /// The history that it counts against.
+    /// The history whose size limit the event counts against.
     history: &'static str,
     details: EventDetails,
 }

@@ -55,7 +55,7 @@ pub struct Incomplete {
 /// A response of `GET /events`, or one line of its stream.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Page {
-    /// Oldest first.
+    /// The events, oldest first.
     pub events: Vec<Event>,
     /// The value of `after` with which any member continues without gaps or repeats.
     pub index: u64,

@@ -40,7 +40,8 @@ pub(super) enum InvalidQuery {
 
 #[derive(Debug, Default)]
 pub(super) struct Query {
-    /// With it, a page holds the oldest matching events; without it, the newest.
+    /// If this is set, a page holds the oldest matching events after it. Otherwise it holds the
+    /// newest.
     pub after: Option<u64>,
     before: Option<u64>,
     since_ms: Option<i64>,
@@ -48,7 +49,7 @@ pub(super) struct Query {
     kinds: Vec<String>,
     severity: Severity,
     objects: Vec<([&'static str; 2], String)>,
-    /// In lower case.
+    /// The search text, in lower case.
     search: Option<String>,
     limit: Option<usize>,
     pub epoch: Option<u64>,

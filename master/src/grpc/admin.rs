@@ -31,7 +31,7 @@ pub struct AdminService {
 }
 
 impl AdminService {
-    /// The service of this master.
+    /// Creates the service for this master.
     pub fn new(master: Arc<Master>) -> Self {
         Self { master }
     }

@@ -30,7 +30,7 @@ pub struct AgentService {
 }
 
 impl AgentService {
-    /// The service of this master.
+    /// Creates the service for this master.
     pub fn new(master: Arc<Master>) -> Self {
         Self { master }
     }
@@ -212,7 +212,7 @@ fn agent_id(message: &from_agent::Message) -> &str {
     }
 }
 
-/// Mesos' counter of a message (Mesos: src/master/metrics.cpp).
+/// Counts a message under the name of Mesos' metric (Mesos: src/master/metrics.cpp).
 fn count(master: &Master, message: &from_agent::Message) {
     let metric = match message {
         from_agent::Message::Attach(attach) if attach.agent_id.is_empty() => {

@@ -41,7 +41,7 @@ pub struct IdentityService {
 }
 
 impl IdentityService {
-    /// The service of this master.
+    /// Creates the service for this master.
     pub fn new(master: Arc<Master>) -> Self {
         Self { master }
     }

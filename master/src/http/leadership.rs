@@ -85,7 +85,8 @@ async fn settles_as_leader(master: &Master) -> bool {
     }
 }
 
-/// 307 to the leader, without a scheme, as Mesos' clients expect it; 503 while there is none.
+/// Redirects to the leader with 307, without a scheme, as Mesos clients expect. Responds with 503
+/// while there is no leader.
 pub fn redirect(leadership: &Leadership, path_and_query: Option<&str>) -> Reply {
     let leader = match leadership {
         Leadership::Following(leader) => leader,
@@ -99,7 +100,7 @@ pub fn redirect(leadership: &Leadership, path_and_query: Option<&str>) -> Reply 
     redirect_to(&hostname::named_address(&leader.address), path_and_query)
 }
 
-/// 307 to this host and port.
+/// Redirects to this host and port with 307.
 pub fn redirect_to(named_address: &str, path_and_query: Option<&str>) -> Reply {
     let path = path_and_query
         .map(route::delegated_path)

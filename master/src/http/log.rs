@@ -4,7 +4,7 @@ use caprock_http::{Reply, reply};
 use caprock_process::log_tail;
 use http::request::Parts;
 
-/// The process keeps no more than this.
+/// The size of the log tail that the process keeps in memory.
 const TAIL_BYTES: u64 = 1 << 20;
 
 pub(super) fn handle(parts: &Parts) -> Reply {

@@ -284,7 +284,7 @@ fn streaming(master: &Arc<Master>, events: EventStream, media: MediaType) -> Rep
     reply
 }
 
-/// Mesos' counter of a call (Mesos: src/master/metrics.cpp).
+/// Returns the name of Mesos' metric for a call (Mesos: src/master/metrics.cpp).
 fn metric_of(kind: call::Type) -> Option<&'static str> {
     match kind {
         call::Type::Subscribe => Some("master/messages_register_framework"),

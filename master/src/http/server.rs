@@ -28,7 +28,7 @@ pub struct Server {
 }
 
 impl Server {
-    /// A server of this master.
+    /// Creates the HTTP server for this master.
     pub fn new(master: Arc<Master>) -> Self {
         Self { master }
     }
@@ -69,7 +69,7 @@ impl Server {
         let of_method = policy::for_method(ROUTES, first.path, &parts.method);
         let route = of_method.as_ref().map_or(first, |route| *route);
         route.rule.check_origin(&parts.extensions)?;
-        // The scheduler API knows which of its calls have to wait.
+        // The scheduler API decides itself which of its calls must wait for earlier ones.
         if let Some(pipeline) = parts.extensions.get::<Pipeline>()
             && route.endpoint != Endpoint::SchedulerApi
         {

@@ -336,7 +336,7 @@ fn job_of(full_path: &str) -> Option<String> {
     (!name.is_empty()).then_some(name)
 }
 
-/// One job, or a list of jobs.
+/// Parses a request body that holds one job or a list of jobs.
 fn specs(body: &Bytes) -> Result<Vec<Spec>, Box<Reply>> {
     let unreadable = |error: serde_json::Error| bad(format!("Expecting a job in JSON: {error}"));
     let value: Value = serde_json::from_slice(body).map_err(unreadable)?;

@@ -42,7 +42,7 @@ const CRASH_PAUSE: Duration = Duration::from_secs(10);
 type Work = Box<dyn FnOnce(&mut Jobs, Millis) -> Answer + Send>;
 
 struct Answer {
-    /// Written to the log together with the changes.
+    /// The audit record, which is written to the log together with the changes.
     audit: Option<AuditRecord>,
     send: Box<dyn FnOnce() + Send>,
 }

@@ -63,7 +63,7 @@ impl Failure {
 pub(super) enum Mode {
     Enabled,
     Disabled,
-    /// Disabled for this long.
+    /// The runner is disabled for this long after a crash.
     Crashed(Duration),
 }
 

@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_leader_stays_for_its_tenure() {
+    fn new_leader_keeps_leadership_for_the_minimum_tenure() {
         let mut policy = policy();
         for now in 0..30 {
             assert_eq!(policy.check(s(now), true, reading(900, 1)), None, "{now}");
@@ -221,9 +221,9 @@ mod tests {
         let bad = reading(900, 1);
         let mut choose = |others: &[Candidate]| policy.choose(s(40), Cause::Disk, bad, others);
         assert_eq!(choose(&[other(2, 5, 2), other(3, 4, 2)]), Some(3));
-        // No better, or not by much.
+        // The other member is no faster, or not by enough.
         assert_eq!(choose(&[other(2, 901, 2), other(3, 460, 2)]), None);
-        // Its disk is good, but not its loop.
+        // The other member's disk is fast, but its event loop is slow.
         assert_eq!(choose(&[other(2, 5, 1_200)]), None);
         let behind = Candidate {
             lag_entries: LAG_ENTRIES_MAX + 1,
@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn without_limits_a_leader_stays() {
+    fn leadership_is_not_transferred_without_limits() {
         let mut policy = Policy::new(Limits {
             fsync: Duration::ZERO,
             loop_delay: Duration::ZERO,

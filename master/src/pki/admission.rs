@@ -30,7 +30,8 @@ use crate::context::Master;
 pub(super) struct ReservedNames {
     listed: BTreeSet<String>,
     credentials: Credentials,
-    /// A pipe cannot be read a second time. Every name counts as reserved then.
+    /// Whether the ACLs could not be read again, as with a pipe. Every name then counts as
+    /// reserved.
     is_incomplete: bool,
 }
 
@@ -215,7 +216,7 @@ fn id_for(token: &JoinTokenRecord, role: Role, wanted: &str) -> Result<String, S
     }
 }
 
-/// Has the same form as the ids that the leader gives agents without a certificate.
+/// Generates an ID in the form that the leader uses for agents without a certificate.
 fn new_agent_id() -> String {
     format!("{}-S0", uuid::Uuid::new_v4())
 }
@@ -249,7 +250,7 @@ fn superseded(registry: &Registry, role: IdentityRole, id: &str, key: &[u8]) -> 
 pub(crate) fn successor_of(registry: &Registry, id: &str) -> Result<String, Status> {
     let agent = AgentId::from(id);
     match (registry.agent(&agent), registry.removed_agent(&agent)) {
-        // It joined, but stopped before it registered.
+        // The agent joined, but stopped before it registered.
         (None, None) => Ok(id.to_owned()),
         (None, Some(removed)) if removed.removal == Removal::Unregistered => Ok(new_agent_id()),
         _ => Err(Status::permission_denied(format!(

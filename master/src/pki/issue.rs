@@ -23,7 +23,7 @@ pub struct IssueRequest<'a> {
     pub role: Role,
     pub id: &'a str,
     pub names: &'a [String],
-    /// See `caprock_identity::Request`.
+    /// The encoded certificate request; see `caprock_identity::Request`.
     pub request: &'a [u8],
     /// The ID of the join token, or empty for a renewal.
     pub token: &'a str,

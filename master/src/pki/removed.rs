@@ -12,8 +12,8 @@ use super::authority::failure;
 use crate::MemberId;
 use crate::context::Master;
 
-/// A removed member stops when the others tell it so, which they cannot once its certificate is
-/// revoked.
+/// How long revocation is delayed. A removed member stops when the others notify it, which they
+/// cannot do once its certificate is revoked.
 const TIME_TO_STOP: Duration = Duration::from_secs(10);
 
 /// All members seen by this process, and when each was removed.

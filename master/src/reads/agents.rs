@@ -20,7 +20,7 @@ pub fn agents(snapshot: &Snapshot) -> GetAgents {
     }
 }
 
-/// One agent.
+/// Converts one agent to its GET_AGENTS form.
 pub fn agent(snapshot: &Snapshot, agent: &Agent) -> get_agents::Agent {
     get_agents::Agent {
         agent_info: (*agent.info).clone(),

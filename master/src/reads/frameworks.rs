@@ -20,7 +20,7 @@ pub fn frameworks(snapshot: &Snapshot) -> GetFrameworks {
     }
 }
 
-/// One framework.
+/// Converts one framework to its GET_FRAMEWORKS form.
 pub fn framework(snapshot: &Snapshot, framework: &Framework) -> get_frameworks::Framework {
     let connected = snapshot.is_connected(framework);
     let offers = snapshot.offers_of(&framework.id);

@@ -39,7 +39,7 @@ fn write_json(answer: &Response, out: &mut Vec<u8>) {
     out.push(b'}');
 }
 
-/// GET_STATE, also inside the first event of an operator stream.
+/// Writes the GET_STATE response, which is also part of the first event of an operator stream.
 pub fn state(state: &response::GetState) -> Vec<u8> {
     let mut fields = Vec::new();
     let parts = [
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn other_answers_follow_the_general_rules() {
+    fn other_responses_use_the_default_json_encoding() {
         let answer = Response {
             r#type: Some(response::Type::GetHealth as i32),
             get_health: Some(response::GetHealth { healthy: true }),

@@ -28,7 +28,7 @@ pub use tasks::{completed_tasks, live_tasks, shown_state, task, tasks, unreachab
 
 use caprock_proto::mesos::v1::master::response;
 
-/// All that GET_STATE shows.
+/// Builds the GET_STATE response.
 pub fn state(snapshot: &Snapshot) -> response::GetState {
     response::GetState {
         get_tasks: Some(tasks(snapshot)),

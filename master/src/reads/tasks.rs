@@ -47,7 +47,7 @@ pub fn shown_state(task: &Task) -> TaskState {
     }
 }
 
-/// One task.
+/// Converts one task to its GET_TASKS form.
 pub fn task(task: &Task) -> v1::Task {
     let info = task.info.without_resources();
     let command = info.command.as_ref();

@@ -17,7 +17,7 @@ use super::{SecretError, keyring, propose, sharing};
 use crate::audit::Requester;
 use crate::context::Master;
 
-/// Every master keeps all secrets in memory.
+/// The maximum size of a value. Every master keeps all secrets in memory.
 const VALUE_BYTES_MAX: usize = 64 * 1024;
 const SECRETS_MAX: usize = 1_000;
 const NO_TLS: &str = "the masters do not run with --tls require, so anybody who can reach them or \
@@ -190,7 +190,8 @@ impl Request<'_> {
         Requester::current().stamp(&mut entry);
         if let Some(key) = idempotency_key(&self.parts.headers)? {
             entry.idempotency_key = format!("secret:{}:{name}:{key}", self.parts.method);
-            // Only the leader's state machine knows which keys are old.
+            // Expire no idempotency keys, because only the leader's state machine knows which are
+            // old.
             entry.forget_keys_to = Some(0);
         }
         Ok(entry)

@@ -70,7 +70,7 @@ impl Keyring {
         self.stored().iter().find(|key| key_id(key) == id).cloned()
     }
 
-    /// Returns when the key is on disk.
+    /// Stores a key, and returns once it is on disk.
     pub(super) fn add(&self, key: &UnlockKey) -> Result<(), IdentityError> {
         let mut stored = self.stored();
         if !stored.contains(key) {

@@ -224,7 +224,7 @@ impl Answer {
     }
 }
 
-/// One request on a connection of its own.
+/// Sends one request on a new connection.
 pub async fn request(
     to: SocketAddr,
     method: &str,
@@ -291,7 +291,7 @@ impl Stream {
         &self.headers["mesos-stream-id"]
     }
 
-    /// The next event, which has to be one record in one chunk; none at the end.
+    /// Returns the next event, which must be one record in one chunk, or `None` at the end.
     pub async fn next(&mut self) -> Option<serde_json::Value> {
         let chunk = tokio::time::timeout(TIMEOUT, self.connection.chunk()).await;
         let chunk = chunk.expect("an event in time").ok()??;

@@ -1,4 +1,4 @@
-//! The rules of printing JSON.
+//! Tests for the rules of printing JSON.
 
 use caprock_proto::MesosMessage;
 use caprock_proto::mesos::v1::{

@@ -23,7 +23,7 @@ const WITH_ONEOF: [&str; 3] = [
     "mesos.v1.scheduler.AttributeConstraint.Selector",
 ];
 
-/// The case depends on the seed only, so that it can be replayed.
+/// A seeded random number generator, so that a test case can be replayed.
 struct Dice(SplitMix64);
 
 impl Dice {

@@ -55,7 +55,7 @@ enum Waiter {
 }
 
 impl Waiter {
-    /// True, except in a build with injected faults.
+    /// Returns true, except in a build with injected faults.
     fn wants_sync(&self) -> bool {
         match self {
             Self::Append(_) => !faults::is(Fault::AppendNotSynced),

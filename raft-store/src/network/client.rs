@@ -58,7 +58,7 @@ pub(crate) struct Network {
     pub(crate) cluster: watch::Receiver<ClusterState>,
     /// How long a stream may take to be set up.
     pub(crate) setup: Duration,
-    /// While set, no entries are sent either, since followers take them for heartbeats.
+    /// While this is set, no entries are sent either, because followers treat them as heartbeats.
     pub(crate) paused: Arc<AtomicBool>,
     pub(crate) acks: Arc<Acks>,
     pub(crate) timeouts: Arc<Timeouts>,

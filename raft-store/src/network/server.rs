@@ -45,7 +45,8 @@ pub(crate) trait AdmitJoin: Send + Sync + 'static {
 pub(crate) struct Service {
     pub(crate) raft: Raft,
     pub(crate) identity: Arc<MemberIdentity>,
-    /// Emptied at shutdown, so that the database can be closed while connections are still open.
+    /// The snapshot store. It is cleared at shutdown, so that the database can be closed while
+    /// connections are still open.
     pub(crate) snapshots: Arc<Mutex<Option<Arc<SnapshotStore>>>>,
     pub(crate) formation: Arc<dyn AdmitJoin>,
     /// Until this member is admitted it must neither vote nor acknowledge.
@@ -57,7 +58,7 @@ pub(crate) struct Service {
     pub(crate) warned: Throttle,
 }
 
-/// Lets one message through per ten seconds.
+/// Limits a log message to once every ten seconds.
 pub(crate) struct Throttle {
     start: Instant,
     last_ms: AtomicU64,

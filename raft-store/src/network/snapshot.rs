@@ -80,7 +80,7 @@ fn read_some(snapshot: &Generation, first: u64) -> anyhow::Result<Vec<bytes::Byt
     Ok(chunks)
 }
 
-/// The first message of a transfer.
+/// Builds the first message of a snapshot transfer.
 pub(super) fn start_of(request: pb::SnapshotRequest) -> Result<pb::SnapshotStart, ConvertError> {
     match request.part {
         Some(Part::Start(start)) => Ok(start),

@@ -32,7 +32,7 @@ pub fn next_epoch(previous: u64, now_s: u64) -> u64 {
 
 /// An open data directory.
 struct Disk {
-    /// Opened even if it is damaged: there may be no better copy left.
+    /// The database, opened even if it is damaged, because there may be no better copy left.
     db: Arc<Db>,
     identity: MemberIdentity,
     log: LogStore,

@@ -13,7 +13,7 @@ use crate::{LogIndex, MemberId, OpenError, StateMachine};
 pub struct Recovered {
     /// The only member of the cluster now.
     pub member_id: MemberId,
-    /// Its address.
+    /// The member's address.
     pub address: String,
     /// The new epoch.
     pub epoch: u64,

@@ -20,7 +20,7 @@ use crate::{LogIndex, MemberId, OpenError};
 pub struct RestoreTarget {
     /// A directory that is empty or does not exist.
     pub data_dir: PathBuf,
-    /// The member.
+    /// The ID of the member.
     pub member_id: MemberId,
     /// All members of the new cluster with their addresses, this one included. Each of them is
     /// restored from the same file, with the same members and epoch.

@@ -19,13 +19,13 @@ const PORTION_BYTES: usize = 4 * 1024 * 1024;
 /// The content of a data directory.
 #[derive(Clone, Debug)]
 pub struct Survey {
-    /// The member.
+    /// The ID of the member.
     pub member_id: MemberId,
-    /// Its cluster.
+    /// The ID of the member's cluster.
     pub cluster_id: String,
     /// The epoch of the cluster.
     pub epoch: u64,
-    /// The newest term it knows.
+    /// The newest term that the member has seen.
     pub term: u64,
     /// Whether it was the leader in that term. If so, it has every entry acknowledged before it
     /// stopped, unless the others elected a newer leader since.
@@ -48,7 +48,7 @@ pub struct Survey {
 /// An entry that is not known to be committed.
 #[derive(Clone, Debug)]
 pub struct TailEntry {
-    /// Its index.
+    /// The entry's log index.
     pub index: LogIndex,
     /// The term in which it was proposed.
     pub term: u64,

@@ -66,7 +66,7 @@ impl SnapshotWriter {
         Arc::new(self.generation)
     }
 
-    /// Finishes a received snapshot; an error if it is incomplete.
+    /// Finishes a received snapshot, and fails if it is incomplete.
     pub(crate) fn finish_received(
         self,
         meta: &pb::SnapshotMeta,

@@ -14,7 +14,7 @@ use crate::MemberId;
 pub(crate) enum Fault {
     #[default]
     None,
-    /// Nothing gets through.
+    /// All traffic is dropped.
     Cut,
     /// Responses to this member's requests are dropped.
     Unanswered { from: MemberId, cluster_id: String },

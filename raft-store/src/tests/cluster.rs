@@ -1,4 +1,4 @@
-//! Three members: replication, failover, restart, snapshots, transfer, lease.
+//! Tests a three-member cluster: replication, failover, restarts, snapshots, transfers and leases.
 
 use std::time::{Duration, Instant};
 
@@ -49,7 +49,8 @@ async fn a_dead_leader_is_replaced_and_nothing_is_lost() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn dead_leader_is_replaced_as_soon_as_its_lease_expires() {
-    // By timeouts alone it would take the lease and another 3 s at least.
+    // With these settings, an election that relied on timeouts would take the lease plus at least 3
+    // s.
     let slow = |options: &mut Options| options.election_timeout_ms = (3_000, 3_100);
     let mut cluster = Cluster::started(3, slow).await;
     cluster.propose("a").await;
@@ -74,7 +75,7 @@ async fn repeated_crashes_cause_no_loss_or_divergence() {
     let mut acknowledged = Vec::new();
     for round in 0..6 {
         let leader = cluster.leader().await;
-        // The leader twice, a follower once, and so on.
+        // Stop the leader in two of every three rounds, and a follower in the third.
         let victim = if round % 3 == 2 {
             leader % 3 + 1
         } else {
@@ -232,8 +233,8 @@ async fn leadership_is_transferred_on_request() {
 #[tokio::test(flavor = "multi_thread")]
 async fn stopping_leader_waits_until_the_others_have_a_quorum() {
     let lease = Duration::from_millis(2_500);
-    let patient = |options: &mut Options| options.election_timeout_ms = (1_500, 2_500);
-    let mut cluster = Cluster::started(3, patient).await;
+    let long_timeouts = |options: &mut Options| options.election_timeout_ms = (1_500, 2_500);
+    let mut cluster = Cluster::started(3, long_timeouts).await;
     cluster.propose("a").await;
     cluster.all_have(&["a".to_owned()]).await;
     let old = cluster.leader().await;

@@ -1,4 +1,4 @@
-//! The log is bounded by size.
+//! Tests that the size of the log is bounded.
 
 use std::path::Path;
 use std::time::Duration;

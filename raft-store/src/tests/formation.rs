@@ -42,7 +42,7 @@ async fn bound_member_joins_without_a_leader() {
         loop {
             let leader = cluster.leader().await;
             let node = cluster.members[&leader].store.node();
-            // It may have lost its leadership or its lease by now.
+            // The leader may have lost its leadership or its lease by now.
             if Box::pin(node.write(None, bound.clone())).await.is_ok() {
                 return leader;
             }
@@ -134,7 +134,8 @@ async fn members_that_disagree_about_the_quorum_form_no_cluster() {
     let mut differs = cluster.options(2);
     differs.members.remove(&3);
     let second = Member::start(differs).await.unwrap();
-    // The one with a quorum of two needs both, the one with a quorum of three needs two.
+    // The member configured with two members needs both. The one configured with three needs any
+    // two.
     let formed = futures::future::select(
         Box::pin(first.wait("never", |status| !status.cluster_id.is_empty())),
         Box::pin(second.wait("never", |status| !status.cluster_id.is_empty())),

@@ -14,7 +14,7 @@ async fn wait(store: &Store<Lines>, wanted: impl Fn(&Leadership) -> bool) -> Lea
     }
 }
 
-/// Waits until a member is ready, and serves there.
+/// Waits until a member is ready to lead, and makes it start serving.
 async fn serve(cluster: &Cluster) -> (MemberId, u64) {
     let leader = cluster.leader().await;
     let store = &cluster.members[&leader].store;

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use crate::testing::{Cluster, Fault, Proxy};
 use crate::{MemberId, Options};
 
-/// Several times the longest election timeout.
+/// An absence that is several times the longest election timeout.
 const AWAY: Duration = Duration::from_millis(4 * 2_500);
 
 /// Three members, each behind a proxy.
@@ -30,8 +30,8 @@ async fn behind_proxies(change: fn(&mut Options)) -> (Cluster, BTreeMap<MemberId
 #[tokio::test(flavor = "multi_thread")]
 async fn member_returning_from_a_partition_causes_no_election() {
     // A busy machine may stall the leader for two seconds, which must not cause an election here.
-    let patient = |options: &mut Options| options.election_timeout_ms = (1_500, 2_500);
-    let (mut cluster, proxies) = behind_proxies(patient).await;
+    let long_timeouts = |options: &mut Options| options.election_timeout_ms = (1_500, 2_500);
+    let (mut cluster, proxies) = behind_proxies(long_timeouts).await;
     let mut expected = vec!["before".to_owned()];
     cluster.propose("before").await;
     cluster.all_have(&expected).await;
@@ -39,7 +39,7 @@ async fn member_returning_from_a_partition_causes_no_election() {
     let term = cluster.members[&leader].store.status().term;
     let away = leader % 3 + 1;
 
-    // It can request votes, but receives no requests from the other members.
+    // The isolated member can request votes, but receives no requests from the others.
     proxies[&away].set(Fault::Cut);
     let begun = Instant::now();
     while begun.elapsed() < AWAY {
@@ -77,8 +77,8 @@ async fn leader_without_responses_is_replaced_despite_entries_in_flight() {
 
 async fn deaf_leader(with_entries: bool) {
     // Long timeouts keep a busy machine from looking like a dead leader.
-    let patient = |options: &mut Options| options.election_timeout_ms = (500, 1_000);
-    let (mut cluster, proxies) = behind_proxies(patient).await;
+    let long_timeouts = |options: &mut Options| options.election_timeout_ms = (500, 1_000);
+    let (mut cluster, proxies) = behind_proxies(long_timeouts).await;
     cluster.propose("before").await;
     let old = cluster.leader().await;
     let term = cluster.members[&old].store.status().term;

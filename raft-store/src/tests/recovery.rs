@@ -17,7 +17,7 @@ fn recover(dir: &Path) -> offline::Recovered {
     offline::recover(dir, EPOCH, Lines::default()).unwrap()
 }
 
-/// Three members that have these lines, all stopped.
+/// Creates three members that have applied these lines, and stops them.
 async fn stopped(lines: &[&str]) -> Cluster {
     let mut cluster = Cluster::started(3, |_| ()).await;
     for line in lines {
@@ -41,7 +41,7 @@ async fn one_survivor_recovers_and_the_old_members_are_rejected() {
     let recovered = recover(cluster.dirs[&2].path());
     assert_eq!(recovered.member_id, 2);
     assert!(recovered.kept.join("CURRENT").is_file());
-    // It restarts with its original command line.
+    // The member restarts with its original command line.
     cluster.start(2).await;
     assert_eq!(cluster.leader().await, 2);
     cluster.propose("c").await;
@@ -106,7 +106,7 @@ async fn recovered_cluster_accepts_new_members_but_no_old_id() {
 #[tokio::test(flavor = "multi_thread")]
 async fn old_quorum_stops_when_it_learns_of_the_new_epoch() {
     let mut cluster = stopped(&["a"]).await;
-    // They were only partitioned, so they still form a majority and elect a leader.
+    // The old members were only partitioned, so they still form a majority and elect a leader.
     cluster.start(2).await;
     cluster.start(3).await;
     cluster.propose("b").await;
@@ -202,7 +202,7 @@ async fn a_snapshot_file_becomes_a_new_cluster() {
     let status = cluster.members[&leader].store.status();
     assert_eq!((status.cluster_id, status.epoch), (cluster_id, EPOCH));
     assert!(status.term > old.term && status.applied_index > old.applied_index);
-    // They are bound to their disks, so they can restart.
+    // The members are bound to their disks, so they can restart.
     cluster.stop_all().await;
     for id in 1..=3 {
         cluster.start(id).await;

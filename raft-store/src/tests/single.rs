@@ -1,4 +1,4 @@
-//! A cluster of one: open, propose, restart, snapshot, refusal.
+//! Tests a single-member cluster: opening, proposals, restarts, snapshots and rejected directories.
 
 use bytes::Bytes;
 use futures::FutureExt;

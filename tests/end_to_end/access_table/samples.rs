@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::page::Row;
 
-/// The framework of the job queue. The walk keeps it subscribed with a job that cannot start.
+/// The framework of the job queue. The test keeps it subscribed with a job that cannot start.
 pub const FRAMEWORK: &str = "caprock-jobs-1";
 /// The user of the jobs that the samples name.
 pub const OWNER: &str = "daemon";

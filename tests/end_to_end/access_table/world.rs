@@ -32,7 +32,7 @@ const PEOPLE: [(&str, Option<&str>, &str); 5] = [
     ("admin", Some("admin"), ADMIN),
 ];
 const ADMIN: &str = "Basic YWRtaW46cHc=";
-/// `admin:no`
+/// The header encodes `admin:no`.
 const WRONG_PASSWORD: &str = "Basic YWRtaW46bm8=";
 
 /// A security mode.
@@ -175,7 +175,7 @@ impl World {
             })
             .await;
         };
-        // The walk cancels the first job. The second one keeps the framework subscribed.
+        // The test cancels the first job. The second one keeps the framework subscribed.
         let jobs = json!([samples::job(), samples::job()]).to_string();
         wait_for(http::Method::POST, "/jobs", jobs, "ids").await;
         for (path, expected) in [

@@ -102,7 +102,7 @@ impl Frameworks {
         Ok(())
     }
 
-    /// A custom executor, and a pod.
+    /// Starts a custom executor and a pod.
     async fn run_executors(&mut self) -> Result<()> {
         let program = self.gates.join("executor");
         std::os::unix::fs::symlink(std::env::current_exe()?, &program)?;
@@ -194,7 +194,7 @@ impl Frameworks {
     }
 
     /// Makes changes that are only in the log, and in no snapshot.
-    pub async fn go_on(&mut self, cluster: &Cluster) -> Result<()> {
+    pub async fn make_log_only_changes(&mut self, cluster: &Cluster) -> Result<()> {
         std::fs::write(self.gates.join("away"), "")?;
         has_state(cluster, "away-ends", TaskState::TaskFinished).await;
         launch_on(&mut self.present, WORKER, &[("after-snapshot", SLEEP)]).await?;
@@ -286,7 +286,7 @@ async fn offer_on(framework: &mut Framework, agent: &str) -> Result<Offer> {
     }
 }
 
-/// Launches command tasks there, and waits until each has begun.
+/// Launches command tasks on an agent, and waits until each has started.
 async fn launch_on(framework: &mut Framework, agent: &str, tasks: &[(&str, &str)]) -> Result<()> {
     let offer = offer_on(framework, agent).await?;
     let infos = tasks.iter().map(|(id, command)| TaskInfo {

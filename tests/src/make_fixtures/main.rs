@@ -32,10 +32,10 @@ use serde_json::{Value, json};
 
 use frameworks::Frameworks;
 
-/// An agent is unreachable after some seconds.
+/// Flags with which an agent becomes unreachable after a few seconds.
 const FLAGS: [&str; 2] = ["--agent-ping-timeout=1secs", "--max-agent-ping-timeouts=5"];
 const AGENTS: [&str; 6] = [WORKER, "silent", "lost", "gone", "draining", "idle"];
-/// 2100-01-01
+/// A time in the far future, 2100-01-01.
 const FAR_NS: i64 = 4_102_444_800_000_000_000;
 
 #[tokio::main]
@@ -90,7 +90,7 @@ async fn drive(cluster: &mut Cluster, folder: &Path) -> Result<()> {
     std::fs::create_dir_all(folder)?;
     let file = folder.join("snapshot");
     let snapshot = take_snapshots(cluster, &file)?;
-    frameworks.go_on(cluster).await?;
+    frameworks.make_log_only_changes(cluster).await?;
     cluster.assert_members_agree().await;
     frameworks.end(cluster).await?;
 

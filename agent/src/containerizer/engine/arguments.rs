@@ -12,7 +12,7 @@ use caprock_runtime::{Mount, docker::options};
 use crate::containerizer::error::Error;
 use crate::containerizer::limits;
 
-/// Docker's minimum.
+/// The minimum CPU shares that Docker accepts.
 const LEAST_SHARES: f64 = 2.0;
 const SHARES_PER_CPU: f64 = 1024.0;
 

@@ -1,4 +1,4 @@
-//! Archives of all kinds, whatever their names say.
+//! Tests that archives are extracted according to their content, regardless of their names.
 
 use std::fs;
 use std::io::Write;
@@ -308,7 +308,7 @@ fn tar_entries_do_not_leave_the_sandbox() {
 }
 
 #[test]
-fn tar_links_do_not_lead_out_of_the_sandbox() {
+fn tar_links_cannot_escape_the_sandbox() {
     let (parent, source) = sandbox_and_source();
     let sandbox = parent.path().join("sandbox");
     fs::create_dir(&sandbox).unwrap();

@@ -35,7 +35,7 @@ fn serve_text(status: &str, headers: &str, body: &str) -> (String, JoinHandle<St
 }
 
 #[test]
-fn http_is_downloaded() {
+fn http_url_is_downloaded() {
     let (sandbox, _) = sandbox_and_source();
     let (address, _) = serve_text("200 OK", "", "content");
     let uri = format!("http://{address}/dir/file.txt");
@@ -77,7 +77,7 @@ fn http_errors_are_reported() {
 }
 
 #[test]
-fn a_body_that_breaks_off_is_a_failure() {
+fn truncated_body_fails_the_download() {
     let (sandbox, _) = sandbox_and_source();
     let (address, _) = serve(|stream| {
         let answer = b"HTTP/1.1 200 OK\r\nContent-Length: 100\r\n\r\nhalf";
@@ -97,7 +97,7 @@ fn credentials_in_a_url_are_decoded_and_never_shown() {
     let uri = format!("http://us%20er:p%40ss@{address}/f");
     fetch_into(sandbox.path(), &[item(uri)]).unwrap();
     let head = served.join().unwrap().to_lowercase();
-    // "us er:p@ss"
+    // The header encodes `us er:p@ss`.
     let sent = "authorization: basic dxmgzxi6cebzcw==";
     assert!(head.contains(sent), "{head}");
 
@@ -130,7 +130,7 @@ fn stalled_download_times_out() {
         let (sandbox, _) = sandbox_and_source();
         let (address, served) = serve(move |stream| {
             stream.write_all(beginning.as_bytes()).unwrap();
-            // Until the client has gone.
+            // Block until the client disconnects.
             let _ = stream.read(&mut [0]);
         });
         let text = fetch(&FetchSpec {
@@ -183,7 +183,7 @@ fn serve_ftp(file: &'static str, content: &'static [u8]) -> (String, JoinHandle<
 }
 
 #[test]
-fn ftp_is_downloaded() {
+fn ftp_url_is_downloaded() {
     let (sandbox, _) = sandbox_and_source();
     let (address, served) = serve_ftp("dir/a b.bin", b"\x00\r\n\xff");
     let mut wanted = item(format!("ftp://us%20er:p%40ss@{address}/dir/a%20b.bin"));

@@ -1,5 +1,5 @@
-//! Removes from a support bundle whatever may hold a secret. Nobody can tell a password from other
-//! text, so whole fields go: everything that users pass to their tasks.
+//! Removes everything that may hold a secret from a support bundle. A password cannot be told apart
+//! from other text, so every field that users pass to their tasks is removed.
 
 use serde_json::Value;
 
@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn user_supplied_values_go_and_names_stay() {
+    fn user_supplied_values_are_removed_and_names_are_kept() {
         let state = br#"{"name": "web", "labels": [{"key": "team", "value": "s3cret"}],
             "command": {"value": "run --pw s3cret", "argv": ["s3cret"],
                 "environment": {"variables": [{"name": "TOKEN", "value": "s3cret"}]}},

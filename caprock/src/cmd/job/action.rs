@@ -22,7 +22,7 @@ pub struct Action<'a> {
     /// The last segment of the path.
     pub name: &'static str,
     pub body: Value,
-    /// Completes "job 7: ".
+    /// The text that follows "job 7: " in the output.
     pub outcome: String,
     pub wait: bool,
 }
@@ -39,7 +39,7 @@ pub fn run(action: &Action<'_>, flags: &QueryFlags) -> anyhow::Result<ExitCode> 
         }
     }
     match action.wait {
-        true => wait::until_over(&[affected.id.to_string()], None, &flags.target, |_| Ok(())),
+        true => wait::until_finished(&[affected.id.to_string()], None, &flags.target, |_| Ok(())),
         false => Ok(ExitCode::SUCCESS),
     }
 }

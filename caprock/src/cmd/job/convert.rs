@@ -1,4 +1,4 @@
-//! `caprock job convert`
+//! `caprock job convert`: converts Marathon app definitions to a job file.
 
 use std::path::Path;
 use std::process::ExitCode;

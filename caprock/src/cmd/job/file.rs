@@ -49,7 +49,7 @@ pub fn read(path: &Path, user: &str) -> anyhow::Result<Vec<Spec>> {
     parse(&text, user).map_err(|error| anyhow!("{name}{error}"))
 }
 
-/// Errors begin with `:LINE: `.
+/// Parses the jobs in a text. Errors begin with `:LINE: `.
 fn parse(text: &str, user: &str) -> anyhow::Result<Vec<Spec>> {
     let found = yaml::parse::<Found>(text)
         .map_err(|mistake| anyhow!(":{}: {}", mistake.line, mistake.text))?;

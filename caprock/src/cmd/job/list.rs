@@ -1,4 +1,4 @@
-//! `caprock job list`
+//! `caprock job list`: lists jobs.
 
 use std::process::ExitCode;
 
@@ -70,7 +70,7 @@ pub fn word(state: State) -> &'static str {
     }
 }
 
-/// `3 running, 7 waiting`
+/// Formats task counts, such as `3 running, 7 waiting`.
 pub fn tasks(counts: &Counts) -> String {
     let parts = [
         (counts.running, "running"),

@@ -30,7 +30,7 @@ struct Log {
 }
 
 async fn follow(flags: &LogsFlags) -> anyhow::Result<ExitCode> {
-    let client = Client::patient(&flags.target);
+    let client = Client::with_failover_timeout(&flags.target);
     let http = Http::default();
     let mut job = flags.job.clone();
     let mut logs: BTreeMap<String, Log> = BTreeMap::new();

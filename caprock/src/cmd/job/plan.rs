@@ -10,7 +10,7 @@ use crate::block_on;
 use crate::cli::PlanFlags;
 use crate::output::{self, Format};
 
-/// The exit status if some tasks cannot start now. 2 is that of a usage error.
+/// The exit status if some tasks cannot start now. Status 2 is taken by usage errors.
 const HAS_TO_WAIT: u8 = 3;
 /// Maximum number of agents in one line.
 const AGENTS_SHOWN: usize = 10;

@@ -1,4 +1,4 @@
-//! `caprock job policy`
+//! `caprock job policy`: shows or changes the policy of the queue.
 
 use std::process::ExitCode;
 

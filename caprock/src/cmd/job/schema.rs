@@ -1,4 +1,4 @@
-//! `caprock job schema`
+//! `caprock job schema`: prints the JSON Schema of job files.
 
 use std::process::ExitCode;
 

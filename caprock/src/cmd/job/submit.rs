@@ -72,7 +72,7 @@ pub fn run(flags: &SubmitFlags) -> anyhow::Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     }
     let jobs: Vec<String> = ids.iter().map(u64::to_string).collect();
-    wait::until_over(&jobs, None, &flags.query.target, |_| Ok(()))
+    wait::until_finished(&jobs, None, &flags.query.target, |_| Ok(()))
 }
 
 /// Shows how the cron expression was understood. It goes to stderr because scripts parse stdout.

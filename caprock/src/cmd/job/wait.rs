@@ -23,20 +23,20 @@ pub fn run(
     deadline: Option<Duration>,
     flags: &QueryFlags,
 ) -> anyhow::Result<ExitCode> {
-    until_over(jobs, deadline, &flags.target, |over| match flags.output {
+    until_finished(jobs, deadline, &flags.target, |over| match flags.output {
         Format::Json => output::print_one(&over),
         Format::Table => Ok(()),
     })
 }
 
 /// Waits for all jobs, reports each result on stderr, and passes the results to `show`.
-pub fn until_over(
+pub fn until_finished(
     jobs: &[String],
     deadline: Option<Duration>,
     target: &Target,
     show: impl FnOnce(Vec<Summary>) -> anyhow::Result<()>,
 ) -> anyhow::Result<ExitCode> {
-    let client = Client::patient(target);
+    let client = Client::with_failover_timeout(target);
     let results = block_on(async {
         match deadline {
             Some(deadline) => tokio::time::timeout(deadline, follow(&client, jobs))

@@ -18,7 +18,8 @@ pub async fn run(flags: &ReplaceFlags) -> anyhow::Result<Vec<Member>> {
     });
     let leader = leader.await?;
     let (given_id, address) = &flags.with;
-    // An old member must never be removed for a new one that is not there.
+    // Check that the new member is running, so that the old one is never removed without a
+    // replacement.
     let status = with_retries(target, async || admin.status(address).await).await;
     let status = status.with_context(|| {
         format!("cannot reach the new master at {address}: start it first, with an unused --id")
@@ -46,7 +47,8 @@ pub async fn run(flags: &ReplaceFlags) -> anyhow::Result<Vec<Member>> {
         let action = format!("replace member {old} at {at} with member {id} at {address}");
         confirm(flags.confirmation.yes, &action)?;
     }
-    // Two members cannot have one address. The old one is down, so it counts for no quorum.
+    // Two members cannot share an address. The old member is down, so removing it first does not
+    // affect the quorum.
     let (first, last) = match old {
         Some(old) if old.address == *address => (Some(old), None),
         old => (None, old),

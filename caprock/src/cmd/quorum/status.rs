@@ -10,7 +10,7 @@ use crate::block_on;
 use crate::cli::QueryFlags;
 use crate::output::{self, Format, Row};
 
-/// One member.
+/// One member in the output.
 #[derive(Debug, Default, Serialize)]
 struct MemberRow {
     address: String,
@@ -107,7 +107,7 @@ fn tolerance_summary(tolerance: u32) -> String {
     format!("\nFailure tolerance: {tolerance} ({consequence})\n")
 }
 
-/// `120ms`, `15s`, `2m`.
+/// Formats a duration, such as `120ms`, `15s` or `2m`.
 fn since(ms: u64) -> String {
     match ms {
         0..1000 => format!("{ms}ms"),

@@ -490,7 +490,7 @@ fn take(free: &mut Resources, demand: &Resources) -> Option<Vec<Resource>> {
     Some(taken.to_protos())
 }
 
-/// host:port of the agent that an offer is of.
+/// Returns the `host:port` of the agent that an offer is for.
 fn agent_address(offer: &Offer) -> String {
     match offer.url.as_ref().map(|u| &u.address) {
         Some(address) => match address.ip.as_deref().unwrap_or(&offer.hostname) {

@@ -129,7 +129,7 @@ impl Tail {
 }
 
 impl Piece {
-    /// Writes it to the stream of this process that it belongs to.
+    /// Writes the data to this process's stdout or stderr.
     ///
     /// # Errors
     /// Fails if the stream cannot be written. A closed pipe is not an error.

@@ -1,4 +1,4 @@
-//! `caprock task logs`.
+//! `caprock task logs`: prints the output of a task.
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -23,9 +23,9 @@ const BLOCK_BYTES: u64 = 256 * 1024;
 
 pub async fn run(flags: &TaskLogsFlags) -> anyhow::Result<ExitCode> {
     let mut found = Found::new(&flags.task, &flags.target).await?;
-    let mut patient = flags.target.clone();
-    patient.timeout = patient.timeout.max(OUTAGE_MAX);
-    found.operator = crate::cmd::lookup::operator(&patient);
+    let mut target = flags.target.clone();
+    target.timeout = target.timeout.max(OUTAGE_MAX);
+    found.operator = crate::cmd::lookup::operator(&target);
     let file = if flags.stderr { "stderr" } else { "stdout" };
     let path = found.path_of(file);
     // The agent may not have created the sandbox yet, and then there is nothing to skip.

@@ -209,7 +209,7 @@ impl World {
         self.after(1, Event::ContainerTold { agent, life, input });
     }
 
-    /// The agent has answered a call.
+    /// Handles the agent's response to an executor's call.
     pub fn executor_told(&mut self, agent: usize, id: &ContainerId, reply: &Reply) {
         let Some(executor) = self.executor(agent, id) else {
             return;

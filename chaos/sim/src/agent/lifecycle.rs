@@ -59,7 +59,7 @@ impl World {
             self.dial_again(agent, member);
         }
         let life = self.agents[agent].process.life;
-        self.after(1, Event::LookAtCertificate { agent, life });
+        self.after(1, Event::CheckCertificateRenewal { agent, life });
     }
 
     /// Containers that the records do not name are killed.

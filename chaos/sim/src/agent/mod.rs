@@ -219,7 +219,7 @@ impl World {
                 | Effect::UpdateContainer { .. }
                 | Effect::CollectSandbox(_)
                 | Effect::GiveGrace(_)
-                | Effect::Log { .. } => {}
+                | Effect::Log(_) => {}
             }
         }
         if let Some(error) = exit {
@@ -277,7 +277,7 @@ impl World {
         let (here, there) = (Node::Agent(agent), Node::Member(member));
         let open = host.links.contains_key(&member);
         let reached = self.members[member].process.alive && self.network.talk(here, there);
-        if !open && reached && self.is_let_in(agent) {
+        if !open && reached && self.is_admitted(agent) {
             let pipe = self.open_pipe(here, there);
             self.agents[agent].links.insert(member, pipe);
             self.step_agent(agent, Input::LinkUp(link_id(member)));

@@ -1,4 +1,4 @@
-//! `caprock-sim mutants`
+//! `caprock-sim mutants`: checks that the oracles detect each injected fault.
 
 use std::process::ExitCode;
 

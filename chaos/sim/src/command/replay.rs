@@ -1,4 +1,4 @@
-//! `caprock-sim replay`
+//! `caprock-sim replay`: runs one seed again.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-//! `caprock-sim run`
+//! `caprock-sim run`: runs many seeds.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -99,7 +99,7 @@ fn tell(seed: u64, violation: &Violation) {
     println!("  smaller: caprock-sim shrink --seed {seed}");
 }
 
-/// One file for each failure, with the command that repeats it.
+/// Writes one file for each failure, with the command that reproduces it.
 fn store(folder: &Path, seed: u64, violation: &Violation) -> anyhow::Result<()> {
     let path = folder.join(format!("sim-{seed}.json"));
     let content = serde_json::json!({

@@ -1,4 +1,4 @@
-//! `caprock-sim shrink`
+//! `caprock-sim shrink`: reduces a failing seed to a minimal case.
 
 use std::process::ExitCode;
 

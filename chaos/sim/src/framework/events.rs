@@ -163,7 +163,7 @@ impl World {
         }
     }
 
-    /// The stream is gone: the leader ended it, or it broke.
+    /// Handles a stream that the leader closed or that broke.
     pub fn stream_ended(&mut self, number: usize, pipe: u64) {
         let framework = &mut self.frameworks[number];
         if framework.stream == Some(pipe) {

@@ -54,19 +54,19 @@ impl Profile {
                 (Action::Misbehave, 8),
                 (Action::ShutExecutorDown, 4),
             ],
-            // Launches whatever fits, and kills.
+            // A scheduler that launches whatever fits, and kills tasks.
             &[
                 (Action::UseOffers, 300),
                 (Action::Kill, 60),
                 (Action::Revive, 20),
             ],
-            // Hoards its offers.
+            // A scheduler that hoards its offers.
             &[
                 (Action::Hoard, 300),
                 (Action::UseOffers, 20),
                 (Action::HangUp, 4),
             ],
-            // Changes its mind often.
+            // A scheduler that changes its settings often.
             &[
                 (Action::Decline, 200),
                 (Action::Revive, 40),
@@ -74,7 +74,7 @@ impl Profile {
                 (Action::UseOffers, 60),
                 (Action::ReconcileAll, 20),
             ],
-            // Disconnects often, and makes invalid calls.
+            // A scheduler that disconnects often and makes invalid calls.
             &[
                 (Action::UseOffers, 150),
                 (Action::Misbehave, 60),

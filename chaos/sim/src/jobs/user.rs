@@ -14,7 +14,7 @@ use crate::world::{START, World};
 
 /// The share of seeds that have jobs.
 const PERCENT_WITH_JOBS: u64 = 50;
-/// The second one has a persistent volume.
+/// The names of the services. The second has a persistent volume.
 const SERVICES: [&str; 2] = ["web", "db"];
 /// The command of a version with a canary starts with this and ends with the number of its request.
 pub const CANARY: &str = "serve canary ";
@@ -196,7 +196,7 @@ impl World {
         }
     }
 
-    /// The runner has answered. While faults are injected the answer may be lost.
+    /// Handles the runner's response, which may be lost while faults are injected.
     pub fn user_answered(&mut self, number: usize, answer: Result<Vec<JobId>, Refusal>) {
         if !self.quiet && self.rngs.jobs.chance(10) {
             return;

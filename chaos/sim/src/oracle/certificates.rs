@@ -11,7 +11,7 @@ use super::property::CERTIFICATES;
 use crate::world::World;
 
 impl World {
-    /// An entry was applied for the first time, by this member.
+    /// Observes an entry that this member is the first to apply.
     pub fn observe_certificates(
         &mut self,
         member: usize,
@@ -44,7 +44,7 @@ impl World {
 
     fn judge_gone(&mut self, member: usize, id: &str) {
         let registry = &self.members[member].registry;
-        if let Some(record) = kept_though_gone(registry, id) {
+        if let Some(record) = unrevoked_certificate_of_gone_agent(registry, id) {
             let text = format!("agent {id} is gone and keeps {record:?}");
             self.fail(CERTIFICATES, text);
         }
@@ -60,8 +60,11 @@ impl World {
     }
 }
 
-/// A certificate that is not revoked although its agent is gone.
-fn kept_though_gone(registry: &Registry, id: &str) -> Option<Arc<CertificateRecord>> {
+/// Finds a certificate that is not revoked although its agent is gone.
+fn unrevoked_certificate_of_gone_agent(
+    registry: &Registry,
+    id: &str,
+) -> Option<Arc<CertificateRecord>> {
     let removed = registry.removed_agent(&id.into())?;
     let identities = registry.identities();
     let mut own = identities.certificates_of(IdentityRole::Agent, id);

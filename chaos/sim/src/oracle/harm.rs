@@ -28,14 +28,14 @@ impl World {
         self.agents[agent].disturbed_at = self.now;
     }
 
-    /// Tasks of frameworks without checkpoints may be lost on this agent.
+    /// Records that tasks of non-checkpointing frameworks may be lost on this agent.
     pub fn harm(&mut self, agent: usize) {
         self.disturb(agent);
         let id = self.agents[agent].id.clone();
         self.oracles.harm.shaken.insert(id);
     }
 
-    /// All tasks on this agent may be lost.
+    /// Records that all tasks on this agent may be lost.
     pub fn ruin(&mut self, agent: usize) {
         self.harm(agent);
         let id = self.agents[agent].id.clone();

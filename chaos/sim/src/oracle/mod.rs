@@ -98,7 +98,7 @@ fn is_routine(effect: &Effect) -> bool {
 }
 
 impl World {
-    /// A member has applied an entry.
+    /// Observes that a member has applied an entry.
     pub fn observe_applied(
         &mut self,
         member: usize,
@@ -164,7 +164,7 @@ impl World {
         }
     }
 
-    /// A leader answers a call.
+    /// Observes a leader's response to a call.
     pub fn observe_reply(&mut self, member: usize, request: RequestId, reply: &Reply) {
         if let Some(session) = reply.session() {
             self.note_opened(member, session.0);
@@ -191,7 +191,7 @@ impl World {
         self.oracles.updates.forget_unsynced(agent);
     }
 
-    /// An agent starts a process.
+    /// Observes that an agent starts a process.
     pub fn observe_start(&mut self, agent: usize, spec: &LaunchSpec) {
         if let Some(task) = &spec.task_id {
             self.observe_task_start(agent, &spec.framework_id, task);

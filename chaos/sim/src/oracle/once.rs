@@ -12,7 +12,7 @@ pub struct Once {
 }
 
 impl World {
-    /// A task begins to run, as a process or in an executor.
+    /// Observes that a task starts to run, as a process or in an executor.
     pub fn observe_task_start(&mut self, agent: usize, framework: &str, task: &str) {
         self.stats.tasks_started += 1;
         let key = (framework.to_owned(), task.to_owned());

@@ -3,21 +3,21 @@
 /// What the built-in roles may do with an action. `admin` may do everything.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Grant {
-    /// `viewer` and `submitter`, for every object.
+    /// Allowed to `viewer` and `submitter` for every object.
     Everyone,
-    /// `viewer` and `submitter`, for the paths of metrics and statistics.
+    /// Allowed to `viewer` and `submitter` for the paths of metrics and statistics.
     Monitoring,
-    /// `viewer` for every user, `submitter` for its own users.
+    /// Allowed to `viewer` for every user, and to `submitter` for its own users.
     ViewOwn,
-    /// `submitter`, for its own users.
+    /// Allowed to `submitter` for its own users.
     OwnUsers,
-    /// `submitter`, for objects of its own principal.
+    /// Allowed to `submitter` for objects of its own principal.
     OwnPrincipal,
-    /// `submitter`, for names that start with its principal and a slash.
+    /// Allowed to `submitter` for names that start with its principal and a slash.
     OwnPrefix,
-    /// `submitter`, for every object.
+    /// Allowed to `submitter` for every object.
     Submitter,
-    /// Only `admin`.
+    /// Allowed only to `admin`.
     Admin,
 }
 

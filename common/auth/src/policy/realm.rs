@@ -40,7 +40,7 @@ pub enum Realm {
     Driver,
     /// Runs commands, as a framework does.
     Jobs,
-    /// Issues or revokes credentials, which count in every other realm.
+    /// Issues or revokes credentials, which are valid in every other realm.
     Identity,
     /// The executor API.
     Executor,

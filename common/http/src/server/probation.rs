@@ -30,15 +30,14 @@ const UNAVAILABLE: HeaderValue = HeaderValue::from_static("14");
 pub struct Probation {
     needed: Rank,
     is_crowded: bool,
-    /// The connection's place in the count of its address. It is released if the peer is not a
-    /// client.
+    /// The connection's slot in the per-address limit. It is released if the peer is not a client.
     place: Mutex<Option<Place<IpAddr>>>,
     first_request: Once,
     passed: watch::Sender<Option<bool>>,
 }
 
 impl Probation {
-    /// Admits only peers of at least this rank, and clients only if they have a place.
+    /// Admits only peers of at least this rank, and clients only if they hold a slot.
     pub fn new(needed: Rank, place: Option<Place<IpAddr>>) -> Self {
         let is_crowded = place.is_none() && needed == Rank::Client;
         let needed = if is_crowded { Rank::Attached } else { needed };
@@ -141,7 +140,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_first_request_decides() {
+    async fn first_request_decides_whether_a_connection_is_admitted() {
         let anybody = Probation::new(Rank::Client, place());
         assert!(anybody.passes(|| Rank::Client));
 

@@ -16,7 +16,7 @@ const SPELLED: &[u8] = b"HTTP/1.1 204 No Content\r\nWWW-Authenticate: Basic\r\n\
 pub struct Spelling(Extensions);
 
 impl Spelling {
-    /// Has hyper parse the sample. A failure affects only the capitalization.
+    /// Makes hyper parse the sample response. A failure affects only the capitalization.
     pub async fn learn() -> Self {
         let learned = read().await;
         learned.map(Self).unwrap_or_else(|error| {

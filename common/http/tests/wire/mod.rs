@@ -17,7 +17,7 @@ use hyper::body::Incoming;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// Longer than any buffer on the way.
+/// A body size that exceeds every buffer between the server and the client.
 pub const LARGE: usize = 3_000_000;
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 

@@ -69,7 +69,7 @@ pub async fn run(client: TcpStream, real: SocketAddr, rules: watch::Receiver<Rul
     let mut watched = rules.clone();
     let born = watched.borrow().resets;
     let reset = ends(&mut watched, born);
-    // A client that is paused in the middle of a connection may come late.
+    // A client that was paused while connecting may arrive late.
     let server = tokio::select! {
         () = reset => None,
         server = TcpStream::connect(real) => server.ok(),
@@ -119,7 +119,7 @@ fn abort(stream: &TcpStream) {
     drop(socket2::SockRef::from(stream).set_linger(Some(Duration::ZERO)));
 }
 
-/// The connection broke.
+/// The error for a broken connection.
 #[derive(Debug)]
 struct Broken;
 

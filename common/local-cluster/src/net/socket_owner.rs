@@ -10,7 +10,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use socket2::{Domain, Protocol, Socket, Type};
 
-// linux/netlink.h, linux/sock_diag.h, linux/inet_diag.h
+// These constants come from linux/netlink.h, linux/sock_diag.h and linux/inet_diag.h.
 const AF_NETLINK: i32 = 16;
 const NETLINK_SOCK_DIAG: i32 = 4;
 const SOCK_DIAG_BY_FAMILY: u16 = 20;
@@ -38,13 +38,13 @@ pub fn of(peer: SocketAddr, local: SocketAddr, names: &BTreeMap<u32, String>) ->
     };
     // A gateway opens hundreds of connections at once, and a master may have thousands of files.
     let mut processes: Vec<_> = names.iter().collect();
-    processes.sort_by_cached_key(|(pid, _)| room_for_files(**pid));
+    processes.sort_by_cached_key(|(pid, _)| fd_table_size(**pid));
     let (_, name) = processes.into_iter().find(|(pid, _)| owns(pid))?;
     Some(name.clone())
 }
 
 /// Returns the size of a process's file descriptor table, or `None` if it has exited.
-fn room_for_files(pid: u32) -> Option<u32> {
+fn fd_table_size(pid: u32) -> Option<u32> {
     let process = procfs::process::Process::new(pid.try_into().ok()?).ok()?;
     Some(process.status().ok()?.fdsize)
 }
@@ -79,7 +79,7 @@ fn request(peer: SocketAddr, local: SocketAddr) -> io::Result<Vec<u8>> {
     // The sequence number and port ID can be zero, because there is only one request.
     request.extend([0; 8]);
     request.extend([AF_INET, IPPROTO_TCP, 0, 0]);
-    // All states.
+    // Match sockets in all TCP states.
     request.extend(u32::MAX.to_ne_bytes());
     request.extend(peer.port().to_be_bytes());
     request.extend(local.port().to_be_bytes());
@@ -87,7 +87,7 @@ fn request(peer: SocketAddr, local: SocketAddr) -> io::Result<Vec<u8>> {
         request.extend(ip.octets());
         request.extend([0; 12]);
     }
-    // Any interface, no cookie.
+    // Match any interface, and pass no socket cookie.
     request.extend(0u32.to_ne_bytes());
     request.extend([0xff; 8]);
     Ok(request)
@@ -107,7 +107,7 @@ mod tests {
         let this = BTreeMap::from([(std::process::id(), "this".to_owned())]);
         assert_eq!(of(peer, local, &this).as_deref(), Some("this"));
         assert_eq!(of(peer, local, &BTreeMap::new()), None);
-        assert!(room_for_files(std::process::id()) > Some(2));
+        assert!(fd_table_size(std::process::id()) > Some(2));
         drop(client);
         let nobody = SocketAddr::from(([127, 0, 0, 9], 9));
         assert!(inode(nobody, local).is_err());

@@ -38,7 +38,7 @@ pub struct Classes {
 }
 
 impl Classes {
-    /// Needs a thread that sees the framework's classes.
+    /// Looks up all classes. It must run on a thread that can see the framework's classes.
     pub fn look_up(env: &mut Env<'_>) -> Result<()> {
         let classes = Classes {
             framework_id: message(env, "FrameworkID")?,

@@ -103,7 +103,7 @@ fn property(env: &mut Env<'_>, name: &str) -> Result<String> {
     env.cast_local::<JString<'_>>(value)?.try_to_string(env)
 }
 
-/// A Java message of this class.
+/// Converts a message to a Java object of this class.
 pub fn write<'local>(
     env: &mut Env<'local>,
     class: &Class,

@@ -83,7 +83,7 @@ native!(update_with_constraints, update_framework_with_constraints(
     constraints: org.apache.mesos.scheduler.Protos::OfferConstraints
 ) -> org.apache.mesos.Protos::Status);
 
-/// The constructor's last step.
+/// Implements the native method that the Java constructor calls last.
 fn initialize<'local>(env: &mut Env<'local>, this: JObject<'local>) -> Result<()> {
     let field = |env: &mut Env<'local>, name, signature| {
         env.get_field(&this, name, signature).and_then(|f| f.l())

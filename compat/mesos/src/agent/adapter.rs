@@ -48,7 +48,7 @@ pub enum Effect {
     Warn(Notice),
 }
 
-/// Something that operators should know.
+/// An event that the shell logs for operators.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Notice {
     #[error("the leader refused the agent: {0}")]
@@ -222,7 +222,7 @@ impl Adapter {
         } else if self.deferred.len() < DEFERRED_MAX {
             self.deferred.push_back(Box::new(message));
         } else if matches!(message, ToLeader::ExecutorExited(_)) {
-            // Only a newer report can make up for a lost exit.
+            // If an executor's exit is dropped here, only a newer report can recover it.
             self.is_report_stale = true;
         }
     }

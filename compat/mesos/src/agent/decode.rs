@@ -110,7 +110,7 @@ impl Decoder<'_> {
 
     fn one<M: MesosMessage>(&mut self, part: &Bytes) -> Result<M, BadMessage> {
         self.reserve(size_of::<M>() + footprint::of_protobuf(M::TABLE, part))?;
-        // A copy, because fields of bytes would keep the whole request in memory.
+        // Decode a copy, because `bytes` fields would keep the whole request in memory.
         M::decode_checked(part.to_vec()).map_err(malformed)
     }
 

@@ -42,7 +42,8 @@ pub(super) fn from_mesos_uuid(uuid: &[u8]) -> Option<Bytes> {
 pub(super) enum Decision {
     Send(Outgoing),
     Fail(Box<OperationUpdate>),
-    /// The agent has applied it, and repeats its status until that is acknowledged.
+    /// The agent has already applied the operation, and repeats its status until it is
+    /// acknowledged.
     Skip,
 }
 

@@ -147,7 +147,7 @@ pub(super) fn message(agent: &str, order: FrameworkMessage) -> Outgoing {
     Outgoing::new("FrameworkToExecutorMessage", &message)
 }
 
-/// Also makes the agent resend all its unacknowledged status updates.
+/// Builds a framework update, which also makes the agent resend its unacknowledged status updates.
 pub(super) fn update_framework(framework: FrameworkInfo) -> Option<Outgoing> {
     let message = wire::UpdateFramework {
         framework_id: framework.id.clone()?,

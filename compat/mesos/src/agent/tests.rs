@@ -426,7 +426,7 @@ fn agent_that_follows_another_master_is_not_attached_or_disturbed() {
     // The agent ignores the response to an old reregistration.
     rig.agent_says("ReregisterSlaveMessage", &reregistration(&[], &[]));
     assert!(!rig.adapter.is_attached());
-    // It was only disconnected, so its task without checkpoints is not lost.
+    // The agent was only disconnected, so its non-checkpointed task is not lost.
     assert_eq!(rig.tasks(), ["old"]);
 }
 

@@ -29,7 +29,7 @@ impl Outgoing {
 
 // ---- From agents ----
 
-/// `RegisterSlaveMessage`.
+/// Mesos' `RegisterSlaveMessage`, with which a new agent registers.
 #[derive(Clone, PartialEq, Message)]
 pub struct Register {
     #[prost(bytes = "bytes", tag = "1")]
@@ -44,7 +44,7 @@ pub struct Register {
     pub resource_version: Bytes,
 }
 
-/// `ReregisterSlaveMessage`.
+/// Mesos' `ReregisterSlaveMessage`, with which a known agent reregisters.
 #[derive(Clone, PartialEq, Message)]
 pub struct Reregister {
     #[prost(bytes = "bytes", tag = "2")]
@@ -63,7 +63,7 @@ pub struct Reregister {
     pub capabilities: Vec<Bytes>,
 }
 
-/// `UpdateSlaveMessage`.
+/// Mesos' `UpdateSlaveMessage`, which an agent sends after each registration.
 #[derive(Clone, PartialEq, Message)]
 pub struct UpdateAgent {
     #[prost(bytes = "bytes", repeated, tag = "2")]
@@ -81,7 +81,7 @@ pub struct List {
     pub items: Vec<Bytes>,
 }
 
-/// `StatusUpdateMessage`.
+/// Mesos' `StatusUpdateMessage`, which reports the status of a task.
 #[derive(Clone, PartialEq, Message)]
 pub struct TaskUpdateMessage {
     #[prost(bytes = "bytes", tag = "1")]
@@ -95,7 +95,7 @@ pub struct LatestState {
     pub state: Option<i32>,
 }
 
-/// `UpdateOperationStatusMessage`.
+/// Mesos' `UpdateOperationStatusMessage`, which reports the status of an operation.
 #[derive(Clone, PartialEq, Message)]
 pub struct OperationUpdate {
     #[prost(bytes = "bytes", optional, tag = "1")]
@@ -110,14 +110,14 @@ pub struct OperationUpdate {
 
 // ---- To agents ----
 
-/// `MasterSlaveConnection`.
+/// Mesos' `MasterSlaveConnection`, which holds the ping timeout.
 #[derive(Clone, PartialEq, Message)]
 pub struct Connection {
     #[prost(double, required, tag = "1")]
     pub total_ping_timeout_seconds: f64,
 }
 
-/// `SlaveRegisteredMessage`.
+/// Mesos' `SlaveRegisteredMessage`, which accepts a registration.
 #[derive(Clone, PartialEq, Message)]
 pub struct Registered {
     #[prost(message, required, tag = "1")]
@@ -126,7 +126,7 @@ pub struct Registered {
     pub connection: Connection,
 }
 
-/// `SlaveReregisteredMessage`.
+/// Mesos' `SlaveReregisteredMessage`, which accepts a reregistration.
 #[derive(Clone, PartialEq, Message)]
 pub struct Reregistered {
     #[prost(message, required, tag = "1")]
@@ -137,7 +137,7 @@ pub struct Reregistered {
     pub connection: Connection,
 }
 
-/// `ReconcileTasksMessage`.
+/// Mesos' `ReconcileTasksMessage`, which asks for the status of tasks.
 #[derive(Clone, PartialEq, Message)]
 pub struct ReconcileTasks {
     #[prost(message, required, tag = "1")]
@@ -148,14 +148,14 @@ pub struct ReconcileTasks {
     pub framework: Option<FrameworkInfo>,
 }
 
-/// `PingSlaveMessage`.
+/// Mesos' `PingSlaveMessage`, which checks that the agent is alive.
 #[derive(Clone, PartialEq, Message)]
 pub struct Ping {
     #[prost(bool, required, tag = "1")]
     pub connected: bool,
 }
 
-/// `ShutdownMessage`.
+/// Mesos' `ShutdownMessage`, which shuts the agent down.
 #[derive(Clone, PartialEq, Message)]
 pub struct Shutdown {
     #[prost(string, tag = "1")]
@@ -173,7 +173,7 @@ pub struct RunTask {
     pub launch_executor: bool,
 }
 
-/// `RunTaskGroupMessage`.
+/// Mesos' `RunTaskGroupMessage`, which launches a task group.
 #[derive(Clone, PartialEq, Message)]
 pub struct RunTaskGroup {
     #[prost(message, required, tag = "1")]
@@ -186,7 +186,7 @@ pub struct RunTaskGroup {
     pub launch_executor: bool,
 }
 
-/// `ShutdownExecutorMessage`.
+/// Mesos' `ShutdownExecutorMessage`, which shuts an executor down.
 #[derive(Clone, PartialEq, Message)]
 pub struct ShutdownExecutor {
     #[prost(message, required, tag = "1")]
@@ -195,7 +195,7 @@ pub struct ShutdownExecutor {
     pub framework_id: FrameworkId,
 }
 
-/// `ShutdownFrameworkMessage`.
+/// Mesos' `ShutdownFrameworkMessage`, which shuts down a framework's executors.
 #[derive(Clone, PartialEq, Message)]
 pub struct ShutdownFramework {
     #[prost(message, required, tag = "1")]
@@ -211,7 +211,7 @@ pub struct UpdateFramework {
     pub framework: FrameworkInfo,
 }
 
-/// `ApplyOperationMessage`.
+/// Mesos' `ApplyOperationMessage`, which applies an operation to the agent's resources.
 #[derive(Clone, PartialEq, Message)]
 pub struct ApplyOperation {
     #[prost(message, optional, tag = "1")]
@@ -224,14 +224,14 @@ pub struct ApplyOperation {
     pub resource_version: ResourceVersion,
 }
 
-/// `ResourceVersionUUID`.
+/// Mesos' `ResourceVersionUUID`, which identifies a version of the agent's resources.
 #[derive(Clone, PartialEq, Message)]
 pub struct ResourceVersion {
     #[prost(message, required, tag = "2")]
     pub uuid: Uuid,
 }
 
-/// `AcknowledgeOperationStatusMessage`.
+/// Mesos' `AcknowledgeOperationStatusMessage`, which acknowledges an operation's status.
 #[derive(Clone, PartialEq, Message)]
 pub struct AcknowledgeOperation {
     #[prost(message, required, tag = "1")]
@@ -240,7 +240,7 @@ pub struct AcknowledgeOperation {
     pub operation_uuid: Uuid,
 }
 
-/// `DrainSlaveMessage`.
+/// Mesos' `DrainSlaveMessage`, which starts a drain.
 #[derive(Clone, PartialEq, Message)]
 pub struct Drain {
     #[prost(message, required, tag = "1")]

@@ -14,7 +14,7 @@ const NAMED: usize = 5;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Level {
-    /// It must be resolved before the switch.
+    /// The finding must be resolved before the switch.
     Blocker,
     /// Something will behave differently, or needs an action.
     Warning,
@@ -32,7 +32,7 @@ pub struct Finding {
 /// The result of the check.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub struct Assessment {
-    /// The most severe come first.
+    /// The findings, most severe first.
     pub findings: Vec<Finding>,
     /// The flags of `caprock master` that are equivalent to those of the Mesos master.
     pub config: BTreeMap<String, String>,

@@ -4,7 +4,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// `alice:s3cret`
+/// The Base64 encoding of `alice:s3cret`.
 const AUTH: &str = "YWxpY2U6czNjcmV0";
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -37,7 +37,7 @@ fn registry_keys_match_in_all_spellings() {
         let config = format!(r#"{{"auths": {{"{key}": {{"auth": "{AUTH}"}}}}}}"#);
         assert_eq!(found(&config, registry), alice(), "{key}");
         assert_eq!(found(&config, "other.com"), None, "{key}");
-        // A password for one port is not for another.
+        // A password for one port does not apply to another port.
         assert_eq!(found(&config, "h.com:7"), None, "{key}");
     }
 }
@@ -47,11 +47,11 @@ fn all_login_formats_are_parsed() {
     let forms = [
         format!(r#"{{"auths": {{"h": {{"auth": "{AUTH}", "email": "a@b"}}}}}}"#),
         format!(r#"{{"Auths": {{"h": {{"Auth": "{AUTH}"}}}}, "HttpHeaders": {{}}}}"#),
-        // `.dockercfg`
+        // This is the older `.dockercfg` format.
         format!(r#"{{"h": {{"auth": "{AUTH}", "email": ""}}, "detachKeys": "ctrl-z"}}"#),
         r#"{"auths": {"h": {"username": "alice", "password": "s3cret"}}}"#.into(),
         r#"{"auths": {"h": {"auth": "", "username": "alice", "password": "s3cret"}}}"#.into(),
-        // `echo alice:s3cret | base64`, in two lines
+        // This is the output of `echo alice:s3cret | base64`, wrapped over two lines.
         r#"{"auths": {"h": {"auth": "YWxpY2U6\nczNjcmV0Cg=="}}}"#.into(),
         r#"{"auths": {"h": {"auth": "YWxpY2U6czNjcmV0Cg"}}}"#.into(),
         format!("\u{feff}\r\n{{\"auths\": {{\"h\": {{\"auth\": \"{AUTH}\"}}}}}}\r\n"),

@@ -28,7 +28,7 @@ pub struct Endpoint {
     pub server: String,
     pub repository: String,
     pub plaintext: Plaintext,
-    /// It is in `--insecure-registries`, so its certificate is not verified.
+    /// Whether the registry is in `--insecure-registries`, so that its certificate is not verified.
     pub is_insecure: bool,
 }
 

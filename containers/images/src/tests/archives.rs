@@ -136,7 +136,7 @@ async fn shared_layers_of_a_docker_archive_are_resolved_through_links() {
 }
 
 #[tokio::test]
-async fn damaged_archives_are_named() {
+async fn error_names_the_damaged_archives() {
     let dir = Folder::new();
     fs::write(dir.path("broken:1.tar"), "x".repeat(2000)).unwrap();
     fs::write(dir.path("notes.txt"), "nothing").unwrap();

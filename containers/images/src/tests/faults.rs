@@ -98,7 +98,7 @@ async fn pull_fails_after_repeated_disconnects() {
     let error = given.pull(&name).await.unwrap_err().to_string();
     assert!(error.contains("layer 1 of 1"), "{error}");
     given.until_nothing_is_left().await;
-    // The next one works.
+    // The next pull succeeds.
     change(&registry, &image, |answer, _| answer);
     given.pull(&name).await.unwrap();
 }
@@ -111,8 +111,8 @@ async fn stalled_pull_times_out() {
         then: Then::Stall(100_000),
         ..answer
     });
-    let impatient = |settings: &mut Settings| settings.stall_timeout = Duration::from_secs(1);
-    let given = Given::with(impatient);
+    let short_timeout = |settings: &mut Settings| settings.stall_timeout = Duration::from_secs(1);
+    let given = Given::with(short_timeout);
     let error = given.pull(&name).await.unwrap_err().to_string();
     assert!(
         error.contains("no data received from the registry for 1 s"),
@@ -234,7 +234,7 @@ async fn pull_continues_without_waiters() {
 }
 
 #[tokio::test]
-async fn a_full_disk_is_named_and_nothing_stays_on_it() {
+async fn full_disk_is_reported_and_leaves_no_partial_files() {
     let disk = SmallDisk::new(2).unwrap();
     let (_registry, name) = start(&large());
     let mut settings = Settings::new(disk.path().join("images"));

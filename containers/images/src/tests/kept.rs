@@ -121,7 +121,7 @@ async fn incomplete_layers_are_pulled_again() {
 
 /// A held image stays complete during a hundred concurrent pulls and collections.
 #[tokio::test(flavor = "multi_thread")]
-async fn pulls_and_collections_at_the_same_time() {
+async fn held_image_survives_concurrent_pulls_and_collections() {
     let registry = TestRegistry::start(Access::Everybody);
     let names: Vec<String> = (0..IMAGES)
         .map(|n| {
@@ -171,7 +171,7 @@ async fn image_released_during_a_collection_is_not_deleted_by_it() {
 }
 
 #[tokio::test]
-async fn directories_that_forbid_changes_are_deleted_too() {
+async fn read_only_directories_are_deleted() {
     let registry = TestRegistry::start(Access::Everybody);
     let files = Files::default().dir("d", 0o555).dir("d/e", 0o500);
     let closed = TestImage::default().layer(files.file("d/e/f", b""), Packing::Gzip);

@@ -51,7 +51,7 @@ impl DockerRegistry {
             },
             "auth": {"htpasswd": {"realm": "test", "path": path("htpasswd")}},
         });
-        // JSON is YAML, too.
+        // The registry reads YAML, of which JSON is a subset.
         fs::write(path("config.yml"), config.to_string()).unwrap();
         let mut process = Command::new("docker-registry")
             .arg("serve")
@@ -89,7 +89,8 @@ impl Drop for DockerRegistry {
     }
 }
 
-/// A program, a layer that deletes and replaces, and one that hides a directory.
+/// Builds three layers: one with a program, one that deletes and replaces files, and one that hides
+/// a directory.
 const BUILD: &str = "
     rootless=; [ $(id -u) = 0 ] || rootless=--rootless
     umoci init --layout oci
@@ -138,7 +139,7 @@ async fn image_from_a_real_registry_mounts_as_an_overlay() {
     assert_eq!(pulled.layers.len(), 2);
     let entrypoint = pulled.config.entrypoint().as_deref();
     assert_eq!(entrypoint, Some(&["/bin/sh".to_owned()][..]));
-    // The same layers, however they were packed.
+    // Every compression format must yield the same layers.
     for tag in ["docker", "zstd"] {
         let same = given.pull(&format!("{name}:{tag}")).await.unwrap();
         assert_eq!(same.layers, pulled.layers, "{tag}");

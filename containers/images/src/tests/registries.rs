@@ -43,7 +43,7 @@ async fn an_image_is_pulled_once_and_kept() {
     );
     assert_eq!(registry.requests().len(), asked);
 
-    // The next process finds it, too.
+    // A restarted agent also finds the image.
     let Given { dir, images } = given;
     drop((images, first, again));
     let images = open_again(dir.path()).await;
@@ -86,7 +86,7 @@ async fn concurrent_pulls_share_downloads() {
     let requests = registry.requests();
     let manifests = requests.iter().filter(|r| r.path.contains("/manifests/"));
     assert_eq!(manifests.count(), 2);
-    // Two configurations and three layers.
+    // Two configurations and three layers are fetched.
     assert_eq!(blobs(&requests), 5);
 }
 
@@ -144,7 +144,7 @@ async fn password_logins_come_from_the_pull_secret_or_the_agent() {
     assert!(error.contains("denies 'alice' access to 'a/b'"), "{error}");
     assert!(!error.contains("wrong"), "{error}");
 
-    // The secret of a task comes before the configuration of the agent.
+    // A task's pull secret takes precedence over the agent's configuration.
     let with_secret = Request {
         pull_secret: Some(login(&registry, SECRET).into_bytes()),
         ..Request::new(&name)

@@ -14,7 +14,7 @@ use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, Sign
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unverified {
     None,
-    /// Those on this machine, but not a remote token server that they name.
+    /// Servers on this machine, but not a remote token server that they refer to.
     Loopback,
     All,
 }

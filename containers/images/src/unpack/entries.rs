@@ -26,7 +26,7 @@ pub struct Entry {
     pub mode: u32,
     pub owner: u32,
     pub group: u32,
-    /// Seconds since 1970.
+    /// The modification time, in seconds since 1970.
     pub modified: i64,
     pub device: (u32, u32),
     /// Extended attributes.

@@ -30,7 +30,8 @@ impl Given {
         self.around.path().join("layer").join(name)
     }
 
-    /// Names go into the header as they are: the library would refuse the bad ones.
+    /// Adds an entry. The name is written to the header directly, because the library rejects
+    /// malicious names.
     fn add(mut self, kind: EntryType, name: &str, link: &str, content: &str) -> Self {
         let mut header = Header::new_gnu();
         header.set_entry_type(kind);
@@ -197,7 +198,7 @@ fn nothing_is_written_outside_of_the_layer() {
             "",
         ),
         Given::new().file(".wh...", ""),
-        // Hard links through a link that leads out.
+        // Hard links must not be created through a symbolic link that leaves the layer.
         Given::new()
             .link("out", "..")
             .add(EntryType::Link, "hard", "out/victim", ""),
@@ -219,7 +220,7 @@ fn links_resolve_as_in_a_container() {
         .file("lib/x", "c")
         .link("up", outside)
         .file("up/victim", "d")
-        // Replaces the link, and does not write through it.
+        // A file replaces the link instead of being written through it.
         .link("victim2", "../victim")
         .file("victim2", "e")
         .link("folder", "..")

@@ -9,9 +9,9 @@ use super::support::{Fixture, docker, named};
 const GOOD: &str = r#"echo '{"cniVersion":"1.0.0","ips":[{"address":"10.0.0.2/8"}]}'"#;
 
 #[test]
-fn a_faulty_plugin_is_named_and_leaves_nothing() {
+fn faulty_plugin_is_named_in_the_error_and_leaves_nothing_behind() {
     on_own_host(
-        "faults::a_faulty_plugin_is_named_and_leaves_nothing",
+        "faults::faulty_plugin_is_named_in_the_error_and_leaves_nothing_behind",
         async {
             let fixture =
                 Fixture::with(|settings| settings.plugin_timeout = Duration::from_secs(2));
@@ -191,7 +191,7 @@ fn failed_detach_is_retried_a_limited_number_of_times() {
                 "a.conf",
                 r#"{"name":"a","cniVersion":"1.0.0","type":"fake"}"#,
             );
-            // The last attempt is the one that succeeds, or the third.
+            // Detaching is retried until it succeeds, for at most three attempts.
             for (failures, attempts) in [(1, 2), (9, 3)] {
                 let log_path = log.display();
                 fixture.install(

@@ -19,36 +19,34 @@ fn hosts(attached: &Attached) -> String {
 }
 
 #[test]
-fn a_mapped_port_leads_into_a_bridged_container() {
-    on_own_host(
-        "plugins::a_mapped_port_leads_into_a_bridged_container",
-        async {
-            let fixture = Fixture::new();
-            let problems = fixture.networks.problems();
-            assert!(problems.is_empty(), "{problems:?}");
-            // The first one makes the bridge and the chains that all share.
-            let request = docker("BRIDGE", &[("publish", "31080:8080")], "");
-            fixture.networks.attach("first", &request).await.unwrap();
-            fixture.networks.detach("first").await;
-            let before = fixture.traces();
+fn mapped_port_reaches_a_bridged_container() {
+    on_own_host("plugins::mapped_port_reaches_a_bridged_container", async {
+        let fixture = Fixture::new();
+        let problems = fixture.networks.problems();
+        assert!(problems.is_empty(), "{problems:?}");
+        // The first container creates the bridge and the iptables chains that all containers
+        // share.
+        let request = docker("BRIDGE", &[("publish", "31080:8080")], "");
+        fixture.networks.attach("first", &request).await.unwrap();
+        fixture.networks.detach("first").await;
+        let before = fixture.traces();
 
-            let attached = fixture.networks.attach("c1", &request).await.unwrap();
-            let namespace = attached.namespace.clone().unwrap();
-            let _server = listen(&namespace, 8080);
-            assert!(connects(address(&attached, 0), 8080));
-            assert!(connects("127.0.0.1", 31080));
-            assert!(!connects("127.0.0.1", 31081));
-            let mapping = &attached.networks[0].port_mappings[0];
-            assert_eq!((mapping.host_port, mapping.container_port), (31080, 8080));
-            assert_eq!(attached.hostname, "c1");
-            let line = format!("{}\tc1\n", address(&attached, 0));
-            assert!(hosts(&attached).contains(&line));
-            assert_ne!(fixture.traces(), before);
+        let attached = fixture.networks.attach("c1", &request).await.unwrap();
+        let namespace = attached.namespace.clone().unwrap();
+        let _server = listen(&namespace, 8080);
+        assert!(connects(address(&attached, 0), 8080));
+        assert!(connects("127.0.0.1", 31080));
+        assert!(!connects("127.0.0.1", 31081));
+        let mapping = &attached.networks[0].port_mappings[0];
+        assert_eq!((mapping.host_port, mapping.container_port), (31080, 8080));
+        assert_eq!(attached.hostname, "c1");
+        let line = format!("{}\tc1\n", address(&attached, 0));
+        assert!(hosts(&attached).contains(&line));
+        assert_ne!(fixture.traces(), before);
 
-            fixture.networks.detach("c1").await;
-            assert_eq!(fixture.traces(), before);
-        },
-    );
+        fixture.networks.detach("c1").await;
+        assert_eq!(fixture.traces(), before);
+    });
 }
 
 #[test]
@@ -185,7 +183,7 @@ fn leftovers_of_a_crash_or_reboot_are_collected() {
 
             // A reboot ends all namespaces; the files on disk stay.
             run("umount", &[kept.namespace.unwrap().to_str().unwrap()]);
-            // The kernel takes the links of a namespace down a moment later.
+            // The kernel removes a namespace's interfaces asynchronously.
             let links = || run("ip", &["-o", "link"]);
             until(links, |links| !links.contains("veth")).await;
             fixture.restart();

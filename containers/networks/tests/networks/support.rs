@@ -30,7 +30,7 @@ impl Fixture {
 
     pub fn with(change: impl FnOnce(&mut Settings)) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        // The child process that makes namespaces is a test of this program.
+        // This test binary also serves as the child process that creates namespaces.
         let program = std::env::current_exe().unwrap();
         let arguments = ["--exact", "namespaces_are_files", "--nocapture"];
         let mut command: Vec<OsString> = vec![program.into()];
@@ -62,7 +62,7 @@ impl Fixture {
         fs::write(self.dir.path().join("config").join(file), text).unwrap();
     }
 
-    /// A plugin that is a shell script.
+    /// Installs a shell script as a plugin.
     pub fn install(&self, name: &str, script: &str) {
         let path = self.dir.path().join("plugins").join(name);
         fs::write(&path, format!("#!/bin/sh\n{script}\n")).unwrap();
@@ -138,7 +138,7 @@ pub fn request(json: &str) -> Request {
     Request::of(&ContainerInfo::from_json(json.as_bytes()).unwrap()).unwrap()
 }
 
-/// A container in networks with these names.
+/// Builds the request of a container in the networks with these names.
 pub fn named(names: &[&str]) -> Request {
     let infos: Vec<String> = names
         .iter()

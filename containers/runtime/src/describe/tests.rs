@@ -94,7 +94,7 @@ fn mesos_container_takes_its_defaults_from_the_image() {
 }
 
 #[test]
-fn no_image_leaves_the_sandbox_where_it_is() {
+fn sandbox_keeps_its_host_path_without_an_image() {
     let info =
         r#"{"type":"MESOS","hostname":"web","tty_info":{"window_size":{"rows":24,"columns":80}}}"#;
     let mut resolved = resolved();
@@ -181,7 +181,7 @@ fn no_option_is_ignored() {
 }
 
 #[test]
-fn the_documentation_has_the_same_table() {
+fn documented_option_table_matches_the_code() {
     let page = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/guides/containers.md");
     let page = std::fs::read_to_string(page).unwrap();
     let table = table();
@@ -276,7 +276,7 @@ fn gpus_option_selects_devices_and_driver_capabilities() {
 }
 
 #[test]
-fn bad_values_are_named() {
+fn error_names_the_invalid_value() {
     for (key, value) in [
         ("ulimit", "nofile=3:2"),
         ("ulimit", "files=3"),
@@ -454,7 +454,7 @@ fn volumes_do_not_hide_each_other() {
 proptest::proptest! {
     /// Every value is either accepted or rejected with a reason.
     #[test]
-    fn any_value_is_taken_or_refused(
+    fn any_value_is_accepted_or_rejected_with_a_reason(
         index in 0..OPTIONS.len(),
         value in "[a-z0-9:=/,.%\\- ]{0,24}",
     ) {

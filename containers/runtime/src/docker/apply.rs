@@ -251,7 +251,7 @@ fn log_option(text: &str, log: &mut LogOptions) -> Result<(), ValueError> {
                 ));
             }
         },
-        // The others configure Docker's file format or remote drivers.
+        // The other log options configure Docker's file format or remote drivers, and are ignored.
         _ => {}
     }
     Ok(())
@@ -262,7 +262,7 @@ fn log_option(text: &str, log: &mut LogOptions) -> Result<(), ValueError> {
 fn gpus(text: &str, container: &mut Container) -> Result<(), ValueError> {
     const CAPABILITIES: &str = "NVIDIA_DRIVER_CAPABILITIES";
     let (mut devices, mut capabilities) = (Vec::new(), Vec::new());
-    // The list that a field without a name continues.
+    // A field without a name continues the list that this variable names.
     let mut list = "";
     for field in text.trim_matches('\'').split(',').map(str::trim) {
         let bare = field.trim_matches('"');
@@ -313,7 +313,7 @@ fn counted(text: &str) -> Result<String, ValueError> {
     })
 }
 
-/// `SOURCE[:TARGET][:rwm]`
+/// Parses `SOURCE[:TARGET][:rwm]`.
 fn device(text: &str) -> Result<Device, ValueError> {
     let parts: Vec<&str> = text.split(':').collect();
     let is_access = |part: &str| !part.is_empty() && part.chars().all(|one| "rwm".contains(one));
@@ -334,7 +334,7 @@ fn device(text: &str) -> Result<Device, ValueError> {
     })
 }
 
-/// `c 10:229 rwm`, with `*` for any number.
+/// Parses a device rule such as `c 10:229 rwm`, in which `*` matches any number.
 fn device_rule(text: &str) -> Result<LinuxDeviceCgroup, ValueError> {
     let failed = || ValueError::invalid(text, "a rule such as 'c 10:229 rwm'");
     let fields: Vec<&str> = text.split_whitespace().collect();
@@ -359,7 +359,7 @@ fn device_rule(text: &str) -> Result<LinuxDeviceCgroup, ValueError> {
     Ok(rule)
 }
 
-/// The option counts memory and swap together.
+/// Applies `memory-swap`, which counts memory and swap together.
 fn swap(text: &str, memory_bytes: Option<u64>) -> Result<Option<u64>, ValueError> {
     // -1 and 0 leave swap unlimited.
     let both = if text == "-1" {
@@ -381,7 +381,7 @@ fn swap(text: &str, memory_bytes: Option<u64>) -> Result<Option<u64>, ValueError
         })
 }
 
-/// `/run:size=64m,mode=1777`
+/// Parses a tmpfs mount such as `/run:size=64m,mode=1777`.
 fn tmpfs(text: &str) -> Result<Mount, ValueError> {
     let (target, options) = text.split_once(':').unwrap_or((text, ""));
     if !target.starts_with('/') {
@@ -410,7 +410,7 @@ fn tmpfs(text: &str) -> Result<Mount, ValueError> {
     })
 }
 
-/// `nofile=1024:2048`, soft and hard; -1 is no limit.
+/// Parses a soft and a hard limit, such as `nofile=1024:2048`. -1 means no limit.
 fn ulimit(text: &str) -> Result<PosixRlimit, ValueError> {
     let (name, limits) = values::pair(text)?;
     let (soft, hard) = limits.split_once(':').unwrap_or((&limits, &limits));
@@ -456,7 +456,7 @@ fn security(text: &str, container: &mut Container) -> Result<(), ValueError> {
     Ok(())
 }
 
-/// `disable`, or one part of `user:role:type:level`.
+/// Applies an SELinux label option: `disable`, or one part of `user:role:type:level`.
 fn selinux(value: &str, container: &mut Container) -> Result<(), ValueError> {
     const DEFAULT: &str = "system_u:system_r:container_t:s0";
     if value == "disable" {

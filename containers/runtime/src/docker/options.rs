@@ -3,7 +3,7 @@
 
 use Handling::{Network, OnlyOff, Refused, Supported, Volume};
 
-/// One option.
+/// An option of `docker run` and its handling.
 #[derive(Debug)]
 pub struct Known {
     /// The name in Docker's manual, without dashes.

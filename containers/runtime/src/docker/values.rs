@@ -49,7 +49,7 @@ pub fn pair(text: &str) -> Result<(String, String), ValueError> {
     }
 }
 
-/// `SIGQUIT`, `quit` or `3`.
+/// Parses a signal such as `SIGQUIT`, `quit` or `3`.
 pub fn signal(text: &str) -> Result<i32, ValueError> {
     let upper = text.trim().to_ascii_uppercase();
     let name = upper.strip_prefix("SIG").unwrap_or(&upper);

@@ -16,7 +16,7 @@ pub(super) enum Mounted {
     Tmpfs(Mount),
 }
 
-/// `SOURCE:TARGET[:OPTIONS]`
+/// Parses `SOURCE:TARGET[:OPTIONS]`.
 pub(super) fn volume(text: &str, driver: Option<&str>) -> Result<Volume, ValueError> {
     let parts: Vec<&str> = text.trim().split(':').collect();
     let (source, target, options) = match parts[..] {
@@ -36,7 +36,7 @@ pub(super) fn volume(text: &str, driver: Option<&str>) -> Result<Volume, ValueEr
         match option {
             "ro" | "readonly" => volume.set_mode(Mode::Ro),
             "nocopy" => begin_empty(&mut volume),
-            // The others are for SELinux and for macOS.
+            // These options are defaults, or apply only to SELinux or macOS.
             "" | "rw" | "z" | "Z" | "cached" | "consistent" | "delegated" => {}
             other => propagate(&mut volume, other)?,
         }
@@ -44,7 +44,7 @@ pub(super) fn volume(text: &str, driver: Option<&str>) -> Result<Volume, ValueEr
     Ok(volume)
 }
 
-/// `type=bind,source=/srv,target=/data,readonly`
+/// Parses a mount such as `type=bind,source=/srv,target=/data,readonly`.
 pub(super) fn mount(text: &str, driver: Option<&str>) -> Result<Mounted, ValueError> {
     let (mut kind, mut source, mut target) = ("volume", "", "");
     let (mut is_read_only, mut propagation, mut driver) = (false, None, driver);

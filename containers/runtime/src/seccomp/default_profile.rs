@@ -7,7 +7,7 @@ use oci_spec::runtime::{Arch, LinuxSeccompAction, LinuxSeccompArgBuilder, LinuxS
 
 use super::{ArchMap, Condition, Profile, Rule, Target};
 
-/// For every container.
+/// The system calls that every container may use.
 const ALWAYS: &str = "
 accept accept4 access adjtimex alarm bind brk cachestat capget capset chdir chmod chown chown32
 clock_adjtime clock_adjtime64 clock_getres clock_getres_time64 clock_gettime clock_gettime64
@@ -50,7 +50,7 @@ timerfd_gettime64 timerfd_settime timerfd_settime64 times tkill truncate truncat
 umask uname unlink unlinkat uretprobe utime utimensat utimensat_time64 utimes vfork vmsplice wait4
 waitid waitpid write writev";
 
-/// For containers with the capability.
+/// The system calls that each capability additionally allows.
 const BY_CAPABILITY: [(&str, &str); 13] = [
     ("DAC_READ_SEARCH", "open_by_handle_at"),
     (
@@ -81,13 +81,13 @@ const BY_CAPABILITY: [(&str, &str); 13] = [
     ("BPF", "bpf"),
 ];
 
-/// Refused with any capability.
+/// The system calls that are denied regardless of capabilities.
 const NEVER: &str = "
 add_key io_uring_enter io_uring_register io_uring_setup kexec_file_load kexec_load keyctl
 migrate_pages move_pages nfsservctl pivot_root request_key swapoff swapon _sysctl sysfs uselib
 userfaultfd ustat vm86 vm86old";
 
-/// For programs of the machine.
+/// The system calls that are allowed on specific architectures.
 const BY_ARCH: [(&[&str], &str); 6] = [
     (&["ppc64le"], "swapcontext sync_file_range2"),
     (
@@ -115,7 +115,8 @@ const ARCHITECTURES: [(Arch, &[Arch]); 6] = [
     (Arch::ScmpArchLoongarch64, &[]),
 ];
 
-/// Values of `personality`: Linux, with 32 bits, and with UNAME26; the last one only asks.
+/// The allowed arguments of `personality`: Linux, its 32-bit and UNAME26 variants, and the value
+/// that only queries the setting.
 const PERSONALITIES: [u64; 5] = [0, 8, 0x20000, 0x20008, 0xffff_ffff];
 /// AF_ALG exposes the kernel's cryptography code, and AF_VSOCK reaches the hypervisor.
 const REFUSED_FAMILIES: [u64; 2] = [38, 40];
@@ -129,7 +130,7 @@ const ENOSYS: u32 = 38;
 
 pub(super) fn profile(target: &Target<'_>) -> Profile {
     let mut rules = vec![allow(ALWAYS)];
-    // Older kernels could be tricked out of the filter by a tracer.
+    // On older kernels, a tracer could bypass the filter.
     rules.push(Rule {
         includes: Some(Condition {
             min_kernel: Some("4.8".into()),
@@ -196,7 +197,7 @@ fn clone_without_namespaces() -> [Rule; 3] {
             }),
             ..clone(0)
         },
-        // There the flags are the second argument.
+        // On this architecture, the flags are the second argument.
         Rule {
             includes: Some(on(S390)),
             excludes: Some(admin.clone()),
@@ -251,7 +252,8 @@ fn allow(names: &str) -> Rule {
     }
 }
 
-/// Allowed if an argument compares so with the value. A masked one must be zero.
+/// Builds a rule that allows a call if an argument passes this comparison. A masked argument must
+/// be zero.
 fn when(name: &str, index: usize, value: u64, operator: LinuxSeccompOperator) -> Rule {
     let mut arg = LinuxSeccompArgBuilder::default()
         .index(index)

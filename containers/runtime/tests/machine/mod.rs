@@ -40,7 +40,7 @@ impl Machine {
         let dir = tempfile::tempdir().unwrap();
         fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o755)).unwrap();
         let state = dir.path().join("state");
-        // script/test installs both.
+        // script/test installs both runtimes.
         let runtime = Runtime::find(Some(Path::new(runtime)), state).unwrap();
         let layer = dir.path().join("layer");
         for part in ["bin", "etc", "tmp", "proc", "sys", "dev"] {
@@ -176,7 +176,7 @@ pub enum Ended {
 }
 
 impl Running {
-    /// Waits for the end, and checks that nothing is left.
+    /// Waits for the container to exit, and checks that it leaves nothing behind.
     pub fn wait(self) -> Ended {
         let ended = wait_for(self.pid.as_raw_pid().try_into().unwrap());
         self.bundle.delete().unwrap();

@@ -15,6 +15,7 @@ use crate::config::Recover;
 use crate::drain::Drain;
 use crate::effect::Effect;
 use crate::input::{Limitation, TimerKey};
+use crate::log_line::LogLine;
 use crate::view::{ExecutorKind, ExecutorState, Phase};
 
 type Probes = BTreeMap<ContainerId, ContainerProbe>;
@@ -32,11 +33,10 @@ impl Agent {
         };
         if let Some(first) = loaded.damaged.first() {
             self.counters.recovery_errors = loaded.damaged.len() as u64;
-            let text = format!("the checkpoints are damaged: {first}");
             if self.config.strict {
-                return self.give_up(text);
+                return self.give_up(format!("the checkpoints are damaged: {first}"));
             }
-            self.warn(text);
+            self.log(LogLine::warn("the checkpoints are damaged").detail(first));
         }
         self.fence = loaded.fence;
         match Resources::from_protos(&self.config.info.resources) {
@@ -51,9 +51,12 @@ impl Agent {
             match checked {
                 Err(difference) if !rebooted => return self.give_up(difference.to_string()),
                 Err(difference) => {
-                    self.warn(format!(
-                        "starting as a new agent after a reboot: {difference}"
-                    ));
+                    self.log(
+                        LogLine::warn(
+                            "configuration changed after a reboot; starting as a new agent",
+                        )
+                        .detail(difference),
+                    );
                     self.take_over(loaded);
                     self.wipe();
                     return self.start_fresh();
@@ -120,7 +123,7 @@ impl Agent {
         for update in loaded.updates {
             self.restore_update(update);
         }
-        self.renew_lost_ends();
+        self.recreate_terminal_updates();
         for finished in loaded.finished {
             self.finished.restore(finished);
         }
@@ -166,12 +169,13 @@ impl Agent {
 
     /// Recreates terminal updates whose records were corrupt. A terminal task is kept until it is
     /// acknowledged, and its framework would otherwise wait forever.
-    fn renew_lost_ends(&mut self) {
+    fn recreate_terminal_updates(&mut self) {
         let mut lost = Vec::new();
         for (framework, found) in &self.frameworks {
             for executor in found.executors.values() {
                 let over = executor.tasks.iter().filter(|(_, task)| task.is_terminal());
-                let untold = over.filter(|(id, _)| !self.has_told_end(framework, id));
+                let untold =
+                    over.filter(|(id, _)| !self.has_pending_terminal_update(framework, id));
                 for (_, task) in untold {
                     let end = task.statuses.last().cloned();
                     let end = end.filter(|status| is_terminal(status.state()));
@@ -255,7 +259,7 @@ impl Agent {
             return;
         };
         match (found.state, found.kind) {
-            (ExecutorState::Terminated, _) => self.remove_executor_if_over(framework, executor),
+            (ExecutorState::Terminated, _) => self.remove_executor_if_done(framework, executor),
             (_, ExecutorKind::Custom) => self.resume_custom(framework, executor, probes),
             (_, ExecutorKind::Command) => {
                 let task = found.tasks.keys().next().cloned();
@@ -380,7 +384,7 @@ impl Agent {
             return;
         };
         if found.state == ExecutorState::Terminated {
-            return self.remove_executor_if_over(framework, executor);
+            return self.remove_executor_if_done(framework, executor);
         }
         let orphans = orphans_of(owner, found);
         let container = found.container.clone();
@@ -420,7 +424,7 @@ impl Agent {
             // This executor has no process whose exit would release its sandbox.
             self.emit(Effect::CollectSandbox(container));
         }
-        self.remove_executor_if_over(framework, executor);
+        self.remove_executor_if_done(framework, executor);
     }
 
     fn set_owner(

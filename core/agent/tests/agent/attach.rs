@@ -261,7 +261,7 @@ fn digest_suffices_unless_the_leader_requests_a_full_report() {
     assert_eq!(attaches(&rig.advance(2_000)).len(), 1, "said again in full");
     rig.answer_attach(link);
     let metrics = rig.agent.view().metrics;
-    // The first of the two was the registration.
+    // One of the two full reports was the initial registration.
     assert_eq!(metrics["agent/attached_in_full"], 2.0);
     let (link, _) = next_leader(&mut rig, 0);
     rig.answer_attach(link);
@@ -274,7 +274,7 @@ fn digest_suffices_unless_the_leader_requests_a_full_report() {
 }
 
 #[test]
-fn an_agent_waits_for_its_turn() {
+fn agent_waits_for_the_attach_delay() {
     let mut rig = AgentRig::attached();
     let (_, effects) = next_leader(&mut rig, 700);
     assert!(to_masters(&effects).is_empty());

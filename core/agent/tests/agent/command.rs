@@ -141,25 +141,25 @@ fn grace_period_of_the_kill_call_overrides_that_of_the_task() {
     let policy = KillPolicy {
         grace_period: Some(grace),
     };
-    let patient = || TaskInfo {
+    let task_with_grace = || TaskInfo {
         kill_policy: Some(policy),
         ..task("t")
     };
     let mut rig = AgentRig::attached();
-    rig.run(patient());
+    rig.run(task_with_grace());
     rig.kill("t", None);
     assert_eq!(signals(&rig.advance(1000)).len(), 1);
 
     let mut rig = AgentRig::attached();
-    rig.run(patient());
+    rig.run(task_with_grace());
     rig.kill("t", Some(5000));
     assert_eq!(signals(&rig.advance(4999)).len(), 0);
-    // A second call may shorten what remains, and not lengthen it.
+    // A second KILL may shorten the remaining grace period, but not extend it.
     rig.kill("t", Some(9000));
     assert_eq!(signals(&rig.advance(1)).len(), 1);
 
     let mut rig = AgentRig::attached();
-    rig.run(patient());
+    rig.run(task_with_grace());
     rig.kill("t", Some(5000));
     rig.advance(1000);
     rig.kill("t", Some(1500));

@@ -32,7 +32,7 @@ enum Move {
 }
 
 const TASKS: usize = 5;
-/// This launch is that of a group of two, under the default executor.
+/// The number of the launch that starts a group of two tasks under the default executor.
 const GROUP: usize = 5;
 
 fn moves() -> impl Strategy<Value = Vec<Move>> {
@@ -67,14 +67,14 @@ fn info(at: usize) -> TaskInfo {
 
 struct World {
     rig: AgentRig,
-    /// Containers whose launch was asked for, and whether their process runs.
+    /// The containers whose launch was requested, and whether each one's process is running.
     containers: BTreeMap<ContainerId, bool>,
     launched_tasks: BTreeSet<String>,
     delivered: BTreeSet<String>,
     in_flight: BTreeMap<String, Bytes>,
     told: BTreeMap<Bytes, (String, TaskState)>,
     sent: Vec<StatusUpdate>,
-    /// Tasks whose end was acknowledged.
+    /// Tasks whose terminal update was acknowledged.
     acknowledged: BTreeSet<String>,
     connection: u64,
     subscribed: bool,
@@ -213,7 +213,7 @@ impl World {
     }
 
     fn launch(&mut self, at: usize) -> Effects {
-        // The leader charges an executor that it does not know of.
+        // The leader allocates resources to an executor only if it does not know it yet.
         let name = if at == GROUP { "pod" } else { "e" };
         let view = self.rig.agent.view();
         let mut executors = view.frameworks.iter().flat_map(|found| &found.executors);

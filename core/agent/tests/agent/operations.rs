@@ -154,7 +154,7 @@ fn repeated_order_is_applied_once() {
     assert_eq!(total.reserved_to("eng").cpus().to_f64(), 1.0);
 }
 
-/// An agent with a disk.
+/// Creates an agent that has disk resources.
 fn rig_with_disk() -> AgentRig {
     let mut config = config();
     let total = Resources::parse("cpus:8;mem:4096;disk:64", "*").unwrap();

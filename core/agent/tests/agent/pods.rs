@@ -1,4 +1,4 @@
-//! Groups under the default executor.
+//! Tests for task groups under the default executor.
 
 use caprock_model::ContainerId;
 use caprock_proto::caprock::session::from_agent;

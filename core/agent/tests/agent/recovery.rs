@@ -1,4 +1,4 @@
-//! Restarts of the agent.
+//! Tests for agent restarts.
 
 use caprock_proto::caprock::session::{Launch, Reconcile, TaskReference, order};
 use caprock_proto::mesos::v1::executor::event;
@@ -180,7 +180,7 @@ fn executors_of_frameworks_without_checkpoint_are_destroyed() {
 }
 
 #[test]
-fn after_a_reboot_everything_is_dead() {
+fn tasks_fail_after_a_reboot() {
     let mut rig = AgentRig::attached();
     rig.run(task("t"));
     let containers = rig.stored().iter().map(alive).collect();

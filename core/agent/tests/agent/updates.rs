@@ -1,4 +1,4 @@
-//! Streams of status updates: one in flight, retried, in order.
+//! Tests that status updates are sent in order, one at a time, and are retried.
 
 use bytes::Bytes;
 use caprock_proto::caprock::session::{Acknowledge, UpdateFramework, order};

@@ -148,7 +148,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
     #[test]
-    fn share_guarantee_and_no_envy(cluster in any_cluster()) {
+    fn allocation_meets_the_share_guarantee_and_is_envy_free(cluster in any_cluster()) {
         fair(&cluster)?;
     }
 }

@@ -183,7 +183,7 @@ proptest! {
     }
 
     #[test]
-    fn every_turn_is_accounted_for(world in any_world()) {
+    fn tallies_account_for_every_agent(world in any_world()) {
         let allocation = world.run_with(&world.refused);
         for tally in allocation.tallies.values() {
             let refused: u32 = tally.reasons().map(|(_, agents)| agents).sum();

@@ -169,7 +169,7 @@ fn a_guaranteed_role_gets_the_rest_of_the_agent_too() {
 }
 
 #[test]
-fn guarantees_of_others_stay_free() {
+fn headroom_for_other_roles_stays_free() {
     // Both roles lack two CPUs, so anything beyond four is available to any role.
     let frameworks = [("q", "f1"), ("p", "f2"), ("r", "f3")];
     let mut world = World::new(1, "cpus:5;mem:96", &frameworks);
@@ -225,7 +225,7 @@ fn revocable_resources_are_exempt_from_quota() {
 
 #[test]
 fn grants_from_both_passes_are_merged() {
-    // The second framework's reserved part comes with its turn in the second pass.
+    // The second framework receives its reserved resources in the second pass.
     let mut world = World::new(1, "cpus:4;cpus(q):2", &[("q", "f1"), ("r", "f2")]);
     world.quota("q", "cpus:3", &[("cpus", 5)]);
     world.charge_reservations();

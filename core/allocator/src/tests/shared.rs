@@ -83,7 +83,7 @@ impl Restrictions for Holders {
 }
 
 #[test]
-fn several_copies_count_once() {
+fn copies_of_a_shared_volume_count_once() {
     let share_after = |holder| {
         let mut world = world();
         world.agents[0].available = world.agents[0].available.shared();

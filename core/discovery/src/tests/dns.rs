@@ -127,7 +127,7 @@ fn names_resolve_as_in_mesos_dns() {
         ("_leader._tcp.mesos.", SRV, "0 1 5050 10-0-1-2.addr.mesos."),
         ("slave.mesos.", A, "10.0.0.1, 10.0.0.2, 10.0.0.4"),
         ("mesos.", RecordType::NS, "ns1.mesos."),
-        // These names exist without such records.
+        // These names exist, but have no records of the requested type.
         ("my_db.jobs.caprock.", A, ""),
         ("_my-db._tcp.jobs.caprock.", SRV, ""),
         ("pod.marathon.mesos.", AAAA, ""),

@@ -9,7 +9,7 @@ const TOP: f64 = 60.0;
 const WIDTH: f64 = 640.0;
 const HEIGHT: f64 = 300.0;
 const COLOURS: [&str; 4] = ["#1b6ca8", "#2a9d3f", "#c4372b", "#8e44ad"];
-/// One minute, one hour, one day, ten days: the axis is logarithmic.
+/// The tick marks of the logarithmic time axis, with their labels.
 const MARKS: [(f64, &str); 5] = [
     (1.0, "1 min"),
     (10.0, "10 min"),
@@ -60,7 +60,7 @@ pub fn svg(lines: &[Line]) -> String {
     for (place, (line, colour)) in lines.iter().zip(COLOURS).enumerate() {
         let count = line.waits.len();
         let mut path = String::new();
-        // Every hundredth job is enough for a line.
+        // Plotting every hundredth job gives a smooth enough line.
         for job in (0..count).step_by(count.div_ceil(100)).chain([count - 1]) {
             let command = if path.is_empty() { 'M' } else { 'L' };
             let (x, y) = (across(line.waits[job]), up((job + 1) as f64 / count as f64));

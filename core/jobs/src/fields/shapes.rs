@@ -7,7 +7,7 @@ use std::marker::PhantomData;
 use serde::de::value::{MapAccessDeserializer, SeqAccessDeserializer};
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 
-/// Deserializes a string for which no value means the empty string.
+/// Deserializes a string, and treats a missing value as the empty string.
 pub(crate) fn text<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
     Option::deserialize(deserializer).map(Option::unwrap_or_default)
 }
@@ -53,7 +53,7 @@ fn shell_word(word: &str) -> String {
     }
 }
 
-/// Deserializes a list, for which a single string or map may stand.
+/// Deserializes a list, and accepts a single string or map as a list of one.
 pub(crate) fn one_or_many<'de, D, T>(deserializer: D) -> Result<Vec<T>, D::Error>
 where
     D: Deserializer<'de>,

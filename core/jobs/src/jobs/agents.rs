@@ -13,7 +13,7 @@ use crate::constraint::Constraints;
 use crate::job::{Index, Job, JobId, Live, Outcome, Phase};
 use crate::record::Key;
 
-/// The defaults of `lost_after`.
+/// The default values of `lost_after`.
 const LOST_AFTER: DurationMs = DurationMs::from_secs(10 * 60);
 const SERVICE_LOST_AFTER: DurationMs = DurationMs::from_secs(60);
 

@@ -26,7 +26,7 @@ pub(crate) struct Claim {
     /// The user whose task last had the volumes.
     pub user: String,
     pub role: String,
-    /// The agent has been seen with the volumes. Until then the launch may have been lost.
+    /// Whether the agent has reported the volumes. Until then, the launch may have been lost.
     pub created: bool,
 }
 
@@ -58,7 +58,8 @@ impl Jobs {
         let claim = self.claim(&spec.name, index)?;
         let key = (spec.name.clone(), index);
         let has_volumes = |host| claim.volumes_on(host, &key).next().is_some();
-        // An agent that was removed just after the launch may have data that was never seen.
+        // If the agent was removed just after the launch, it may hold volumes that it never
+        // reported.
         (claim.created || self.hosts.get(&claim.agent).is_none_or(has_volumes)).then_some(claim)
     }
 

@@ -30,7 +30,7 @@ pub(super) struct End {
 }
 
 impl Jobs {
-    /// The live task of a run has ended.
+    /// Handles the termination of a run's live task.
     pub(super) fn task_ended(
         &mut self,
         now: Millis,

@@ -31,12 +31,12 @@ impl<'a> Explainer<'a> {
         }
     }
 
-    /// Why the runner can launch nothing at all.
+    /// Returns the reason why the runner cannot launch any task.
     pub fn trouble(&self) -> Option<String> {
         Some(self.jobs.trouble.clone()).filter(|trouble| !trouble.is_empty())
     }
 
-    /// None if the job has no run that is ready to start.
+    /// Explains why a job is waiting, or returns `None` if it has no run that is ready to start.
     pub fn why_waiting(&self, job: &Job) -> Option<String> {
         let (_, index) = self.jobs.ready.range(runs_of(job.id)).next()?;
         if let Some(trouble) = self.trouble() {

@@ -25,14 +25,14 @@ pub(super) type Start = (JobId, Index, usize);
 #[derive(Clone, Debug, Default)]
 pub(super) struct Used {
     pub all: Quantities,
-    /// The part of `all` that is not freed by waiting.
+    /// The part of `all` that services use, which waiting does not free.
     pub services: Quantities,
 }
 
 /// The resources and ports that the runner's tasks use.
 #[derive(Debug, Default)]
 pub(super) struct Usage<'a> {
-    /// By role.
+    /// The total usage of each role.
     totals: BTreeMap<&'a str, Used>,
     agents: BTreeMap<&'a str, Used>,
     ports: BTreeSet<(&'a str, u64)>,
@@ -111,7 +111,7 @@ struct JobRules<'a> {
     occupied: BTreeSet<&'a str>,
     /// Agents to which an instance without a task will return for its volumes.
     awaited: BTreeSet<&'a str>,
-    /// Numbers of the tasks that stay, by agent and by the value of the `spread` attribute.
+    /// The number of remaining tasks on each agent. The next field counts them by `spread` value.
     by_agent: BTreeMap<&'a str, u32>,
     by_value: BTreeMap<&'a str, u32>,
 }
@@ -205,7 +205,7 @@ impl Placement for Round<'_> {
         let Some(rules) = self.rules.get(&(item.job, item.version)) else {
             return penalty;
         };
-        // One crash is no reason to give up the spread of a service.
+        // A single crash does not justify violating the spread of a service.
         let run = rules.job.runs.get(item.index as usize);
         if let Some(run) = run.filter(|run| !item.service || run.failures > 1) {
             let position = run.failed_on.iter().position(|failed| failed == agent);

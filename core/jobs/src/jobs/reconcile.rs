@@ -177,7 +177,7 @@ impl Jobs {
             return;
         }
         if run.live.is_some() {
-            // The number must not be used again.
+            // Record the task number so that it is not reused.
             run.ended = place.number;
             self.changed.insert(crate::record::Key::Run(id, index));
             return;

@@ -28,7 +28,7 @@ pub(super) struct Roles {
     held: BTreeSet<String>,
     /// The roles that are not suppressed; none if that is not known.
     active: Option<BTreeSet<String>>,
-    /// Runs have left the queue, so a role may have none left.
+    /// Whether runs have left the queue, in which case a role may no longer need offers.
     pub launched: bool,
 }
 

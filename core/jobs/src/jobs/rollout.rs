@@ -13,11 +13,11 @@ use crate::spec::Service;
 
 /// The number of consecutive failures of one instance after which an update is rolled back.
 pub(crate) const FAILURES_MAX: u32 = 3;
-/// Earlier than any clock reading.
+/// A time earlier than any clock reading, so it is always due.
 const IMMEDIATELY: Millis = Millis(i64::MIN);
 
 impl Jobs {
-    /// Has the next tick evaluate a service.
+    /// Schedules a service for evaluation at the next tick.
     pub(super) fn wake_service(&mut self, id: JobId) {
         self.wake_service_at(id, IMMEDIATELY);
     }
@@ -86,7 +86,7 @@ impl Jobs {
         }
     }
 
-    /// Decides between an instance and its replacement.
+    /// Decides whether to keep an instance or its replacement.
     fn resolve_replacement(&mut self, now: Millis, id: JobId, index: Index) {
         let Some(job) = self.jobs.get(&id) else {
             return;

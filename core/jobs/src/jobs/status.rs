@@ -103,7 +103,7 @@ impl Jobs {
         }
     }
 
-    /// Kills the live task of a run and makes way for another one immediately.
+    /// Kills the live task of a run, and allows its successor to start immediately.
     pub(super) fn stop_live(&mut self, id: JobId, index: Index) {
         if let Some(live) = self.run_mut(id, index).and_then(|run| run.live.take()) {
             self.live.remove(&(id, index));

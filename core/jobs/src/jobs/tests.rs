@@ -365,10 +365,10 @@ fn old_jobs_are_deleted_with_their_records() {
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
-    /// Leaders die between any two calls. Every job ends as it would have with one leader, and each
-    /// of its tasks was started exactly as often.
+    /// Leaders crash between any two calls. Every job must finish as it would with one leader, and
+    /// must start the same number of tasks.
     #[test]
-    fn nothing_runs_twice_and_nothing_is_forgotten(
+    fn failovers_neither_repeat_nor_lose_tasks(
         jobs in prop::collection::vec((any::<bool>(), 1u32..4, 0u32..3, 1u32..9), 1..12),
         deaths in prop::collection::vec((0usize..12, 1usize..6), 0..25),
     ) {
@@ -402,7 +402,7 @@ proptest! {
 }
 
 #[test]
-fn clocks_of_leaders_may_differ() {
+fn jobs_tolerate_clock_skew_between_leaders() {
     let mut world = World::new(&[1]);
     let id = world.submit("bad", "fail 1", |spec| {
         (spec.retries, spec.backoff) = (1, Some(Span::secs(100)));

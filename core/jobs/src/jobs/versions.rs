@@ -30,7 +30,7 @@ impl Jobs {
             (job.spec, job.scheduled_to) = (new.spec, new.scheduled_to);
             self.plan_start(id);
         } else if job.phase == Phase::Blocked {
-            // No instance has started, so there is nothing to roll.
+            // No instance has started, so no rolling update is needed.
             (job.spec, job.phase) = (new.spec, new.phase);
             self.record_version(now, id);
             self.restart_progress(id);

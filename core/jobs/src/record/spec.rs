@@ -86,13 +86,13 @@ pub(crate) struct SpecRecord {
     overlap: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     service: Option<ServiceRecord>,
-    // Schema 2.
+    // Added in schema 2.
     #[serde(default, skip_serializing_if = "is_default")]
     args: Vec<String>,
-    /// Positions in `fetch`.
+    /// The indexes of the entries in `fetch` that are executable.
     #[serde(default, skip_serializing_if = "is_default")]
     fetch_executable: Vec<usize>,
-    /// 0 stands for any port.
+    /// The named ports. The number 0 stands for any port.
     #[serde(default, skip_serializing_if = "is_default")]
     named_ports: BTreeMap<String, u16>,
     #[serde(default, skip_serializing_if = "is_default")]
@@ -107,7 +107,7 @@ pub(crate) struct SpecRecord {
     one_per_agent: bool,
     #[serde(default, skip_serializing_if = "is_default")]
     every_agent: bool,
-    /// By position in `fetch`.
+    /// The checksums, by index in `fetch`.
     #[serde(default, skip_serializing_if = "is_default")]
     fetch_sha256: BTreeMap<usize, String>,
     #[serde(default, skip_serializing_if = "is_default")]
@@ -150,7 +150,7 @@ struct ServiceRecord {
     parallel: u32,
     #[serde(default, skip_serializing_if = "is_default")]
     stop_first: bool,
-    // Schema 2.
+    // Added in schema 2.
     #[serde(default, skip_serializing_if = "is_default")]
     min_healthy_time: Option<Duration>,
     #[serde(default, skip_serializing_if = "is_default")]
@@ -173,7 +173,7 @@ struct HealthRecord {
     timeout: Duration,
     grace: Duration,
     failures: u32,
-    // Schema 2.
+    // Added in schema 2.
     #[serde(default, skip_serializing_if = "is_default")]
     port: Option<String>,
 }

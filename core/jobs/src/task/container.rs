@@ -23,7 +23,7 @@ pub(crate) fn signal_name(text: &str) -> Result<&'static str, String> {
     found.ok_or_else(|| format!("invalid signal '{text}': use one of {}", SIGNALS.join(", ")))
 }
 
-/// None for a task that needs nothing but a sandbox.
+/// Builds the container info, or returns `None` for a task that needs only a sandbox.
 pub(super) fn info(spec: &Spec, ports: &AssignedPorts) -> Option<ContainerInfo> {
     let plain = ContainerInfo {
         r#type: container_info::Type::Mesos as i32,
@@ -94,7 +94,8 @@ fn file(path: &str, contents: &File) -> v1::Volume {
     }
 }
 
-/// None for a persistent volume whose place in the sandbox is already the requested path.
+/// Builds a mount, or returns `None` for a persistent volume that is already at the requested path
+/// in the sandbox.
 fn mount(volume: &Volume) -> Option<v1::Volume> {
     let in_sandbox = || Some(volumes::sandbox_path(volume)).filter(|path| *path != volume.path);
     let mode = match volume.read_only {

@@ -8,7 +8,7 @@ use caprock_proto::mesos::v1::{self, volume};
 use crate::job::Index;
 use crate::spec::{Spec, Volume};
 
-/// The start of the persistence IDs of one instance, which the name of a volume completes.
+/// Returns the prefix of an instance's persistence IDs. The volume name follows it.
 pub(crate) fn id_prefix(job: &str, index: Index) -> String {
     format!("jobs.{job}.{index}.")
 }
@@ -58,7 +58,7 @@ pub(crate) fn take(
         };
         let (mut resource, is_new) = match (find(offered), find(existing)) {
             (Some(entry), _) => (entry.to_proto(), false),
-            // A task that is still exiting holds it.
+            // A task that is still exiting holds the volume.
             (None, Some(_)) => return None,
             (None, None) => {
                 let size = Scalar::from_f64(size.0);

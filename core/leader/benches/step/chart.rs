@@ -8,7 +8,7 @@ use crate::report::time;
 use crate::shapes::Shape;
 
 const WIDTH: f64 = 960.0;
-/// The width in pixels of a factor of ten, followed by its height.
+/// The width in pixels of a factor of ten. The next constant is its height.
 const ACROSS: f64 = 122.0;
 const UP: f64 = 62.0;
 const PANEL: f64 = 470.0;

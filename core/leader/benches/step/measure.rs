@@ -56,7 +56,7 @@ pub fn points(shape: Shape, agents: usize, tell: &mut dyn FnMut(&Point)) {
             rig.subscribe(&roles[rig.frameworks() % roles.len()]);
         }
         rig.run_on_all();
-        // A single framework has nothing left to refuse after the first time.
+        // A single framework has nothing left to decline after the first round.
         while refusals < shape.refusals() && rig.outstanding() > 0 {
             rig.storm();
             refusals += 1;

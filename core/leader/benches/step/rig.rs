@@ -17,7 +17,7 @@ use caprock_proto::mesos::v1::{Filters, FrameworkInfo, OfferId};
 
 use crate::clock;
 
-/// Longer than any pause of the allocator.
+/// An interval that is longer than any pause of the allocator.
 const NEXT_RUN: DurationMs = DurationMs(1_500);
 
 /// A filter duration, in seconds, that outlasts the measurement.

@@ -89,7 +89,7 @@ impl LeaderState {
             }
         }
         self.send_pings(cx);
-        self.look_for_mass_loss(cx);
+        self.check_mass_loss(cx);
         for agent in lost {
             self.give_up_agent(cx, &agent, RemovalReason::Unhealthy);
         }

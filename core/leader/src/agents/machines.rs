@@ -44,7 +44,7 @@ impl Windows {
 
 impl LeaderState {
     /// Applies the changes to the schedule since the last check.
-    pub(crate) fn look_at_machines(&mut self, cx: &mut StepContext<'_>) {
+    pub(crate) fn check_maintenance_schedule(&mut self, cx: &mut StepContext<'_>) {
         let registry = cx.registry;
         let schedule = &registry.maintenance().schedule;
         let same = self
@@ -55,7 +55,7 @@ impl LeaderState {
         if !same {
             self.windows.schedule = Some(Arc::clone(schedule));
             for agent in registry.agents() {
-                self.look_at_window(cx, agent);
+                self.update_maintenance_window(cx, agent);
             }
         }
         if std::mem::take(&mut self.windows.to_clear) {
@@ -67,7 +67,7 @@ impl LeaderState {
 
     /// Updates an agent's window after it attaches or the schedule changes. Offers made with a
     /// different window, or with none, are rescinded.
-    pub(crate) fn look_at_window(&mut self, cx: &mut StepContext<'_>, agent: &Agent) {
+    pub(crate) fn update_maintenance_window(&mut self, cx: &mut StepContext<'_>, agent: &Agent) {
         let id = &agent.id;
         let window = cx.registry.maintenance().window_of(agent).copied();
         let window = window.filter(|_| agent.is_reachable());

@@ -49,7 +49,7 @@ impl PendingAgentRemoval {
 
     /// Creates the removal of an agent that the log already marks unreachable, but whose frameworks
     /// have not been notified.
-    pub fn told_late(cx: &StepContext<'_>, agent: &AgentId, reason: RemovalReason) -> Self {
+    pub fn unreported(cx: &StepContext<'_>, agent: &AgentId, reason: RemovalReason) -> Self {
         Self {
             was_reachable: true,
             ..Self::new(cx, agent, reason)

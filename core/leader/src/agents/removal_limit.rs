@@ -62,7 +62,7 @@ impl LeaderState {
         }
         // Thousands of agents may be due at the same time, and each count visits all agents.
         if self.removal_limit.counted_at != Some(cx.now) {
-            self.look_for_mass_loss(cx);
+            self.check_mass_loss(cx);
         }
         if self.removal_limit.alarm.is_some() {
             // A ping or this timer will detect the missing agent again.
@@ -89,7 +89,7 @@ impl LeaderState {
         if cx.now < self.removal_limit.next_at {
             return cx.wake(self.removal_limit.next_at, TimerKey::GiveUpAgent);
         }
-        self.look_for_mass_loss(cx);
+        self.check_mass_loss(cx);
         if self.removal_limit.alarm.is_some() {
             let at = cx.now + cx.config.agent_ping_timeout;
             return cx.wake(at, TimerKey::GiveUpAgent);
@@ -126,7 +126,7 @@ impl LeaderState {
     }
 
     /// Raises or clears the mass loss alarm.
-    pub(crate) fn look_for_mass_loss(&mut self, cx: &mut StepContext<'_>) {
+    pub(crate) fn check_mass_loss(&mut self, cx: &mut StepContext<'_>) {
         let staying = self.agents.peers().filter(|(_, peer)| !peer.removing);
         let (mut all, mut missing, mut recovered) = (0_usize, 0_usize, 0_usize);
         for (_, peer) in staying {

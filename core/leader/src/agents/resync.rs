@@ -141,7 +141,7 @@ impl LeaderState {
         self.catch_up(cx, agent, report);
         self.allocation.mark_dirty(cx, agent);
         if let Some(known) = cx.registry.agent(agent) {
-            self.look_at_window(cx, known);
+            self.update_maintenance_window(cx, known);
             self.clear_machine(cx, known);
         }
         self.advance_drains(cx);

@@ -19,9 +19,9 @@ use crate::state::LeaderState;
 /// Selects which agents and frameworks count as connected.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Presence {
-    /// Those with an open stream.
+    /// Only agents and frameworks with an open stream count.
     AsSeen,
-    /// All that are subscribed or reachable according to the registry.
+    /// Every subscribed framework and reachable agent in the registry counts.
     Assumed,
 }
 

@@ -16,7 +16,7 @@ type ByRole = Vec<(Role, Quantities)>;
 #[derive(Debug, Clone, Default)]
 struct AgentPart {
     total: Resources,
-    /// The scalars of the total.
+    /// The scalar amounts of the agent's total resources.
     amounts: Quantities,
     reserved: ByRole,
     held: ByRole,
@@ -127,7 +127,7 @@ impl Mirror {
             self.refresh_framework(cluster, id);
         }
         if rules_changed {
-            self.look_at_rules(cluster);
+            self.refresh_weights_and_quotas(cluster);
         }
         for role in std::mem::take(&mut self.changed_roles) {
             self.refresh_role(cluster, &role);
@@ -239,7 +239,7 @@ impl Mirror {
     }
 
     /// Rereads all weights and quotas, which is cheap because there are few.
-    fn look_at_rules(&mut self, cluster: &Cluster<'_>) {
+    fn refresh_weights_and_quotas(&mut self, cluster: &Cluster<'_>) {
         let weighted = cluster.registry.weights().map(|(role, _)| role.clone());
         let limited = cluster.registry.quotas().map(|(role, _)| role.clone());
         let ruled: BTreeSet<Role> = weighted.chain(limited).collect();

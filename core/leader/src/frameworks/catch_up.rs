@@ -192,7 +192,8 @@ impl<'a> Comparison<'a> {
                     self.replay(task, known.state());
                 }
             } else if recorded.is_none() {
-                // An acknowledged task is an earlier one with the same ID, if this one is new.
+                // If the task is new in the view, an acknowledged task is an earlier one with the
+                // same ID.
                 recorded = completed.get(id.as_str()).copied().filter(|task| {
                     let is_same = !is_staging || (!known.in_flight && task.status_uuid.is_empty());
                     task.agent_id == *known.agent_id && (is_same || self.is_removed(&task.agent_id))
@@ -432,7 +433,7 @@ impl<'a> Comparison<'a> {
         }
         let status = match self.exits.recent_status(&key) {
             Some(status) => status,
-            // The FAILURE of an agent stands for its executors.
+            // The agent's FAILURE event also covers its executors.
             None if agent.is_none_or(|agent| !agent.is_reachable()) => return true,
             None if self.agents.attached_session(id).is_none() => return false,
             None => UNKNOWN_STATUS,

@@ -209,7 +209,7 @@ impl LeaderState {
                 Pending::RemoveFramework(pending),
             );
         } else {
-            // Mesos: src/master/http.cpp _teardown.
+            // The error text matches Mesos (src/master/http.cpp, `_teardown`).
             let text = format!("No framework found with ID {id}");
             cx.reply(caller.request, Reply::BadRequest(text));
         }

@@ -39,7 +39,7 @@ pub fn driver_key(driver: &str, now: Millis) -> String {
 }
 
 impl Session {
-    /// Whether both are subscriptions of one driver.
+    /// Returns whether both subscriptions come from the same libmesos driver.
     pub fn has_driver_of(&self, other: &Self) -> bool {
         self.driver().is_some() && self.driver() == other.driver()
     }

@@ -183,7 +183,7 @@ impl LeaderState {
         }
     }
 
-    /// A subscription failed, but the log may have it.
+    /// Handles a subscription that failed but may still have been committed.
     fn abandoned(&mut self, cx: &mut StepContext<'_>, framework: &FrameworkId, session: &Session) {
         let known = cx.registry.framework(framework);
         if known.is_some_and(|known| known.subscribed) && !self.sessions.is_connected(framework) {
@@ -248,7 +248,7 @@ impl LeaderState {
         }
     }
 
-    /// Agents that run the framework get its new info, and send what they have pending.
+    /// Sends the framework's new info to its agents, which then resend their pending updates.
     pub(crate) fn send_framework_info(&mut self, cx: &mut StepContext<'_>, framework: &Framework) {
         let tasks = framework.tasks.values().map(|task| &task.agent_id);
         let executors = framework.executors.iter().map(|(agent, _)| agent);

@@ -124,7 +124,7 @@ impl OperationHandler<'_> {
 
 const UNREACHABLE: &str = "Reconciliation: Agent is unreachable";
 
-/// The newest operation that the framework gave this id.
+/// Returns the framework's newest operation with this ID.
 fn find<'a>(
     registry: &'a Registry,
     framework: &FrameworkId,

@@ -8,8 +8,8 @@
 //!             └─────── AcknowledgeOperation ──► agent
 //! ```
 //!
-//! The agent repeats its report until it is acknowledged, so that nothing here has to be
-//! remembered; orders for pending operations are repeated when it attaches.
+//! The agent repeats its report until it is acknowledged, so the leader keeps no state for it.
+//! Orders for pending operations are resent when the agent attaches.
 
 use std::sync::Arc;
 
@@ -204,8 +204,8 @@ pub(crate) fn apply_pending_operations(cx: &mut StepContext<'_>, agents: &Agents
     }
 }
 
-/// Warns if an agent that attached has other resources than the log, apart from operations that
-/// it has missed.
+/// Warns if an attached agent's resources differ from the log, other than by operations that it has
+/// missed.
 pub(crate) fn compare_resources(cx: &mut StepContext<'_>, agent: &AgentId, attach: &Attach) {
     let Some(known) = cx.registry.agent(agent) else {
         return;
@@ -247,7 +247,7 @@ pub(crate) fn report_operations<'a>(
     }
 }
 
-/// Counts an operation that the log has taken.
+/// Counts a committed operation.
 pub(crate) fn count_operation(cx: &mut StepContext<'_>, kind: Type) {
     cx.metrics.count(match kind {
         Type::Reserve => "caprock/operations/reserve",

@@ -75,7 +75,7 @@ impl LeaderState {
             Verdict::Applied(_) => {
                 cx.reply(request, Reply::Ok);
                 self.windows.clear_machines();
-                self.look_at_machines(cx);
+                self.check_maintenance_schedule(cx);
                 self.offer_handler().make_inverse_offers(cx);
             }
             Verdict::Rejected(rejection) => {

@@ -166,7 +166,7 @@ impl TaskHandler<'_> {
                         .detail(rejection),
                 );
             }
-            // Recording an update twice changes nothing, so both are tried again.
+            // Recording an update is idempotent, so the batch is retried in both cases.
             Verdict::NotCommitted | Verdict::Unknown if faults::is(Fault::GiveUpUpdates) => {
                 self.updates.backing_off = true;
             }

@@ -95,7 +95,7 @@ fn schedule(harness: &mut Harness, hostnames: &[&str]) -> Reply {
     operate(harness, asked::Type::UpdateMaintenanceSchedule, call)
 }
 
-/// An agent, a framework and its running task `t`.
+/// Creates an agent, a framework and its running task `t`.
 fn running(capabilities: &[Capability]) -> (Harness, AgentSessionId, Scheduler) {
     let mut harness = Harness::new();
     let agent = harness.agent_as("a", "", AGENT);
@@ -428,7 +428,7 @@ fn no_agent_is_marked_unreachable_during_a_mass_loss() {
 
 #[test]
 fn mass_loss_persists_when_the_streams_of_silent_agents_break() {
-    // The test's agents do not answer pings, so they are due at the sixth.
+    // The test's agents do not answer pings, so they become unreachable at the sixth ping.
     let (mut harness, sessions) = crowd(Config::default(), 10);
     harness.pass(80_000);
     assert_eq!(harness.leader.view().mass_loss, Some(10));

@@ -84,7 +84,7 @@ fn tasks_of_a_missing_agent_are_reported_when_its_timeout_expires() {
 }
 
 #[test]
-fn after_an_election_the_rate_limit_holds() {
+fn removal_rate_limit_applies_after_an_election() {
     let config = Config {
         agent_removal_rate_limit: Some("1/20mins".parse().unwrap()),
         ..Config::default()
@@ -138,7 +138,7 @@ fn marking_resumes_when_enough_agents_return() {
 
 /// Mesos' master exits when more agents would be removed than this limit allows.
 #[test]
-fn the_recovery_limit_pauses_marking_however_few_are_missing() {
+fn recovery_limit_pauses_removals_below_the_mass_loss_minimum() {
     let config = Config {
         recovery_removal_limit_percent: 10,
         ..Config::default()

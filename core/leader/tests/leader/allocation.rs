@@ -263,7 +263,7 @@ fn random_sorter_ignores_shares() {
         }
         turns
     };
-    // Equal shares take turns.
+    // Frameworks with equal shares take turns.
     assert_eq!(turns(Sorter::Drf), "12".repeat(12));
     let random = turns(Sorter::Random);
     assert_eq!(random.len(), 24);
@@ -445,7 +445,7 @@ fn consecutive_revives_share_spaced_out_runs() {
 }
 
 #[test]
-fn the_wait_for_a_run_counts_from_the_first_request() {
+fn allocation_wait_is_measured_from_the_first_request() {
     let mut harness = Harness::with(Config {
         return_delay: DurationMs(20),
         ..config()

@@ -416,7 +416,7 @@ fn executor_that_exits_during_a_launch_is_charged_again() {
     harness.pass(2);
     let offer = harness.offers(scheduler.session)[0].clone();
     harness.held = Some(VecDeque::new());
-    // Rebooted: its executor is gone, and the log does not know it yet.
+    // The agent has rebooted, so its executor is gone, but the log does not know that yet.
     harness.agent_as("registration1", &offer.agent_id.value, AGENT);
     let second = group(&scheduler, vec![task("b", &offer, "cpus:1;mem:32")]);
     let accept = call::Accept {

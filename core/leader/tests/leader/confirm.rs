@@ -14,7 +14,7 @@ use crate::harness::{Harness, Scheduler, framework_info, launch, task};
 
 const AGENT: &str = "cpus:4;mem:1024";
 
-/// An agent, a framework and its running task `t`.
+/// Creates an agent, a framework and its running task `t`.
 fn running() -> (Harness, AgentSessionId, Scheduler) {
     let mut harness = Harness::new();
     let agent = harness.agent_as("a", "", AGENT);
@@ -188,7 +188,7 @@ fn lost_kill_is_resent() {
 }
 
 #[test]
-fn agents_are_asked_one_after_the_other() {
+fn agents_are_asked_to_attach_at_a_limited_rate() {
     let mut harness = Harness::with(Config {
         reattach_rate: 10,
         ..Config::default()
@@ -249,7 +249,7 @@ fn agent_that_has_seen_a_newer_leader_counts_as_disconnected() {
 }
 
 #[test]
-fn an_agent_with_work_to_do_does_not_wait_for_its_turn() {
+fn agent_with_pending_orders_is_asked_to_attach_immediately() {
     let mut harness = Harness::with(Config {
         reattach_rate: 1,
         ..Config::default()

@@ -97,7 +97,7 @@ fn the_first_launch_in_the_log_starts_the_executor() {
 }
 
 #[test]
-fn an_executor_whose_launch_became_too_old_is_forgotten() {
+fn executor_of_an_expired_launch_is_removed() {
     let (mut harness, agent, scheduler) = pair(&[]);
     let offer = harness.offers(scheduler.session)[0].clone();
     let id = offer.agent_id.value.clone();
@@ -136,7 +136,7 @@ fn executor_that_exited_between_two_reports_is_removed() {
     let running = group("a", &offer, &scheduler).launch_group.unwrap();
     report.executors = vec![running.executor];
     harness.hear(agent, from_agent::Message::Attach(report.clone()));
-    // It asks again before the first report is in the log.
+    // The agent attaches again before its first report is committed.
     report.executors.clear();
     harness.hear(agent, from_agent::Message::Attach(report));
     harness.let_go();

@@ -52,7 +52,7 @@ fn crash_looping_framework_waits_for_the_next_interval() {
 }
 
 #[test]
-fn success_is_not_slowed() {
+fn successful_tasks_are_not_throttled() {
     for state in [TaskState::TaskFinished, TaskState::TaskKilled] {
         let launched = launches_in(5, state);
         assert!(launched > 100, "{launched} {state:?}");

@@ -11,7 +11,7 @@ use caprock_proto::mesos::v1::{
 
 pub const AGENT: &str = "cpus:4;mem:1024;disk:100;ports:[1-10]";
 
-/// An agent, and a scheduler that has been offered it.
+/// Creates an agent, and a scheduler that holds an offer for it.
 pub fn pair(
     capabilities: &[framework_info::capability::Type],
 ) -> (Harness, AgentSessionId, Scheduler) {

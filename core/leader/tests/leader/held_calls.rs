@@ -16,7 +16,7 @@ const AGENT: &str = "cpus:4;mem:1024";
 const SMALL: &str = "cpus:1;mem:64";
 const PARTITION_AWARE: &[Capability] = &[Capability::PartitionAware];
 
-/// An agent and a framework with one offer, and then another leader.
+/// A cluster in which a framework received an offer before the leader changed.
 struct Failover {
     harness: Harness,
     agent_id: String,
@@ -210,7 +210,7 @@ fn retry_applies_the_missing_part_of_a_call() {
 fn queued_accept_uses_offers_of_the_previous_leader() {
     let mut failover = Failover::offered();
     failover.elect();
-    // The agent is not back yet; it gets its order when it is.
+    // The agent has not reattached yet. It receives the order when it does.
     let operation = failover.launch(&[("t1", SMALL)]);
     assert_eq!(failover.accept("k", true, vec![operation]), Reply::Accepted);
     assert_eq!(failover.ends(), []);
@@ -328,7 +328,7 @@ fn queued_call_takes_precedence_over_new_offers() {
     let operation = failover.launch(&[("t1", SMALL)]);
     assert_eq!(failover.accept("k", true, vec![operation]), Reply::Accepted);
     assert_eq!(failover.tasks(), ["t1"]);
-    // The framework may use what is left of the new one, ...
+    // The framework may use the remainder of the new offer.
     failover.offer = fresh;
     let operation = failover.launch(&[("t2", "cpus:3;mem:64"), ("t3", SMALL)]);
     assert_eq!(

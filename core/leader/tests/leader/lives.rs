@@ -13,7 +13,7 @@ use crate::harness::{Harness, Scheduler, framework_info, launch, task};
 
 const AGENT: &str = "cpus:4;mem:1024";
 
-/// An agent, a framework and its running task `t`.
+/// Creates an agent, a framework and its running task `t`.
 fn running(info: FrameworkInfo) -> (Harness, AgentSessionId, Scheduler) {
     let mut harness = Harness::new();
     let agent = harness.agent_as("a", "", AGENT);

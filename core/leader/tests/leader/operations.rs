@@ -139,7 +139,7 @@ fn total(harness: &Harness) -> Resources {
     harness.registry.agents().next().unwrap().total.clone()
 }
 
-/// RESERVE_RESOURCES of an operator.
+/// Sends an operator's RESERVE_RESOURCES call.
 fn operator_reserve(harness: &mut Harness, text: &str) -> Reply {
     operator_reserve_once(harness, text, None)
 }
@@ -374,7 +374,7 @@ fn retried_operator_call_is_applied_once() {
     assert_eq!(reserved_cpus(&harness), 1.0);
     assert_eq!(once(&mut harness), Reply::Accepted);
     assert_eq!(reserved_cpus(&harness), 1.0);
-    // The next leader knows it from the log.
+    // The next leader finds the call in the log.
     harness.elect();
     assert_eq!(once(&mut harness), Reply::Accepted);
     assert_eq!(reserved_cpus(&harness), 1.0);

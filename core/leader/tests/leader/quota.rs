@@ -190,7 +190,7 @@ fn agents_outside_the_run_count_as_headroom() {
     let greedy = subscribe(&mut harness, &["b"]);
     harness.pass(2_000);
     assert_eq!(total(&harness.offers(greedy.session), "cpus"), 0.0);
-    // The run over the new agent alone sees that the other one is free.
+    // An allocation run over only the new agent must still count the other agent as free.
     harness.agent(AGENT);
     harness.pass(5);
     assert_eq!(total(&harness.offers(greedy.session), "cpus"), 4.0);

@@ -78,7 +78,7 @@ fn total(harness: &Harness) -> Resources {
     harness.registry.agents().next().unwrap().total.clone()
 }
 
-/// Two frameworks of a role, the first with an offer of everything.
+/// Creates two frameworks in one role. The first holds an offer for the whole agent.
 fn trio() -> (Harness, AgentSessionId, Scheduler, Scheduler, Offer) {
     let mut harness = Harness::new();
     let agent = harness.agent("cpus:6;mem:1024;disk(eng):100");

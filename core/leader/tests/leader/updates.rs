@@ -70,7 +70,7 @@ fn no_task_terminates_while_its_agent_is_unreachable_in_the_log() {
     let tasks = vec![task("t", &offer, "cpus:1;mem:32")];
     harness.accept(&scheduler, &[&offer], vec![launch(tasks)]);
     harness.take();
-    // An entry whose answer was lost.
+    // Simulate an entry that was committed but whose result was lost.
     let mark = Command::MarkAgentUnreachable(MarkAgentUnreachable {
         agent_id: offer.agent_id.value.clone(),
         ..MarkAgentUnreachable::default()

@@ -47,7 +47,7 @@ impl Quantities {
         self.0.binary_search_by(|(present, _)| present.cmp(name))
     }
 
-    /// Adds to one name.
+    /// Adds an amount to one resource.
     pub fn put(&mut self, name: Name, amount: Scalar) {
         if amount.0 <= 0 {
             return;

@@ -30,7 +30,7 @@ impl Ranges {
         self.0.iter().copied()
     }
 
-    /// Whether there is no number in it.
+    /// Returns whether the set is empty.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -42,7 +42,7 @@ impl Ranges {
         })
     }
 
-    /// Whether every number of `other` is in it.
+    /// Returns whether this set contains every number in `other`.
     pub fn contains(&self, other: &Ranges) -> bool {
         other.iter().all(|(first, last)| {
             let at = self.0.partition_point(|range| range.1 < first);
@@ -52,7 +52,7 @@ impl Ranges {
         })
     }
 
-    /// Whether some number is in both.
+    /// Returns whether the two sets have a number in common.
     pub fn overlaps(&self, other: &Ranges) -> bool {
         other.iter().any(|(first, last)| {
             let at = self.0.partition_point(|range| range.1 < first);

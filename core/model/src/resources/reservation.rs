@@ -69,7 +69,7 @@ impl Reservation {
         }
     }
 
-    /// The element as in `reservations[]`.
+    /// Converts the reservation to an element of `reservations[]`.
     pub fn to_proto(&self) -> resource::ReservationInfo {
         let kind = match self.kind {
             ReservationKind::Static => Type::Static,
@@ -82,7 +82,7 @@ impl Reservation {
         }
     }
 
-    /// The element as in the old field `reservation`.
+    /// Converts the reservation to the old `reservation` field.
     pub(super) fn to_old_proto(&self) -> resource::ReservationInfo {
         let label = |(key, value): &(String, Option<String>)| v1::Label {
             key: key.clone(),

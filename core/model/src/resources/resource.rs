@@ -54,7 +54,7 @@ impl Resource {
         &self.amount
     }
 
-    /// The scalar amount, if it is one.
+    /// Returns the amount if the resource is a scalar.
     pub fn scalar(&self) -> Option<Scalar> {
         match self.amount {
             Amount::Scalar(scalar) => Some(scalar),
@@ -62,7 +62,7 @@ impl Resource {
         }
     }
 
-    /// The role that it is offered or allocated to.
+    /// Returns the role that the resource is offered or allocated to.
     pub fn allocation(&self) -> Option<&Role> {
         self.allocation.as_ref()
     }
@@ -72,7 +72,7 @@ impl Resource {
         self.reservations.as_deref().unwrap_or_default()
     }
 
-    /// The role that it is reserved to.
+    /// Returns the role for which the resource is reserved.
     pub fn reservation_role(&self) -> Option<&Role> {
         self.reservations()
             .last()
@@ -129,7 +129,7 @@ impl Resource {
         self.revocable
     }
 
-    /// Whether several tasks may use it at once.
+    /// Returns whether several tasks may use the resource concurrently.
     pub fn is_shared(&self) -> bool {
         self.shared
     }
@@ -144,7 +144,7 @@ impl Resource {
                 == Ordering::Equal
     }
 
-    /// Whether it is the same shared volume, offered or allocated to the same role.
+    /// Returns whether both are the same shared volume, offered or allocated to the same role.
     pub fn is_same_copy(&self, other: &Self) -> bool {
         self.shared && self.compare_slot(other) == Ordering::Equal
     }

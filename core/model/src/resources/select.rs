@@ -16,7 +16,7 @@ impl Resources {
         Self::from_ordered(kept.iter().chain(rest).cloned().collect())
     }
 
-    /// Both parts: the entries for which the predicate holds, and the others.
+    /// Splits the entries into those that match the predicate and those that do not.
     pub fn partition(&self, predicate: impl FnMut(&Resource) -> bool) -> (Resources, Resources) {
         let mut predicate = predicate;
         let (yes, no): (Vec<_>, Vec<_>) = self.iter().cloned().partition(|entry| predicate(entry));
@@ -121,12 +121,12 @@ impl Resources {
         self.filter(|entry| !entry.is_revocable())
     }
 
-    /// Shared volumes.
+    /// Returns the shared volumes.
     pub fn shared(&self) -> Resources {
         self.filter(Resource::is_shared)
     }
 
-    /// Everything but shared volumes.
+    /// Returns all resources except shared volumes.
     pub fn non_shared(&self) -> Resources {
         self.filter(|entry| !entry.is_shared())
     }
@@ -175,7 +175,7 @@ impl Resources {
         self.ranges("ports")
     }
 
-    /// The union of the ranges of a name.
+    /// Returns the union of all ranges of the resource with this name.
     pub fn ranges(&self, name: &str) -> Ranges {
         let mut found = self.named(name).filter_map(|entry| match &entry.amount {
             Amount::Ranges(ranges) => Some(ranges),

@@ -37,7 +37,7 @@ impl Items {
         self.0.binary_search(item).is_ok()
     }
 
-    /// Whether every item of `other` is in it.
+    /// Returns whether this set contains every item in `other`.
     pub fn contains(&self, other: &Items) -> bool {
         other.0.iter().all(|item| self.has(item))
     }

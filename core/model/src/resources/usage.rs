@@ -4,7 +4,8 @@ use super::Resources;
 
 const NAMES: [&str; 4] = ["cpus", "gpus", "mem", "disk"];
 
-/// `cpus_total`, `cpus_used`, `cpus_percent` (0 to 1), and so on to `disk_revocable_percent`.
+/// Returns the usage metrics: `cpus_total`, `cpus_used`, `cpus_percent` (0 to 1), and so on up to
+/// `disk_revocable_percent`.
 pub fn usage(total: &Resources, used: &Resources) -> Vec<(String, f64)> {
     let kinds = [
         ("", total.non_revocable(), used.non_revocable()),

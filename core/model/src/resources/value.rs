@@ -41,7 +41,7 @@ impl Amount {
         }
     }
 
-    /// The type on the wire.
+    /// Returns the protobuf value type.
     pub fn kind(&self) -> value::Type {
         match self {
             Amount::Scalar(_) => value::Type::Scalar,
@@ -55,7 +55,7 @@ impl Amount {
         (self.kind() as i32).cmp(&(other.kind() as i32))
     }
 
-    /// Whether at least the other amount is in this one.
+    /// Returns whether this amount contains all of the other one.
     pub fn contains(&self, other: &Amount) -> bool {
         match (self, other) {
             (Amount::Scalar(left), Amount::Scalar(right)) => left >= right,

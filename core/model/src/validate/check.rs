@@ -1,10 +1,10 @@
-//! Checks and health checks (Mesos: src/checks, src/common/validation.cpp).
+//! Validates checks and health checks (Mesos: src/checks, src/common/validation.cpp).
 
 use caprock_proto::mesos::v1::{CheckInfo, CommandInfo, HealthCheck, check_info, health_check};
 
 use super::{Prefixed, Validity, ensure, environment};
 
-/// Whether a check is valid.
+/// Validates a check.
 pub fn check(check: &CheckInfo) -> Validity {
     use check_info::Type;
 
@@ -35,7 +35,7 @@ pub fn check(check: &CheckInfo) -> Validity {
     non_negative("timeout_seconds", check.timeout_seconds())
 }
 
-/// Whether a health check is valid. Its type has been inferred before.
+/// Validates a health check, whose type must already have been inferred.
 pub fn health_check(check: &HealthCheck) -> Validity {
     use health_check::Type;
 

@@ -1,10 +1,10 @@
-//! Containers and their volumes.
+//! Validates containers and their volumes.
 
 use caprock_proto::mesos::v1::{ContainerInfo, Volume, container_info, volume};
 
 use super::{Prefixed, Validity, ensure};
 
-/// Whether a container is valid.
+/// Validates a container.
 pub fn container(container: &ContainerInfo) -> Validity {
     container
         .volumes

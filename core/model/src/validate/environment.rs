@@ -1,4 +1,4 @@
-//! Commands, their environment and secrets.
+//! Validates commands, their environments and secrets.
 
 use caprock_proto::mesos::v1::{CommandInfo, Environment, Secret, environment, secret};
 
@@ -9,7 +9,7 @@ pub fn command(command: &CommandInfo) -> Validity {
     command.environment.as_ref().map_or(Ok(()), environment)
 }
 
-/// Whether each variable has the value that its type demands.
+/// Checks that each variable has the value that its type requires.
 pub fn environment(environment: &Environment) -> Validity {
     environment.variables.iter().try_for_each(variable)
 }
@@ -56,7 +56,7 @@ fn variable(variable: &environment::Variable) -> Validity {
     }
 }
 
-/// Whether a secret has the member of its type, and only that.
+/// Checks that a secret sets the field for its type, and no other.
 pub fn secret(secret: &Secret) -> Validity {
     match secret.r#type() {
         secret::Type::Reference => {

@@ -67,7 +67,7 @@ fn uses(protos: &[Resource]) -> Validity {
     no_mixed_revocables(&used).prefixed("Executor mixes revocable and non-revocable resources: ")
 }
 
-/// Whether the executor belongs to the framework that launches it.
+/// Checks that the executor belongs to the framework that launches it.
 pub fn executor_framework_id(executor: &ExecutorInfo, expected: &FrameworkId) -> Validity {
     let actual = executor.framework_id.as_ref();
     let actual = actual.ok_or("'ExecutorInfo.framework_id' must be set")?;

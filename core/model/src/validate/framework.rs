@@ -13,7 +13,7 @@ use crate::framework::roles_of;
 use crate::role;
 use crate::time::DurationMs;
 
-/// Whether the info is valid by itself: roles, id, offer filters, failover timeout.
+/// Validates a framework's roles, ID, offer filters and failover timeout.
 pub fn framework(info: &FrameworkInfo) -> Validity {
     roles(info)?;
     if let Some(framework_id) = info.id.as_ref().filter(|id| !id.value.is_empty()) {
@@ -57,7 +57,7 @@ fn roles(info: &FrameworkInfo) -> Validity {
     valid.prefixed("'FrameworkInfo.roles' contains invalid role: ")
 }
 
-/// Whether the suppressed roles are roles of the framework.
+/// Checks that each suppressed role is a role of the framework.
 pub fn suppressed_roles(info: &FrameworkInfo, suppressed: &[String]) -> Validity {
     let roles = roles_of(info);
     let foreign: BTreeSet<&str> = suppressed
@@ -74,7 +74,7 @@ pub fn suppressed_roles(info: &FrameworkInfo, suppressed: &[String]) -> Validity
     )
 }
 
-/// Whether constraints are for roles of the framework, and can be evaluated.
+/// Checks that the constraints are for roles of the framework and can be evaluated.
 pub fn offer_constraints(
     info: &FrameworkInfo,
     constraints: &scheduler::OfferConstraints,

@@ -15,7 +15,7 @@ use crate::resources::Scalar;
 const EXECUTOR_CPUS_MIN: Scalar = Scalar(10);
 const EXECUTOR_MEM_MIN: Scalar = Scalar::from_units(32);
 
-/// Whether all tasks of a group are valid by themselves and fit their executor.
+/// Validates all tasks of a group, individually and against their executor.
 pub fn task_group(tasks: &[TaskInfo], executor: &ExecutorInfo, agent_id: &AgentId) -> Validity {
     for task in tasks {
         let prefix = format!("Task '{}' is invalid: ", task.task_id.value);
@@ -35,7 +35,7 @@ pub fn task_group(tasks: &[TaskInfo], executor: &ExecutorInfo, agent_id: &AgentI
     share_cgroups_agree(tasks)
 }
 
-/// Whether one task of a group is valid by itself.
+/// Validates one task of a group on its own.
 pub fn task_in_group(info: &TaskInfo, agent_id: &AgentId) -> Validity {
     task::common(info, agent_id)?;
     let container = info.container.as_ref();
@@ -62,7 +62,7 @@ pub fn task_in_group(info: &TaskInfo, agent_id: &AgentId) -> Validity {
     )
 }
 
-/// Whether an executor may run groups.
+/// Checks that an executor can run task groups.
 pub fn group_executor(info: &ExecutorInfo) -> Validity {
     ensure(
         info.r#type.is_some() && info.r#type() != executor_info::Type::Unknown,
@@ -101,7 +101,7 @@ pub fn group_executor(info: &ExecutorInfo) -> Validity {
     )
 }
 
-/// Whether the tasks of one executor agree on having cgroups of their own.
+/// Checks that all tasks of an executor have the same `share_cgroups` setting.
 pub fn share_cgroups_agree<'a>(tasks: impl IntoIterator<Item = &'a TaskInfo>) -> Validity {
     // Sharing is the default.
     let shares = |task: &TaskInfo| share_cgroups(task.container.as_ref()).unwrap_or(true);
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn tasks_agree_about_cgroups() {
+    fn tasks_of_a_group_must_agree_on_share_cgroups() {
         let own = r#","container":{"type":"MESOS","linux_info":{"share_cgroups":false}}"#;
         let shared = r#","container":{"type":"MESOS","linux_info":{"share_cgroups":true}}"#;
         assert_eq!(share_cgroups_agree(&[task(""), task(shared)]), Ok(()));

@@ -5,7 +5,7 @@ use super::{Validity, ensure};
 /// The maximum file name length on common file systems.
 const BYTES_MAX: usize = 255;
 
-/// Whether text may be the id of a task, executor, framework or volume.
+/// Validates the ID of a task, executor, framework or volume.
 pub fn id(text: &str) -> Validity {
     ensure(!text.is_empty(), "ID must not be empty")?;
     ensure(

@@ -1,10 +1,10 @@
-//! Minimum amounts that a framework wants in offers.
+//! Validates offer filters, which set the minimum amounts that a framework wants in an offer.
 
 use caprock_proto::mesos::v1::OfferFilters;
 
 use super::{Validity, ensure};
 
-/// Whether the filters of one role are valid.
+/// Validates the offer filters of one role.
 pub fn offer_filters(filters: &OfferFilters) -> Validity {
     let Some(minimum) = &filters.min_allocatable_resources else {
         return Ok(());
@@ -47,7 +47,7 @@ mod tests {
     }
 
     #[test]
-    fn quantities_are_ordinary_numbers() {
+    fn minimum_quantities_must_be_finite_and_not_negative() {
         assert_eq!(offer_filters(&OfferFilters::default()), Ok(()));
         assert_eq!(offer_filters(&filters(&[0.0])), Ok(()));
         assert_eq!(

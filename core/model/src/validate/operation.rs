@@ -23,7 +23,7 @@ pub struct Asker<'a> {
     pub framework: Option<&'a FrameworkInfo>,
     pub principal: Option<&'a str>,
     pub agent: AgentCapabilities,
-    /// The agent's total resources, followed by its used resources, in unallocated form.
+    /// The agent's total resources. This field and the next are in unallocated form.
     pub total: &'a Resources,
     pub used: &'a Resources,
 }
@@ -55,7 +55,7 @@ pub fn operation(operation: &Operation, asker: &Asker<'_>) -> Validity {
             let shrink = operation.shrink_volume.as_ref();
             self::shrink(shrink.ok_or(absent("shrink_volume"))?, asker)
         }
-        // No agent has resource providers.
+        // Caprock agents have no resource providers, which these operations need.
         Type::CreateDisk | Type::DestroyDisk => {
             Err("'source' is not managed by a resource provider".to_owned())
         }

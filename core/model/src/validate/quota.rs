@@ -111,7 +111,7 @@ fn text(amounts: &Amounts) -> String {
     format!("{{{}}}", entries.join(", "))
 }
 
-/// Whether a request of SET_QUOTA is valid.
+/// Validates a SET_QUOTA request.
 pub fn quota_request(request: &QuotaRequest, is_known: impl Fn(&str) -> bool) -> Validity {
     const PREFIX: &str = "Failed to validate set quota request: ";
 
@@ -184,7 +184,7 @@ pub fn config_of_request(request: &QuotaRequest) -> QuotaConfig {
     }
 }
 
-/// Whether weights are valid; spaces around a role do not count.
+/// Validates weights. Spaces around a role name are ignored.
 pub fn weights(infos: &[WeightInfo], is_known: impl Fn(&str) -> bool) -> Validity {
     const PREFIX: &str = "Failed to validate update weights request JSON";
 

@@ -31,7 +31,7 @@ pub fn resources(protos: &[Resource]) -> Validity {
         .prefixed("Invalid ReservationInfo: ")
 }
 
-/// Name and value of a message that may be invalid.
+/// Formats the name and value of a resource message, which may be invalid.
 fn brief(proto: &Resource) -> String {
     match &proto.scalar {
         Some(scalar) => format!("{}:{}", proto.name, scalar.value),
@@ -39,7 +39,7 @@ fn brief(proto: &Resource) -> String {
     }
 }
 
-/// Whether one message is a resource, in the old or the new reservation format.
+/// Validates one resource message in the old or the new reservation format.
 pub fn resource(proto: &Resource) -> Validity {
     ensure(!proto.name.is_empty(), "Empty resource name")?;
     amount(proto)?;
@@ -274,7 +274,7 @@ fn dynamic_reservation(proto: &Resource) -> Validity {
     )
 }
 
-/// Whether no two volumes of a role have one id.
+/// Checks that persistence IDs are unique within each role.
 pub fn unique_persistence_ids(resources: &Resources) -> Validity {
     let mut seen = BTreeSet::new();
     for volume in resources {
@@ -287,7 +287,7 @@ pub fn unique_persistence_ids(resources: &Resources) -> Validity {
     Ok(())
 }
 
-/// Whether everything is allocated to one role.
+/// Checks that all resources are allocated to the same role.
 pub fn one_allocation_role(resources: &Resources) -> Validity {
     let mut first = None;
     for entry in resources {
@@ -306,7 +306,7 @@ pub fn one_allocation_role(resources: &Resources) -> Validity {
     Ok(())
 }
 
-/// Whether no name is used both revocably and not.
+/// Checks that no resource is used in both revocable and non-revocable form.
 pub fn no_mixed_revocables(resources: &Resources) -> Validity {
     for name in resources.names() {
         let mut kinds = resources.iter().filter(|entry| *entry.name() == name);

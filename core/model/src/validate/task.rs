@@ -10,7 +10,7 @@ use super::{Prefixed, Validity, check, container, ensure, environment, executor,
 use crate::ids::AgentId;
 use crate::resources::{Resources, Scalar};
 
-/// Whether a task of a LAUNCH on this agent is valid by itself.
+/// Validates a task of a LAUNCH on this agent, without regard to other tasks.
 pub fn task(task: &TaskInfo, agent_id: &AgentId) -> Validity {
     common(task, agent_id)?;
     ensure(
@@ -107,7 +107,7 @@ pub(super) fn share_cgroups(container: Option<&ContainerInfo>) -> Option<bool> {
     container?.linux_info.as_ref()?.share_cgroups
 }
 
-/// Whether the task has either a command or a valid executor of its own.
+/// Checks that the task has either a command or a valid executor.
 pub fn task_executor(task: &TaskInfo) -> Validity {
     ensure(
         task.command.is_some() != task.executor.is_some(),
@@ -139,7 +139,7 @@ fn custom_executor(info: &ExecutorInfo) -> Validity {
     )
 }
 
-/// A task and its executor cannot have the same ports.
+/// Checks that a task and its executor do not use the same ports.
 pub(super) fn ports_apart(task: &Resources, executor: &Resources) -> Validity {
     ensure(
         !task.ports().overlaps(&executor.ports()),

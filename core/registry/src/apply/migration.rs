@@ -114,7 +114,7 @@ fn import_agent(
     Ok(())
 }
 
-/// Drops an imported agent and its tasks without a trace.
+/// Drops an imported agent and its tasks without recording them in the history.
 fn forget_agent(registry: &mut Registry, id: &AgentId) {
     let Some(agent) = registry.agent(id).filter(|it| it.is_imported()).cloned() else {
         return;

@@ -34,7 +34,7 @@ pub(crate) fn create_token(id: &str, role: IdentityRole, uses: u32) -> Command {
     Command::CreateJoinToken(CreateJoinToken { token: Some(token) })
 }
 
-/// A certificate of this key, which is its serial number too, for an hour.
+/// Builds a certificate record that is valid for an hour. The key is also its serial number.
 pub(crate) fn certificate_record(
     role: IdentityRole,
     id: &str,

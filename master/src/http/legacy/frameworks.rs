@@ -8,7 +8,7 @@ use super::json::{self, Object};
 use super::{resources, tasks};
 use crate::reads::{Snapshot, is_recovered};
 
-/// All frameworks, or the one asked for.
+/// Writes all frameworks, or only the requested one.
 pub fn frameworks(snapshot: &Snapshot, only: Option<&String>) -> Vec<u8> {
     let wanted = |framework: &&_| only.is_none_or(|id| framework_id(framework) == id);
     let live = snapshot.frameworks().map(|f| &**f).filter(wanted);

@@ -8,7 +8,7 @@ pub struct Object<'a> {
     is_empty: bool,
 }
 
-/// A whole object.
+/// Writes a complete JSON object.
 pub fn object(write: impl FnOnce(&mut Object<'_>)) -> Vec<u8> {
     let mut out = Vec::new();
     append(&mut out, write);
@@ -50,13 +50,13 @@ impl Object<'_> {
         }
     }
 
-    /// A field with an object.
+    /// Writes a field whose value is an object.
     pub fn object(&mut self, name: &str, write: impl FnOnce(&mut Object<'_>)) {
         self.name(name);
         append(self.out, write);
     }
 
-    /// A field with a list of objects, one for each item.
+    /// Writes a field whose value is a list, with one object for each item.
     pub fn list<T>(
         &mut self,
         name: &str,

@@ -24,7 +24,8 @@ pub(super) fn flags(master: &Master) -> Value {
     json!({"flags": master.config.flags()})
 }
 
-/// 200 if this member is in contact with a leader and caught up, else 503 with the reason.
+/// Responds with 200 if this member is in contact with a leader and caught up, and otherwise with
+/// 503 and the reason.
 pub(super) fn ready(master: &Master) -> Reply {
     match master.store.readiness() {
         Ok(()) => reply::text(StatusCode::OK, "ready\n"),
@@ -32,7 +33,7 @@ pub(super) fn ready(master: &Master) -> Reply {
     }
 }
 
-/// 307 to the leader, which may be this member.
+/// Redirects to the leader, which may be this member, with 307.
 pub(super) fn redirect(master: &Master) -> Reply {
     match master.leadership() {
         Leadership::Leading { .. } => {

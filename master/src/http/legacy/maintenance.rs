@@ -52,7 +52,7 @@ pub(super) fn status(
     json_reply(parts, parameters, &resources::message(&status))
 }
 
-/// The body is a list of machines.
+/// Handles `/machine/down`, whose body is a list of machines.
 pub(super) async fn down(master: &Master, asker: Asker<'_>, body: &Bytes) -> Reply {
     match machines(body) {
         Ok(machines) => {
@@ -67,7 +67,7 @@ pub(super) async fn down(master: &Master, asker: Asker<'_>, body: &Bytes) -> Rep
     }
 }
 
-/// The body is a list of machines.
+/// Handles `/machine/up`, whose body is a list of machines.
 pub(super) async fn up(master: &Master, asker: Asker<'_>, body: &Bytes) -> Reply {
     match machines(body) {
         Ok(machines) => {
@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn machines_come_as_a_list() {
+    fn machine_list_is_parsed_from_the_body() {
         let read = |text: &'static str| machines(&Bytes::from_static(text.as_bytes()));
         let found = read(r#"[{"hostname":"a","ip":"10.0.0.1"},{"ip":"10.0.0.2"}]"#).unwrap();
         assert_eq!(found[0].hostname(), "a");

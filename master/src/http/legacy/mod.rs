@@ -112,7 +112,7 @@ fn json(parts: &Parts, parameters: &Parameters, value: &Value) -> Reply {
     reply::json(&parts.headers, jsonp, value.to_string())
 }
 
-/// A read of the state, written on a thread of its own from one snapshot.
+/// Builds a response from one snapshot of the state, on a separate thread.
 async fn state_read(
     master: &Arc<Master>,
     endpoint: Endpoint,

@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn forms_become_calls() {
+    fn form_fields_are_converted_to_operator_calls() {
         let resources = r#"[{"name":"cpus","type":"SCALAR","scalar":{"value":1},"role":"r"}]"#;
         let mut form = BTreeMap::new();
         let error = |form: &_| call_of(Endpoint::Reserve, form).unwrap_err();

@@ -16,7 +16,7 @@ use crate::http::operator::asker::Asker;
 use crate::http::operator::quota::submit;
 use crate::reads;
 
-/// `GET /quota`, `POST /quota` with a request, `DELETE /quota/<role>`.
+/// Handles `GET /quota`, `POST /quota` and `DELETE /quota/<role>`.
 pub(super) async fn quota(
     master: &Master,
     asker: Asker<'_>,
@@ -70,7 +70,7 @@ async fn remove(master: &Master, asker: Asker<'_>, full_path: &str) -> Reply {
     submit(master, asker, call).await
 }
 
-/// What follows `/quota/`; the role may itself contain slashes.
+/// Returns the role that follows `/quota/`. It may itself contain slashes.
 fn role_of(full_path: &str) -> Option<String> {
     let normal = path::normalize(full_path, "master").ok()?;
     let role = normal.strip_prefix("/quota/")?;
@@ -80,7 +80,7 @@ fn role_of(full_path: &str) -> Option<String> {
     (!role.is_empty()).then(|| role.into_owned())
 }
 
-/// `GET /weights`, and `PUT /weights` with a list.
+/// Handles `GET /weights` and `PUT /weights`.
 pub(super) async fn weights(
     master: &Master,
     asker: Asker<'_>,
@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_role_is_what_follows_the_endpoint() {
+    fn role_is_parsed_from_the_rest_of_the_path() {
         for (path, role) in [
             ("/quota/eng", Some("eng")),
             ("/master/quota/eng", Some("eng")),

@@ -68,12 +68,12 @@ pub fn quantities(quantities: &Quantities) -> Value {
     Value::Object(fields.collect())
 }
 
-/// Messages in their own JSON form.
+/// Converts API messages to their JSON form.
 pub fn messages<M: MesosMessage>(list: &[M]) -> Value {
     Value::Array(list.iter().map(message).collect())
 }
 
-/// One message in its own JSON form.
+/// Converts one API message to its JSON form.
 pub fn message<M: MesosMessage>(message: &M) -> Value {
     // Only an infinite double can fail, because it has no JSON form.
     serde_json::from_str(&message.to_json()).unwrap_or(Value::Null)

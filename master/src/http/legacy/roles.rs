@@ -1,4 +1,4 @@
-//! `/roles`.
+//! The legacy endpoint `/roles`.
 
 use caprock_model::Role;
 use caprock_registry::Registry;
@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::resources;
 use crate::reads::{Snapshot, role_uses};
 
-/// Each role that may be seen with its weight, quota and use.
+/// Writes each visible role with its weight, quota and usage.
 pub fn roles(
     snapshot: &Snapshot,
     whitelist: Option<&[String]>,

@@ -9,7 +9,7 @@ use super::json::{self, Object};
 use super::resources;
 use crate::reads::{Snapshot, pid};
 
-/// `{"slaves": [..], "recovered_slaves": [..]}`, all or the one asked for.
+/// Writes `{"slaves": [..], "recovered_slaves": [..]}` for all agents, or only the requested one.
 pub fn slaves(snapshot: &Snapshot, only: Option<&String>) -> Vec<u8> {
     let wanted = |agent: &Agent| only.is_none_or(|id| agent.id.as_str() == id);
     let reachable = snapshot.reachable_agents().filter(|agent| wanted(agent));
@@ -31,7 +31,7 @@ pub fn slaves(snapshot: &Snapshot, only: Option<&String>) -> Vec<u8> {
     })
 }
 
-/// A list of messages, with old and new reservation fields.
+/// Writes resources as a list of messages, with both the old and the new reservation fields.
 fn full(o: &mut Object<'_>, name: &str, resources: &Resources) {
     o.field(name, resources.to_protos_for_endpoints());
 }
@@ -46,7 +46,7 @@ pub fn recovered(o: &mut Object<'_>, agent: &Agent) {
     o.optional("domain", info.domain.as_ref());
 }
 
-/// An agent without the `_full` lists.
+/// Writes an agent's fields, except the `_full` lists.
 pub fn fields(o: &mut Object<'_>, snapshot: &Snapshot, agent: &Agent) {
     let capabilities = agent.capabilities.to_protos();
     let capabilities: Vec<&str> = capabilities

@@ -7,7 +7,7 @@ use super::{frameworks, slaves};
 use crate::context::Master;
 use crate::reads::Snapshot;
 
-/// The whole state.
+/// Writes the `/state` document.
 pub fn state(master: &Master, snapshot: &Snapshot, shows_flags: bool) -> Vec<u8> {
     json::object(|o| {
         for (name, value) in version::fields() {
@@ -68,7 +68,7 @@ fn about_master(o: &mut Object<'_>, master: &Master, snapshot: &Snapshot) {
     o.optional("cluster_id", snapshot.registry.cluster_id());
 }
 
-/// Agents that are active, inactive, unreachable.
+/// Returns the numbers of active, inactive and unreachable agents.
 fn counts(snapshot: &Snapshot) -> (usize, usize, usize) {
     let active = snapshot
         .reachable_agents()

@@ -40,7 +40,7 @@ impl Count<'_> {
     }
 }
 
-/// The summary.
+/// Writes the `/state-summary` document.
 pub fn state_summary(master: &Master, snapshot: &Snapshot) -> Vec<u8> {
     let mut by_agent: BTreeMap<&str, Count<'_>> = BTreeMap::new();
     let mut by_framework: BTreeMap<&str, Count<'_>> = BTreeMap::new();

@@ -55,7 +55,7 @@ pub fn page(snapshot: &Snapshot, parameters: &Parameters) -> Result<Vec<u8>, Str
     }))
 }
 
-/// One task.
+/// Writes the fields of one task.
 pub fn task(o: &mut Object<'_>, task: &Task) {
     let info = task.info.without_resources();
     o.field("id", task.id.as_str());
@@ -99,7 +99,7 @@ fn status(o: &mut Object<'_>, status: &TaskStatus) {
     o.optional("healthy", status.healthy);
 }
 
-/// One executor.
+/// Writes the fields of one executor.
 pub fn executor(o: &mut Object<'_>, executor: &Executor) {
     let info = &executor.info;
     o.field("executor_id", executor.id.as_str());

@@ -27,7 +27,7 @@ impl<'a> Asker<'a> {
         Ok(Self { principal, key })
     }
 
-    /// Hands a call to the leader.
+    /// Submits a call to the leader.
     pub fn ask(self, master: &'a Master, call: Call) -> BoxFuture<'a, Answer> {
         let owned = |text: Option<&str>| text.map(str::to_owned);
         let (principal, key) = (owned(self.principal), owned(self.key));

@@ -68,7 +68,7 @@ fn is_allowed(master: &Master, principal: Option<&str>, call: &Call) -> bool {
     }
 }
 
-/// GET_OPERATIONS.
+/// Handles GET_OPERATIONS.
 pub(super) async fn read(context: &Context<'_>) -> Reply {
     let master = Arc::clone(context.master);
     let (headers, media) = (context.headers.clone(), context.media);

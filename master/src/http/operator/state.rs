@@ -7,7 +7,7 @@ use super::{Context, of_type};
 use crate::http::state_read;
 use crate::reads::{self, Question, Snapshot};
 
-/// GET_STATE and its parts.
+/// Handles GET_STATE, and the calls that return a part of it.
 pub(super) async fn read(context: &Context<'_>, kind: call::Type) -> Reply {
     let (media, viewer) = (context.media, context.viewer());
     let question = Question {

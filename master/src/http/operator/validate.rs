@@ -1,4 +1,4 @@
-//! Whether a call has the part that its type needs (Mesos: src/master/validation.cpp
+//! Checks that a call has the field that its type requires (Mesos: src/master/validation.cpp
 //! `master::call::validate`).
 
 use caprock_proto::mesos::v1::master::{Call, call};

@@ -10,7 +10,7 @@ use crate::types::{Command, Entry, Vote};
 
 #[derive(Clone, Copy)]
 enum Event {
-    /// openraft has one more entry of this size.
+    /// openraft supplies one more entry of this size.
     Entry(usize),
     /// The leader has committed up to this index.
     Commit(u64),

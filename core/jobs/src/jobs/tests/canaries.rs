@@ -1,4 +1,4 @@
-//! Updates with canaries.
+//! Tests for updates with canaries.
 
 use super::rollouts::{deploy, state, web};
 use super::world::World;

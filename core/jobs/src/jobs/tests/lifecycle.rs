@@ -1,4 +1,4 @@
-//! Dependencies, schedules, and the disabled runner.
+//! Tests for dependencies, schedules and the disabled runner.
 
 use super::service;
 use super::world::{World, spec};

@@ -1,4 +1,4 @@
-//! The documented limits, at their maximum and one above it.
+//! Tests each documented limit at its maximum and one above it.
 
 use std::collections::BTreeMap;
 

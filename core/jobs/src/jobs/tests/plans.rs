@@ -1,4 +1,4 @@
-//! Plans, compared with what then really happens.
+//! Tests that a plan matches what the submission then does.
 
 use caprock_model::Scalar;
 
@@ -55,7 +55,7 @@ fn plan_lists_changed_fields_and_looks_past_dependencies_and_canaries() {
 }
 
 #[test]
-fn plan_names_what_is_lacking() {
+fn plan_names_the_missing_resources() {
     let mut world = World::new(&[2]);
     deploy(&mut world, web("ok 9000", 2));
     let planned = plan(&world, vec![web("ok 9001", 2)]);

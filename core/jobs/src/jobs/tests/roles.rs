@@ -19,7 +19,7 @@ fn submit(jobs: &mut Jobs, name: &str, role: Option<&str>) -> Result<(), Refusal
     jobs.submit(Millis(0), submission).map(drop)
 }
 
-/// The calls, reduced to their roles or tasks.
+/// Returns a summary of each call that lists only its roles or tasks.
 fn calls(jobs: &mut Jobs) -> Vec<String> {
     let mut texts = Vec::new();
     for call in jobs.take_effects().calls {

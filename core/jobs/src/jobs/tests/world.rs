@@ -171,7 +171,7 @@ impl World {
         self.detail(id).summary.state
     }
 
-    /// The tasks that run somewhere.
+    /// Returns the tasks that are running on any agent.
     pub fn lives(&self) -> Vec<&String> {
         let live = self
             .tasks
@@ -231,7 +231,7 @@ impl World {
         self.apply_effects();
     }
 
-    /// Lets time pass, second by second.
+    /// Advances the clock in steps of one second.
     pub fn run(&mut self, seconds: usize) {
         for _ in 0..seconds {
             self.now += DurationMs::from_secs(1);

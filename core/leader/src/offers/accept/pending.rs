@@ -96,7 +96,7 @@ impl PendingAccept {
     }
 
     /// Returns whether the scheduler must treat the whole call as failed.
-    fn came_to_nothing(&self) -> bool {
+    fn has_failed_entirely(&self) -> bool {
         let refused = self.operations_not_committed || !self.not_committed.is_empty();
         self.doubtful || (refused && !self.applied)
     }
@@ -127,9 +127,9 @@ impl OfferHandler<'_> {
         request: RequestId,
         pending_accept: PendingAccept,
     ) {
-        let came_to_nothing = pending_accept.came_to_nothing();
+        let has_failed_entirely = pending_accept.has_failed_entirely();
         let requests = std::iter::once(request).chain(pending_accept.also);
-        if came_to_nothing {
+        if has_failed_entirely {
             if !pending_accept.doubtful {
                 self.give_back(cx, pending_accept.taken);
             }

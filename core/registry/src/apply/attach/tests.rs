@@ -115,7 +115,7 @@ fn earlier_uuid_does_not_acknowledge_the_terminal_update() {
 }
 
 #[test]
-fn the_description_is_replaced() {
+fn reregistration_replaces_the_agent_info() {
     let mut cluster = Cluster::with_running_task();
     let mut command = attach("a1");
     let description = command.agent.as_mut().unwrap();

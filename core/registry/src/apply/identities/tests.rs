@@ -54,7 +54,7 @@ fn a_live_identity_cannot_be_taken_with_a_token() {
     cluster.done(revoke_certificates(AGENT, "a1", b""));
     assert_eq!(revoked(&cluster), [b"1", b"3"]);
     cluster.done(join(AGENT, "a1", b"2", "t"));
-    // Its certificate expires, and it joins again with a new token.
+    // The agent's certificate expires, and it joins again with a new token.
     cluster.index += 3_600;
     let ended = cluster.rejected(join(AGENT, "a1", b"4", "t"));
     assert_eq!(ended, Rejection::TokenEnded);
@@ -78,7 +78,7 @@ fn marking_an_agent_gone_revokes_only_its_certificates() {
     assert!(revoked(&cluster).is_empty());
     cluster.apply(remove_agent("a2", Removal::Gone));
     assert_eq!(revoked(&cluster), [b"a2"]);
-    // It was about to renew.
+    // A renewal that was in flight during the revocation is rejected.
     let late = cluster.rejected(join(AGENT, "a2", b"2", ""));
     assert_eq!(late, Rejection::AgentGone(AgentId::from("a2")));
     let unknown = cluster.rejected(revoke_certificates(AGENT, "a3", b""));

@@ -97,7 +97,7 @@ fn terminal_update_without_uuid_needs_no_acknowledgement() {
 }
 
 #[test]
-fn a_terminal_state_is_never_left() {
+fn terminal_state_never_changes() {
     let mut cluster = Cluster::with_running_task();
     cluster.update("t1", FINISHED, "u2", FINISHED);
     let ended = Rejection::TaskEnded(task_id("t1"), FINISHED);
