@@ -1,13 +1,12 @@
 """One process of a Mesos 1.11.0 cluster, for Python 2.7, with the library that `fetch` has brought.
 
-    node.py master DIR
-    node.py agent DIR MASTER_HOST:PORT
+    node.py master DIR [zk://HOST:PORT/PATH]
+    node.py agent DIR MASTER_HOST:PORT | zk://HOST:PORT/PATH
 
 Flags are variables, as mesos-master and mesos-agent read them (MESOS_..., LIBPROCESS_PORT)."""
 import ctypes
 import glob
 import os
-import signal
 import struct
 import sys
 
@@ -28,47 +27,93 @@ for name in 'LD_LIBRARY_PATH', 'PYTHONPATH':
     os.environ.pop(name, None)
 library = ctypes.CDLL(_scheduler.__file__)
 
+STRING = 'ERK6OptionINSt7__cxx1112basic_stringIcSt11char_traitsIcESaIcEEEE'
+DETECTOR, CONTENDER = '_ZN5mesos6master8detector', '_ZN5mesos6master9contender'
+# C++ keeps pointers to these buffers.
+buffers = []
+
+
+def allocate(content):
+    buffers.append(ctypes.create_string_buffer(content))
+    return buffers[-1]
+
 
 def optional_text(text=None):
-    """An Option<std::string>: whether it is empty, then the string with its text inside."""
+    """An Option<std::string>: whether it is empty, then the string's address and length."""
     if text is None:
-        return ctypes.create_string_buffer(struct.pack('q', 1), 40)
-    option = ctypes.create_string_buffer(40)
-    inside = ctypes.addressof(option) + 24
-    option[:] = struct.pack('qQQ16s', 0, inside, len(text), text)
-    return option
+        return allocate(struct.pack('q32x', 1))
+    characters = ctypes.addressof(allocate(text))
+    return allocate(struct.pack('qQQQ8x', 0, characters, len(text), len(text)))
 
 
+def pid(text):
+    result = allocate(512)
+    library._ZN7process4UPIDC1EPKc(result, text)
+    return result
+
+
+def redirect(function, target, register, value):
+    """Makes a function continue in another one, with a new value for one argument."""
+    function, target = [
+        ctypes.cast(getattr(library, name), ctypes.c_void_p).value for name in (function, target)]
+    # mov register, value; mov rax, target; jmp rax
+    jump = {'rdi': b'\x48\xbf', 'rsi': b'\x48\xbe'}[register] + struct.pack('Q', value)
+    jump += b'\x48\xb8' + struct.pack('Q', target) + b'\xff\xe0'
+    if ctypes.CDLL(None).mprotect(ctypes.c_void_p(function & ~4095), ctypes.c_size_t(8192), 7):
+        sys.exit('cannot patch the library')
+    ctypes.memmove(function, jump, len(jump))
+
+
+def create(factory, url):
+    """Calls MasterDetector::create or MasterContender::create, which return a Try<T*>."""
+    result, no_timeout = allocate(256), allocate(struct.pack('qq', 1, 0))
+    function = getattr(library, factory + '6create' + STRING + 'SC_RKS3_I8DurationE')
+    function(result, optional_text(url), optional_text(), no_timeout)
+    is_error, pointer = struct.unpack_from('i4xQ', result)
+    if is_error:
+        sys.exit('invalid ZooKeeper URL: ' + url)
+    return pointer
+
+
+# The library always starts a master of its own and appoints it as the leader, with a standalone
+# detector and contender. The following functions replace that choice.
 def follow(master):
-    """Makes the agent follow the master of another process.
+    appoint = DETECTOR + '24StandaloneMasterDetector7appointERK'
+    redirect(appoint + '6OptionINS_10MasterInfoEE', appoint + 'N7process4UPIDE',
+             'rsi', ctypes.addressof(pid('master@' + master)))
 
-    The library always starts a master of its own and appoints it as the leader. So where it does,
-    StandaloneMasterDetector::appoint(Option<MasterInfo>), a jump leads to appoint(UPID), with the
-    address of the other one."""
-    address = ctypes.create_string_buffer(512)
-    library._ZN7process4UPIDC1EPKc(address, 'master@' + master)
-    function = '_ZN5mesos6master8detector24StandaloneMasterDetector7appointERK'
-    of_info, of_address = [
-        ctypes.cast(getattr(library, function + argument), ctypes.c_void_p).value
-        for argument in ('6OptionINS_10MasterInfoEE', 'N7process4UPIDE')]
-    # mov rsi, address; mov rax, of_address; jmp rax
-    jump = b'\x48\xbe' + struct.pack('Q', ctypes.addressof(address))
-    jump += b'\x48\xb8' + struct.pack('Q', of_address) + b'\xff\xe0'
-    page = ctypes.c_void_p(of_info & ~4095)
-    if ctypes.CDLL(None).mprotect(page, ctypes.c_size_t(8192), 7):
-        sys.exit('the code of the library cannot be changed')
-    ctypes.memmove(of_info, jump, len(jump))
-    return address
+
+def detect_in(url):
+    method = 'MasterDetector6detectERK6OptionINS_10MasterInfoEE'
+    redirect(DETECTOR + '24Standalone' + method, DETECTOR + '23ZooKeeper' + method,
+             'rsi', create(DETECTOR + '14MasterDetector', url))
+
+
+def contend_in(url):
+    contender = create(CONTENDER + '15MasterContender', url)
+    for method, this in ('10initializeERKNS_10MasterInfoE', 'rdi'), ('7contendEv', 'rsi'):
+        redirect(CONTENDER + '25StandaloneMasterContender' + method,
+                 CONTENDER + '24ZooKeeperMasterContender' + method, this, contender)
 
 
 # The endpoints below / are those of this process, not of the driver.
-library._ZN7process10initializeERK6OptionINSt7__cxx1112basic_stringIcSt11char_traitsIcESaIcEEEES9_S9_(
-    optional_text('master' if role == 'master' else 'slave(1)'), optional_text(), optional_text())
+actor = 'master' if role == 'master' else 'slave(1)'
+getattr(library, '_ZN7process10initialize' + STRING + 'S9_S9_')(
+    optional_text(actor), optional_text(), optional_text())
+address = sys.argv[3] if sys.argv[3:] else ''
+if address.startswith('zk://'):
+    detect_in(address)
+    if role == 'master':
+        contend_in(address)
+elif address:
+    follow(address)
 if role == 'master':
     os.environ['MESOS_NUM_SLAVES'] = '0'
-else:
-    leader = follow(sys.argv[3])
 driver = mesos.scheduler.MesosSchedulerDriver(
     mesos.interface.Scheduler(), mesos_pb2.FrameworkInfo(user='', name=role), 'local')
-while True:
-    signal.pause()
+
+# Exit when the actor terminates, as mesos-agent does after a shutdown. A negative duration is
+# unlimited.
+own = pid('%s@%s:%s' % (actor, os.environ['LIBPROCESS_IP'], os.environ['LIBPROCESS_PORT']))
+library._ZN7process4waitERKNS_4UPIDERK8Duration(own, allocate(struct.pack('q', -10 ** 9)))
+os._exit(0)
