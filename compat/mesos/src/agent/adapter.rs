@@ -16,7 +16,7 @@ use std::collections::{BTreeSet, VecDeque};
 use caprock_proto::caprock::session::from_agent::Message as ToLeader;
 use caprock_proto::caprock::session::order::Order;
 use caprock_proto::caprock::session::{
-    Attached, Fenced, FromMaster, Hello, Pong, Standing, Unregister, from_master,
+    AgentExited, Attached, Fenced, FromMaster, Hello, Pong, Standing, Unregister, from_master,
 };
 use caprock_proto::mesos::v1::{FrameworkInfo, TaskInfo};
 
@@ -36,6 +36,8 @@ pub enum Input {
     Master(Box<FromMaster>),
     /// The session has ended. The shell opens the next one with [`Adapter::hello`].
     SessionClosed,
+    /// The agent's process has exited. This is the last input.
+    AgentExited,
 }
 
 /// What the shell must do, in order.
@@ -126,6 +128,7 @@ impl Adapter {
             Input::Agent(message) => self.hear_agent(message),
             Input::Master(message) => self.hear_master(*message),
             Input::SessionClosed => self.detach(),
+            Input::AgentExited => self.report_or_defer(ToLeader::Exited(AgentExited::default())),
         }
         std::mem::take(&mut self.effects)
     }

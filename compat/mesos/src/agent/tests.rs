@@ -440,6 +440,24 @@ fn tasks_survive_the_loss_of_the_master_that_held_the_session() {
 }
 
 #[test]
+fn exit_of_the_agent_loses_only_tasks_without_checkpoints() {
+    for (checkpoint, state) in [(false, TaskState::TaskLost), (true, TaskState::TaskRunning)] {
+        let mut report = reregistration(&[running("old")], &[]);
+        let info = FrameworkInfo {
+            checkpoint: Some(checkpoint),
+            ..framework()
+        };
+        report.frameworks = parts(&[info]);
+        let mut rig = Rig::new();
+        rig.reregister(&report, &[]);
+        rig.step(Input::AgentExited);
+        let framework = rig.leader.registry.framework(&"f".into()).unwrap();
+        let mut tasks = framework.tasks.values().chain(framework.completed_tasks.iter());
+        assert_eq!(tasks.next().unwrap().latest_state, state);
+    }
+}
+
+#[test]
 fn executor_exit_during_the_handshake_is_delivered() {
     let mut rig = Rig::new();
     rig.agent_says("ReregisterSlaveMessage", &reregistration(&[], &[]));

@@ -10,7 +10,7 @@ use caprock_proto::mesos::v1::{TaskState, task_status::Reason};
 use crate::agents::Presence;
 use crate::agents::removal_reason::RemovalReason;
 use crate::context::StepContext;
-use crate::input::TimerKey;
+use crate::input::{AgentSessionId, TimerKey};
 use crate::log_line::LogLine;
 use crate::orders;
 use crate::state::LeaderState;
@@ -166,11 +166,29 @@ impl LeaderState {
                 since,
                 tasks_lost: false,
             } => {
-                if cx.now >= since + cx.config.agent_disconnect_grace {
+                // The stream of a Mesos agent also breaks when the master that holds it stops.
+                let is_mesos = cx.registry.agent(agent).is_some_and(|it| it.is_mesos());
+                if !is_mesos && cx.now >= since + cx.config.agent_disconnect_grace {
                     self.lose_tasks_without_checkpoints(cx, agent, since);
                 }
             }
             Presence::Recovered | Presence::Disconnected { .. } => {}
+        }
+    }
+
+    /// Handles the report that the process of a Mesos agent has exited.
+    pub(crate) fn agent_exited(
+        &mut self,
+        cx: &mut StepContext<'_>,
+        session: AgentSessionId,
+        agent: &AgentId,
+    ) {
+        self.ask_again(cx, session);
+        // A removal reports the tasks itself.
+        let is_leaving = self.agents.peer(agent).is_none_or(|peer| peer.removing);
+        if !is_leaving && super::removal::is_present(cx, agent) {
+            let now = cx.now;
+            self.lose_tasks_without_checkpoints(cx, agent, now);
         }
     }
 
@@ -187,8 +205,7 @@ impl LeaderState {
             tasks_lost: true,
         };
         self.agents.set_presence(agent, presence);
-        // The stream of a Mesos agent also breaks when the master that holds it stops.
-        let Some(known) = cx.registry.agent(agent).filter(|known| !known.is_mesos()) else {
+        let Some(known) = cx.registry.agent(agent) else {
             return;
         };
         let message = format!("Agent {} disconnected", known.info.hostname);

@@ -472,6 +472,7 @@ impl LeaderState {
             }
             Message::Pong(_) => self.pong(&agent),
             Message::Unregister(_) => self.unregister(cx, &agent),
+            Message::Exited(_) => self.agent_exited(cx, session, &agent),
             Message::OperationUpdate(update) => self
                 .operation_handler()
                 .operation_update(cx, &agent, update),
