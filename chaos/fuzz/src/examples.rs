@@ -8,7 +8,7 @@ use caprock_proto::mesos::v1::{ExecutorInfo, FrameworkInfo, TaskGroupInfo, TaskI
 /// The framework's ID.
 pub const FRAMEWORK: &str = "2c7d-0003";
 
-fn read<T: MesosMessage>(json: &str) -> T {
+pub(crate) fn read<T: MesosMessage>(json: &str) -> T {
     T::from_json(json.as_bytes()).expect("the examples are right")
 }
 

@@ -10,7 +10,8 @@
 //!
 //! Reading order: [`TARGETS`], then one file per target: [`recordio`], [`calls`], [`texts`],
 //! [`entries`], [`snapshots`], [`leader`], [`agent`], [`zookeeper`], [`libprocess`],
-//! [`mesos_agent`]; [`pieces`] cuts one input into several, and [`examples`] has parts for seeds.
+//! [`mesos_agent`], [`mesos_master`]; [`pieces`] cuts one input into several, and [`examples`] has
+//! parts for seeds.
 
 pub mod agent;
 pub mod calls;
@@ -19,6 +20,7 @@ pub mod examples;
 pub mod leader;
 pub mod libprocess;
 pub mod mesos_agent;
+pub mod mesos_master;
 pub mod pieces;
 pub mod recordio;
 pub mod snapshots;
@@ -37,7 +39,7 @@ pub struct Target {
 }
 
 /// All fuzz targets.
-pub const TARGETS: [Target; 11] = [
+pub const TARGETS: [Target; 12] = [
     Target {
         name: "recordio",
         run: recordio::run,
@@ -92,5 +94,10 @@ pub const TARGETS: [Target; 11] = [
         name: "mesos_agent",
         run: mesos_agent::run,
         seeds: mesos_agent::seeds,
+    },
+    Target {
+        name: "mesos_master",
+        run: mesos_master::run,
+        seeds: mesos_master::seeds,
     },
 ];
