@@ -153,8 +153,9 @@ pub fn check_registration(master: &Master, peer: Option<&Peer>) -> Result<(), St
 /// # Errors
 /// The reason why it may not.
 pub fn check_mesos_agent(master: &Master, proof: &str) -> Result<(), String> {
-    if master.tls.mode() == caprock_tls::Mode::Require {
-        return Err("Mesos agents are not accepted with --tls require".to_owned());
+    // Otherwise the certificate of any agent would be enough to pose as a Mesos agent.
+    if master.tls.mode() == caprock_tls::Mode::Require && !master.config.authenticate_agents {
+        return Err("with --tls require, Mesos agents need --authenticate-agents".to_owned());
     }
     let principal = master.authenticator.mesos_agent(proof)?;
     if master.acls.may_register_agent(principal.as_deref()) {

@@ -324,6 +324,11 @@ pub struct MasterConfig {
         help_heading = "TLS"
     )]
     pub tls_extra_names: Vec<String>,
+    /// Networks whose Mesos agents may use plaintext despite --tls require; needs
+    /// --authenticate-agents
+    #[arg(long, value_delimiter = ',', value_name = "CIDR,...")]
+    #[arg(help_heading = "TLS")]
+    pub plaintext_mesos_agents: Vec<caprock_tls::IpNet>,
     /// Lifetime of the cluster's certificates; each is renewed halfway through its lifetime
     #[arg(long = "certificate-lifetime", default_value = "30days", value_parser = milliseconds)]
     #[arg(value_name = "DURATION", help_heading = "TLS")]
@@ -377,6 +382,9 @@ impl MasterConfig {
                 "--quorum does not name this member: --id is {}",
                 self.id
             ));
+        }
+        if !self.plaintext_mesos_agents.is_empty() && !self.authenticate_agents {
+            return Err("--plaintext-mesos-agents needs --authenticate-agents".to_owned());
         }
         let timers = self.raft_timers();
         let timers = [timers.heartbeat_ms, timers.min_ms, timers.max_ms];

@@ -8,7 +8,7 @@ use caprock_http::server::{AnyBody, Service, any_body};
 use caprock_http::{accept, reply};
 use caprock_process::open_files::Rank;
 use caprock_proto::caprock::raft::raft_server;
-use caprock_tls::{Peer, Role};
+use caprock_tls::{Mode, Peer, Role};
 use http::{Request, Response, StatusCode};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
@@ -21,6 +21,9 @@ use crate::audit::Requester;
 use crate::context::Master;
 use crate::http::Server;
 use crate::mesos_agents::MesosAgents;
+
+const NEEDS_TLS: &str =
+    "This port accepts plaintext only from Mesos agents: use https:// instead of http://.";
 
 /// The service on a master's port.
 #[derive(Debug)]
@@ -59,7 +62,14 @@ impl Service for Port {
     }
 
     async fn answer(&self, request: Request<Incoming>) -> Response<AnyBody> {
-        if accept::is_grpc(request.headers()) {
+        // Only --plaintext-mesos-agents lets such a connection in.
+        let peer = request.extensions().get::<Peer>();
+        let is_for_agents = peer.is_some_and(|it| it.mode == Mode::Require && !it.is_encrypted);
+        let is_grpc = accept::is_grpc(request.headers());
+        if is_for_agents && (is_grpc || !caprock_libprocess::is_message(&request)) {
+            return reply::bad_request(NEEDS_TLS).map(any_body);
+        }
+        if is_grpc {
             let response = self.answer_grpc(request).await;
             return response.map(|body| body.map_err(Into::into).boxed_unsync());
         }
@@ -71,9 +81,10 @@ impl Service for Port {
         }
         if caprock_libprocess::is_message(&request) {
             let (agents, drivers) = (Arc::clone(&self.mesos_agents), Arc::clone(&self.drivers));
-            let take = |letter| async move {
+            let take = move |letter| async move {
                 match agents.is_from_agent(&letter) {
                     true => agents.take(letter).await,
+                    false if is_for_agents => Err(reply::bad_request(NEEDS_TLS).into()),
                     false => drivers.take(letter).await,
                 }
             };

@@ -40,7 +40,7 @@ use crate::jobs::{self, JobsHandle};
 use crate::leader_health::{self, Limits};
 use crate::listen::Port;
 use crate::machine::{RegistryMachine, RegistryStore};
-use crate::mesos_agents::MesosAgents;
+use crate::mesos_agents::{self, MesosAgents};
 use crate::metrics::Traffic;
 use crate::pki::{self, Identities};
 use crate::published::{Published, Shown};
@@ -200,6 +200,7 @@ async fn run_until_disk_full(
     let (stopping, stop) = oneshot::channel::<()>();
     let stopped = async { drop(stop.await) };
     let tls = master.tls.clone();
+    let tls = tls.with_plaintext_networks(&master.config.plaintext_mesos_agents);
     let serving = tokio::spawn(server::serve(listener, port, tls, cors, stopped, DRAIN));
     tracing::info!(
         member = master.identity.member_id, address = %master.identity.address, "master started"
@@ -279,11 +280,7 @@ async fn assemble(
     });
     let gateway = gateway(&config, &store, &tls);
     let agent_proxy = Relay::new(tls.link(Peer::Agent));
-    // A Mesos agent drops a TLS handshake without the response that would allow a fallback.
-    let mesos_proxy = match tls.mode() {
-        caprock_tls::Mode::Require => agent_proxy.clone(),
-        _ => Relay::new(Tls::new(caprock_tls::Mode::Off)?.link(Peer::Agent)),
-    };
+    let mesos_proxy = Relay::new(mesos_agents::connector(&tls, &config));
     let (jobs, job_requests) = JobsHandle::new();
     let master = Arc::new(Master {
         config,

@@ -54,7 +54,7 @@ fn identity_of_master(cluster: &Cluster) -> PathBuf {
 }
 
 /// Retries a command on the first master's machine until it succeeds, and returns its output.
-async fn operate(cluster: &Cluster, arguments: &[&str]) -> String {
+pub async fn operate(cluster: &Cluster, arguments: &[&str]) -> String {
     let mut command = Command::new(binary());
     command
         .args(arguments)

@@ -9,14 +9,19 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use caprock_client::Operator;
 use caprock_proto::mesos::v1::master::{self, response::get_agents};
+use caprock_proto::mesos::v1::offer::{Operation, operation};
 use caprock_proto::mesos::v1::scheduler::{Call, call};
 use caprock_proto::mesos::v1::task_status::Reason;
-use caprock_proto::mesos::v1::{AgentId, Offer, OperationState, TaskState};
+use caprock_proto::mesos::v1::{
+    AgentId, ExecutorInfo, FrameworkInfo, Offer, OperationState, TaskGroupInfo, TaskState,
+    executor_info,
+};
 use caprock_tests::cluster::{free_ports, test_dir};
-use caprock_tests::framework::{command_task, scalar};
+use caprock_tests::framework::{command_task, info, scalar};
 use caprock_tests::{Cluster, Framework, eventually, operations, wire};
 use serde_json::{Value, json};
 
+use crate::certificates::operate;
 use crate::command::{failure, output};
 use crate::libmesos::Driver;
 use mesos::Mesos;
@@ -56,10 +61,50 @@ async fn offer_on(framework: &mut Framework, agent: &AgentId) -> Result<Offer> {
 }
 
 async fn start(framework: &mut Framework, agent: &AgentId, id: &str, command: &str) -> Result<()> {
+    let launch = |offer: &Offer| Operation {
+        launch: Some(operation::Launch {
+            task_infos: vec![command_task(id, command, offer)],
+        }),
+        ..operations::of_kind(operation::Type::Launch, "")
+    };
+    start_with(framework, agent, id, launch).await
+}
+
+/// Launches a task group of two sleepers.
+fn group(offer: &Offer, dir: &Path, ids: [&str; 2]) -> Operation {
+    let tasks = ids.map(|id| command_task(id, &sleeper(dir, id), offer));
+    let mut resources = tasks[0].resources.clone();
+    let mut disk = resources.iter().find(|it| it.name == "mem").cloned();
+    disk.iter_mut()
+        .for_each(|it| "disk".clone_into(&mut it.name));
+    resources.extend(disk);
+    let executor = ExecutorInfo {
+        r#type: Some(executor_info::Type::Default.into()),
+        executor_id: "group".into(),
+        framework_id: Some(offer.framework_id.clone()),
+        resources,
+        ..ExecutorInfo::default()
+    };
+    let tasks = tasks.to_vec();
+    Operation {
+        launch_group: Some(operation::LaunchGroup {
+            executor,
+            task_group: TaskGroupInfo { tasks },
+        }),
+        ..operations::of_kind(operation::Type::LaunchGroup, "")
+    }
+}
+
+/// Accepts an offer with an operation that launches the task `id`, and waits until that runs.
+async fn start_with(
+    framework: &mut Framework,
+    agent: &AgentId,
+    id: &str,
+    launch: impl Fn(&Offer) -> Operation,
+) -> Result<()> {
     loop {
         let offer = offer_on(framework, agent).await?;
-        let task = command_task(id, command, &offer);
-        framework.accept(&offer, vec![task]).await?;
+        operations::accept(framework, &offer, vec![launch(&offer)]).await?;
         let started = framework.wait_for(id, TaskState::TaskRunning).await;
         // An agent that reregisters twice loses the offers that were made in between.
         let mut statuses = framework.statuses.get(id).into_iter().flatten();
@@ -166,6 +211,15 @@ async fn mesos_cluster_switches_to_caprock_masters_and_back() -> Result<()> {
     ];
     let mut cluster = Cluster::start_masters(test_dir()?, &ports, &flags)?;
     ensure!(!cluster.masters[0].ended().await.success());
+    let servers = free_ports(3)?.into_iter();
+    let servers: Vec<String> = servers.map(|port| format!("127.0.0.1:{port}")).collect();
+    for (master, server) in cluster.masters.iter_mut().zip(&servers) {
+        master.set_flag(&format!("--zk-listen={server}"));
+    }
+    for master in &mut cluster.masters[1..] {
+        master.kill();
+        master.start_again()?;
+    }
     let others = format!(
         "--masters={},{}",
         cluster.masters[1].address(),
@@ -213,11 +267,12 @@ async fn mesos_cluster_switches_to_caprock_masters_and_back() -> Result<()> {
     assert_eq!(web.reconcile("db").await?.state(), TaskState::TaskRunning);
     kill(&mut web, "doomed").await?;
     reserve(&mut web, a, "mem:64").await?;
-    assert!(
-        output(&["task", "logs", "db", &others])
-            .await?
-            .contains("db is up")
-    );
+
+    // Agent c finds its masters through zk://, and runs a task group.
+    let _agent_c = mesos.agent("c", &format!("zk://{}/mesos", servers.join(",")), &[])?;
+    let c = &ids(&active(&cluster.operator(), &["a", "b", "c"]).await)[2];
+    let pod = ["pod-1", "pod-2"];
+    start_with(&mut web, c, pod[1], |offer| group(offer, dir, pod)).await?;
 
     for round in 0..5 {
         let killed = cluster.kill_leader().await;
@@ -228,21 +283,27 @@ async fn mesos_cluster_switches_to_caprock_masters_and_back() -> Result<()> {
         start(&mut web, a, &id, "true").await?;
         web.wait_for(&id, TaskState::TaskFinished).await?;
     }
-    active(&cluster.operator(), &["a", "b"]).await;
+    active(&cluster.operator(), &["a", "b", "c"]).await;
+    let log = output(&["task", "logs", "db", &others]).await?;
+    assert!(log.contains("db is up"), "{log}");
+    assert_same_processes(dir, &pod)?;
+    for id in pod {
+        kill(&mut web, id).await?;
+    }
     driver
         .insist("reconcile", "reconciled kept TASK_RUNNING")
         .await;
     driver.runs("new").await?;
 
     agent_a.kill()?;
-    active(&cluster.operator(), &["b"]).await;
+    active(&cluster.operator(), &["b", "c"]).await;
     agent_a.start_again()?;
     cluster.start_agent(&[])?;
-    let all = ids(&active(&cluster.operator(), &["a", "b", "localhost"]).await);
+    let all = ids(&active(&cluster.operator(), &["a", "b", "c", "localhost"]).await);
     assert_eq!(all[..2], agents);
     web.connect().await?;
     start(&mut web, a, "late", &sleeper(dir, "late")).await?;
-    start(&mut web, &all[2], "native", "true").await?;
+    start(&mut web, &all[3], "native", "true").await?;
     web.wait_for("native", TaskState::TaskFinished).await?;
     let listed = json_of(&["agents", &others]).await?;
     let listed = listed.as_array().context("not a list")?.iter();
@@ -292,7 +353,7 @@ async fn mesos_cluster_switches_to_caprock_masters_and_back() -> Result<()> {
 }
 
 #[tokio::test]
-async fn mesos_agents_authenticate_and_obey_drains() -> Result<()> {
+async fn mesos_agents_authenticate_obey_drains_and_stay_when_tls_is_required() -> Result<()> {
     let Some(mesos) = Mesos::new()? else {
         return Ok(());
     };
@@ -325,32 +386,54 @@ async fn mesos_agents_authenticate_and_obey_drains() -> Result<()> {
     let agent = ids(&active(&cluster.operator(), &["right"]).await).remove(0);
     assert_eq!(wrong.take_end()?, None, "a refused agent keeps running");
 
-    let mut web = Framework::subscribe(cluster.target(), "web").await?;
-    start(&mut web, &agent, "task", "exec sleep 1000").await?;
-    let masters = format!("--masters={address}");
-    output(&["agent", "drain", "right", "--yes", &masters]).await?;
-    web.wait_for("task", TaskState::TaskKilled).await?;
-    output(&["agent", "gone", "right", "--yes", &masters]).await?;
-    let is_logged = async || {
-        right
-            .log()
-            .contains("asked to shut down")
-            .then_some(())
-            .ok_or(())
+    // A task without checkpointing is lost as soon as its agent exits.
+    let volatile = FrameworkInfo {
+        checkpoint: Some(false),
+        ..info("web")
     };
-    eventually("the agent to shut down", is_logged).await;
+    let mut web = Framework::subscribe_as(cluster.target(), volatile).await?;
+    start(&mut web, &agent, "volatile", "exec sleep 1000").await?;
     right.kill()?;
+    let lost = web.wait_for("volatile", TaskState::TaskLost).await?;
+    assert_eq!(lost.reason(), Reason::AgentDisconnected);
+    right.start_again()?;
+    start(&mut web, &agent, "task", &sleeper(mesos.dir.path(), "task")).await?;
+    operate(&cluster, &["agent", "drain", "right", "--yes"]).await;
+    web.wait_for("task", TaskState::TaskKilled).await?;
 
-    cluster.masters[0].kill();
-    cluster.masters[0].set_flag("--tls=require");
-    cluster.masters[0].start_again()?;
+    // Plaintext is rejected unless the agent's network is listed, and then only agents may use it.
     let sender = [("Libprocess-From", "slave(1)@127.0.0.1:1")];
-    let path = "/master/mesos.internal.RegisterSlaveMessage";
-    let post = async || wire::post(&address, path, &sender, b"").await;
-    let refused = eventually("the master to restart", post).await;
-    assert!(
-        refused.status >= 400 && refused.text().to_lowercase().contains("tls"),
-        "{refused:?}"
-    );
+    for (network, path, refusal) in [
+        (
+            "127.0.1.0/24",
+            "mesos.internal.PongSlaveMessage",
+            "only TLS",
+        ),
+        (
+            "127.0.0.1/32",
+            "mesos.scheduler.Call",
+            "only from Mesos agents",
+        ),
+    ] {
+        let master = &mut cluster.masters[0];
+        master.kill();
+        master.set_flag("--tls=require");
+        master.set_flag(&format!("--plaintext-mesos-agents={network}"));
+        master.start_again()?;
+        let state = eventually("a restart", async || wire::get(&address, "/health").await).await;
+        let message = wire::post(&address, &format!("/master/{path}"), &sender, b"").await?;
+        for refused in [state, message] {
+            assert!(refused.text().contains(refusal), "{refused:?}");
+        }
+    }
+    let log = operate(&cluster, &["task", "logs", "task"]).await;
+    assert!(log.contains("task is up"), "{log}");
+    operate(&cluster, &["agent", "reactivate", "right"]).await;
+    operate(&cluster, &["run", "--name=secure", "--command=true"]).await;
+    operate(&cluster, &["agent", "gone", "right", "--yes"]).await;
+    eventually("the agent to exit", async || {
+        right.take_end()?.context("it runs")
+    })
+    .await;
     Ok(())
 }

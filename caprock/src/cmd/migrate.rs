@@ -47,6 +47,11 @@ async fn check(from: &str, format: Format) -> anyhow::Result<ExitCode> {
         let text = format!("flags, modules and ACLs were not checked: {error:#}");
         assessment.note(Level::Blocker, "flags", text);
     }
+    if from.starts_with("https://") {
+        let text = "for agents that use TLS, the masters need --tls-cert, --tls-key and --tls-ca \
+                    from the same PKI; see docs/operating/migrating.md";
+        assessment.note(Level::Warning, "agents", text);
+    }
     match format {
         Format::Json => output::print_one(&assessment)?,
         Format::Table => print_assessment(&assessment)?,

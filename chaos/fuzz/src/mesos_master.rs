@@ -23,7 +23,10 @@ pub fn run(input: &[u8]) {
     };
     let plan = plan(&source, &Progress::default());
     let is_blocked = !check(&source, &["run_tasks"]).is_ready();
-    assert!(!is_blocked || !plan.skipped.is_empty(), "imported a blocked agent");
+    assert!(
+        !is_blocked || !plan.skipped.is_empty(),
+        "imported a blocked agent"
+    );
     let mut leader = LeaderRig::new();
     // An import can be repeated. The harness checks the leader after every step.
     for batch in plan.batches.iter().chain(&plan.batches) {

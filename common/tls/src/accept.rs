@@ -53,8 +53,8 @@ impl Tls {
             });
             return accepted.inspect_err(|error| self.complain(peer.address, error));
         }
-        let accepted = self.mode() == Mode::Allow || (self.plain_from_here && peer.is_local);
-        if accepted {
+        let is_allowed = self.mode_for(peer.address.ip()) == Mode::Allow;
+        if is_allowed || (self.plain_from_here && peer.is_local) {
             return Ok((Stream::plain(tcp), peer));
         }
         let rejection = tokio::time::timeout(REJECTION_TIMEOUT, refuse_plain_text(tcp));

@@ -41,6 +41,7 @@ pub struct Connector {
     tcp: HttpConnector,
     timeout: Duration,
     only_tls: bool,
+    falls_back_on_any_error: bool,
     servers: Arc<Mutex<Servers>>,
 }
 
@@ -73,6 +74,7 @@ impl Connector {
             tcp,
             timeout: TIMEOUT,
             only_tls: false,
+            falls_back_on_any_error: false,
             servers: Arc::default(),
         }
         .with_timeout(TIMEOUT)
@@ -83,6 +85,14 @@ impl Connector {
     pub fn with_timeout(mut self, timeout: Duration) -> Self {
         self.tcp.set_connect_timeout(Some(timeout));
         self.timeout = timeout;
+        self
+    }
+
+    /// Where plaintext is allowed, uses it after every failed handshake. A Mesos agent that lacks
+    /// TLS closes the connection without a response, and one that has it may share no cipher.
+    #[must_use]
+    pub fn with_fallback_on_any_error(mut self) -> Self {
+        self.falls_back_on_any_error = true;
         self
     }
 
@@ -117,7 +127,8 @@ impl Connector {
             Ok(Err(error)) => error,
             Err(_) => io::Error::new(io::ErrorKind::TimedOut, "the TLS handshake timed out"),
         };
-        if language == Language::Either && explain::is_plain_text(&error) {
+        let falls_back = self.falls_back_on_any_error || explain::is_plain_text(&error);
+        if language == Language::Either && falls_back {
             self.servers().remember_plain(address);
             return Ok(Stream::plain(self.tcp.call(to).await?.into_inner()));
         }
@@ -159,7 +170,10 @@ impl Connector {
     }
 
     fn language(&self, to: &Uri, address: &str) -> io::Result<Language> {
-        let mode = self.tls.mode();
+        let host = to.host().unwrap_or_default().trim_matches(['[', ']']);
+        let mode = host
+            .parse()
+            .map_or(self.tls.mode(), |ip| self.tls.mode_for(ip));
         let link = matches!(self.expected, Expected::Role(_));
         match (mode, to.scheme() == Some(&Scheme::HTTPS)) {
             (Mode::Off, true) => Err(io::Error::other(format!(

@@ -1,10 +1,12 @@
 //! The settings of both sides of a connection, which may be replaced at any time.
 
 use std::fmt;
+use std::net::IpAddr;
 use std::str::FromStr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
+use ipnet::IpNet;
 use rustls::client::Resumption;
 use rustls::crypto::ring;
 use rustls::pki_types::PrivatePkcs8KeyDer;
@@ -84,6 +86,8 @@ pub struct Tls {
     pub(crate) shared: Arc<Shared>,
     /// Whether local processes may use plaintext in any mode.
     pub(crate) plain_from_here: bool,
+    /// Networks whose hosts may use plaintext in any mode.
+    plain_networks: Arc<[IpNet]>,
 }
 
 #[derive(Debug)]
@@ -120,6 +124,7 @@ impl Tls {
                 complaints: Complaints::default(),
             }),
             plain_from_here: false,
+            plain_networks: Arc::default(),
         })
     }
 
@@ -129,6 +134,26 @@ impl Tls {
         Self {
             plain_from_here: true,
             ..self
+        }
+    }
+
+    /// Lets connections from and to these networks use plaintext even if TLS is required. The
+    /// server must restrict the requests of such a [`Peer`].
+    #[must_use]
+    pub fn with_plaintext_networks(self, networks: &[IpNet]) -> Self {
+        Self {
+            plain_networks: networks.into(),
+            ..self
+        }
+    }
+
+    /// Returns the mode that decides whether a connection with this host may use plaintext.
+    pub(crate) fn mode_for(&self, host: IpAddr) -> Mode {
+        let host = host.to_canonical();
+        let is_listed = self.plain_networks.iter().any(|it| it.contains(&host));
+        match self.mode() {
+            Mode::Require if is_listed => Mode::Allow,
+            mode => mode,
         }
     }
 

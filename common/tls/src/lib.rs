@@ -35,6 +35,7 @@ pub use connect::Connector;
 pub use flags::Flags;
 pub use handle::{Mode, Tls, TlsError};
 pub use identity::{Identity, Role};
+pub use ipnet::IpNet;
 pub use material::{Material, OwnCertificate};
 pub use peer::{NotAllowed, Peer};
 pub use roles::Roles;

@@ -297,9 +297,35 @@ async fn plaintext_is_rejected_in_the_protocol_of_the_client() {
         bare(Mode::Allow),
         bare(Mode::Off),
         bare(Mode::Require).with_plain_text_from_here(),
+        plaintext_in("127.0.0.0/8"),
     ] {
         let (answer, accepted) = ask(tls, b"GET / HTTP/1.1\r\n\r\n").await;
         assert!(accepted && answer.is_empty(), "{answer}");
+    }
+    let (_, accepted) = ask(plaintext_in("127.0.1.0/24"), b"GET / HTTP/1.1\r\n\r\n").await;
+    assert!(!accepted);
+}
+
+fn plaintext_in(network: &str) -> Tls {
+    bare(Mode::Require).with_plaintext_networks(&[network.parse().unwrap()])
+}
+
+#[tokio::test]
+async fn dropped_handshake_leads_to_plaintext_only_where_that_is_allowed() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    let uri: Uri = format!("http://{address}").parse().unwrap();
+    tokio::spawn(async move { while listener.accept().await.is_ok() {} });
+    let lenient = |tls: Tls| tls.link(Role::Agent).with_fallback_on_any_error();
+    for (connector, is_encrypted) in [
+        (lenient(bare(Mode::Allow)), Some(false)),
+        (lenient(plaintext_in("127.0.0.0/8")), Some(false)),
+        (lenient(plaintext_in("127.0.1.0/24")), None),
+        (lenient(bare(Mode::Require)), None),
+        (bare(Mode::Allow).link(Role::Agent), None),
+    ] {
+        let stream = connector.connect(uri.clone()).await.ok();
+        assert_eq!(stream.map(|it| it.is_encrypted()), is_encrypted);
     }
 }
 

@@ -9,6 +9,7 @@ use http::{Request, StatusCode, header};
 use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -44,6 +45,14 @@ impl Link {
         let stream =
             tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(to.address)).await??;
         caprock_http::server::prepare(&stream)?;
+        Self::over(stream, from, to).await
+    }
+
+    /// Like [`Self::open`], on a connection that the caller has made.
+    pub async fn over<S>(stream: S, from: &str, to: &Pid) -> io::Result<Self>
+    where
+        S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+    {
         let handshake = http1::Builder::new()
             .title_case_headers(true)
             .handshake(TokioIo::new(stream));

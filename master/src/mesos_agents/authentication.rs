@@ -6,10 +6,10 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use caprock_http::Reply;
 use caprock_libprocess::scheduler::{self, FromScheduler};
-use caprock_libprocess::{Letter, Link, cram_md5};
+use caprock_libprocess::{Letter, cram_md5};
 use tokio::sync::mpsc;
 
-use super::{MesosAgents, Sender, lock};
+use super::{MesosAgents, Route, Sender, lock};
 
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(15);
 /// An agent may take a minute between two attempts to register.
@@ -33,12 +33,12 @@ pub(super) async fn take(
             return Ok(());
         }
     };
-    let (master_pid, place) = (agents.master_pid(letter)?, agents.place_of(helper.1)?);
+    let (route, place) = (agents.route(letter)?, agents.place_of(helper.1)?);
     let (inbox, steps) = mpsc::channel(2);
     lock(&agents.authentications).insert(helper.clone(), inbox);
     let shared = Arc::clone(agents);
     agents.spawn(async move {
-        let exchange = exchange(&shared, &master_pid, &helper, &agent, steps);
+        let exchange = exchange(&shared, &route, &helper, &agent, steps);
         let result = tokio::time::timeout(EXCHANGE_TIMEOUT, exchange).await;
         // A restarted agent reuses the helper's name, so the entry may belong to a newer exchange.
         lock(&shared.authentications).retain(|_, inbox| !inbox.is_closed());
@@ -63,12 +63,12 @@ pub(super) async fn take(
 /// after a timeout, whereas a refusal would make it exit.
 async fn exchange(
     agents: &MesosAgents,
-    master_pid: &str,
+    route: &Route,
     helper: &Sender,
     agent: &Sender,
     mut steps: mpsc::Receiver<FromScheduler>,
 ) -> anyhow::Result<String> {
-    let link = Link::open(master_pid, &helper.0).await?;
+    let link = route.open(&helper.0).await?;
     link.send(cram_md5::mechanisms()).await?;
     let Some(FromScheduler::AuthenticationStart) = steps.recv().await else {
         bail!("it did not choose a mechanism");

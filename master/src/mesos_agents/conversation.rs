@@ -3,12 +3,13 @@
 use std::io;
 use std::time::Duration;
 
-use caprock_libprocess::{Link, Pid};
+use caprock_libprocess::Pid;
 use caprock_mesos::agent::{Adapter, Effect, FromMesos, Input, ping};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
 use super::MesosAgents;
+use super::transport::{self, Route};
 use super::upstream::Upstream;
 
 /// An agent that wants to register retries at least once a minute. A silent one has moved to
@@ -21,7 +22,7 @@ const LAST_MESSAGES: Duration = Duration::from_millis(200);
 pub(super) async fn run(
     agents: &MesosAgents,
     agent: &Pid,
-    master_pid: &str,
+    route: &Route,
     proof: String,
     mut inbox: mpsc::Receiver<FromMesos>,
 ) -> io::Result<()> {
@@ -29,8 +30,8 @@ pub(super) async fn run(
     let Some(registration) = inbox.recv().await else {
         return Ok(());
     };
-    let link = Link::open(master_pid, agent).await?;
-    tracing::info!(%agent, master_pid, "Mesos agent connected");
+    let link = route.open(agent).await?;
+    tracing::info!(%agent, master_pid = route.master_pid, "Mesos agent connected");
     let mut adapter = Adapter::default();
     let mut effects = adapter.step(Input::Agent(registration));
     let mut upstream = Upstream::open(master, agent, proof, adapter.hello());
@@ -56,16 +57,7 @@ pub(super) async fn run(
             }
             () = std::future::ready(()), if is_session_lost => Input::SessionClosed,
             error = link.closed() => {
-                let deadline = Instant::now() + LAST_MESSAGES;
-                while let Ok(Some(message)) = timeout_at(deadline, inbox.recv()).await {
-                    for effect in adapter.step(Input::Agent(message)) {
-                        if let Effect::ToLeader(message) = effect {
-                            upstream.send(*message);
-                        }
-                    }
-                }
-                inbox.close();
-                upstream.finish().await;
+                Box::pin(finish(agent, adapter, upstream, inbox)).await;
                 return Err(error);
             }
             message = upstream.next() => message.map_or(Input::SessionClosed, Input::Master),
@@ -84,4 +76,28 @@ pub(super) async fn run(
         }
         effects = adapter.step(input);
     }
+}
+
+/// Passes on the agent's last messages, and whether it has exited.
+async fn finish(
+    agent: &Pid,
+    mut adapter: Adapter,
+    upstream: Upstream,
+    mut inbox: mpsc::Receiver<FromMesos>,
+) {
+    let mut effects = Vec::new();
+    let deadline = Instant::now() + LAST_MESSAGES;
+    while let Ok(Some(message)) = timeout_at(deadline, inbox.recv()).await {
+        effects.extend(adapter.step(Input::Agent(message)));
+    }
+    drop(inbox);
+    if transport::has_exited(agent).await {
+        effects.extend(adapter.step(Input::AgentExited));
+    }
+    for effect in effects {
+        if let Effect::ToLeader(message) = effect {
+            upstream.send(*message);
+        }
+    }
+    upstream.finish().await;
 }

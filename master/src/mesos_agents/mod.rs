@@ -5,11 +5,12 @@
 //!   Mesos agent ◄─ libprocess ─► any master: conversation ◄─ gRPC: upstream ─► leader
 //! ```
 //!
-//! Reading order: this file, `conversation`, `upstream`, `authentication`, `wake`. The translation
-//! itself is in `caprock-mesos`.
+//! Reading order: this file, `conversation`, `upstream`, `transport`, `authentication`, `wake`. The
+//! translation itself is in `caprock-mesos`.
 
 mod authentication;
 mod conversation;
+mod transport;
 mod upstream;
 mod wake;
 
@@ -26,13 +27,15 @@ use caprock_libprocess::{Letter, Message, Pid};
 use caprock_master_api::table::AGENT_MESSAGES;
 use caprock_mesos::agent::{self, BadMessage, FromMesos, Outgoing};
 use caprock_process::threads;
-use caprock_tls::{Mode, Peer};
+use caprock_tls::{Connector, Peer};
 use http::StatusCode;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use crate::context::Master;
+use transport::Route;
+pub use transport::connector;
 pub use upstream::PROOF;
 
 /// Messages of one agent that are queued. Further ones wait in its connection.
@@ -48,6 +51,7 @@ type Sender = (Pid, IpAddr);
 pub struct MesosAgents {
     master: Arc<Master>,
     advertised: Option<SocketAddr>,
+    connector: Connector,
     conversations: Mutex<BTreeMap<Sender, mpsc::Sender<FromMesos>>>,
     authentications: Mutex<BTreeMap<Sender, mpsc::Sender<FromScheduler>>>,
     /// The proofs of agents that have just authenticated.
@@ -61,6 +65,7 @@ impl MesosAgents {
     /// Starts to accept Mesos agents.
     pub fn start(master: Arc<Master>, advertised: Option<SocketAddr>) -> Arc<Self> {
         let agents = Arc::new(Self {
+            connector: connector(&master.tls, &master.config),
             master,
             advertised,
             conversations: Mutex::default(),
@@ -108,12 +113,10 @@ impl MesosAgents {
     /// The message is rejected. The agent does not read the response, and retries.
     pub async fn take(self: Arc<Self>, letter: Letter) -> Result<(), Box<Reply>> {
         letter.admit(AGENT_MESSAGES)?;
-        if self.master.tls.mode() == Mode::Require {
-            let text = "Mesos agents are not accepted with --tls require, because orders reach \
-                        them unencrypted; use --tls allow with --authenticate-agents";
-            return Err(reply::text(StatusCode::FORBIDDEN, text).into());
-        }
-        let sender = (letter.from.clone(), peer_of(&letter)?.address.ip());
+        let (peer, from) = (peer_of(&letter)?, &letter.from);
+        let refusal = |error| reply::text(StatusCode::FORBIDDEN, format!("{from}: {error}"));
+        transport::check(peer).map_err(refusal)?;
+        let sender = (from.clone(), peer.address.ip());
         let name = letter.message.name.trim_start_matches(PACKAGE);
         if name.starts_with("Authenticat") {
             return authentication::take(&self, sender, &letter).await;
@@ -128,7 +131,7 @@ impl MesosAgents {
             .transpose()?;
         let message = self.decode(name, &letter)?;
         if let Some(proof) = proof.filter(|_| inbox.is_none()) {
-            inbox = Some(self.open(sender, self.master_pid(&letter)?, proof)?);
+            inbox = Some(self.open(sender, self.route(&letter)?, proof)?);
         }
         if let Some(inbox) = inbox
             && inbox.send(message).await.is_err()
@@ -161,8 +164,8 @@ impl MesosAgents {
         })
     }
 
-    /// Returns this master's PID as the agent knows it. The agent ignores orders from any other.
-    fn master_pid(&self, letter: &Letter) -> Result<String, Box<Reply>> {
+    /// Returns the route to the sender of a message.
+    fn route(&self, letter: &Letter) -> Result<Route, Box<Reply>> {
         let Dialled(dialled) = letter.parts.extensions.get().ok_or_else(internal_error)?;
         let dialled = SocketAddr::new(dialled.ip().to_canonical(), dialled.port());
         let actor = letter
@@ -172,13 +175,18 @@ impl MesosAgents {
             .split('/')
             .nth(1)
             .unwrap_or_default();
-        Ok(format!("{actor}@{}", self.advertised.unwrap_or(dialled)))
+        let master_pid = format!("{actor}@{}", self.advertised.unwrap_or(dialled));
+        Ok(Route::back_to(
+            peer_of(letter)?,
+            master_pid,
+            &self.connector,
+        ))
     }
 
     fn open(
         self: &Arc<Self>,
         sender: Sender,
-        master_pid: String,
+        route: Route,
         proof: String,
     ) -> Result<mpsc::Sender<FromMesos>, Box<Reply>> {
         let mut conversations = lock(&self.conversations);
@@ -193,7 +201,7 @@ impl MesosAgents {
         conversations.insert(sender.clone(), inbox.clone());
         let agents = Arc::clone(self);
         self.running.spawn(async move {
-            let run = conversation::run(&agents, &sender.0, &master_pid, proof, messages);
+            let run = conversation::run(&agents, &sender.0, &route, proof, messages);
             if let Err(error) = Box::pin(run).await {
                 tracing::warn!(agent = %sender.0, %error, "lost the connection to a Mesos agent");
             }

@@ -7,31 +7,31 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use caprock_libprocess::{Link, Pid};
+use caprock_libprocess::Pid;
 use caprock_model::AgentId;
 use caprock_proto::caprock::registry::migration_record::Phase;
 use caprock_registry::Agent;
-use caprock_tls::Mode;
 use futures::StreamExt;
 use tokio::time::{Instant, timeout};
 
-use super::MesosAgents;
+use super::{MesosAgents, Route};
 
 const INTERVAL: Duration = Duration::from_secs(1);
 /// After an election, the master that holds an agent's session prompts it first.
 const DELAY: Duration = Duration::from_secs(2);
 const RETRY: Duration = Duration::from_secs(10);
-const PING_TIMEOUT: Duration = Duration::from_secs(2);
+/// This leaves time for plaintext after a TLS handshake has timed out.
+const PING_TIMEOUT: Duration = Duration::from_secs(4);
 const CONCURRENT_PINGS: usize = 128;
 
 pub(super) async fn run(agents: Arc<MesosAgents>) {
     let master = &agents.master;
-    if master.tls.mode() == Mode::Require {
-        return;
-    }
     let own = SocketAddr::new(master.identity.ip, master.identity.port);
     let own = agents.advertised.unwrap_or(own).to_string();
-    let master_pid = format!("master@{own}");
+    let route = Arc::new(Route {
+        master_pid: format!("master@{own}"),
+        connector: Some(agents.connector.clone()),
+    });
     // When each missing agent is pinged next. One ping is enough, because the agent then retries by
     // itself, and more would interrupt an agent that has returned to a Mesos master.
     let mut due: BTreeMap<AgentId, Option<Instant>> = BTreeMap::new();
@@ -43,7 +43,7 @@ pub(super) async fn run(agents: Arc<MesosAgents>) {
         for (agent, delay) in missing(&agents, &own) {
             let at = before.remove(&agent.id).unwrap_or(Some(now + delay));
             if at.is_some_and(|at| at <= now) {
-                pings.push(ping(master_pid.clone(), Arc::clone(&agent)));
+                pings.push(ping(Arc::clone(&route), Arc::clone(&agent)));
             }
             due.insert(agent.id.clone(), at);
         }
@@ -76,12 +76,12 @@ fn missing(agents: &MesosAgents, own_address: &str) -> Vec<(Arc<Agent>, Duration
         .collect()
 }
 
-async fn ping(master_pid: String, agent: Arc<Agent>) -> (AgentId, bool) {
+async fn ping(route: Arc<Route>, agent: Arc<Agent>) -> (AgentId, bool) {
     let send = async {
         let pid: Pid = crate::reads::pid(&agent)
             .parse()
             .map_err(io::Error::other)?;
-        let link = Link::open(&master_pid, &pid).await?;
+        let link = route.open(&pid).await?;
         link.send(super::message(caprock_mesos::agent::ping(false)))
             .await
     };

@@ -452,7 +452,10 @@ fn exit_of_the_agent_loses_only_tasks_without_checkpoints() {
         rig.reregister(&report, &[]);
         rig.step(Input::AgentExited);
         let framework = rig.leader.registry.framework(&"f".into()).unwrap();
-        let mut tasks = framework.tasks.values().chain(framework.completed_tasks.iter());
+        let mut tasks = framework
+            .tasks
+            .values()
+            .chain(framework.completed_tasks.iter());
         assert_eq!(tasks.next().unwrap().latest_state, state);
     }
 }
