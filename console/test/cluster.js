@@ -12,7 +12,7 @@ import { promisify } from "node:util";
 export const DEADLINE_MS = 60_000;
 export const USER = userInfo().username;
 
-const BINARY = process.env.CAPROCK ?? "caprock";
+export const BINARY = process.env.CAPROCK ?? "caprock";
 /** Keeps a busy machine from causing an election. */
 const LASTING_LEADER = "--election-timeout-min 2secs --election-timeout-max 4secs";
 const CREDENTIALS = "ann secret-of-ann\nbob secret-of-bob\n";

@@ -138,6 +138,75 @@ test("an operator's day", async (context) => {
       assert.match(trail, action);
   });
 
+  const status = async (/** @type {string} */ name) =>
+    JSON.parse(await cluster.run(`job status ${name} -o json`));
+  /** Replaces the definition in the editor, and submits it. @param {object} job */
+  const submit = async (job) => {
+    const defaults = { user: USER, cpus: 0.1, mem: 32 };
+    await page.getByLabel("Definition").fill(JSON.stringify({ ...defaults, ...job }));
+    await act(page, "Review and submit");
+    await page.locator(".title .badge").waitFor();
+  };
+  /** @param {object} job */
+  const submitNew = async (job) => {
+    await follow(page, "Jobs");
+    await follow(page, "Submit job");
+    await follow(page, "JSON");
+    await submit(job);
+  };
+
+  await step("a service is edited, promoted, rolled back, restarted and cancelled", async () => {
+    const service = { min_healthy_time: "0s", canaries: 1 };
+    await submitNew({ name: "api", command: "sleep 901", service: { min_healthy_time: "0s" } });
+    await cluster.run("job wait api");
+    await follow(page, "Edit");
+    await submit({ name: "api", command: "sleep 902", service });
+    await cluster.run("job wait api");
+    await act(page, "Promote");
+    await see(page, "api was promoted");
+    await cluster.run("job wait api");
+    assert.equal((await status("api")).spec.command, "sleep 902");
+    await act(page, "Roll back");
+    await see(page, "api is being rolled back");
+    await cluster.run("job wait api");
+    const restored = await status("api");
+    assert.equal(restored.spec.command, "sleep 901");
+    await act(page, "Restart");
+    await eventually(async () => assert((await status("api")).version > restored.version));
+    await act(page, "Cancel job");
+    await page.locator(".title").getByText("cancelled").waitFor();
+  });
+
+  await step("a schedule is paused, resumed and run", async () => {
+    await submitNew({ name: "yearly", command: "true", schedule: "@yearly" });
+    await act(page, "Pause");
+    await page.locator(".title").getByText("paused").waitFor();
+    await act(page, "Resume");
+    await see(page, "Next runs");
+    await act(page, "Run now");
+    await see(page, "yearly was started");
+    await follow(page, "Show its runs");
+    await page.getByRole("row", { name: /succeeded/ }).waitFor();
+  });
+
+  await step("an agent is reactivated, and a framework is torn down", async () => {
+    await follow(page, "Agents");
+    await page
+      .getByRole("row", { name: /drained/ })
+      .getByRole("link")
+      .first()
+      .click();
+    await act(page, "Reactivate");
+    await act(page, "Deactivate");
+    await page.locator(".title").getByText("deactivated").waitFor();
+    cluster.spawn("doomed", `run --name doomed --user ${USER} --cpus 0.1 --command sleep\t900`);
+    await follow(page, "Frameworks");
+    await follow(page, "doomed");
+    await act(page, "Tear down");
+    await eventually(async () => assert.match(await cluster.run("audit --who ann"), /torn down/));
+    await follow(page, "Overview");
+  });
+
   let relayed = page;
   await step("the link of caprock ui logs in one browser", async () => {
     const { stdout } = cluster.spawn("ui", "ui --no-open");
