@@ -49,8 +49,9 @@ const CASES: &[Case] = &[
     Prints("caprock job wait once", ""),
     Prints("caprock job logs once $ANN", "done"),
     Prints("caprock task logs once", "done"),
-    Prints("caprock job submit --service --name web --user $ME --cpus 0.1 \
-            --command 'echo up; echo oops >&2; exec sleep 1000'", ""),
+    // With the default `min_healthy_time`, every rollout would take ten seconds.
+    Prints("echo \"{name: web, user: $ME, cpus: 0.1, service: {min_healthy_time: 0s}, \
+            command: 'echo up; echo oops >&2; exec sleep 1000'}\" | caprock job submit -", ""),
     Until("caprock tasks | grep node-", "TASK_RUNNING"),
     Prints("caprock job list", "web"),
     Prints("caprock job status web", "running"),
@@ -75,7 +76,8 @@ const CASES: &[Case] = &[
     Prints("caprock task kill web --yes", "killed"),
     Until("caprock job logs web --previous", "oops"),
     Prints("caprock job scale web 2 --wait", ""),
-    Prints("caprock job submit --service --name web --user $ME --command 'sleep 999'", ""),
+    Prints("echo \"{name: web, user: $ME, command: sleep 999, service: {min_healthy_time: 0s}}\" \
+            | caprock job submit -", ""),
     Prints("caprock job wait web && caprock job history web", "command"),
     Prints("caprock job rollback web --wait", ""),
     Prints("caprock job restart web", ""),
@@ -91,9 +93,11 @@ const CASES: &[Case] = &[
     Prints("caprock job pause yearly && caprock job list", "paused"),
     Prints("caprock job resume yearly", ""),
     Prints("caprock job run yearly --wait", ""),
-    Prints("caprock job submit --name slow --user $ME --command 'echo 1; sleep 3; echo 2'", ""),
+    Prints("caprock job submit --name slow --user $ME --command 'echo 1; sleep 2; echo 2'", ""),
     Until("caprock task logs slow -f", "1\n2\n"),
-    Prints("caprock run --name doomed --user $ME --command 'sleep 1000' > /dev/null 2>&1 &", ""),
+    // A redirection of the function call would keep the shell's copies of the test's pipes open.
+    Prints("exec > /dev/null 2>&1; caprock run --name doomed --user $ME --command 'sleep 99' &",
+           ""),
     Until("caprock tasks | grep doomed", "TASK_RUNNING"),
     Prints("caprock framework teardown doomed --yes", "removed"),
 
@@ -113,7 +117,8 @@ const CASES: &[Case] = &[
     Until("caprock agent status node-a -o json", "\"reserved\": {}"),
 
     Prints("caprock agent deactivate node-b && caprock agents", "deactivated"),
-    Prints("caprock job submit --service --name db --user $ME --command 'sleep 1000'", ""),
+    Prints("echo \"{name: db, user: $ME, command: sleep 997, service: {min_healthy_time: 0s}}\" \
+            | caprock job submit -", ""),
     Prints("caprock job wait db && caprock agent status node-a", "TASK_RUNNING"),
     Prints("caprock agent reactivate node-b", "reactivated"),
     Fails("caprock agent drain node-a", "--yes"),
