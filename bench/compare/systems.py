@@ -191,6 +191,13 @@ class Nomad(Quorum):
 
         wait_until("Nomad", is_ready)
 
+    def stop(self) -> None:
+        super().stop()
+        # Nomad mounts a file system for the secrets of each task.
+        points = [line.split()[1] for line in Path("/proc/mounts").read_text().splitlines()]
+        if own := [point for point in points if point.startswith(f"{self.directory}/")]:
+            subprocess.run(["umount", "--lazy", *own], check=True)
+
     def leader(self) -> str:
         return self.masters[self.rpc.index(request(self.masters[0], "/v1/status/leader"))]
 
