@@ -27,6 +27,7 @@ mod every_command;
 mod explain;
 mod failover;
 mod fixtures;
+mod forwarding;
 mod full_disk;
 mod gateway;
 mod guestbook;
