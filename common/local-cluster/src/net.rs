@@ -31,6 +31,7 @@ struct Inner {
     links: Mutex<BTreeMap<(String, String), watch::Sender<Rules>>>,
     /// Names of the processes by their ids.
     names: Mutex<BTreeMap<u32, String>>,
+    postponed: watch::Sender<bool>,
 }
 
 impl Net {
@@ -56,17 +57,53 @@ impl Net {
     }
 
     async fn connect(self, client: TcpStream, peer: SocketAddr, to: String, real: SocketAddr) {
-        let names = self.names().clone();
         let Ok(local) = client.local_addr() else {
             return;
         };
+        let mut postponed = self.0.postponed.subscribe();
+        if !*postponed.borrow() {
+            let rules = self.rules_for(peer, local, &to).await;
+            return link::run(client, real, rules).await;
+        }
+        let own = watch::Sender::new(Rules::default());
+        let follow_link = async {
+            // Both senders live as long as this network.
+            drop(postponed.wait_for(|postponed| !postponed).await.map(|_| ()));
+            let mut link = self.rules_for(peer, local, &to).await;
+            let born = link.borrow().resets;
+            link.mark_changed();
+            while link.changed().await.is_ok() {
+                let mut rules = link.borrow_and_update().clone();
+                rules.resets -= born;
+                own.send_replace(rules);
+            }
+        };
+        tokio::select! {
+            () = link::run(client, real, own.subscribe()) => {}
+            () = follow_link => {}
+        }
+    }
+
+    /// Identifies the process that has opened a connection, and returns the rules of its link.
+    async fn rules_for(
+        &self,
+        peer: SocketAddr,
+        local: SocketAddr,
+        to: &str,
+    ) -> watch::Receiver<Rules> {
+        let names = self.names().clone();
         let found = tokio::task::spawn_blocking(move || socket_owner::of(peer, local, &names));
         let from = match found.await {
             Ok(Some(name)) => name,
             Ok(None) | Err(_) => OUTSIDE.to_owned(),
         };
-        let rules = self.link(&from, &to).subscribe();
-        link::run(client, real, rules).await;
+        self.link(&from, to).subscribe()
+    }
+
+    /// While this is set, new connections are relayed immediately and follow no rules. They are
+    /// identified once it is cleared.
+    pub fn postpone_identification(&self, postponed: bool) {
+        self.0.postponed.send_replace(postponed);
     }
 
     /// Associates a process ID with a name.
@@ -115,5 +152,33 @@ impl Net {
 
     fn names(&self) -> MutexGuard<'_, BTreeMap<u32, String>> {
         self.0.names.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn postponed_connection_follows_its_rules_once_it_is_identified() {
+        let real = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let front = SocketAddr::from(([127, 0, 0, 1], crate::free_ports(1).unwrap()[0]));
+        let (net, address) = (Net::default(), real.local_addr().unwrap());
+        net.serve("master", front, address).await.unwrap();
+        net.know(std::process::id(), "test");
+        net.change("test", "master", |rules| rules.cut = true);
+        net.postpone_identification(true);
+        let exchange = async {
+            let mut client = TcpStream::connect(front).await.unwrap();
+            let (mut server, _) = real.accept().await.unwrap();
+            client.write_u8(7).await.unwrap();
+            assert_eq!(server.read_u8().await.unwrap(), 7);
+            net.postpone_identification(false);
+            assert!(client.read_u8().await.is_err());
+        };
+        let limit = Duration::from_secs(30);
+        tokio::time::timeout(limit, exchange).await.unwrap();
     }
 }

@@ -149,7 +149,10 @@ async fn pump(
     };
     let write = async {
         while let Some((due, chunk)) = arrived.recv().await {
-            tokio::time::sleep_until(due).await;
+            // Even a timer that is due waits for the next millisecond.
+            if due > Instant::now() {
+                tokio::time::sleep_until(due).await;
+            }
             let open = rules.wait_for(|rules| !direction.of(rules).held).await;
             let limit = open.map(|rules| direction.of(&rules).bytes_per_second);
             let limit = limit.map_err(|_| Broken)?;
