@@ -15,7 +15,7 @@ pub(super) const MAX: Duration = Duration::from_secs(1);
 /// The shortest timeout while a leader has too few samples.
 pub(super) const INITIAL: Duration = Duration::from_millis(400);
 /// How long a new leader has too few samples.
-const WARM_UP: Duration = Duration::from_secs(2);
+const WARM_UP: Duration = Duration::from_millis(1_500);
 /// The ratio of the timeout to the largest sample.
 const FACTOR: u32 = 3;
 /// The longest time for which a sample counts.
@@ -73,7 +73,7 @@ mod tests {
     #[test]
     fn timeout_shrinks_only_after_the_warm_up() {
         let mut leader = Leader::default();
-        assert_eq!(leader.measures(1, 1_980), 400);
+        assert_eq!(leader.measures(1, 1_480), 400);
         assert_eq!(leader.measures(1, 20), 180);
     }
 
@@ -86,7 +86,7 @@ mod tests {
         assert_eq!(leader.measures(100, 20), 450);
         assert_eq!(leader.measures(55, 29_980), 450);
         assert_eq!(leader.measures(55, 20), 300, "the smaller outlier remains");
-        assert_eq!(leader.measures(55, 30_000), 180);
+        assert_eq!(leader.measures(55, 30_020), 180);
         assert_eq!(leader.estimate.peaks.len(), 1);
     }
 
