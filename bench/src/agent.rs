@@ -16,6 +16,7 @@ use caprock_agent_core::{
 use caprock_model::{ContainerId, Millis, Resources};
 use caprock_proto::caprock::session::{FromMaster, from_master};
 use caprock_proto::mesos::v1::AgentInfo;
+use caprock_tls::{Role, Tls};
 use rand::Rng;
 use tokio::sync::mpsc;
 
@@ -58,11 +59,16 @@ struct Simulated {
 
 /// Starts agents whose sessions share one connection with each master; they live until the runtime
 /// ends.
-pub fn spawn(numbers: &[usize], masters: &[Arc<Port>], world: &Arc<World>) -> anyhow::Result<()> {
+pub fn spawn(
+    numbers: &[usize],
+    masters: &[Arc<Port>],
+    tls: &Tls,
+    world: &Arc<World>,
+) -> anyhow::Result<()> {
     let start = |number: &usize| start(*number, Arc::clone(world));
     let inboxes: Vec<Inbox> = numbers.iter().map(start).collect();
     for (link, port) in (0..).map(LinkId).zip(masters) {
-        let connector = world.link.clone();
+        let connector = tls.link(Role::Master);
         if let [alone] = &inboxes[..] {
             tokio::spawn(master_link::run(
                 link,

@@ -1,4 +1,4 @@
-//! Three masters and the gateways, as child processes with their data in one directory.
+//! The masters and the gateways, as child processes with their data in one directory.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
@@ -10,12 +10,13 @@ use caprock_local_cluster::{Net, Process, Signal, Spec, free_ports};
 use caprock_proto::mesos::v1::master::{Call, call};
 use caprock_proto::mesos::v1::quota::QuotaConfig;
 use caprock_proto::mesos::v1::value::Scalar;
+use caprock_tls::{Mode, Role, Tls};
 
+use crate::certificates::Certificates;
 use crate::threads::Threads;
 use crate::{Fault, Options};
 
-/// Members of the quorum.
-pub const MASTERS: usize = 3;
+const ELECTION_TIMEOUT: &str = "caprock/log/election_timeout_ms";
 const POLL: Duration = Duration::from_millis(50);
 
 /// The processes that the benchmark starts and injects faults into.
@@ -30,26 +31,29 @@ pub struct Cluster {
     net: Option<Net>,
     /// The threads that run the proxies.
     proxies: Option<Threads>,
+    /// Set if the cluster requires TLS.
+    certificates: Option<Certificates>,
     admin: Admin,
     patience: Duration,
 }
 
 impl Cluster {
     /// Starts the masters, then the gateways, and waits for a leader.
-    pub async fn start(options: &Options, dir: &Path) -> Result<Self> {
-        let ports = free_ports(2 * MASTERS + options.gateways)?;
-        let (master_ports, others) = ports.split_at(MASTERS);
-        let (fronts, gateway_ports) = others.split_at(MASTERS);
+    pub async fn start(options: &Options, dir: &Path, proxies: bool) -> Result<Self> {
+        let ports = free_ports(2 * options.masters + options.gateways)?;
+        let (master_ports, others) = ports.split_at(options.masters);
+        let (fronts, gateway_ports) = others.split_at(options.masters);
         let addresses: Vec<String> = master_ports.iter().map(|p| address(*p)).collect();
         let targets: Masters = addresses.join(",").parse()?;
-        let isolates = options.faults.contains(&Fault::Isolate);
+        let requires_tls = options.tls == Mode::Require;
         let mut cluster = Self {
             masters: Vec::new(),
             gateways: Vec::new(),
             addresses: addresses.clone(),
             gateway_addresses: gateway_ports.iter().map(|p| address(*p)).collect(),
-            net: isolates.then(Net::default),
+            net: proxies.then(Net::default),
             proxies: None,
+            certificates: requires_tls.then(|| Certificates::new(dir, addresses.clone())),
             admin: Admin::new(targets),
             patience: options.patience,
         };
@@ -61,17 +65,28 @@ impl Cluster {
                 proxies.spawn(serve).await??;
             }
         }
-        let known = if isolates { fronts } else { master_ports };
+        let known = if proxies { fronts } else { master_ports };
         cluster.start_masters(options, dir, master_ports, known)?;
+        let mut join_flag = None;
+        if let Some(certificates) = &cluster.certificates {
+            certificates.log_in().await?;
+            join_flag = Some(
+                certificates
+                    .join_flag(Role::Gateway, options.gateways)
+                    .await?,
+            );
+        }
         cluster.leader().await?;
         for (port, number) in gateway_ports.iter().zip(1..) {
-            let arguments = vec![
+            let name = format!("gateway-{number}");
+            let mut arguments = vec![
                 "gateway".to_owned(),
+                format!("--data-dir={}", dir.join(&name).display()),
                 format!("--masters={}", addresses.join(",")),
                 format!("--listen={}", address(*port)),
                 format!("--tls={}", options.tls),
             ];
-            let name = format!("gateway-{number}");
+            arguments.extend(join_flag.clone());
             let gateway = start(options, dir, &name, arguments)?;
             // Register the gateway, because identifying an unknown process requires scanning every
             // master's file descriptors.
@@ -94,6 +109,8 @@ impl Cluster {
     ) -> Result<()> {
         let member = |(id, port): (u64, &u16)| format!("{id}={}", address(*port));
         let quorum: Vec<String> = (1..).zip(known).map(member).collect();
+        let token_flag = self.certificates.as_ref().map(Certificates::master_flag);
+        let token_flag = token_flag.transpose()?;
         for (place, (port, front)) in ports.iter().zip(known).enumerate() {
             let name = name(place);
             let mut arguments = vec![
@@ -105,6 +122,7 @@ impl Cluster {
                 format!("--quorum={}", quorum.join(",")),
                 format!("--tls={}", options.tls),
             ];
+            arguments.extend(token_flag.clone());
             arguments.extend(options.master_flags.iter().cloned());
             self.masters.push(start(options, dir, &name, arguments)?);
             self.tell_net(place);
@@ -169,6 +187,63 @@ impl Cluster {
         }
     }
 
+    /// Returns a certificate for each agent if the cluster requires TLS, or else one configuration
+    /// for all of them.
+    pub async fn agent_identities(&self, options: &Options) -> Result<Vec<Tls>> {
+        let Some(certificates) = &self.certificates else {
+            return Ok(vec![Tls::new(options.tls)?]);
+        };
+        let token = certificates.token(Role::Agent, options.agents).await?;
+        let mut identities = Vec::new();
+        for _ in 0..options.agents {
+            identities.push(certificates.join(&token, Role::Agent).await?);
+        }
+        Ok(identities)
+    }
+
+    /// Returns the highest term of any master.
+    pub async fn term(&self) -> Result<u64> {
+        let mut term = 0;
+        for (address, status) in self.admin.status_of_each().await {
+            let status = status.with_context(|| format!("{address} reports no status"))?;
+            term = term.max(status.term);
+        }
+        Ok(term)
+    }
+
+    /// Returns the leader's current election timeout.
+    pub async fn election_timeout(&mut self) -> Result<Duration> {
+        self.check_runs()?;
+        let operator = Operator::new(self.addresses.join(",").parse()?, self.patience);
+        let response = operator.get(call::Type::GetMetrics).await?;
+        let metrics = response.get_metrics.unwrap_or_default().metrics;
+        let metric = metrics.iter().find(|it| it.name == ELECTION_TIMEOUT);
+        let ms = metric.and_then(|metric| metric.value);
+        let ms = ms.with_context(|| format!("the metric {ELECTION_TIMEOUT} is missing"))?;
+        Ok(Duration::try_from_secs_f64(ms / 1e3)?)
+    }
+
+    /// Delays each direction between masters, if the cluster has proxies.
+    pub fn delay(&self, delay: Duration, jitter: Duration) {
+        let Some(net) = &self.net else { return };
+        for from in 0..self.masters.len() {
+            for to in 0..self.masters.len() {
+                net.change(&name(from), &name(to), |rules| {
+                    (rules.there.delay, rules.there.jitter) = (delay, jitter);
+                    (rules.back.delay, rules.back.jitter) = (delay, jitter);
+                });
+            }
+        }
+    }
+
+    /// Lets the proxies identify connections only for a fault that needs it. Searching the masters'
+    /// file descriptors for each new connection would slow down every failover.
+    pub fn prepare_for(&self, fault: Fault) {
+        if let Some(net) = &self.net {
+            net.postpone_identification(fault != Fault::Isolate);
+        }
+    }
+
     /// Injects a fault into a master.
     pub fn harm(&mut self, place: usize, fault: Fault) -> Result<()> {
         match fault {
@@ -182,7 +257,7 @@ impl Cluster {
                     .context("cannot isolate the leader: the cluster has no proxy network")?;
                 // Agents and gateways can still reach it, which is the harder case: a leader
                 // without followers keeps talking to them.
-                for other in (0..MASTERS).filter(|other| *other != place) {
+                for other in (0..self.masters.len()).filter(|other| *other != place) {
                     for (from, to) in [(place, other), (other, place)] {
                         net.change(&name(from), &name(to), |rules| {
                             rules.there.held = true;

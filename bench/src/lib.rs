@@ -2,7 +2,7 @@
 //! agents and tasks, and checks that nothing is lost.
 //!
 //! ```text
-//!   run ─ faults ──► master ×3 ◄──────── gateway ×G        (child processes)
+//!   run ─ faults ──► master ×M ◄──────── gateway ×G        (child processes)
 //!    │                  ▲ gRPC sessions      ▲ HTTP streams
 //!    │               agent ×N            framework ×F      (in this process)
 //!    │                  │ starts, attaches   │ offers, states, answers
@@ -15,10 +15,12 @@
 //!
 //! Reading order: [`options`], `run`, `cluster`, `fault`, `agent`, and `framework` with `task`.
 //! They report to `watch` and `ledger`, which with `steps` feed [`report`] and [`plot`]. [`scale`]
-//! repeats the run for several cluster sizes.
+//! repeats the run for several cluster sizes, and [`elections`] replaces the faults with stress.
 
 mod agent;
+pub mod certificates;
 mod cluster;
+pub mod elections;
 mod fault;
 mod framework;
 mod ledger;

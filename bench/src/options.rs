@@ -14,6 +14,7 @@ pub struct Options {
     /// The program that masters and gateways are started from.
     #[serde(skip)]
     pub program: PathBuf,
+    pub masters: usize,
     /// Simulated agents.
     pub agents: usize,
     /// The number of agents that share a connection to each master. Real agents have their own.
@@ -69,6 +70,7 @@ impl Options {
     pub fn new(program: PathBuf) -> Self {
         Self {
             program,
+            masters: 3,
             agents: 50,
             rests: false,
             agents_per_connection: 1,
@@ -94,6 +96,7 @@ impl Options {
     /// # Errors
     /// Returns an error that names the invalid option.
     pub fn validate(&self) -> anyhow::Result<()> {
+        anyhow::ensure!(self.masters >= 3, "at least three masters are needed");
         anyhow::ensure!(self.agents > 0, "at least one agent is needed");
         anyhow::ensure!(
             (1..=100).contains(&self.agents_per_connection),
@@ -102,8 +105,8 @@ impl Options {
         anyhow::ensure!(self.frameworks > 0, "at least one framework is needed");
         anyhow::ensure!(self.gateways > 0, "at least one gateway is needed");
         anyhow::ensure!(
-            self.tls != Mode::Require,
-            "simulated agents have no certificates: --tls must be allow or off"
+            self.tls != Mode::Require || self.agents_per_connection == 1,
+            "--tls require needs --agents-per-connection 1, because each agent has a certificate"
         );
         anyhow::ensure!(
             !self.faults.is_empty(),

@@ -89,8 +89,9 @@ fn head(out: &mut String, report: &Report) {
     push(
         out,
         format_args!(
-            "<text x=\"16\" y=\"26\" font-size=\"17\">Failover: 3 masters, {} agents, {} tasks, \
+            "<text x=\"16\" y=\"26\" font-size=\"17\">Failover: {} masters, {} agents, {} tasks, \
              {} frameworks behind gateways, {} faults, {} CPUs</text>",
+            options.masters,
             options.agents,
             options.tasks,
             options.frameworks,

@@ -1,17 +1,17 @@
 //! Runs the benchmark: starts the cluster, repeatedly injects faults into the leader, and verifies
 //! all tasks in between.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context, Result};
-use caprock_tls::{Role, Tls};
 use rustix::process::{Resource, getrlimit, setrlimit};
+use tempfile::TempDir;
 use tokio::sync::oneshot;
 
-use crate::cluster::{Cluster, MASTERS};
+use crate::cluster::Cluster;
 use crate::framework::{self, AuditResult, Handle, Order, Plan};
 use crate::port::Port;
 use crate::report::{Counts, Report, Round};
@@ -35,12 +35,31 @@ const QUIET: Duration = Duration::from_secs(5);
 /// The interval between progress messages during a slow start.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
-struct Bench {
+/// The directory of a run. A temporary one is removed when this value is dropped.
+pub(crate) struct Directory {
+    pub(crate) path: PathBuf,
+    _temporary: Option<TempDir>,
+}
+
+impl Directory {
+    pub(crate) fn of(options: &Options) -> Result<Self> {
+        let (path, _temporary) = match &options.dir {
+            Some(dir) => (dir.clone(), None),
+            None => {
+                let dir = TempDir::with_prefix("caprock-bench-")?;
+                (dir.path().to_owned(), Some(dir))
+            }
+        };
+        Ok(Self { path, _temporary })
+    }
+}
+
+pub(crate) struct Bench {
     options: Options,
     // These fields come before the cluster so that they are dropped, and so stopped, first.
     frameworks: Vec<Handle>,
     agents: Threads,
-    cluster: Cluster,
+    pub(crate) cluster: Cluster,
     world: Arc<World>,
     began: Instant,
     start: Start,
@@ -52,20 +71,9 @@ struct Bench {
 /// # Errors
 /// Fails if the options are invalid, or the cluster does not start or recover.
 pub async fn run(options: Options) -> Result<Report> {
-    options.validate()?;
-    allow_open_files(&options)?;
-    // Held until the end: dropping it removes the directory.
-    let temporary;
-    let dir = match &options.dir {
-        Some(dir) => dir.clone(),
-        None => {
-            temporary = tempfile::Builder::new()
-                .prefix("caprock-bench-")
-                .tempdir()?;
-            temporary.path().to_owned()
-        }
-    };
-    let mut bench = Bench::start(options, &dir).await?;
+    let dir = Directory::of(&options)?;
+    let isolates = options.faults.contains(&Fault::Isolate);
+    let mut bench = Bench::start(options, &dir.path, isolates).await?;
     for number in 1..=bench.options.kills {
         let fault = bench.options.faults[(number - 1) % bench.options.faults.len()];
         bench.round(number, fault).await?;
@@ -76,7 +84,7 @@ pub async fn run(options: Options) -> Result<Report> {
 /// Each agent has a session with each master; the masters inherit the limit.
 fn allow_open_files(options: &Options) -> Result<()> {
     let connections = options.agents.div_ceil(options.agents_per_connection);
-    let wanted = (connections * MASTERS) as u64 + FILES_SPARE;
+    let wanted = (connections * options.masters) as u64 + FILES_SPARE;
     let mut limit = getrlimit(Resource::Nofile);
     if limit.current.is_none_or(|current| current >= wanted) {
         return Ok(());
@@ -94,14 +102,18 @@ fn allow_open_files(options: &Options) -> Result<()> {
 }
 
 impl Bench {
-    async fn start(options: Options, dir: &Path) -> Result<Self> {
+    /// Starts the cluster and its load. With `proxies`, the links between masters can be disturbed.
+    pub(crate) async fn start(options: Options, dir: &Path, proxies: bool) -> Result<Self> {
+        options.validate()?;
+        allow_open_files(&options)?;
         let began = Instant::now();
         let say = options.progress;
         std::fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
-        say(&format!("starting three masters in {}", dir.display()));
-        let cluster = Cluster::start(&options, dir).await?;
-        let link = Tls::new(options.tls)?.link(Role::Master);
-        let world = Arc::new(World::new(options.agents, options.frameworks, link, say));
+        let masters = options.masters;
+        say(&format!("starting {masters} masters in {}", dir.display()));
+        let cluster = Box::pin(Cluster::start(&options, dir, proxies)).await?;
+        let identities = cluster.agent_identities(&options).await?;
+        let world = Arc::new(World::new(options.agents, options.frameworks, say));
         let mut bench = Self {
             options,
             frameworks: Vec::new(),
@@ -116,9 +128,10 @@ impl Bench {
         let masters: Vec<_> = addresses.map(Port::new).map(Arc::new).collect();
         let first = Instant::now();
         let numbers: Vec<usize> = (0..bench.options.agents).collect();
-        for numbers in numbers.chunks(bench.options.agents_per_connection) {
+        let groups = numbers.chunks(bench.options.agents_per_connection);
+        for (numbers, tls) in groups.zip(identities.iter().cycle()) {
             let _entered = bench.agents.handle.enter();
-            agent::spawn(numbers, &masters, &bench.world)?;
+            agent::spawn(numbers, &masters, tls, &bench.world)?;
         }
         bench.wait_until_attached().await?;
         bench.start.attach_seconds = first.elapsed().as_secs_f64();
@@ -175,7 +188,7 @@ impl Bench {
     async fn wait_until_attached(&self) -> Result<()> {
         let agents = self.options.agents;
         let watch = &self.world.watch;
-        let sessions = agents * MASTERS;
+        let sessions = agents * self.options.masters;
         self.wait("sessions are open", sessions, || watch.sessions())
             .await?;
         self.wait("agents are attached", agents, || watch.attached_now())
@@ -257,6 +270,7 @@ impl Bench {
 
     async fn round(&mut self, number: usize, fault: Fault) -> Result<()> {
         self.wait_until_attached().await?;
+        self.cluster.prepare_for(fault);
         tokio::time::sleep(self.options.settle).await;
         let leader = self.cluster.leader().await?;
         let at = self.began.elapsed();
@@ -348,7 +362,7 @@ impl Bench {
     }
 
     /// Waits for the short tasks to finish, reconciles everything and builds the report.
-    async fn finish(mut self) -> Result<Report> {
+    pub(crate) async fn finish(mut self) -> Result<Report> {
         for framework in &self.frameworks {
             self.tell(framework, Order::Calm)?;
         }

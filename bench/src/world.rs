@@ -3,8 +3,6 @@
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use caprock_tls::Connector;
-
 use crate::ledger::Ledger;
 use crate::watch::Watch;
 
@@ -18,8 +16,6 @@ pub struct World {
     pub ledger: Ledger,
     pub watch: Watch,
     pub counts: Counts,
-    /// How agents reach masters.
-    pub link: Connector,
     progress: fn(&str),
     /// The notes, or `None` once the run is over, because calls in flight fail as the cluster
     /// stops.
@@ -50,12 +46,11 @@ pub struct Counts {
 }
 
 impl World {
-    pub fn new(agents: usize, frameworks: usize, link: Connector, progress: fn(&str)) -> Self {
+    pub fn new(agents: usize, frameworks: usize, progress: fn(&str)) -> Self {
         Self {
             ledger: Ledger::default(),
             watch: Watch::new(agents, frameworks),
             counts: Counts::default(),
-            link,
             progress,
             notes: Mutex::new(Some(Vec::new())),
         }

@@ -66,6 +66,7 @@ fn with_environment(command: clap::Command) -> clap::Command {
         return command;
     }
     let is_dev = command.get_name() == "dev";
+    let is_benchmark = command.get_name() == "failover";
     command
         .mut_args(|argument| match argument.get_long() {
             // Kubernetes sets CAPROCK_PORT in every pod in the namespace of a service named
@@ -76,6 +77,7 @@ fn with_environment(command: clap::Command) -> clap::Command {
             // For `dev` these are a count and a switch. The variables are meant for the other
             // commands.
             Some("masters" | "tls") if is_dev => argument,
+            Some("masters") if is_benchmark => argument,
             Some(name) => {
                 let variable = variable(name);
                 // An empty variable, such as `CAPROCK_HOSTNAME=` in a unit file, means unset.

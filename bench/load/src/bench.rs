@@ -42,7 +42,11 @@ pub struct Bench {
 impl Bench {
     /// Starts masters and agents, and subscribes.
     pub async fn start(masters: usize, agents: usize, kind: Kind) -> Result<Self> {
-        let cluster = Cluster::start(masters, agents).await?;
+        Self::on(Cluster::start(masters, agents).await?, kind).await
+    }
+
+    /// Subscribes to a running cluster.
+    pub async fn on(cluster: Cluster, kind: Kind) -> Result<Self> {
         let info = FrameworkInfo {
             user: "root".to_owned(),
             name: "load".to_owned(),

@@ -6,11 +6,12 @@
 //! ```
 //!
 //! Every measurement starts its own cluster, with fsync on. Reading order: [`bench`],
-//! [`throughput`], [`latency`], [`reoffer`], [`failover`], [`transfer`],
+//! [`throughput`], [`latency`], [`reoffer`], [`failover`], [`transfer`], [`elections`],
 //! [`memory`], [`observers`], [`queue`], [`containers`], [`figures`].
 
 mod bench;
 mod containers;
+mod elections;
 mod executor;
 mod failover;
 mod figures;
@@ -20,6 +21,7 @@ mod observers;
 mod queue;
 mod reoffer;
 mod throughput;
+mod tls;
 mod transfer;
 
 use std::time::Duration;
@@ -62,6 +64,9 @@ enum Command {
         /// How long to measure
         #[arg(long, default_value_t = 10)]
         seconds: u64,
+        /// TLS mode of masters and agents; with require, the scheduler uses TLS too
+        #[arg(long, value_name = "off|allow|require")]
+        tls: Option<caprock_tls::Mode>,
     },
     /// The launch rate with and without `caprock events -f` and the requests of an open console
     Observers {
@@ -102,6 +107,8 @@ enum Command {
         #[arg(long, default_value_t = 20)]
         kills: usize,
     },
+    /// Count the elections that busy processes or a slow network cause
+    Elections(elections::Flags),
     /// Measure how SIGTERM to the leader affects a framework behind a gateway or a follower
     Transfer {
         #[arg(long, default_value_t = 3)]
@@ -132,7 +139,7 @@ enum Command {
         #[arg(long, default_value_t = 100)]
         rounds: usize,
     },
-    /// Run all measurements except containers, one after another
+    /// Run all measurements except containers and elections, one after another
     All,
     /// Run the benchmark executor (internal)
     #[command(hide = true)]
@@ -159,9 +166,10 @@ async fn measure(command: Command) -> Result<Figures> {
             size,
             in_flight,
             seconds,
+            tls,
         } => {
             let duration = Duration::from_secs(seconds);
-            throughput::measure(size.masters, size.agents, in_flight, duration).await
+            throughput::measure(size.masters, size.agents, in_flight, duration, tls).await
         }
         Command::Observers {
             size,
@@ -179,6 +187,7 @@ async fn measure(command: Command) -> Result<Figures> {
             reoffer::measure(size.masters, size.agents, tasks).await
         }
         Command::Failover { masters, kills } => failover::measure(masters, kills).await,
+        Command::Elections(flags) => elections::measure(flags).await,
         Command::Transfer {
             masters,
             transfers,
@@ -198,9 +207,9 @@ async fn measure(command: Command) -> Result<Figures> {
 async fn all() -> Result<Figures> {
     let ten = Duration::from_secs(10);
     let mut figures = Figures::default();
-    figures.append(throughput::measure(1, 1, 64, ten).await?);
-    figures.append(throughput::measure(3, 1, 64, ten).await?);
-    figures.append(throughput::measure(3, 3, 512, ten).await?);
+    figures.append(throughput::measure(1, 1, 64, ten, None).await?);
+    figures.append(throughput::measure(3, 1, 64, ten, None).await?);
+    figures.append(throughput::measure(3, 3, 512, ten, None).await?);
     figures.append(latency::custom(3, 1, 500).await?);
     figures.append(latency::command(3, 1, 200).await?);
     figures.append(reoffer::measure(3, 1, 200).await?);

@@ -6,6 +6,7 @@ use anyhow::Result;
 use caprock_model::task::is_terminal;
 use caprock_proto::mesos::v1::TaskState;
 use caprock_proto::mesos::v1::scheduler::event;
+use caprock_tls::Mode;
 
 use crate::bench::{Bench, Kind};
 use crate::figures::Figures;
@@ -18,8 +19,10 @@ pub async fn measure(
     agents: usize,
     in_flight: usize,
     duration: Duration,
+    tls: Option<Mode>,
 ) -> Result<Figures> {
-    let bench = Bench::start(masters, agents, Kind::Custom).await?;
+    let cluster = Box::pin(crate::tls::cluster(masters, agents, tls)).await?;
+    let bench = Bench::on(cluster, Kind::Custom).await?;
     let mut load = Load::start(bench, in_flight).await?;
     let (finished, took) = load.run_for(duration).await?;
     let mut figures = Figures::default();

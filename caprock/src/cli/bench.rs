@@ -19,7 +19,7 @@ pub struct BenchFlags {
 pub enum BenchCommand {
     /// Fail the leader repeatedly and measure the impact on frameworks
     ///
-    /// Starts three masters and several gateways with default settings on real disks, connects
+    /// Starts the masters and several gateways with default settings on real disks, connects
     /// simulated agents and frameworks, and then kills, pauses or isolates the current leader.
     /// After each fault, it measures the time until a new leader is elected, an offer arrives, a
     /// launched task is running, RECONCILE is answered correctly, and all agents have reregistered.
@@ -84,6 +84,9 @@ impl ScaleFlags {
 
 #[derive(Debug, Args)]
 pub struct FailoverFlags {
+    /// Number of masters
+    #[arg(long, default_value_t = 3, value_name = "NUMBER")]
+    pub masters: usize,
     /// Number of simulated agents, each with 8 CPUs and a session to every master
     #[arg(long, default_value_t = 50)]
     pub agents: usize,
@@ -115,8 +118,9 @@ pub struct FailoverFlags {
     /// Delay between a recovery and the next fault
     #[arg(long, default_value = "1secs", value_parser = duration, value_name = "DURATION")]
     pub settle: Duration,
-    /// TLS mode between masters, gateways and agents: allow (TLS) or off (plaintext)
-    #[arg(long, default_value = "allow", value_name = "allow|off")]
+    /// TLS mode between masters, gateways and agents: off (plaintext), allow (TLS) or require (TLS
+    /// with certificates of the cluster)
+    #[arg(long, default_value = "allow", value_name = "off|allow|require")]
     pub tls: caprock_tls::Mode,
     /// Extra flag for the masters, such as --master-flag=--heartbeat-interval=25ms; may be repeated
     #[arg(long = "master-flag", value_name = "FLAG", allow_hyphen_values = true)]
@@ -139,6 +143,7 @@ impl FailoverFlags {
     /// Returns the options of the run. Masters and gateways are started from `program`.
     pub fn to_options(&self, program: PathBuf) -> Options {
         Options {
+            masters: self.masters,
             agents: self.agents,
             tasks: self.tasks,
             frameworks: self.frameworks,
