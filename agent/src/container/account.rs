@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 pub struct Account {
     pub uid: u32,
     pub gid: u32,
-    /// All groups, the primary one included.
+    /// All groups, the primary one included. Empty if the image of the container determines them.
     pub groups: Vec<u32>,
 }
 
@@ -59,8 +59,8 @@ pub fn lookup(user: &str) -> Result<Option<Account>, AccountError> {
     Ok(Some(account))
 }
 
-/// `UID` or `UID:GID`. As in Docker, the group of a user without an account is 0. Each number has
-/// one spelling and root is excluded, so that an ACL for one user cannot be evaded with an alias.
+/// `UID` or `UID:GID`. Without a `GID`, the groups are looked up in the image later. Each number
+/// has one spelling and root is excluded, so that an ACL cannot be evaded with an alias.
 pub fn numeric(user: &str) -> Option<Account> {
     let number = |text: &str| {
         let id = text
@@ -71,7 +71,7 @@ pub fn numeric(user: &str) -> Option<Account> {
     };
     let (uid, gid) = user.split_once(':').unwrap_or((user, "0"));
     let (uid, gid) = (number(uid).filter(|uid| *uid != 0)?, number(gid)?);
-    let groups = vec![gid];
+    let groups = user.contains(':').then_some(gid).into_iter().collect();
     Some(Account { uid, gid, groups })
 }
 

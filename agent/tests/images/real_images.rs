@@ -11,7 +11,7 @@ use serde_json::json;
 
 use super::super::{command_task, send, wait_for};
 use super::support::{RUNTIMES, docker, kill, log, output, serve, stop, world_of};
-use super::{is_clean, sandbox, world_and};
+use super::{MESOS, command, is_clean, sandbox, task, world_and};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn image_user_can_log_and_use_the_sandbox_under_a_strict_umask() {
@@ -43,6 +43,27 @@ async fn image_user_can_log_and_use_the_sandbox_under_a_strict_umask() {
             "{runtime}"
         );
         assert!(log(&world, "t1", "stderr").ends_with("error\n"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn user_id_without_a_host_account_gets_its_groups_from_the_image() {
+    let files = Files::default()
+        .file("etc/passwd", b"app:x:41500:41501::/:\n41600:x:0:0::/:\n")
+        .file("etc/group", b"app:x:41501:\nextra:x:41502:app\n");
+    let image = TestImage::busybox().layer(files, Packing::Gzip);
+    let Some((mut world, _images)) = world_of(&image, &[]).await else {
+        return;
+    };
+    for (id, user, expected) in [
+        ("t1", "41500", "41500 41501 41502\n"),
+        ("t2", "41500:0", "41500 0\n"),
+        ("t3", "41600", "41600 0\n"),
+    ] {
+        let mut command = command("touch $MESOS_SANDBOX/file && echo $(id -u) $(id -G)");
+        command.user = Some(user.into());
+        let task = task(id, &MESOS.replace("app", "custom"), command);
+        assert_eq!(output(&mut world, task).await, expected);
     }
 }
 

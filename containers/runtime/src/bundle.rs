@@ -13,7 +13,7 @@ use oci_spec::runtime::{Process, Spec};
 use rustix::fs::Mode;
 use serde::{Deserialize, Serialize};
 
-use crate::container::{Container, User};
+use crate::container::Container;
 use crate::error::Error;
 use crate::propagation::SharedMounts;
 use crate::runtime::{Created, ExecRequest, Runtime};
@@ -82,7 +82,7 @@ impl Bundle {
         }
         new_volume::make_missing(&container.mounts, &container.user, image)?;
         let found = machine::look_up(&container, &self.root, root, &path)?;
-        if matches!(container.user, User::Named(_)) {
+        if container.user.depends_on_image() {
             ownership::apply(&container.mounts, &found.account)?;
         }
         if self.runtime.is_crun() {

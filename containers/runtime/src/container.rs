@@ -127,8 +127,18 @@ pub enum User {
 pub struct Account {
     pub uid: u32,
     pub gid: u32,
-    /// All groups, the primary one included.
+    /// All groups, the primary one included. Empty for a user ID that the host does not know.
     pub groups: Vec<u32>,
+}
+
+impl User {
+    /// Whether the image's `/etc/passwd` determines the user or its groups.
+    pub(crate) fn depends_on_image(&self) -> bool {
+        match self {
+            Self::Account(account) => account.uid != 0 && account.groups.is_empty(),
+            Self::Named(_) => true,
+        }
+    }
 }
 
 /// Rows and columns of a terminal; 0 is unknown.

@@ -26,6 +26,7 @@ pub fn look_up(
     }
     let users = Users::read(&root).map_err(|error| Error::io("read the image's users", error))?;
     let mut account = match &container.user {
+        User::Account(account) if container.user.depends_on_image() => users.of_uid(account.uid),
         User::Account(account) => account.clone(),
         User::Named(name) => users.account(name)?,
     };

@@ -72,6 +72,19 @@ impl Users {
                 groups: vec![gid],
             });
         }
+        Ok(self.with_groups(name, uid, gid))
+    }
+
+    /// Resolves the groups of a user ID. Unlike [`Self::account`], it never takes the number for a
+    /// name, so an image cannot change the ID that an ACL has allowed.
+    pub fn of_uid(&self, uid: u32) -> Account {
+        match self.users().find(|(_, known, _)| *known == uid) {
+            Some((name, _, gid)) => self.with_groups(Some(name), uid, gid),
+            None => self.with_groups(None, uid, 0),
+        }
+    }
+
+    fn with_groups(&self, name: Option<&str>, uid: u32, gid: u32) -> Account {
         let member_of = self.groups().filter_map(|(_, gid, members)| {
             let mut members = members.split(',').map(str::trim);
             members.any(|member| Some(member) == name).then_some(gid)
@@ -79,7 +92,7 @@ impl Users {
         let mut groups: Vec<u32> = std::iter::once(gid).chain(member_of).collect();
         groups.sort_unstable();
         groups.dedup();
-        Ok(Account { uid, gid, groups })
+        Account { uid, gid, groups }
     }
 
     /// Resolves a group by name or number.
@@ -93,18 +106,19 @@ impl Users {
 
     /// Looks up a user by name, then by number.
     fn user(&self, query: &str) -> Option<(&str, u32, u32)> {
-        let users = || {
-            self.passwd.lines().filter_map(|line| {
-                let mut fields = line.split(':');
-                let name = fields.next()?;
-                let uid = id(fields.nth(1)?)?;
-                Some((name, uid, id(fields.next()?)?))
-            })
-        };
-        let by_name = users().find(|(name, ..)| *name == query);
+        let by_name = self.users().find(|(name, ..)| *name == query);
         by_name.or_else(|| {
             let query = id(query)?;
-            users().find(|(_, uid, _)| *uid == query)
+            self.users().find(|(_, uid, _)| *uid == query)
+        })
+    }
+
+    fn users(&self) -> impl Iterator<Item = (&str, u32, u32)> {
+        self.passwd.lines().filter_map(|line| {
+            let mut fields = line.split(':');
+            let name = fields.next()?;
+            let uid = id(fields.nth(1)?)?;
+            Some((name, uid, id(fields.next()?)?))
         })
     }
 
