@@ -3,8 +3,8 @@
 use std::io;
 use std::time::Duration;
 
-use caprock_libprocess::Pid;
-use caprock_mesos::agent::{Adapter, Effect, FromMesos, Input, ping};
+use caprock_libprocess::{Link, Pid};
+use caprock_mesos::agent::{Adapter, Effect, FromMesos, Input, Outgoing, ping};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
@@ -36,12 +36,14 @@ pub(super) async fn run(
     let mut effects = adapter.step(Input::Agent(registration));
     let mut upstream = Upstream::open(master, agent, proof, adapter.hello());
     let mut heard_at = Instant::now();
-    loop {
+    let error = 'connected: loop {
         let mut is_session_lost = false;
         for effect in effects {
             match effect {
                 Effect::ToAgent(message) => {
-                    timeout(SEND_TIMEOUT, link.send(super::message(message))).await??;
+                    if let Err(error) = send(&link, message).await {
+                        break 'connected error;
+                    }
                 }
                 Effect::ToLeader(message) => is_session_lost |= !upstream.send(*message),
                 Effect::Reconnect => upstream.reopen(master, adapter.hello()),
@@ -52,14 +54,9 @@ pub(super) async fn run(
         }
         let input = tokio::select! {
             biased;
-            () = agents.stopping.cancelled() => {
-                return timeout(SEND_TIMEOUT, link.send(super::message(ping(false)))).await?;
-            }
+            () = agents.stopping.cancelled() => return send(&link, ping(false)).await,
             () = std::future::ready(()), if is_session_lost => Input::SessionClosed,
-            error = link.closed() => {
-                Box::pin(finish(agent, adapter, upstream, inbox)).await;
-                return Err(error);
-            }
+            error = link.closed() => break 'connected error,
             message = upstream.next() => message.map_or(Input::SessionClosed, Input::Master),
             Some(message) = inbox.recv() => {
                 heard_at = Instant::now();
@@ -75,7 +72,13 @@ pub(super) async fn run(
             upstream.reopen(master, adapter.hello());
         }
         effects = adapter.step(input);
-    }
+    };
+    Box::pin(finish(agent, adapter, upstream, inbox)).await;
+    Err(error)
+}
+
+async fn send(link: &Link, message: Outgoing) -> io::Result<()> {
+    timeout(SEND_TIMEOUT, link.send(super::message(message))).await?
 }
 
 /// Passes on the agent's last messages, and whether it has exited.
