@@ -153,10 +153,6 @@ pub fn check_registration(master: &Master, peer: Option<&Peer>) -> Result<(), St
 /// # Errors
 /// The reason why it may not.
 pub fn check_mesos_agent(master: &Master, proof: &str) -> Result<(), String> {
-    // Otherwise the certificate of any agent would be enough to pose as a Mesos agent.
-    if master.tls.mode() == caprock_tls::Mode::Require && !master.config.authenticate_agents {
-        return Err("with --tls require, Mesos agents need --authenticate-agents".to_owned());
-    }
     let principal = master.authenticator.mesos_agent(proof)?;
     if master.acls.may_register_agent(principal.as_deref()) {
         return Ok(());

@@ -18,6 +18,7 @@ pub struct Authenticator {
     credentials: Credentials,
     enabled: Vec<Flag>,
     authenticates_agents: bool,
+    requires_tls: bool,
 }
 
 impl Authenticator {
@@ -39,6 +40,7 @@ impl Authenticator {
             credentials,
             enabled: enabled.collect(),
             authenticates_agents: config.authenticate_agents,
+            requires_tls,
         })
     }
 
@@ -103,6 +105,10 @@ impl Authenticator {
     /// The proof is wrong, or it is missing although agents must authenticate.
     pub fn mesos_agent(&self, proof: &str) -> Result<Option<String>, &'static str> {
         let is_optional = !self.authenticates_agents;
+        // Otherwise the certificate of any agent would be enough to pose as a Mesos agent.
+        if is_optional && self.requires_tls {
+            return Err("with --tls require, Mesos agents need --authenticate-agents");
+        }
         match cram_md5::principal(&self.credentials, proof) {
             Some(principal) => Ok(Some(principal.to_owned())),
             None if is_optional && (proof.is_empty() || self.credentials.is_empty()) => Ok(None),
@@ -165,6 +171,20 @@ mod tests {
     fn disabled_realm_needs_no_principal() {
         let passed = authenticator().authenticate(Realm::ReadOnly, &anonymous());
         assert_eq!(passed.map_err(|r| r.status()), Ok(None));
+    }
+
+    #[test]
+    fn mesos_agents_must_authenticate_where_tls_is_required() {
+        let mut config = MasterConfig::default();
+        for (mode, is_accepted) in [(Mode::Allow, true), (Mode::Require, false)] {
+            config.tls.tls = mode;
+            let principal = Authenticator::new(&config).unwrap().mesos_agent("");
+            assert_eq!(principal.is_ok(), is_accepted);
+        }
+        config.plaintext_mesos_agents = vec!["10.0.0.0/8".parse().unwrap()];
+        assert!(config.validate().is_err());
+        config.authenticate_agents = true;
+        assert_eq!(config.validate(), Ok(()));
     }
 
     #[test]
