@@ -1,12 +1,16 @@
-//! Fuzzes ZooKeeper client messages. Each is parsed or rejected, and every response has its
-//! declared length.
+//! Fuzzes ZooKeeper client messages and stored variables. Each is parsed or rejected, and every
+//! response has its declared length.
 
 use caprock_zookeeper::answer::Folder;
 use caprock_zookeeper::request::{Connect, Request};
+use caprock_zookeeper::state::decode_znode;
 use caprock_zookeeper::wire::Writer;
 
-/// Parses the input as a connect message and as a request.
+/// Parses the input as a variable, as a connect message and as a request.
 pub fn run(input: &[u8]) {
+    if let Ok((variable, _)) = decode_znode("/a", input) {
+        assert!(variable.value.len() < input.len());
+    }
     let folder = Folder {
         number: 7,
         data: "{}".to_owned(),
@@ -28,7 +32,7 @@ fn check(answer: &[u8]) {
     assert_eq!(usize::try_from(i32::from_be_bytes(*length)), Ok(rest.len()));
 }
 
-/// A first message, and one of each operation that detectors use.
+/// A first message, one of each operation that detectors use, and a variable.
 pub fn seeds() -> Vec<Vec<u8>> {
     let connect = Writer::default()
         .int(0)
@@ -46,6 +50,9 @@ pub fn seeds() -> Vec<Vec<u8>> {
     }
     let watches = Writer::default().int(-8).int(101).long(3).int(0).int(0);
     messages.push(watches.int(1).buffer(b"/mesos"));
+    let variable = [&b"\x0a\x01a\x12\x10"[..], &[7; 16], b"\x1a\x01v"].concat();
+    let znode = Writer::default().buffer(&variable);
+    messages.push(znode.long(1).long(2).long(0).long(0).int(3));
     // Strip the length prefixes.
     let bytes = messages
         .into_iter()

@@ -175,8 +175,16 @@ async fn read(link: &mut Connection, path: &str) -> Result<Option<(Variable, i32
         return Ok(None);
     }
     accepted("reading a variable", code, &[])?;
+    decode_znode(path, &body).map(Some)
+}
+
+/// Decodes the response that contains a znode into its variable and its version.
+///
+/// # Errors
+/// The response is malformed, or the znode holds something else.
+pub fn decode_znode(path: &str, body: &[u8]) -> Result<(Variable, i32), StateError> {
     let parse = || -> Result<_, Failure> {
-        let mut reader = Reader(&body);
+        let mut reader = Reader(body);
         let data = reader.buffer()?;
         // Two transaction IDs and two timestamps precede the version.
         for _ in 0..4 {
@@ -187,7 +195,7 @@ async fn read(link: &mut Connection, path: &str) -> Result<Option<(Variable, i32
     let (data, version) = parse()?;
     let variable = Variable::decode(data).ok().filter(|it| it.uuid.len() == 16);
     let variable = variable.ok_or_else(|| StateError::NotAVariable(path.to_owned()))?;
-    Ok(Some((variable, version)))
+    Ok((variable, version))
 }
 
 fn new_version(name: &str, value: Vec<u8>) -> Variable {
