@@ -106,7 +106,7 @@ containerEdits:
     fs::write(specs.path().join("gpu.yaml"), spec).unwrap();
     let cdi = format!("--cdi-spec-dirs={directory}");
     let flags = [cdi.as_str(), "--isolation=gpu/nvidia"];
-    let Some((mut world, _images)) = world_and(&flags).await else {
+    let Some((mut world, images)) = world_and(&flags).await else {
         return;
     };
     let one_gpu = |task| with_resources(task, "cpus:0.5;mem:32;gpus:1");
@@ -126,6 +126,8 @@ containerEdits:
     world.agent.signal(Signal::KILL);
     world.agent.child.wait().unwrap();
     let (master, port) = (world.master.address, world.agent.port);
+    let registry = format!("--docker-registry={}", images.path().display());
+    let flags = [flags[0], flags[1], registry.as_str()];
     world.agent = AgentProcess::start_with(master, world.work.path(), port, &flags);
     let attach = world.master.hear_attach().await;
     let resources = attach.info.unwrap().resources;
