@@ -143,5 +143,6 @@ hammered!(
     agent,
     zookeeper,
     libprocess,
-    mesos_agent
+    mesos_agent,
+    mesos_master
 );
