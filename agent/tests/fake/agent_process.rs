@@ -33,7 +33,7 @@ fn agent(words: &[String]) -> ExitCode {
         work_dir: work_dir.into(),
         resources: Some("cpus:4;mem:1024;disk:1024;ports:[31000-32000]".into()),
         hostname: Some("localhost".into()),
-        switch_user: false,
+        switch_user: flags.iter().any(|flag| flag == "--switch-user=true"),
         ..given.expect("good flags")
     };
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");

@@ -52,7 +52,7 @@ async fn user_id_without_a_host_account_gets_its_groups_from_the_image() {
         .file("etc/passwd", b"app:x:41500:41501::/:\n41600:x:0:0::/:\n")
         .file("etc/group", b"app:x:41501:\nextra:x:41502:app\n");
     let image = TestImage::busybox().layer(files, Packing::Gzip);
-    let Some((mut world, _images)) = world_of(&image, &[]).await else {
+    let Some((mut world, _images)) = world_of(&image, &["--switch-user=true"]).await else {
         return;
     };
     for (id, user, expected) in [
