@@ -9,7 +9,7 @@ use std::error::Error as _;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use caprock_master_api::batch::{self, BATCH_BYTES_MAX, CALLS_MAX};
+use caprock_master_api::batch::{self, BATCH_BYTES_MAX, CALLS_MAX, QUEUED};
 use caprock_proto::caprock::gateway::forwarding_client::ForwardingClient;
 use caprock_proto::caprock::gateway::{CallBatch, CallResponse, ForwardedCall};
 use caprock_tls::Connector;
@@ -41,7 +41,12 @@ pub enum Failure {
     Broken(String),
 }
 
-type Waiter = oneshot::Sender<Result<CallResponse, Failure>>;
+/// The client of one call.
+#[derive(Debug)]
+struct Waiter {
+    response: oneshot::Sender<Result<CallResponse, Failure>>,
+    queued: Option<oneshot::Sender<()>>,
+}
 
 /// Collects calls into batches.
 #[derive(Debug, Clone)]
@@ -71,17 +76,21 @@ impl Batcher {
         Self { client, state }
     }
 
-    /// Sends a call once, with the next batch to this master.
-    pub async fn send(&self, to: &str, call: ForwardedCall) -> Result<CallResponse, Failure> {
-        let response = self.enqueue(to, call)?.await;
-        response.unwrap_or_else(|_| Err(Failure::Broken("the batch was cancelled".to_owned())))
-    }
-
-    fn enqueue(
+    /// Sends a call once, with the next batch to this master. `queued` is notified if the master
+    /// reports that the call is in its queue.
+    pub async fn send(
         &self,
         to: &str,
         call: ForwardedCall,
-    ) -> Result<oneshot::Receiver<Result<CallResponse, Failure>>, Failure> {
+        queued: Option<oneshot::Sender<()>>,
+    ) -> Result<CallResponse, Failure> {
+        let (response, responded) = oneshot::channel();
+        self.enqueue(to, call, Waiter { response, queued })?;
+        let response = responded.await;
+        response.unwrap_or_else(|_| Err(Failure::Broken("the batch was cancelled".to_owned())))
+    }
+
+    fn enqueue(&self, to: &str, call: ForwardedCall, waiter: Waiter) -> Result<(), Failure> {
         let mut state = self.state();
         if let Some((address, since)) = &state.unsupported
             && address == to
@@ -89,21 +98,20 @@ impl Batcher {
         {
             return Err(Failure::Unsupported);
         }
-        let (waiter, response) = oneshot::channel();
         if let Some(queued) = state.queued.get_mut(to) {
             queued.push((call, waiter));
         } else {
             state.queued.insert(to.to_owned(), vec![(call, waiter)]);
             tokio::spawn(self.clone().flush(to.to_owned()));
         }
-        Ok(response)
+        Ok(())
     }
 
     async fn flush(self, to: String) {
         // The requests that have already arrived run first, and join this batch.
         tokio::task::yield_now().await;
         let mut queued = self.state().queued.remove(&to).unwrap_or_default();
-        queued.retain(|(_, waiter)| !waiter.is_closed());
+        queued.retain(|(_, waiter)| !waiter.response.is_closed());
         let mut queued = queued.into_iter().peekable();
         while queued.peek().is_some() {
             let (mut calls, mut waiters, mut bytes) = (Vec::new(), BTreeMap::new(), 0);
@@ -135,7 +143,7 @@ impl Batcher {
         }
         for waiter in waiters.into_values() {
             // This fails only if the client has left.
-            drop(waiter.send(Err(failure.clone())));
+            drop(waiter.response.send(Err(failure.clone())));
         }
     }
 
@@ -165,10 +173,17 @@ impl Batcher {
                 () = all_left(waiters), if is_awaited => return Ok(()),
             };
             match response.map_err(|status| Failure::Broken(status.to_string()))? {
+                Some(response) if response.status == QUEUED => {
+                    let waiter = waiters.get_mut(&response.index);
+                    if let Some(queued) = waiter.and_then(|waiter| waiter.queued.take()) {
+                        // This fails only if the client has left.
+                        let _: Result<(), ()> = queued.send(());
+                    }
+                }
                 Some(response) => {
                     if let Some(waiter) = waiters.remove(&response.index) {
                         // This fails only if the client has left.
-                        drop(waiter.send(Ok(response)));
+                        drop(waiter.response.send(Ok(response)));
                     }
                 }
                 None if is_awaited => {
@@ -186,7 +201,7 @@ impl Batcher {
 
 async fn all_left(waiters: &mut BTreeMap<u32, Waiter>) {
     for waiter in waiters.values_mut() {
-        waiter.closed().await;
+        waiter.response.closed().await;
     }
 }
 

@@ -17,6 +17,7 @@ use hyper::body::Incoming;
 use hyper_util::client::legacy::{Client, Error};
 use hyper_util::rt::TokioExecutor;
 use prost::Message;
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::batch::{Batchable, Batcher, Failure};
@@ -103,15 +104,21 @@ impl Forwarder {
         }
     }
 
-    /// Sends a request once.
-    pub async fn attempt(&self, to: &str, parts: &Parts, body: Bytes) -> Attempt {
+    /// Sends a request once. `queued` is notified if the leader reports that the call is queued.
+    pub async fn attempt(
+        &self,
+        to: &str,
+        parts: &Parts,
+        body: Bytes,
+        queued: Option<oneshot::Sender<()>>,
+    ) -> Attempt {
         // The last file descriptors are reserved for the Raft log.
         if !open_files::has_room_for(Rank::Client) {
             return Attempt::NotProcessed;
         }
         let headers = self.headers(parts);
         let attempt = match for_batch(parts, &headers, &body) {
-            Some(call) => match self.batcher.send(to, call).await {
+            Some(call) => match self.batcher.send(to, call, queued).await {
                 Ok(response) => from_batch(response),
                 Err(Failure::Unsupported) => self.send_alone(to, parts, headers, body).await,
                 Err(Failure::Unreachable) => Attempt::NotProcessed,
@@ -217,7 +224,7 @@ pub async fn send_with_retries(
             return Err(ForwardError::NoLeader);
         };
         let attempt = tokio::select! {
-            attempt = forwarder.attempt(&address, parts, body.clone()) => attempt,
+            attempt = forwarder.attempt(&address, parts, body.clone(), None) => attempt,
             () = leader.other_than(&address) => {
                 Attempt::Broken(format!("{address} is no longer the leader"))
             }

@@ -19,10 +19,12 @@ use http::StatusCode;
 use http::header::{CONTENT_TYPE, HeaderValue};
 use http::request::Parts;
 use prost::Message;
+use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::batch::Batchable;
 use super::forward::{Attempt, ForwardError, LeaderResponse, RETRY};
+use super::in_flight::Ticket;
 use super::response::pass_on;
 use super::sessions::{NoUpstream, SharedSession, Upstream};
 use super::subscription::Claim;
@@ -51,16 +53,28 @@ struct Held<'a> {
     launches: SchedulerView,
     /// Whether an earlier attempt may have been processed.
     maybe_applied: bool,
+    /// Its position among the pipelined calls of the scheduler.
+    ticket: Option<Ticket>,
 }
 
 /// Delivers a call to the leader and returns its response.
 pub async fn deliver(
     gateway: &Gateway,
     session: &Arc<SharedSession>,
-    mut parts: Parts,
+    parts: Parts,
     body: Bytes,
     call: &Call,
 ) -> Reply {
+    prepare(gateway, session, parts, body, call).run().await
+}
+
+fn prepare<'a>(
+    gateway: &'a Gateway,
+    session: &'a SharedSession,
+    mut parts: Parts,
+    body: Bytes,
+    call: &'a Call,
+) -> Held<'a> {
     let key = parts.headers.entry(IDEMPOTENCY_KEY);
     key.or_insert_with(headers::next_key);
     let kind = call.r#type();
@@ -74,7 +88,7 @@ pub async fn deliver(
     if kind != call::Type::Message {
         parts.extensions.insert(Batchable);
     }
-    let held = Held {
+    Held {
         gateway,
         session,
         parts,
@@ -84,8 +98,8 @@ pub async fn deliver(
         claim,
         launches,
         maybe_applied: false,
-    };
-    held.run().await
+        ticket: None,
+    }
 }
 
 /// Like `deliver`, but runs in the background and returns a future of the response.
@@ -96,13 +110,12 @@ pub async fn begin(
     body: Bytes,
     call: Call,
 ) -> impl Future<Output = Reply> + use<> {
-    let mut ticket = session.in_flight.enter(&call).await;
+    let ticket = session.in_flight.enter(&call).await;
     let (gateway, session) = (gateway.clone(), Arc::clone(session));
     let delivery = tokio::spawn(async move {
-        ticket.turn().await;
-        let answer = deliver(&gateway, &session, parts, body, &call).await;
-        drop(ticket);
-        answer
+        let mut held = prepare(&gateway, &session, parts, body, &call);
+        held.ticket = Some(ticket);
+        held.run().await
     });
     async {
         delivery
@@ -120,12 +133,22 @@ impl Held<'_> {
                 Err(NoUpstream::TimedOut) => return self.give_up(),
                 Err(NoUpstream::Ended) => return self.after_stream_end().await,
             };
+            if let Some(ticket) = &mut self.ticket {
+                tokio::select! {
+                    biased;
+                    () = ticket.turn(&upstream.stream_id) => {}
+                    () = self.session.other_than(&upstream) => continue,
+                }
+            }
             let attempt = tokio::select! {
                 attempt = self.attempt(&upstream) => attempt,
                 () = self.session.other_than(&upstream) => {
                     Attempt::Broken(format!("{} is no longer the leader", upstream.address))
                 }
             };
+            if let Some(ticket) = &self.ticket {
+                ticket.note_queued(None);
+            }
             match self.next_step(&upstream, attempt).await {
                 Next::Answer(response) => return self.finish(response),
                 Next::MaybeApplied => return reply::empty(StatusCode::ACCEPTED),
@@ -163,7 +186,19 @@ impl Held<'_> {
             self.body.clone()
         };
         let forwarder = &self.gateway.forwarder;
-        forwarder.attempt(&upstream.address, &parts, body).await
+        let (queued, is_queued) = oneshot::channel();
+        let report = async {
+            if let Some(ticket) = &self.ticket
+                && is_queued.await.is_ok()
+            {
+                ticket.note_queued(Some(&upstream.stream_id));
+            }
+            std::future::pending::<Attempt>().await
+        };
+        tokio::select! {
+            attempt = forwarder.attempt(&upstream.address, &parts, body, Some(queued)) => attempt,
+            never = report => never,
+        }
     }
 
     async fn next_step(&mut self, upstream: &Arc<Upstream>, attempt: Attempt) -> Next {

@@ -1,12 +1,16 @@
 //! Orders a scheduler's pipelined calls on their way to the leader. Acknowledgements are forwarded
 //! concurrently. ACCEPT and REVIVE keep their order, but do not block acknowledgements.
+//!
+//! A launch or a REVIVE waits only until the calls before it are in the queue of the same leader,
+//! so that they can share a commit. This is what a leader does with pipelined calls of its own.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
+use caprock_proto::mesos::v1::offer::operation;
 use caprock_proto::mesos::v1::scheduler::{Call, call};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
-const CALLS_MAX: usize = 64;
+const CALLS_MAX: usize = 256;
 
 /// The calls of one scheduler that are in flight.
 #[derive(Debug)]
@@ -19,15 +23,17 @@ pub struct InFlight {
 struct Earlier {
     /// The task, if the call is an acknowledgement.
     acknowledges: Option<String>,
-    /// Closed when the call is answered.
-    open: watch::Receiver<()>,
+    /// The stream of the leader that has queued the call. It is closed when the call is answered.
+    open: watch::Receiver<Option<String>>,
 }
 
 /// A call's position in the order. Dropping it lets dependent calls proceed.
 #[derive(Debug)]
 pub struct Ticket {
-    after: Vec<watch::Receiver<()>>,
-    _open: watch::Sender<()>,
+    after: Vec<watch::Receiver<Option<String>>>,
+    /// Whether the earlier calls must be answered, and not only queued.
+    needs_outcomes: bool,
+    open: watch::Sender<Option<String>>,
     _place: OwnedSemaphorePermit,
 }
 
@@ -67,22 +73,40 @@ impl InFlight {
             .filter(comes_first)
             .map(|earlier| earlier.open.clone())
             .collect();
-        let (sender, open) = watch::channel(());
+        let (sender, open) = watch::channel(None);
         calls.push(Earlier { acknowledges, open });
         Ticket {
             after,
-            _open: sender,
+            needs_outcomes: call
+                .accept
+                .iter()
+                .flat_map(|accept| &accept.operations)
+                .any(|it| it.r#type() != operation::Type::Launch),
+            open: sender,
             _place: place.expect("the semaphore is never closed"),
         }
     }
 }
 
 impl Ticket {
-    /// Waits for the calls that this one must not overtake.
-    pub async fn turn(&mut self) {
+    /// Waits for the calls that this one must not overtake at the leader that has this stream.
+    pub async fn turn(&mut self, stream: &str) {
+        let may_overlap = !self.needs_outcomes;
+        let is_queued = |at: &Option<String>| may_overlap && at.as_deref() == Some(stream);
         for open in &mut self.after {
-            while open.changed().await.is_ok() {}
+            loop {
+                let may_go = is_queued(&open.borrow_and_update());
+                if may_go || open.changed().await.is_err() {
+                    break;
+                }
+            }
         }
+    }
+
+    /// Records the stream of the leader that has queued this call, or that the attempt has ended.
+    /// Leaders do not report acknowledgements as queued.
+    pub fn note_queued(&self, stream: Option<&str>) {
+        self.open.send_replace(stream.map(str::to_owned));
     }
 }
 
@@ -113,8 +137,9 @@ mod tests {
         let id = json!({"value": task});
         let about = json!({"name": "", "uuid": "", "task_id": id, "agent_id": id});
         let call = match kind {
+            "RESERVE" => json!({"type": "ACCEPT", "accept": {"operations": [{"type": kind}]}}),
             "ACCEPT" => {
-                let operation = json!({"launch": {"task_infos": [about]}});
+                let operation = json!({"type": "LAUNCH", "launch": {"task_infos": [about]}});
                 json!({"type": kind, "accept": {"operations": [operation]}})
             }
             _ => json!({"type": kind, "acknowledge": about}),
@@ -126,7 +151,7 @@ mod tests {
     }
 
     fn may_go(ticket: &mut Ticket) -> bool {
-        ticket.turn().now_or_never().is_some()
+        ticket.turn("current").now_or_never().is_some()
     }
 
     #[test]
@@ -138,6 +163,32 @@ mod tests {
         assert!(!may_go(&mut again));
         drop(acknowledgement);
         assert!(may_go(&mut again));
+    }
+
+    #[test]
+    fn launch_follows_a_call_that_the_same_leader_has_queued() {
+        let calls = InFlight::default();
+        let first = enter(&calls, "ACCEPT", "a");
+        let mut second = enter(&calls, "ACCEPT", "b");
+        for (stream, goes) in [
+            (Some("previous"), false),
+            (Some("current"), true),
+            (None, false),
+        ] {
+            first.note_queued(stream);
+            assert_eq!(may_go(&mut second), goes, "{stream:?}");
+        }
+    }
+
+    #[test]
+    fn other_operations_wait_for_the_outcome_of_earlier_calls() {
+        let calls = InFlight::default();
+        let launch = enter(&calls, "ACCEPT", "a");
+        let mut reserve = enter(&calls, "RESERVE", "");
+        launch.note_queued(Some("current"));
+        assert!(!may_go(&mut reserve));
+        drop(launch);
+        assert!(may_go(&mut reserve));
     }
 
     #[test]

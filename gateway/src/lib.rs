@@ -42,7 +42,6 @@ use caprock_master_api::batch::CALL_BYTES_MAX;
 use caprock_master_api::headers::{
     self, DRIVER_PROOF, IDEMPOTENCY_KEY, RESUMES, STREAM_ID, TERM, VOUCHED_ACCEPT,
 };
-use caprock_master_api::route::{self, Endpoint};
 use caprock_master_api::table::CALLS;
 use caprock_process::open_files::{self, Rank};
 use caprock_proto::MediaType;
@@ -138,8 +137,7 @@ impl Gateway {
     /// Whether the request is an operator call that changes state. Other calls may have large or
     /// endless responses.
     fn is_small_operator_change(&self, parts: &Parts, body: &[u8]) -> bool {
-        let is_operator_api =
-            route::find(parts.uri.path()).is_ok_and(|it| it.endpoint == Endpoint::OperatorApi);
+        let is_operator_api = matches!(parts.uri.path(), "/api/v1" | "/master/api/v1");
         if !is_operator_api || body.len() > CALL_BYTES_MAX {
             return false;
         }

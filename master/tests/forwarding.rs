@@ -4,7 +4,7 @@
 
 mod common;
 
-use caprock_master_api::batch::{self, CALLS_MAX};
+use caprock_master_api::batch::{self, CALLS_MAX, QUEUED};
 use caprock_proto::caprock::gateway::forwarding_client::ForwardingClient;
 use caprock_proto::caprock::gateway::{CallBatch, ForwardedCall, Header};
 use common::{Cluster, Master, TIMEOUT};
@@ -80,6 +80,18 @@ async fn each_call_of_a_batch_is_checked_and_answered_on_its_own() {
     assert!(full.unwrap().iter().map(|it| it.1).eq([200; CALLS_MAX]));
     let too_many = send(leader, vec![call("/api/v1", WRITE); CALLS_MAX + 1]).await;
     assert_eq!(too_many.unwrap_err().code(), Code::InvalidArgument);
+}
+
+#[tokio::test]
+async fn only_accept_and_revive_are_reported_as_queued() {
+    let cluster = Cluster::start(1, |_| {});
+    let leader = cluster.leader(None).await;
+    let calls = ["REVIVE", "ACCEPT", "ACKNOWLEDGE"]
+        .map(|kind| call("/api/v1/scheduler", &common::call(kind, "unknown")));
+    let mut responses = send(leader, calls.into()).await.unwrap();
+    responses.sort_unstable();
+    let expected = [(0, QUEUED), (0, 400), (1, QUEUED), (1, 400), (2, 400)];
+    assert_eq!(responses, expected);
 }
 
 #[tokio::test]

@@ -5,13 +5,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use caprock_http::{Reply, reply};
-use caprock_master_api::batch::{self, BATCH_BYTES_MAX, CALLS_MAX};
+use caprock_master_api::batch::{self, BATCH_BYTES_MAX, CALLS_MAX, QUEUED};
 use caprock_master_api::headers::FORWARDED_BY;
 use caprock_master_api::route::{self, Endpoint};
 use caprock_proto::caprock::gateway::forwarding_server::{Forwarding, ForwardingServer};
 use caprock_proto::caprock::gateway::{CallBatch, CallResponse, ForwardedCall, Header};
 use caprock_tls::Peer;
 use futures::StreamExt;
+use futures::channel::mpsc;
 use futures::stream::{self, BoxStream, FuturesUnordered};
 use http::{Method, StatusCode, Uri};
 use http_body::Body;
@@ -21,6 +22,26 @@ use tonic::{Request, Response, Status};
 use crate::audit::Requester;
 use crate::context::Master;
 use crate::http::Server;
+
+/// A request extension with which a handler reports that its call is in the leader's queue.
+#[derive(Debug, Clone)]
+pub struct QueueNotice {
+    index: u32,
+    responses: mpsc::UnboundedSender<CallResponse>,
+}
+
+impl QueueNotice {
+    /// Sends the interim response.
+    pub fn send(&self) {
+        let response = CallResponse {
+            index: self.index,
+            status: QUEUED,
+            ..CallResponse::default()
+        };
+        // This fails only if the batch was cancelled.
+        drop(self.responses.unbounded_send(response));
+    }
+}
 
 /// The service that receives batches.
 #[derive(Debug, Clone)]
@@ -34,9 +55,11 @@ impl ForwardingService {
         ForwardingServer::new(Self { master }).max_decoding_message_size(BATCH_BYTES_MAX)
     }
 
-    async fn respond(self, index: u32, call: ForwardedCall, peer: Peer) -> CallResponse {
+    async fn respond(self, notice: QueueNotice, call: ForwardedCall, peer: Peer) -> CallResponse {
+        let index = notice.index;
         let mut reply = match self.request(call, peer) {
-            Ok(request) => {
+            Ok(mut request) => {
+                request.extensions_mut().insert(notice);
                 let requester = Requester::of(&request, self.master.identity.member_id);
                 let server = Server::new(self.master);
                 requester.scope(Box::pin(server.handle(request))).await
@@ -106,11 +129,17 @@ impl Forwarding for ForwardingService {
             let text = format!("a batch has at most {CALLS_MAX} calls");
             return Err(Status::invalid_argument(text));
         }
-        let mut responses = FuturesUnordered::new();
+        let (sender, notices) = mpsc::unbounded();
+        let outcomes = FuturesUnordered::new();
         for (position, call) in calls.into_iter().enumerate() {
-            let index = batch::index(position);
-            responses.push(self.clone().respond(index, call, peer.clone()));
+            let notice = QueueNotice {
+                index: batch::index(position),
+                responses: sender.clone(),
+            };
+            outcomes.push(self.clone().respond(notice, call, peer.clone()));
         }
+        drop(sender);
+        let mut responses = stream::select(notices, outcomes);
         // The headers wait for the first response, so that they share a write with it.
         let first = responses.next().await;
         let responses = stream::iter(first).chain(responses).map(Ok);

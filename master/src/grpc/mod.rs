@@ -10,5 +10,5 @@ mod identity;
 pub use admin::AdminService;
 pub use agent::AgentService;
 pub use agent_versions::AgentVersions;
-pub use forwarding::ForwardingService;
+pub use forwarding::{ForwardingService, QueueNotice};
 pub use identity::IdentityService;

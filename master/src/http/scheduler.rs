@@ -30,6 +30,7 @@ use super::event_body::EventBody;
 use crate::access;
 use crate::context::Master;
 use crate::driver::{Answer, EventStream};
+use crate::grpc::QueueNotice;
 
 /// Handles one request.
 pub async fn handle<B>(
@@ -166,7 +167,15 @@ async fn pass_to_leader(
             let driver = &master.driver;
             driver.subscribe(caller, framework_id, subscribe).await
         }
-        call => master.driver.call(caller, call).await,
+        call => {
+            let answer = master.driver.submit(caller, call).await;
+            if matches!(kind, call::Type::Accept | call::Type::Revive)
+                && let Some(notice) = parts.extensions.get::<QueueNotice>()
+            {
+                notice.send();
+            }
+            answer.await
+        }
     };
     Ok(reply_to(master, answer, media))
 }
