@@ -212,7 +212,8 @@ fn failure_to_open(status: &Status) -> Failure {
             tracing::debug!(%error, "cannot connect to the leader");
             Failure::Unreachable
         }
-        // Older masters do not know the method, or deny unknown methods to gateways.
+        // Older masters do not know the method. If this sender is denied, the response to a single
+        // request reports the reason to the client.
         None if status.source().is_none()
             && matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) =>
         {
