@@ -234,6 +234,10 @@ mod tests {
         let dev = command.find_subcommand("dev").unwrap();
         let masters = dev.get_arguments().find(|a| a.get_id() == "masters");
         assert_eq!(masters.unwrap().get_env(), None, "those are addresses");
+        let bench = command.find_subcommand("bench").unwrap();
+        let failover = bench.find_subcommand("failover").unwrap();
+        let masters = failover.get_arguments().find(|a| a.get_id() == "masters");
+        assert_eq!(masters.unwrap().get_env(), None);
     }
 
     #[test]

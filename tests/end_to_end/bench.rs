@@ -49,6 +49,21 @@ fn small_failover_bench_reports_no_losses_or_duplicates() -> Result<()> {
 }
 
 #[test]
+fn failover_bench_runs_five_masters_that_require_tls() -> Result<()> {
+    let output = Command::new(binary())
+        .args(["bench", "failover", "--masters=5", "--tls=require"])
+        .args(["--kills=1", "--faults=kill", "--agents=2", "--tasks=2"])
+        .args(["--frameworks=1", "--gateways=1", "--launches=2", "-o=json"])
+        .output()?;
+    let progress = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{progress}");
+    let report: Value = serde_json::from_slice(&output.stdout)?;
+    assert_eq!(report["options"]["masters"], 5);
+    assert!(report["rounds"][0]["launch_ms"].as_f64() > Some(0.0));
+    Ok(())
+}
+
+#[test]
 fn scale_bench_compares_sizes_with_shared_connections() -> Result<()> {
     let output = Command::new(binary())
         .args([

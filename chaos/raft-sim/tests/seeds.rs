@@ -52,3 +52,33 @@ fn a_seed_gives_the_same_trace_in_two_processes() {
     assert!(first.stdout == again.stdout, "the traces differ");
     assert!(first.stdout != replay("4").stdout, "the seed has no effect");
 }
+
+/// Runs seeds with these timers until one fails, and returns the output.
+fn run_with_timers(timers: &str, seeds: &str) -> (bool, String) {
+    let mut command = Command::new(PROGRAM);
+    command.args([
+        "run",
+        "--stop-at-failure",
+        "--timers",
+        timers,
+        "--seeds",
+        seeds,
+    ]);
+    let output = command.output().expect("the simulator can be started");
+    let text = String::from_utf8_lossy(&output.stdout).into_owned();
+    (output.status.success(), text)
+}
+
+#[test]
+fn different_timers_and_upgrades_violate_no_property() {
+    for timers in ["different", "upgrade"] {
+        let (passed, output) = run_with_timers(timers, "2");
+        assert!(passed, "{timers}: {output}");
+    }
+}
+
+#[test]
+fn different_timers_without_guarantees_give_two_leases() {
+    let (passed, output) = run_with_timers("old-and-different", "50");
+    assert!(!passed && output.contains("one lease"), "{output}");
+}

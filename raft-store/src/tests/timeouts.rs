@@ -2,8 +2,10 @@
 
 use std::time::{Duration, Instant};
 
+use caprock_local_cluster::Net;
+
 use crate::Options;
-use crate::testing::{Cluster, DEADLINE, steady};
+use crate::testing::{Cluster, DEADLINE, free_address, steady};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn followers_adopt_the_timeout_of_an_adaptive_leader() {
@@ -40,5 +42,41 @@ async fn restart_with_shorter_timers_keeps_the_earlier_guarantee() {
     cluster.leader().await;
     let waited = begun.elapsed();
     assert!(waited >= Duration::from_millis(3_100), "{waited:?}");
+    cluster.stop_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn idle_leader_keeps_its_lease_when_round_trips_exceed_the_heartbeat_interval() {
+    let mut cluster = Cluster::new(3).await;
+    cluster.change = steady;
+    let net = Net::default();
+    net.know(std::process::id(), "member");
+    for (id, address) in &mut cluster.addresses {
+        let real = std::mem::replace(address, free_address().await);
+        let serve = net.serve("member", address.parse().unwrap(), real.parse().unwrap());
+        serve.await.unwrap();
+        cluster.listen.insert(*id, real);
+    }
+    for id in 1..=3 {
+        cluster.start(id).await;
+    }
+    cluster.propose("before").await;
+    cluster.all_end_with("before").await;
+    let leader = cluster.leader().await;
+    net.change("member", "member", |rules| {
+        rules.there.delay = Duration::from_millis(40);
+        rules.back.delay = Duration::from_millis(40);
+    });
+
+    let store = cluster.members[&leader].store.clone();
+    let mut status = store.watch();
+    let lost = async { status.wait_for(|it| !it.has_quorum_lease).await.is_ok() };
+    let longer_than_a_lease = Duration::from_secs(4);
+    assert!(
+        tokio::time::timeout(longer_than_a_lease, lost)
+            .await
+            .is_err()
+    );
+    store.propose("after".into()).await.unwrap();
     cluster.stop_all().await;
 }
