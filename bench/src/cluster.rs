@@ -215,7 +215,12 @@ impl Cluster {
     pub async fn election_timeout(&mut self) -> Result<Duration> {
         self.check_runs()?;
         let operator = Operator::new(self.addresses.join(",").parse()?, self.patience);
-        let response = operator.get(call::Type::GetMetrics).await?;
+        let call = Call {
+            r#type: Some(call::Type::GetMetrics as i32),
+            get_metrics: Some(call::GetMetrics::default()),
+            ..Call::default()
+        };
+        let response = operator.call(call).await?;
         let metrics = response.get_metrics.unwrap_or_default().metrics;
         let metric = metrics.iter().find(|it| it.name == ELECTION_TIMEOUT);
         let ms = metric.and_then(|metric| metric.value);
