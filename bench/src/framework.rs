@@ -359,6 +359,9 @@ impl Framework {
                 task.accepted = outcome.accepted;
             }
         }
+        if outcome.accepted && self.steady < self.plan.steady {
+            self.launch();
+        }
     }
 
     fn order(&mut self, order: Order) {

@@ -254,6 +254,8 @@ impl Bench {
     async fn wait_until_at_rest(&self) -> Result<()> {
         let declined = || self.world.counts.declined.load(Ordering::Relaxed);
         let began = Instant::now();
+        // Each framework declines each agent, and a quota limit lets it do so only in batches.
+        let timeout = self.options.patience * (2 + self.options.agents / 10_000) as u32;
         loop {
             self.say("waiting for offers to settle");
             let before = declined();
@@ -262,7 +264,7 @@ impl Bench {
                 return Ok(());
             }
             anyhow::ensure!(
-                began.elapsed() < self.options.patience,
+                began.elapsed() < timeout,
                 "timed out waiting for offers to settle"
             );
         }

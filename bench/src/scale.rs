@@ -13,7 +13,8 @@ use crate::{Options, run};
 pub struct Size {
     pub agents: usize,
     pub tasks: usize,
-    /// The figures in the order of [`FIGURES`], with `None` for any that timed out.
+    pub kills: usize,
+    /// The figures in the order of [`FIGURES`], with `None` for any that timed out or needs a kill.
     pub figures: [Option<f64>; FIGURES.len()],
     /// Whether no task was lost or started twice, no stream broke, and every round was complete.
     pub clean: bool,
@@ -70,6 +71,7 @@ impl Size {
         Self {
             agents: report.options.agents,
             tasks: report.options.tasks,
+            kills: report.options.kills,
             figures,
             clean: report.is_clean(),
         }
@@ -189,6 +191,7 @@ mod tests {
         let size = |agents, value| Size {
             agents,
             tasks: 10 * agents,
+            kills: 1,
             figures: [value; FIGURES.len()],
             clean: true,
         };

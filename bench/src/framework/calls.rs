@@ -17,6 +17,7 @@ use crate::world::{World, count};
 const CALLS_MAX: usize = 8;
 /// The maximum number of acknowledgements and declines in flight.
 const ANSWERS_MAX: usize = 8;
+/// The number of queued acknowledgements and declines at which launches pause.
 const WAITING_MAX: usize = 200;
 const TASKS_PER_QUESTION: usize = 200;
 
@@ -56,10 +57,11 @@ impl Caller {
         self.scheduler = Arc::new(scheduler.clone());
     }
 
-    /// Whether so many calls are queued that more tasks would only use memory.
+    /// Whether launches must pause. Each causes many status updates, and if their acknowledgements
+    /// are late, the agents send them again and the queue grows further.
     pub fn is_behind(&self) -> bool {
         // Each call holds a reference to one of the two limits until it is answered.
-        Arc::strong_count(&self.calls) + Arc::strong_count(&self.answers) > WAITING_MAX
+        Arc::strong_count(&self.calls) > CALLS_MAX || Arc::strong_count(&self.answers) > WAITING_MAX
     }
 
     /// Launches the tasks, whose IDs are `ids`.

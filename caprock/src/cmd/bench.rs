@@ -103,6 +103,7 @@ impl Row for SizeRow {
         let figures = self.0.figures.iter().zip(scale::FIGURES);
         let cells = figures.map(|(value, (_, unit))| match value {
             Some(value) => format!("{} {unit}", scale::round(*value)),
+            None if self.0.kills == 0 => "-".to_owned(),
             None => "timed out".to_owned(),
         });
         let mut row = vec![self.0.agents.to_string()];
