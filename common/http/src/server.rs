@@ -2,6 +2,7 @@
 //!
 //! Reading order: [`bind`], [`serve`], then `Connections::run` for one connection.
 
+mod coarse_timer;
 mod header_guard;
 mod pipeline;
 mod placement;
@@ -33,6 +34,7 @@ use tokio_util::task::TaskTracker;
 use crate::cors::Cors;
 use crate::limits::Limits;
 use crate::tally::{Place, Tally};
+use coarse_timer::CoarseTimer;
 use header_guard::{HeaderGuard, Requests};
 pub use pipeline::Pipeline;
 use pipeline::Pipelined;
@@ -198,7 +200,7 @@ fn protocol(limits: &Limits, placement: Placement) -> auto::Builder<Placement> {
         .title_case_headers(true);
     builder
         .http2()
-        .timer(TokioTimer::new())
+        .timer(CoarseTimer::default())
         .keep_alive_interval(Some(PING_TIMEOUT))
         .keep_alive_timeout(PING_TIMEOUT)
         .max_header_list_size(u32::try_from(limits.max_request_header).unwrap_or(u32::MAX))
