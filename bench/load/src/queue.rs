@@ -18,11 +18,12 @@ const NOW: Millis = Millis(1_000_000);
 /// The number of repetitions of each measurement. The shortest time counts.
 const ROUNDS: usize = 3;
 const AGENTS: usize = 100;
-const OPERATIONS: [&str; 6] = [
+const OPERATIONS: [&str; 7] = [
     "submit all in one request",
     "submit all one by one",
     "status of one job",
     "list all jobs",
+    "first offer, which scans the queue",
     "offer that fits one job",
     "offer that fits no job",
 ];
@@ -101,9 +102,9 @@ fn runner_times(size: usize) -> Result<[Duration; OPERATIONS.len()]> {
         let (time, _) = cpu_time(|| (jobs.offers(NOW, vec![offer]), jobs.take_effects()));
         anyhow::Ok(time)
     };
-    let (fitting, small) = (offer(1.0)?, offer(0.5)?);
-    ensure!(jobs.load() == (size - 1, 1), "exactly one job must start");
-    Ok([together, separately, status, list, fitting, small])
+    let (first, fitting, small) = (offer(1.0)?, offer(1.0)?, offer(0.5)?);
+    ensure!(jobs.load() == (size - 2, 2), "exactly two jobs must start");
+    Ok([together, separately, status, list, first, fitting, small])
 }
 
 /// Launches tasks on two clusters in turn, one of which has jobs that are too large to start. That
