@@ -8,6 +8,7 @@ use caprock_identity::client::Proof;
 use caprock_identity::{AnyToken, Applicant, LocalCertificate, Masters, NewCluster, Request};
 use caprock_tests::cluster::{LASTING_LEADER, free_ports, test_dir};
 use caprock_tests::process::{Process, binary};
+use caprock_tests::wait::WAIT_TIMEOUT;
 use caprock_tests::{Cluster, eventually, fixtures};
 use caprock_tls::{Material, Mode, Role, Tls};
 use http_body_util::Full;
@@ -59,9 +60,10 @@ pub async fn operate(cluster: &Cluster, arguments: &[&str]) -> String {
     command
         .args(arguments)
         .env("CAPROCK_MASTERS", cluster.addresses())
-        .env("CAPROCK_IDENTITY", identity_of_master(cluster));
+        .env("CAPROCK_IDENTITY", identity_of_master(cluster))
+        .kill_on_drop(true);
     eventually(&arguments.join(" "), async || {
-        let output = command.output().await?;
+        let output = tokio::time::timeout(WAIT_TIMEOUT, command.output()).await??;
         ensure!(
             output.status.success(),
             "{}",

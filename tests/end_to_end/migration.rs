@@ -400,6 +400,9 @@ async fn mesos_agents_authenticate_obey_drains_and_stay_when_tls_is_required() -
     start(&mut web, &agent, "task", &sleeper(mesos.dir.path(), "task")).await?;
     operate(&cluster, &["agent", "drain", "right", "--yes"]).await;
     web.wait_for("task", TaskState::TaskKilled).await?;
+    // The framework cannot acknowledge again once TLS is required.
+    let is_drained = async || right.log().find("Agent finished draining").ok_or(());
+    eventually("the acknowledgement to reach the agent", is_drained).await;
 
     // Plaintext is rejected unless the agent's network is listed, and then only agents may use it.
     let sender = [("Libprocess-From", "slave(1)@127.0.0.1:1")];
