@@ -264,12 +264,13 @@ impl Node {
             .is_some()
     }
 
-    /// Whether a quorum has acknowledged this leader within the longest possible lease. That is
-    /// enough to accept a proposal, which is safe without a lease.
+    /// Whether a quorum has acknowledged this leader so recently that its lease, if it has lapsed,
+    /// will probably return. That is enough to accept a proposal, which is safe without a lease.
     pub(crate) fn is_followed(&self) -> bool {
         let now = Instant::now();
         let at = followed_at(&self.raft.metrics().borrow_watched(), &self.acks, now);
-        let is_recent = at.is_some_and(|at| now < at + self.timeouts.longest_lease());
+        let stated = Duration::from_millis(self.timeouts.stated_ms());
+        let is_recent = at.is_some_and(|at| now < at + self.timeouts.longest_lease().max(stated));
         (is_recent && !self.is_transferring()) || self.has_quorum_lease()
     }
 
@@ -326,14 +327,23 @@ impl Node {
 pub(crate) async fn keep_published(node: Arc<Node>) {
     let mut metrics = node.raft.metrics();
     let mut cluster = node.cluster.clone();
-    let mut before = Status::default();
+    let (mut before, mut was_followed) = (Status::default(), false);
     let mut server = node.raft.server_metrics();
     loop {
         metrics.borrow_and_update();
         server.borrow_and_update();
         node.record_acknowledgements();
         let status = node.publish_status();
-        log_changes(&before, &status, node.is_transferring());
+        log_changes(&before, &status);
+        let is_followed = node.is_followed();
+        if was_followed && !is_followed && status.is_leader() && !node.is_transferring() {
+            tracing::warn!(
+                member = status.member_id,
+                term = status.term,
+                "this leader has lost its quorum and stopped serving; check the other members"
+            );
+        }
+        was_followed = is_followed;
         if status.role == Role::Stopped {
             if let Some(failure) = &status.failure {
                 tracing::error!(
@@ -366,8 +376,8 @@ pub(crate) async fn keep_published(node: Arc<Node>) {
     }
 }
 
-/// Logs elections and the loss of a quorum.
-fn log_changes(before: &Status, now: &Status, transferring: bool) {
+/// Logs elections.
+fn log_changes(before: &Status, now: &Status) {
     let (member, term) = (now.member_id, now.term);
     if now.is_ready_to_lead && !before.is_ready_to_lead {
         tracing::info!(
@@ -386,12 +396,5 @@ fn log_changes(before: &Status, now: &Status, transferring: bool) {
         }
         None if before.leader.is_some() => tracing::info!(member, term, "no leader is known"),
         _ => {}
-    }
-    if before.has_quorum_lease && now.is_leader() && !now.has_quorum_lease && !transferring {
-        tracing::warn!(
-            member,
-            term,
-            "this leader has lost its quorum and stopped serving; check the other members"
-        );
     }
 }
