@@ -121,7 +121,7 @@ async fn repeat(
     loop {
         match probe.resolve_secrets(&containerizer, &container).await {
             Ok(()) => scope.spawn(probe.clone().run(containerizer.clone(), container.clone())),
-            // An outage of the masters says nothing about the task.
+            // An outage of the masters does not count as a failed check.
             Err(secrets::Error::Unavailable(_)) => continue,
             Err(error) => scope.spawn(std::future::ready(probe::Outcome::Failed(
                 error.to_string(),

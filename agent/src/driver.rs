@@ -149,7 +149,7 @@ impl Loop {
             // Timing out is the normal case, and waking late is harmless.
             Some(ms) => drop(tokio::time::timeout(Duration::from_millis(ms), received).await),
         }
-        // A clock that is set back must not undo the order of events.
+        // Time must not go backwards, even if the clock is set back.
         self.now = self.now.max(clock::now());
     }
 
@@ -295,7 +295,7 @@ impl Loop {
                 }
             }
         };
-        // An unresponsive master does not get its message.
+        // A master that does not respond in time misses the final message.
         let _ = tokio::time::timeout(FLUSH_TIMEOUT, drained).await;
     }
 }

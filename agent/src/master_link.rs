@@ -32,7 +32,8 @@ const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait for the last message to be sent. A master that reads it closes the session
 /// sooner.
 const FLUSH_TIME: Duration = Duration::from_secs(1);
-/// A re-attaching agent reports all of its tasks in one message.
+/// The maximum message size. It is large, because a reregistering agent reports all of its tasks in
+/// one message.
 const MESSAGE_MAX_BYTES: usize = 256 * 1024 * 1024;
 
 /// The outbox of a connected master. Messages are boxed, because a channel preallocates its slots.

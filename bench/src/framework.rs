@@ -271,8 +271,8 @@ impl Framework {
 
     fn take_offers(&mut self, offers: Vec<Offer>) {
         let mut unwanted = Vec::new();
-        // Declining offers that are about to be needed would limit the fill rate of a large cluster
-        // to the filter duration.
+        // Keep offers that will soon be needed, or the filter duration would limit how fast a large
+        // cluster fills.
         let needed = self.plan.steady.saturating_sub(self.steady) / BATCH_MAX;
         for offer in offers {
             self.world.watch.offer(self.plan.number, &offer.id.value);

@@ -119,7 +119,7 @@ pub enum Command {
     /// Requires a token from `caprock token create --role operator`. On a master's machine, read
     /// access to the data directory is sufficient.
     Login(LoginFlags),
-    /// Save the masters and the login of clusters under names, and switch between them
+    /// Manage named contexts, which store a cluster's masters and credentials
     Context(ContextFlags),
     /// Manage the tokens that processes use to join the cluster
     Token(TokenFlags),

@@ -61,7 +61,7 @@ pub fn parse_with_file(arguments: impl Iterator<Item = OsString>) -> Result<Cli,
 /// Binds every flag of every command to an environment variable: `--data-dir` is
 /// `CAPROCK_DATA_DIR`.
 fn with_environment(command: clap::Command) -> clap::Command {
-    // A variable must not end up in a stored context unnoticed.
+    // An environment variable must not be stored in a context unnoticed.
     if command.get_name() == "context" {
         return command;
     }

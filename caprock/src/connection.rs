@@ -21,7 +21,8 @@ use crate::contexts::{self, Context, Contexts, Login};
 const CONTEXT: &str = "context";
 const MASTERS: &str = "masters";
 const WATCH: &str = "watch_output";
-/// The password has no flag, because other users can read the arguments of a process.
+/// The environment variable for the password. There is no flag, because other users can read the
+/// arguments of a process.
 const SECRET_VARIABLE: &str = "CAPROCK_SECRET";
 /// The commands that only display something and so can be repeated with `--watch`.
 const WATCHABLE: [&str; 12] = [

@@ -36,7 +36,7 @@ pub fn start(flags: &LogFlags) -> anyhow::Result<()> {
         Format::Text => stderr.with_ansi(std::io::stderr().is_terminal()).boxed(),
         Format::Json => stderr.json().flatten_event(true).boxed(),
     };
-    // Callers of READ_LOG are not at this terminal, so their copy has no colours.
+    // The copy for READ_LOG has no colours, because its readers are not at this terminal.
     let kept = fmt::layer()
         .with_writer(|| caprock_process::log_tail::Writer)
         .with_ansi(false)

@@ -29,8 +29,8 @@ use crate::cli::{Cli, Command};
 const WATCH_INTERVAL: Duration = Duration::from_secs(2);
 const CLEAR_SCREEN: &str = "\x1b[H\x1b[2J";
 
-/// A new leader builds its view of the whole cluster at once, on two or more threads. This took
-/// twice as long with the system allocator.
+/// The allocator is mimalloc, because a new leader builds its view of the whole cluster on several
+/// threads at once, which took twice as long with the system allocator.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 
-/// A round takes about a minute; a busy machine may need more.
+/// The test's timeout. A round takes about a minute, but a busy machine may need more.
 const TIMEOUT: Duration = Duration::from_secs(400);
 const POLL: Duration = Duration::from_millis(100);
 

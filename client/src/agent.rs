@@ -146,7 +146,8 @@ impl Agent {
             match self.probe(master, &route).await {
                 Ok(true) => return Ok(self.route.insert(route).clone()),
                 Ok(false) => is_too_old = true,
-                // A master that responds knows more about the agent than one that is down.
+                // Prefer the error of a master that responded, because it says more about the agent
+                // than a connection failure.
                 Err(error @ ClientError::Status { .. }) => failure = Some(error),
                 Err(error) => failure = failure.or(Some(error)),
             }

@@ -154,7 +154,7 @@ impl Held<'_> {
                 Next::MaybeApplied => return reply::empty(StatusCode::ACCEPTED),
                 Next::Retry if Instant::now() >= deadline => return self.give_up(),
                 Next::Retry => {
-                    // The stream is usually about to be detected as broken.
+                    // The gateway is usually about to detect that the stream is broken.
                     let changed = self.session.other_than(&upstream);
                     drop(tokio::time::timeout(RETRY, changed).await);
                 }
@@ -262,8 +262,8 @@ impl Held<'_> {
         unavailable(&ForwardError::NoLeader)
     }
 
-    /// Responds after the stream has ended. Either this call ended it, or the leader reports the
-    /// error.
+    /// Responds to a call whose stream has ended. Either the call itself ended the stream, or the
+    /// leader reports the error.
     async fn after_stream_end(self) -> Reply {
         if self.kind == call::Type::Teardown && self.maybe_applied {
             return reply::empty(StatusCode::ACCEPTED);

@@ -178,7 +178,8 @@ pub(crate) async fn through_master(
     parts: &Parts,
     body: Incoming,
 ) -> Reply {
-    // The master does not see the origin, and every POST here changes something.
+    // The master does not see the origin, so check it here. Every POST below `/agents` changes
+    // something.
     if parts.method == Method::POST && parts.extensions.get::<cors::ReadOnlyOrigin>().is_some() {
         return cors::foreign_origin();
     }

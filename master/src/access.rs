@@ -65,8 +65,8 @@ pub fn check_grpc(master: &Master, parts: &Parts) -> Result<Option<String>, Stat
             _ => deny(error.to_string()),
         })?;
     }
-    // A master's key can sign any certificate, so ACLs could not restrain it. This is also how an
-    // administrator who is locked out by the ACLs gets back in.
+    // ACLs do not apply to masters, because a master's key can sign any certificate. This also lets
+    // an administrator who is locked out by the ACLs regain access.
     if peer.identity().map(Identity::role) == Some(Role::Master) {
         return Ok(peer.principal());
     }

@@ -201,7 +201,7 @@ async fn save_if_due(
     let last_success = &master.backups.last_success_secs;
     let listed = series.clone();
     let newest = tokio::task::spawn_blocking(move || listed.newest(now.timestamp())).await??;
-    // The file may be gone because another program moves snapshots to a different place.
+    // The file may be gone, because another program may have moved it.
     let written = Some(last_success.load(Ordering::Relaxed)).filter(|at| *at <= now.timestamp());
     let newest = newest.max(written).unwrap_or(0);
     last_success.store(newest, Ordering::Relaxed);

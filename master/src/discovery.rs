@@ -18,8 +18,8 @@ use crate::context::Master;
 
 /// How often the catalog is updated without a query, so that no query has to catch up on much.
 const UPDATE_INTERVAL: Duration = Duration::from_millis(500);
-/// A member that has just started may be far behind. It sends clients to the other members until it
-/// has caught up, or until it is plain that there is no leader to catch up with.
+/// How long a member that has just started, and may be far behind, sends clients to the other
+/// members. It stops earlier once it has caught up.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The catalog of a master. It is built on first use, so it costs nothing in other clusters.

@@ -72,7 +72,7 @@ mod tests {
     fn advertised_address_is_used_once_the_member_responds_there() {
         let addresses = Addresses::default();
         assert_eq!(addresses.of(2, "old:1"), "old:1");
-        // The member does not respond at another member's address.
+        // A member does not count as responding at another member's address.
         addresses.answered(2, &set(&[]), Some("old:1"));
         assert!(addresses.candidates(2).is_empty());
 

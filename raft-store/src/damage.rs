@@ -230,7 +230,7 @@ impl Record {
     fn note(&mut self, number: u64) {
         match self.try_note(number) {
             Ok(()) => self.noted.number = number,
-            // The file then lags behind the database, which is allowed.
+            // The file then lags behind the database, which is harmless.
             Err(error) if !self.has_failed => {
                 self.has_failed = true;
                 tracing::warn!(

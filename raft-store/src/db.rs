@@ -30,12 +30,13 @@ const DEFAULT: &str = "default";
 pub(crate) struct Db {
     rocks: DB,
     path: PathBuf,
-    /// Locked until a write is synced, so that the next one begins after it.
+    /// The sequence numbers of synced writes. The lock is held until a write is synced, so that
+    /// writes are ordered.
     synced: Mutex<Synced>,
     /// Describes synced writes that are missing.
     damage: Option<String>,
     disk_full: Arc<AtomicBool>,
-    // Must come after `rocks`, because fields are dropped in order.
+    // This field must come after `rocks`, because fields are dropped in order.
     _closed: watch::Sender<()>,
 }
 

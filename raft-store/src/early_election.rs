@@ -23,7 +23,7 @@ use crate::node::Node;
 use crate::readiness::CatchUp;
 use crate::{Leader, Status};
 
-/// Added to the lease, so that it has expired on the other members too.
+/// A margin that is added to the lease, so that it has expired on the other members too.
 const MARGIN: Duration = Duration::from_millis(10);
 /// The delay between the elections of two followers, about the duration of an election on a busy
 /// machine. Concurrent candidates split the vote, which costs another election timeout.
@@ -141,7 +141,7 @@ async fn after_leases(node: &Node) {
         let is_over = |status: &Status| status.leader.as_ref() != Some(&leader);
         let rest_of_lease = tokio::select! {
             _ = status.wait_for(is_over) => continue,
-            // The connections of a large process close long after its last message.
+            // A large process may close its connections long after it sent its last message.
             () = departure(node, &leader) => {
                 node.contact.departures.left(leader.member_id, Departure::Disconnected);
                 node.timeouts.disconnected();

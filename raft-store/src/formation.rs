@@ -215,8 +215,8 @@ fn agree(node: &Node, peers: &Peers, log: &Throttle) -> bool {
         } else if log.allows() {
             tracing::warn!(
                 member = id,
-                theirs = describe_members(&peer.first_quorum),
-                mine = describe_members(&mine),
+                peer_quorum = describe_members(&peer.first_quorum),
+                local_quorum = describe_members(&mine),
                 "a peer was started with a different --quorum; start all members with the same \
                  value"
             );

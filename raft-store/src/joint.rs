@@ -46,7 +46,8 @@ pub(crate) async fn run(node: Arc<Node>) {
             continue;
         }
         if node.leads() {
-            // The caller that started the change may be about to finish it.
+            // Wait for the lock, because the caller that started the change may be about to finish
+            // it.
             let _turn = node.changing_members.lock().await;
             if let Err(error) = node.finish_change().await {
                 tracing::debug!(%error, "the membership change has not finished yet");

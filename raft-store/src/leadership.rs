@@ -144,7 +144,7 @@ fn as_follower(node: &Node, status: Status) -> Leadership {
     }
     match status.leader {
         // After a longer silence the leader is reported as unknown, because a quorum would have
-        // elected another.
+        // elected another one by then.
         Some(leader) if leader.member_id != node.id() && node.contact.silence() < grace(node) => {
             Leadership::Following(leader)
         }

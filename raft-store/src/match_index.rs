@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn shared_log_prefix_needs_no_search() {
+    fn vote_with_a_shared_log_prefix_sets_the_match_index() {
         let indexes = MatchIndexes::default();
         vote(&indexes, 6, Some(id(5, 80)), true);
         assert!(indexes.covers(6, 2, id(3, 40)));

@@ -114,8 +114,8 @@ impl Node {
             let opened = tokio::task::spawn_blocking(move || open_disk(&disk)).await;
             opened.map_err(|error| unusable(&options, &error))??
         };
-        // Leases are counted from here, since another process may have used the directory until it
-        // was open.
+        // Leases are counted from this moment, because another process may have used the directory
+        // until now.
         let opened_at = Instant::now();
         let lease = Duration::from_millis(options.lease_ms());
         let channels = Arc::new(Channels::new(

@@ -37,8 +37,8 @@ pub(crate) struct Rollback {
 #[derive(Debug, Default)]
 struct Known {
     acknowledged: Acknowledged,
-    /// Acknowledgements up to this index may come from a disk that the member had before its id
-    /// was bound.
+    /// For each member, the index up to which acknowledgements may come from a disk that it had
+    /// before its ID was bound.
     unbound_until: BTreeMap<MemberId, u64>,
     /// The members that have reported a rollback of their disks.
     reported: BTreeSet<MemberId>,

@@ -13,7 +13,7 @@ use crate::{OpenError, simulation};
 /// A member stops when the free space falls below this. RocksDB preallocates some of it for its
 /// log.
 const NEEDED_BYTES: u64 = 128 * 1024 * 1024;
-/// On a small disk, a fifth of its size is enough.
+/// On a small disk, the required free space is the disk size divided by this.
 const NEEDED_DIVISOR: u64 = 5;
 /// A stopped member resumes when this multiple of the required space is free, so that it does not
 /// flap.

@@ -17,8 +17,8 @@ use crate::node::Node;
 use crate::types::{ClusterState, LogId, Metrics};
 use crate::{Leader, LogIndex, MemberId};
 
-/// The publishing interval under a stable leader, when only indexes change, several times per
-/// entry.
+/// How often the status is published while the leader is stable. Only the log indexes change then,
+/// and they change several times per entry.
 const STEADY_PACE: Duration = Duration::from_millis(20);
 
 /// A member's current Raft role.
@@ -274,9 +274,9 @@ impl Node {
         (is_recent && !self.is_transferring()) || self.has_quorum_lease()
     }
 
-    /// Whether this leader has asked another member to take over in this term. Its lease is void
-    /// then: the other one may be elected at any time. If it is not, the engine still accepts no
-    /// proposals until the next election.
+    /// Returns whether this leader has started a leadership transfer in this term. Its lease is
+    /// then invalid, because the target may be elected at any time. Even if the transfer fails,
+    /// openraft accepts no proposals until the next election.
     fn is_transferring(&self) -> bool {
         self.transfer_term.load(Ordering::Acquire)
             == self.raft.metrics().borrow_watched().current_term
@@ -356,7 +356,7 @@ pub(crate) async fn keep_published(node: Arc<Node>) {
         }
         let follows = status.role == Role::Follower && status.leader.is_some();
         if follows || (status.has_quorum_lease && status.is_ready_to_lead) {
-            // A vote or a change of members ends the pause.
+            // A vote or a membership change ends the pause early.
             let _paused = tokio::time::timeout(STEADY_PACE, server.changed()).await;
         }
         let wake = match lease_left(&node.metrics(), &node.acks, node.timeouts.longest_lease()) {

@@ -270,7 +270,7 @@ impl<S> Store<S> {
         let failure = failure.ok().and_then(|status| status.failure.clone());
         match failure {
             Some(failure) => failure,
-            // The sender lives as long as this handle.
+            // The channel cannot close, because its sender lives as long as this handle.
             None => std::future::pending().await,
         }
     }

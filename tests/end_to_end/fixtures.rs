@@ -140,7 +140,7 @@ async fn tasks_reach_their_final_states(cluster: &Cluster, answers: &Value) -> R
     let mut present = subscribe_again(cluster, answers, "present").await?;
     let late = "ends-without-agent";
     present.wait_for(late, TaskState::TaskFinished).await?;
-    // The machine has rebooted since, so these processes are gone.
+    // The machine has rebooted since the fixture was made, so these processes are gone.
     for task in ["runs", "custom", "pod-1", "after-snapshot", "with-volume"] {
         present.wait_for(task, TaskState::TaskFailed).await?;
     }

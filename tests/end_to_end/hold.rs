@@ -73,7 +73,8 @@ async fn without_a_leader_streams_get_heartbeats_and_calls_time_out() -> Result<
     let mut cluster = Cluster::start(3, 1).await?;
     let gateway = cluster.start_gateway(&["--hold=500ms"]).await?;
     let info = framework::info("patient");
-    // It holds SUBSCRIBE only as long as other calls, and may not have found the leader yet.
+    // The gateway holds SUBSCRIBE only as long as other calls, and may not have found the leader
+    // yet.
     let mut scheduler = eventually("a gateway that has found the leader", async || {
         WireScheduler::subscribe(&gateway.address(), MediaType::Json, info.clone()).await
     })

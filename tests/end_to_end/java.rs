@@ -122,7 +122,7 @@ async fn a_java_framework_can_use_every_method() -> Result<()> {
         .args(["java", "secret"]);
     let mut program = start(&mut command, dir.path().join("java.log"))?;
 
-    // By now it has made every call except those that stop it.
+    // By now the program has made every call except those that stop it.
     let leader = &cluster.masters[cluster.leader().await];
     let calls = [
         "accept",

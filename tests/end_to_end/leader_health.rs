@@ -89,8 +89,8 @@ async fn steps_down(cluster: &Cluster, leader: usize, complaint: &str) {
 async fn leader_with_a_slow_disk_transfers_leadership() -> Result<()> {
     let flags = [
         "--leader-max-fsync=150ms",
-        // An event loop that waits for the disk is late too. Disable that check, so that the disk
-        // is reported.
+        // An event loop that waits for the disk is also delayed. Disable that check, so that the
+        // disk is reported as the cause.
         "--leader-max-loop-delay=0ms",
         "--leader-min-tenure=1secs",
     ];

@@ -113,7 +113,7 @@ async fn prometheus_distinguishes_roles_with_similar_names() -> Result<()> {
         let share = format!("caprock_allocator_role_dominant_share{{role=\"{role}\"}}");
         assert!(series.contains_key(share.as_str()), "{text}");
     }
-    // Of the names that dashboards use, only the ambiguous ones are gone.
+    // Only ambiguous names have been removed from those that dashboards use.
     let old = |role: &str| format!("caprock_allocator_mesos_roles_{role}_shares_dominant");
     assert!(!series.contains_key(old("a_b").as_str()), "{text}");
     assert!(series.contains_key(old("c").as_str()), "{text}");

@@ -70,7 +70,7 @@ async fn pymesos_runs_tasks_through_each_of_three_masters() -> Result<()> {
     let Some(python) = python() else {
         return Ok(());
     };
-    // One of them is the leader, so its scheduler has no gateway to hold its calls.
+    // One of the masters is the leader, so its scheduler has no gateway to hold its calls.
     let cluster = Cluster::start_with(3, 1, &LASTING_LEADER).await?;
     for master in &cluster.masters {
         let mut scheduler = start(&python, cluster.dir.path(), &master.address(), &[], 3)?;

@@ -246,7 +246,7 @@ impl Cluster {
             if log.contains("leadership transferred") {
                 return Ok(leader);
             }
-            // There was nothing to transfer if an election came before the signal.
+            // No transfer was needed if an election happened before the signal.
             let tried = log.contains("transferring leadership");
             assert!(!tried, "it did not hand over: {log}");
             let again = master.start_again();

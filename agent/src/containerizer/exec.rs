@@ -68,7 +68,7 @@ impl ExecSpec {
 /// The command of a check. Dropping it removes its files.
 #[derive(Debug)]
 pub struct CheckInside {
-    /// The process to start, which exits with the command's status.
+    /// The command to start, which exits with the status of the check's command.
     pub command: std::process::Command,
     run: RunDir,
 }

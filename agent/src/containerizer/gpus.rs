@@ -129,7 +129,7 @@ impl Gpus {
                 total,
             });
         }
-        // Devices that an idle executor can still see are used last.
+        // Devices that an idle executor can still access are assigned last.
         devices.sort_by_key(|device| assigned.values().any(|one| one.devices.contains(device)));
         devices.truncate(needed);
         let assignment = Assignment {

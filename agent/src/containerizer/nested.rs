@@ -441,7 +441,7 @@ impl Containerizer {
                 known.is_cleared.send_replace(true);
             }
             Err(_) => {
-                // This was a session or a failed launch.
+                // The container was a session, or its launch failed.
                 if let (Some(session), Some(directory)) = (run.processes(), directory) {
                     // This scans /proc. Awaiting the task fails only during shutdown.
                     let _ = tokio::task::spawn_blocking(move || {

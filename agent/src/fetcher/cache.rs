@@ -85,7 +85,7 @@ impl Cache {
         entries.sort();
         let (mut total, mut is_full) = (0, max_bytes == 0);
         for (_, size, path) in entries.into_iter().rev() {
-            // A file that can never fit must not evict the others.
+            // A file that is larger than the whole cache must not evict the others.
             is_full |= size <= max_bytes && total + size > max_bytes;
             if is_full || size > max_bytes {
                 remove(&path)?;

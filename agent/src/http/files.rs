@@ -37,7 +37,8 @@ const PART_MAX_BYTES: u64 = 16 * 4096;
 /// The size of a download chunk, and the number of chunks that wait for the reader.
 const CHUNK_BYTES: usize = 64 * 1024;
 const CHUNKS_WAITING: usize = 4;
-/// Buffered output can end in the middle of a character. The rest is expected within this time.
+/// How long to wait for the rest of a UTF-8 character, because buffered output can end in the
+/// middle of one.
 const LETTER_TIME: Duration = Duration::from_secs(10);
 
 /// A piece of a file.

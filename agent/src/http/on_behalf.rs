@@ -11,8 +11,8 @@ const PREFIX: &str = "/on-behalf";
 /// The user's principal, percent-encoded. It is absent for an anonymous user.
 const PRINCIPAL: &str = "caprock-on-behalf-of";
 
-/// Rewrites a proxied request as if the user had sent it. Only a master's certificate can vouch
-/// for a user: any other sender remains who it is.
+/// Rewrites a proxied request as if the user had sent it. Only a master's certificate can vouch for
+/// a user, so any other sender keeps its own identity.
 pub fn unwrap<B>(request: &mut Request<B>) {
     let target = request.uri().path_and_query();
     let inner = target.and_then(|target| target.as_str().strip_prefix(PREFIX));

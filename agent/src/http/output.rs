@@ -107,7 +107,7 @@ impl Followed {
     async fn read(&mut self) -> io::Result<Bytes> {
         let (sandbox, name, offset) = (self.sandbox.clone(), self.name, self.offset);
         let read = move || {
-            // The sandbox belongs to the task: a link may lead anywhere, a pipe may block.
+            // The task controls the sandbox, so a link may point anywhere and a pipe may block.
             let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
             let open = |name: &str| -> io::Result<File> {
                 Ok(rustix::fs::open(sandbox.join(name), flags, Mode::empty())?.into())

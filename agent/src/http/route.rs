@@ -49,7 +49,8 @@ impl server::Service for Context {
     }
 }
 
-/// Messages of libmesos are calls of executors, and have to pass the same checks.
+/// Finds the route of a request. libmesos messages are executor calls, and must pass the same
+/// checks.
 fn route_of(request: &Request<Incoming>) -> Result<&'static Route<Endpoint>, Refusal> {
     let requested = match caprock_libprocess::is_message(request) {
         true => "/api/v1/executor",

@@ -75,7 +75,8 @@ impl SandboxFile {
 
     /// Resolves `latest`, and determines the sandbox's owner.
     pub fn settle(&mut self) -> io::Result<ContainerId> {
-        // The link `latest` is the agent's own; what is below belongs to the task.
+        // The agent creates the link `latest`, so it can be trusted. Everything below it is
+        // controlled by the task.
         self.root = fs::canonicalize(&self.root)?;
         let name = self.root.file_name().unwrap_or_default();
         Ok(ContainerId::from(&*name.to_string_lossy()))

@@ -65,7 +65,8 @@ impl Output {
 
     /// Starts copying.
     pub fn start(&mut self) -> io::Result<()> {
-        // The copier is handed over afterwards, so that the pipes stay open if there is no thread.
+        // The copier is passed to the thread after it has started, so that the pipes stay open if
+        // it cannot start.
         let (sender, receiver) = mpsc::channel::<Copier>();
         let copy = move || receiver.into_iter().for_each(Copier::run);
         self.thread = Some(Builder::new().name("output".into()).spawn(copy)?);

@@ -19,7 +19,7 @@ pub async fn measure(masters: usize, agents: usize, tasks: usize) -> Result<Figu
     let mut times = Times::default();
     let mut offers: Vec<Offer> = bench.offers().await?;
     for number in 0..tasks + WARM_UP_TASKS {
-        // The first launch also starts the executor, which keeps its share.
+        // The first launch also starts the executor, which keeps its resources.
         let slack = if number == 0 { 0.015 } else { 0.000_5 };
         let wanted = total_cpus(&offers) - slack;
         let place = largest(&offers);

@@ -82,6 +82,7 @@ pub struct QuotaFlags {
 pub enum QuotaCommand {
     /// Set the quota of a top-level role; omitted resources have no guarantee and no limit
     Set {
+        /// Name of the role
         role: String,
         /// Resources guaranteed to the role, such as cpus:10;mem:4096
         #[arg(long, value_name = "RESOURCES", default_value = "")]
@@ -98,6 +99,7 @@ pub enum QuotaCommand {
     },
     /// Remove the quota of a role
     Remove {
+        /// Name of the role
         role: String,
         #[command(flatten)]
         query: QueryFlags,

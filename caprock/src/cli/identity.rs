@@ -114,10 +114,10 @@ pub struct LoginFlags {
     /// Name in the certificate and the audit trail; by default the token's name or the user name
     #[arg(long)]
     pub name: Option<String>,
-    /// Data directory of a master on this machine, instead of a token
+    /// Log in with the data directory of a master on this machine instead of a token
     #[arg(long, value_name = "DIR", conflicts_with_all = ["join_token", "join_token_file"])]
     pub data_dir: Option<PathBuf>,
-    /// Principal from the masters' --credentials, instead of a token
+    /// Log in as this principal from the masters' --credentials instead of with a token
     #[arg(long, requires = "secret_file")]
     #[arg(conflicts_with_all = ["join_token", "join_token_file", "data_dir", "name"])]
     pub principal: Option<String>,

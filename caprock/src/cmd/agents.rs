@@ -68,7 +68,7 @@ pub fn run(flags: &QueryFlags) -> anyhow::Result<ExitCode> {
         anyhow::Ok((response, operator.get_path("/agent-versions").await))
     })??;
     let agents = response.get_agents.map(|a| a.agents).unwrap_or_default();
-    // Masters before 0.3.0 have no such endpoint, and no Mesos agents.
+    // Masters before 0.3.0 have neither this endpoint nor Mesos agents.
     let software: BTreeMap<String, Software> = match software {
         Ok(body) => serde_json::from_slice(&body)?,
         Err(error) if super::run::output::is_not_found(&error) => BTreeMap::new(),

@@ -19,7 +19,7 @@ use crate::output::{self, Format, visible};
 
 /// How many events are shown without `--since` and `--after`.
 const RECENT: usize = 100;
-/// Masters send a heartbeat every 2 seconds.
+/// How long a stream may be silent. Masters send a heartbeat every 2 seconds.
 const SILENCE_MAX: Duration = Duration::from_secs(7);
 const TITLES: [&str; 4] = ["TIME", "KIND", "SEVERITY", "MESSAGE"];
 
@@ -190,7 +190,7 @@ fn is_passing(error: &ClientError) -> bool {
 
 /// Prints new events, and continues at the next master whenever a stream ends.
 async fn follow(flags: &EventsFlags, mut last: Page) -> anyhow::Result<()> {
-    // An outage is reported once, and a master that was down from the start not at all.
+    // An outage is reported once. A master that was down from the start is not reported.
     let (mut is_current, mut has_streamed) = (last.has_leader, false);
     for address in flags.query.target.masters.addresses().iter().cycle() {
         let position = format!("follow&after={}&epoch={}", last.index, last.epoch);

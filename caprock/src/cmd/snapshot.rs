@@ -301,7 +301,7 @@ fn keys(flags: &RestoreFlags) -> anyhow::Result<Keys> {
             );
             UnlockKey::load(path).context("--key-file")?
         }
-        // The key file may be damaged, but is still needed for secrets if it is not.
+        // The key file may be damaged. If it is not, it is still needed for the secrets.
         None if flags.new_ca => {
             UnlockKey::load(&restore::key_file_of(&flags.file)).unwrap_or_default()
         }

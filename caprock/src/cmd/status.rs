@@ -80,8 +80,8 @@ pub fn run(flags: &QueryFlags) -> anyhow::Result<ExitCode> {
         block_on(Box::pin(workload(&lookup::operator(target), &mut checks)))?;
         checks.push(check("certificates", certificates(target)));
     }
-    // A check that this user may not run does not affect the cluster's health, unless it is the
-    // first.
+    // A check that this user is not allowed to run does not affect the cluster's health, unless it
+    // is the first check.
     let known = checks.iter().filter(|it| it.status != Health::Unknown);
     let worst = known.map(|check| check.status).max();
     let status = worst.unwrap_or(Health::Unknown);

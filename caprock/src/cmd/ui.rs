@@ -36,7 +36,8 @@ pub fn run(flags: &UiFlags) -> anyhow::Result<ExitCode> {
 }
 
 async fn serve(flags: &UiFlags) -> anyhow::Result<()> {
-    // A wrong address or login is easier to fix here than in the browser. No leader is needed.
+    // Check the address and the login first, because they are easier to fix here than in the
+    // browser. This needs no leader.
     let operator = lookup::operator(&flags.target);
     if let Err(error) = operator.get_path("/console/members").await {
         return Err(match error {

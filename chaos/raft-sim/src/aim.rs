@@ -49,7 +49,7 @@ pub struct TargetedFault {
 }
 
 impl TargetedFault {
-    /// Draws a fault, favouring elections because most can go wrong there.
+    /// Draws a random fault. It favours elections, where the most can go wrong.
     pub fn draw(rng: &mut Rng) -> Self {
         let moment = match rng.between(0, 99) {
             0..8 => Moment::Candidacy,

@@ -16,7 +16,7 @@ use tempfile::TempDir;
 use crate::rng::Rng;
 use crate::world::World;
 
-/// RocksDB starts each log with an empty record, whose loss is harmless.
+/// The size of the empty record with which RocksDB starts each log. Losing it is harmless.
 const EMPTY_LOG_BYTES: usize = 19;
 
 /// The data that a crash loses.

@@ -26,7 +26,7 @@ const DOWN_SHORTLY_MS: (u64, u64) = (1, 60);
 const CUT_MS: (u64, u64) = (100, 3_000);
 /// The duration of a targeted partition, during which the others restart and elect a leader.
 const CUT_OFF_MS: (u64, u64) = (600, 3_000);
-/// A crash is delayed by two steps, so that the messages already sent arrive first.
+/// The delay before a crash. It is two steps, so that the messages already sent arrive first.
 const CRASH_DELAY_MS: u64 = 2;
 /// The quiet period after a targeted fault, which lets its consequences play out.
 const AFTERMATH_MS: u64 = 1_200;

@@ -11,7 +11,7 @@ impl Rng {
     /// Creates the given stream of a seed.
     pub fn new(seed: u64, stream: u64) -> Self {
         let mut random = SplitMix64::new(seed ^ stream.wrapping_mul(0x2545_f491_4f6c_dd1d));
-        // Neighbouring seeds must not have neighbouring streams.
+        // Mix the seed, so that consecutive seeds do not produce similar streams.
         Self(SplitMix64::new(random.next_u64() ^ stream))
     }
 

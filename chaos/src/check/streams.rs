@@ -8,7 +8,8 @@ use crate::history::{Record, What};
 use crate::work::pymesos;
 
 const PROMISE: &str = "streams are intact: one SUBSCRIBED, no error, no silence, no needless end";
-/// Heartbeats come every 15 seconds; a client may call two missed ones a dead stream.
+/// The longest allowed silence. Heartbeats come every 15 seconds, and a client may treat two missed
+/// ones as a dead stream.
 const SILENCE_NS: u64 = 35_000_000_000;
 /// How long after a process exit or leader change a stream may end because of it.
 const EXPLAINS_NS: u64 = 20_000_000_000;
@@ -123,8 +124,8 @@ fn causes(records: &[Record]) -> Causes<'_> {
             What::Process { event, .. } if event != "trouble" => {
                 causes.lives.entry(&record.by).or_default().push(record.at);
             }
-            // Such a master closes its port until space is freed, although its process keeps
-            // running.
+            // A master with a full disk closes its port until space is freed, although its process
+            // keeps running.
             What::Fault { kind, detail, .. } if kind == "full-disk" => {
                 causes.lives.entry(detail).or_default().push(record.at);
             }

@@ -206,7 +206,7 @@ async fn get_agents(world: &World, http: &Http) -> Vec<Value> {
 
 async fn agents(world: &World, http: &Http) -> Vec<String> {
     let agents = get_agents(world, http).await;
-    // A spare agent of a fault has only reserved resources, and does not stay.
+    // Skip the spare agent of a fault, which is temporary and has only reserved resources.
     let infos = agents.iter().map(|agent| &agent["agent_info"]);
     let infos = infos.filter(|info| info["resources"][0]["reservations"].is_null());
     let ids = infos.map(|info| &info["id"]["value"]);

@@ -107,7 +107,8 @@ async fn send(shared: &Shared, call: Call, link: &mut watch::Receiver<Link>) {
         } else if error.is_retryable() && call.message.is_none() {
             tokio::time::sleep(PAUSE).await;
         } else if call.update_framework.is_some() {
-            // As in libmesos, because the driver could not subscribe with these settings either.
+            // Abort the driver as libmesos does, because it could not subscribe with these settings
+            // either.
             return shared.fail(format!("updateFramework was refused: {error}"));
         } else {
             // A message may be lost, but must not be duplicated.

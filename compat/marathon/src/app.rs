@@ -207,7 +207,7 @@ fn rollout(app: &mut Source<'_>, count: u32) -> Job {
     let share = |number: Option<f64>| number.unwrap_or(1.0).min(1.0) * f64::from(count);
     let healthy = share(strategy.number("minimumHealthCapacity")).ceil() as u32;
     let spare = share(strategy.number("maximumOverCapacity")).floor() as u32;
-    // Marathon adds one instance if it may neither add nor remove any.
+    // Marathon adds one instance if the settings allow neither adding nor removing any.
     let stops_first = spare == 0 && healthy < count;
     let parallel = if stops_first { count - healthy } else { spare };
     set(&mut service, "stop_first", stops_first.then_some(true));

@@ -8,7 +8,7 @@ use crate::ports::Ports;
 use crate::source::Source;
 use crate::variables::Variables;
 
-/// Stands for Marathon's 0, with which an unhealthy task is never killed.
+/// The failure count that represents Marathon's 0, with which an unhealthy task is never killed.
 const NEVER: u32 = 1_000_000_000;
 /// Marathon's default, in seconds. It is half the default `progress_deadline`.
 const GRACE: f64 = 300.0;
@@ -99,7 +99,8 @@ fn one(source: &mut Source<'_>, ports: &mut Ports) -> Result<Check, String> {
 }
 
 impl Check {
-    /// Only the first port can be checked without a name.
+    /// Returns whether the check needs a named port. Only the first port can be checked without a
+    /// name.
     pub fn needs_port_name(&self) -> bool {
         self.port.as_ref().is_some_and(|(index, _)| *index > 0)
     }

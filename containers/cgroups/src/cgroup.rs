@@ -44,7 +44,7 @@ impl Cgroup {
     pub fn child(&self, name: impl AsRef<Path>) -> Self {
         let below = Self::new(self.hierarchies.clone(), name.as_ref());
         let path = match below.path.as_os_str().is_empty() {
-            // An empty name must not refer to this cgroup, so make the path invalid.
+            // An empty name must not refer to this cgroup, so the path is made invalid.
             true => self.path.join(".."),
             false => self.path.join(below.path),
         };

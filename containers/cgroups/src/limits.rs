@@ -168,7 +168,8 @@ impl Cgroup {
         }
     }
 
-    /// Any OOM kill ends the container, so in v2 the kernel may kill all its processes together.
+    /// Makes the kernel kill all processes of the container together in v2, because any OOM kill
+    /// ends the container.
     fn end_together(&self) -> io::Result<()> {
         let (_, dir) = self.dir_with(Controller::Memory)?;
         let file = dir.join("memory.oom.group");

@@ -236,7 +236,7 @@ fn process_above_the_memory_limit_is_killed_and_counted() {
     test.run("tail /dev/zero; sleep 100");
     until("the waiting thread hears of it", || waiting.is_finished());
     assert!(waiting.join().unwrap().unwrap());
-    // Version 2 kills the shell as well, and counts one of them twice.
+    // Cgroup v2 also kills the shell, and counts one of the processes twice.
     assert!(test.group.oom_kills().unwrap() > 0);
     // A later call reports the kill too.
     assert!(wait_for_oom(&test.group).unwrap());

@@ -206,7 +206,7 @@ impl Images {
         tokio::task::spawn_blocking(work).await?
     }
 
-    /// The directory of the image store.
+    /// Returns the directory of the image store.
     pub fn dir(&self) -> &Path {
         &self.puller.settings.dir
     }

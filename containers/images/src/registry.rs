@@ -111,7 +111,7 @@ impl Registry {
             Plaintext::Fallback => {
                 let timeout = PROBE_TIMEOUT.min(self.timeouts.stall_timeout);
                 let answer = probe("https").timeout(timeout).send().await;
-                // With status 404, the HTTPS port belongs to another service.
+                // Status 404 means that the HTTPS port belongs to another service.
                 if answer.is_ok_and(|answer| answer.status() != StatusCode::NOT_FOUND) {
                     return Ok(false);
                 }

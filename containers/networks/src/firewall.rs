@@ -90,7 +90,8 @@ impl<'a> Expected<'a> {
         Family::of(self.address.addr())
     }
 
-    /// The `bridge` plugin cannot be run again, so one rule for the subnet replaces its rules.
+    /// Builds one masquerading rule for the subnet. It replaces the rules of the `bridge` plugin,
+    /// which cannot be run again.
     fn masquerade_rule(&self) -> String {
         let subnet = self.address.trunc();
         format!("POSTROUTING -s {subnet} ! -d {subnet} -j MASQUERADE")

@@ -47,7 +47,7 @@ fn raise_loopback() -> io::Result<()> {
     message.extend(RTM_NEWLINK.to_ne_bytes());
     message.extend(NLM_F_REQUEST_ACK.to_ne_bytes());
     message.extend(SEQUENCE.to_ne_bytes());
-    // The sender, address family and device type are left unspecified.
+    // The sender, address family and device type are left as zeros.
     message.extend([0; 8]);
     message.extend(LOOPBACK.to_ne_bytes());
     // Set the flags, and then the mask of the flags to change.

@@ -143,7 +143,7 @@ fn check_security_modules(container: &Container) -> Result<(), Error> {
     Ok(())
 }
 
-/// Only cgroup v2 has a separate swap limit.
+/// Returns whether the host uses only cgroup v2, which alone has a separate swap limit.
 fn is_unified(container: &Container) -> bool {
     let is_unified = Path::new("/sys/fs/cgroup/cgroup.controllers").exists();
     if container.swap_bytes.is_some() && !is_unified {

@@ -56,7 +56,7 @@ fn chown_tree(root: &Path, uid: Uid, gid: Gid) -> io::Result<()> {
             if FileType::from_raw_mode(stat.st_mode) == FileType::Directory {
                 pending.push(path.join(OsStr::from_bytes(name.to_bytes())));
             } else if stat.st_nlink == 1 {
-                // A file with more links may also have a name outside the tree.
+                // A file with several hard links may also have a name outside the tree.
                 chownat(
                     &directory,
                     name,

@@ -129,8 +129,8 @@ impl Session {
             let Err(end) = Box::pin(self.subscription(&link, &offers)).await;
             match end {
                 End::TornDown => return Ok(()),
-                // The driver subscribed here, so it has not moved. The clock of its previous member
-                // must be ahead.
+                // The driver subscribed through this member, so it has not moved. The clock of its
+                // previous member must be ahead.
                 End::Error(text) if text == MOVED && self.unanswered.is_some() => {
                     self.takes_over = true;
                 }
@@ -251,7 +251,7 @@ impl Session {
                 FromScheduler::Deactivate => {
                     stream.session.subscription().suppress(&[]);
                     self.store(stream).await;
-                    // A new stream frees its offers, unless `stop()` follows.
+                    // A new stream releases the driver's offers, unless `stop()` follows.
                     silence = FINAL_CALLS_TIMEOUT;
                 }
                 // The driver has ignored offers since it lost its master. A new stream produces new

@@ -45,7 +45,8 @@ impl StoredView {
                 None => {}
             }
         }
-        // Calls do not survive the process, so the leader must report launches that it never got.
+        // Calls in flight do not survive a restart, so the leader must report the launches that it
+        // never received.
         let all = view.as_proto().clone();
         view.confirm(&all);
         Self {

@@ -23,8 +23,9 @@ use crate::grpc::AdminService;
 /// A member that does not answer within this is shown as unreachable.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(1_500);
 
-/// Works without a leader. The other members are asked only with `?probe`, or if this member is
-/// not ready, because their answers then tell an election from a lost quorum.
+/// Describes the members, even without a leader. The other members are queried only with `?probe`
+/// or if this member is not ready, because their responses then distinguish an election from a lost
+/// quorum.
 pub(super) async fn show(reader: &Reader) -> Value {
     let master = &reader.master;
     let own = AdminService::new(Arc::clone(master)).status();
@@ -92,8 +93,8 @@ struct Transfer {
     to: u64,
 }
 
-/// The request must name the new leader, so that repeating it changes nothing. Gateways do repeat
-/// it, because the leader changes while they wait.
+/// Transfers leadership. The request must name the new leader so that it is idempotent, because
+/// gateways repeat it when the leader changes.
 pub(super) async fn transfer(reader: Reader, parts: &Parts, body: &[u8]) -> Built {
     let Transfer { to } = serde_json::from_slice(body)
         .map_err(|error| reply::bad_request(format!(r#"Expecting {{"to": MEMBER}}: {error}"#)))?;

@@ -34,7 +34,7 @@ use tokio::sync::Semaphore;
 use crate::context::Master;
 use crate::reads::Snapshot;
 
-/// Bounds the CPU that any number of open consoles can take from the leader.
+/// Limits the CPU time that open consoles can take from the leader.
 static READERS: Semaphore = Semaphore::const_new(2);
 
 type Parameters = BTreeMap<String, String>;

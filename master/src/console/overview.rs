@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::{Amounts, Reader, agents, frameworks, tally, tasks};
 use crate::reads::Snapshot;
 
-/// Failures that are older no longer need attention.
+/// How long a failure is shown as needing attention.
 pub(super) const RECENT_MS: i64 = 60 * 60 * 1000;
 /// The browser measures actual use on at most this many agents.
 const SAMPLED_AGENTS_MAX: usize = 32;

@@ -9,7 +9,8 @@ use tokio::net::{TcpStream, UdpSocket};
 
 use super::dns::{PACKET_BYTES_MAX, read_message, write_message};
 
-/// Short enough to try a second server within the 5 seconds that glibc waits.
+/// The timeout for one server. It is short enough to try a second one within the 5 seconds that
+/// glibc waits.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the first response. The transport stays the same, so the response fits the client.

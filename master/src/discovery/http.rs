@@ -70,7 +70,8 @@ impl Request {
         let selected = entries.iter().copied().filter(|it| all || it.is_healthy());
         let port = self.parameters.get("port").map(String::as_str);
         match (self.parameters.get("format").map(String::as_str), name) {
-            // After an error Prometheus would keep the targets of a service that is gone.
+            // Respond with an empty list, because after an error Prometheus would keep the targets
+            // of a service that is gone.
             (Some("prometheus"), _) => {
                 let groups = selected.filter_map(|entry| TargetGroup::of(entry, port));
                 self.json(&groups.collect::<Vec<_>>())

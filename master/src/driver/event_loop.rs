@@ -407,7 +407,8 @@ impl Driver {
         });
     }
 
-    /// The event becomes part of the kill's entry, so it is recorded exactly if the kill is.
+    /// Kills a task. Its event is part of the same log entry, so it is recorded if and only if the
+    /// kill is.
     fn kill_task(
         &mut self,
         principal: Option<String>,
@@ -660,7 +661,7 @@ fn warn_of_newer_epoch(hello: &session::Hello, epoch: u64) {
     if hello.highest_epoch > epoch && epoch != 0 {
         tracing::error!(
             agent = %hello.agent_id, hostname = %hello.hostname,
-            theirs = hello.highest_epoch, mine = epoch,
+            agent_epoch = hello.highest_epoch, local_epoch = epoch,
             "agent has seen a newer epoch: the cluster was recovered without this member, and \
              agents reject its orders; stop this member"
         );

@@ -19,7 +19,7 @@ const TICK: Duration = Duration::from_secs(1);
 const CHECKS: u32 = 3;
 /// The time without a response after which a member counts as down.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
-/// Reading all certificates takes too long for every check.
+/// The interval between certificate checks. Reading all certificates is too slow for every check.
 const CERTIFICATES_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The current problems by the name of their alarm.
@@ -180,7 +180,8 @@ fn of_leader(master: &Master) -> Problems {
     problems
 }
 
-/// Processes renew at half of a certificate's lifetime, so with a quarter left that has failed.
+/// Finds overdue certificates. Processes renew at half of the lifetime, so a renewal has failed if
+/// only a quarter is left.
 fn of_certificates(registry: &Registry, now_ms: i64) -> Problems {
     let mut newest: BTreeMap<(i32, &str), &CertificateRecord> = BTreeMap::new();
     for record in registry.identities().certificates() {

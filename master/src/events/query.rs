@@ -93,7 +93,7 @@ impl Query {
                 }
                 "search" => query.search = Some(value.to_lowercase()),
                 "follow" => query.follow = !matches!(value.as_str(), "false" | "0"),
-                // Every member answers from its own copy anyway.
+                // This parameter has no effect, because every member answers from its own copy.
                 "local" => {}
                 other => match OBJECTS.iter().find(|(object, _)| *object == other) {
                     Some((_, attributes)) => query.objects.push((*attributes, value)),
@@ -178,7 +178,8 @@ impl Query {
         }
     }
 
-    /// Never splits the events of one index, because the index is all that a client resumes from.
+    /// Applies the page limit. It never splits the events of one log index, because clients resume
+    /// from an index.
     fn within_limit<'a, 'r>(&self, found: &'a [Stored<'r>]) -> &'a [Stored<'r>] {
         let limit = self.limit.unwrap_or(LIMIT_DEFAULT);
         if found.len() <= limit {

@@ -190,7 +190,7 @@ impl identities_server::Identities for IdentityService {
         };
         let issued = issue(master, wanted).await?;
         if role == Role::Agent && new_id != id {
-            // One certificate must not yield a second new agent.
+            // One certificate must not be used to create a second new agent.
             let cause = format!("succeeded by agent {new_id}");
             admission::revoke(master, role_to_proto(role), id, Bytes::new(), &cause).await?;
         }
@@ -208,7 +208,7 @@ impl identities_server::Identities for IdentityService {
         }
         peer.check_role(&[Role::Master])
             .map_err(|error| denied(error.to_string()))?;
-        // While TLS is not required, the address is all that identifies a member.
+        // If TLS is not required, a member can be identified only by its address.
         let from = peer.address.ip().to_canonical().to_string();
         if peer.identity().is_none() && !names::member_hosts(&self.master).await.contains(&from) {
             return Err(denied(format!(

@@ -134,7 +134,7 @@ impl Request<'_> {
         let published = &self.master.published;
         let (registry, view) = (published.registry_to_keep(), published.view());
         let planned = tokio::task::spawn_blocking(move || {
-            // An idle runner does not follow the agents.
+            // Refresh the agents, because an idle runner does not track them.
             AgentTracker::default().refresh(&mut jobs, (&*registry, &*view), now);
             jobs.plan(now, specs)
         });

@@ -97,7 +97,8 @@ impl<'a> Session<'a> {
         after: Option<&Failure>,
     ) -> Result<Self, Failure> {
         if matches!(after, Some(Failure::Unknown(_))) {
-            // An earlier write of this term is applied before this one, or never.
+            // This empty write ensures that any earlier write of this term has been applied or
+            // never will be.
             write(master, term, Vec::new(), Vec::new()).await?;
         }
         let registry = master.published.registry_to_keep();

@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 use super::{MesosAgents, Route, Sender, lock};
 
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(15);
-/// An agent may take a minute between two attempts to register.
+/// How long a proof stays valid. An agent may wait a minute between two attempts to register.
 const PROOF_LIFETIME: Duration = Duration::from_secs(150);
 
 /// Handles one message of an exchange. The agent sends them from a helper process.

@@ -12,11 +12,12 @@ use super::MesosAgents;
 use super::transport::{self, Route};
 use super::upstream::Upstream;
 
-/// An agent that wants to register retries at least once a minute. A silent one has moved to
-/// another master.
+/// How long an agent may be silent. One that wants to register retries at least once a minute, so a
+/// silent one has moved to another master.
 const SILENCE_MAX: Duration = Duration::from_secs(150);
 const SEND_TIMEOUT: Duration = Duration::from_secs(60);
-/// The last messages of an agent that exits arrive on another connection than the one that closes.
+/// How long to wait for the last messages of an exiting agent, which arrive on a different
+/// connection from the one that closes.
 const LAST_MESSAGES: Duration = Duration::from_millis(200);
 
 pub(super) async fn run(

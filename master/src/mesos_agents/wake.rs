@@ -17,7 +17,8 @@ use tokio::time::{Instant, timeout};
 use super::{MesosAgents, Route};
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// After an election, the master that holds an agent's session prompts it first.
+/// The delay after an election, which lets the master that holds an agent's session prompt it
+/// first.
 const DELAY: Duration = Duration::from_secs(2);
 const RETRY: Duration = Duration::from_secs(10);
 /// This leaves time for plaintext after a TLS handshake has timed out.

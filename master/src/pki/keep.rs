@@ -23,7 +23,7 @@ use crate::context::Master;
 const PAUSE: Duration = Duration::from_secs(2);
 /// Delay after a failure.
 const RETRY: Duration = Duration::from_secs(1);
-/// Shorter failures are not logged, because members start one after another.
+/// Failures that are shorter than this are not logged, because members start one after another.
 const QUIET_PERIOD: Duration = Duration::from_secs(10);
 /// Interval between warnings, and between renewals while clocks disagree.
 const BACKOFF: Duration = Duration::from_secs(60);
@@ -70,8 +70,8 @@ pub async fn keep(master: Arc<Master>) {
 
 impl Identities {
     async fn reconcile(&self, master: &Master, removals: &mut Removals) -> anyhow::Result<()> {
-        // A new member reads the log from its beginning. With the CAs of that time it would reject
-        // the leader and never learn of the current ones.
+        // A new member replays the log from its beginning. If it applied the CAs of that time, it
+        // would reject the leader and never learn of the current ones.
         if !master.store.has_applied_its_admission() {
             return Ok(());
         }

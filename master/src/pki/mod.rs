@@ -41,8 +41,8 @@ pub use keep::keep;
 
 /// How long a single-member cluster may take to create its CA.
 const FORMING: Duration = Duration::from_secs(60 * 60);
-/// How long a master that already has a certificate tries an unused join token. The other masters
-/// may all be doing the same, and then none of them answers.
+/// How long a master that already has a certificate tries an unused join token. The limit is needed
+/// because all masters may be doing so, in which case none responds.
 const REJOIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The certificate, keys and PKI settings of this master.

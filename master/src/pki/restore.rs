@@ -15,7 +15,7 @@ use caprock_tls::{Identity, Role};
 
 use super::{folder_in, names_of, unlock};
 
-/// The master replaces its first certificate as soon as it has a leader.
+/// The lifetime of the first certificate, which the master replaces as soon as it has a leader.
 const FIRST_CERTIFICATE_LIFETIME: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// The keys with which a restore opens the CA.

@@ -67,7 +67,8 @@ pub(crate) fn disown_references(registry: &Registry, attach: &mut Attach) {
 }
 
 impl SecretService {
-    /// While TLS is not required, the address is all that identifies a member.
+    /// Checks that the peer is a member. If TLS is not required, a member can be identified only by
+    /// its address.
     async fn check_member(&self, peer: Option<&Peer>) -> Result<(), Status> {
         let peer = peer.ok_or_else(|| Status::internal("the request has no peer"))?;
         let from = peer.address.ip().to_canonical().to_string();
@@ -84,7 +85,8 @@ impl SecretService {
 
 #[tonic::async_trait]
 impl Secrets for SecretService {
-    /// An agent tries the next master after any status except `NotFound`.
+    /// Resolves secrets for an agent. The agent tries the next master after any status except
+    /// `NotFound`.
     async fn resolve(
         &self,
         request: Request<ResolveRequest>,

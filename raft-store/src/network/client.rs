@@ -142,7 +142,8 @@ impl Peer {
         }
     }
 
-    /// Looked up for each connection: the member may have moved since the engine made this client.
+    /// Returns the member's address. It is looked up for each connection, because the member may
+    /// have moved since this client was created.
     fn address(&self) -> String {
         let addresses = &self.network.addresses;
         addresses.of(self.target, &self.logged_address)

@@ -114,8 +114,8 @@ impl Service {
             if self.warned.allows() {
                 tracing::warn!(
                     from = header.from,
-                    theirs = header.cluster_id,
-                    mine,
+                    peer_cluster = header.cluster_id,
+                    local_cluster = mine,
                     "rejected a member of another cluster; check its --quorum and data directory"
                 );
             }
@@ -149,8 +149,8 @@ impl Service {
         if self.warned.allows() {
             tracing::warn!(
                 from = header.from,
-                theirs,
-                mine,
+                peer_epoch = theirs,
+                local_epoch = mine,
                 "rejected a member from another epoch; the cluster was recovered without the \
                  member in the lower epoch, which must be stopped"
             );

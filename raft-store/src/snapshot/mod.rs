@@ -15,7 +15,8 @@ pub(crate) const CHUNK_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// Keys of the family `sm`.
 mod key {
     pub(super) const CURRENT: &[u8] = b"current";
-    /// Sorts before `CURRENT`, so that ranges of chunks never reach it.
+    /// The key prefix of chunks. It sorts before `CURRENT`, so that ranges of chunks never include
+    /// that key.
     const CHUNK: u8 = b'!';
 
     pub(super) fn chunk(generation: u64, index: u64) -> [u8; 17] {

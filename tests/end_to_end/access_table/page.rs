@@ -77,7 +77,7 @@ impl Reference {
         let Some(actions) = checked.or_else(|| row.acl.strip_prefix("per object ")) else {
             return true;
         };
-        // The samples of these routes only need their first action.
+        // The sample requests for these routes need only the first action of their rows.
         let routes = ["/api/v1/scheduler", " /jobs", " /job-plan"];
         let is_simple = routes.iter().any(|route| row.name.ends_with(route));
         let needed = if is_simple { 1 } else { usize::MAX };

@@ -11,7 +11,8 @@ use super::{Check, Health, grade};
 
 const SYNCS: usize = 200;
 const SYNC_TIME_MAX: Duration = Duration::from_secs(3);
-/// Every launch waits for a sync. At the second limit, a leader steps down by default.
+/// The fsync latencies above which the check is a warning, and critical. Every launch waits for a
+/// sync, and at the second limit a leader steps down by default.
 const SYNC_LIMITS: [Duration; 2] = [Duration::from_millis(25), Duration::from_millis(500)];
 /// Free space in MB below which the check is a warning, and critical.
 const SPACE_LIMITS_MB: [u64; 2] = [10_000, 1_000];

@@ -11,14 +11,16 @@ use super::{Check, Health, grade};
 use crate::cmd::debug::members;
 use crate::{connection, output};
 
-/// The samples span more than a second, so the `Date` header changes between two of them.
+/// The number of samples. They span more than a second, so the `Date` header changes between two of
+/// them.
 const SAMPLES: usize = 24;
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// An election takes three round trips, and must fit into the default election timeout.
+/// The round-trip limits between masters. An election takes three round trips, and must fit into
+/// the default election timeout.
 const MASTER_LIMITS: [Duration; 2] = [Duration::from_millis(15), Duration::from_millis(50)];
 const AGENT_LIMITS: [Duration; 2] = [Duration::from_millis(250), Duration::from_secs(2)];
-/// Certificates are valid from a day before they are issued.
+/// The clock skew limits. Certificates are valid from a day before they are issued.
 const SKEW_LIMITS_MS: [i64; 2] = [2_000, 24 * 60 * 60 * 1000];
 
 /// One request, with times in milliseconds since 1970.

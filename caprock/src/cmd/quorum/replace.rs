@@ -38,7 +38,7 @@ pub async fn run(flags: &ReplaceFlags) -> anyhow::Result<Vec<Member>> {
     let has_vote = voters.clone().any(|member| member.member_id == id);
     if let Some(old) = old {
         let (old, at) = (old.member_id, &old.address);
-        // An interrupted replacement leaves one voter more than the usual odd number.
+        // An interrupted replacement leaves one more voter than the usual odd number.
         ensure!(
             !has_vote || voters.count().is_multiple_of(2),
             "member {id} at {address} already has a vote, so this would only shrink the quorum. \

@@ -14,7 +14,8 @@ use crate::cmd::run::output::{is_not_found, warn_if_skipped};
 use crate::output;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// Listing all tasks costs the leader more than reading a file costs the agent.
+/// The interval between polls of the task's state. It is long, because listing all tasks costs the
+/// leader more than reading a file costs the agent.
 const STATE_INTERVAL: Duration = Duration::from_secs(2);
 /// How long `--follow` waits for an agent that restarts, or for a new leader.
 const OUTAGE_MAX: Duration = Duration::from_secs(60);

@@ -23,7 +23,7 @@ impl World {
                 self.subscribe(number);
             }
         } else if self.quiet {
-            // Jobs that are still to run need the resources that this framework hoards.
+            // Release hoarded offers, because pending jobs need these resources.
             while self.user.needs_offers && !self.frameworks[number].offers.is_empty() {
                 self.decline(number);
             }

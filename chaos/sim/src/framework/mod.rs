@@ -93,7 +93,7 @@ impl Framework {
         Self {
             process: Process::running(Clock::default()),
             profile: Profile::draw(rng),
-            // This is not random, so that the seed's other choices stay the same.
+            // This choice is not random, so that it does not change the seed's other choices.
             transparent: number.is_multiple_of(2).then(Transparent::default),
             info,
             id: None,

@@ -7,7 +7,7 @@ impl World {
     /// Checks an entry that marks an agent unreachable.
     pub fn judge_mark(&mut self, id: &str) {
         let agent = self.agents.iter().position(|host| host.id == id);
-        // The machine has another ID by now, or never learned this one.
+        // The machine has a different ID by now, or never learned this one.
         let Some(agent) = agent else { return };
         let host = &self.agents[agent];
         if !host.process.is_up() || self.is_cut_off(agent) {

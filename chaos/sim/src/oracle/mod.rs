@@ -87,7 +87,7 @@ fn offers_in(effect: &Effect) -> &[Offer] {
     }
 }
 
-/// Whether the effect is routine, as in most steps of idle hours.
+/// Returns whether the effect is routine: a timer, a log line, a ping or a heartbeat.
 fn is_routine(effect: &Effect) -> bool {
     match effect {
         Effect::Wake { .. } | Effect::Log(_) => true,

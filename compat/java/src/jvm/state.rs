@@ -62,7 +62,8 @@ native!(
     ()
 );
 
-/// A symbol's name does not include the return type, so all futures share one implementation.
+/// Declares the native methods of a future class. A JNI symbol does not include the return type, so
+/// all futures share one implementation.
 macro_rules! futures {
     ($($class:literal),*) => {$(
         native!($class, "cancel", cancel, (interrupt: jboolean) -> jboolean);
@@ -94,7 +95,7 @@ fn open<'local>(
     open_as(env, this, servers, timeout, unit, znode, scheme, secret)
 }
 
-/// The session timeout is unused, because the state has no ephemeral znodes.
+/// Opens the state. The session timeout is unused, because the state has no ephemeral znodes.
 #[expect(clippy::too_many_arguments, reason = "Mesos defines the signature")]
 fn open_as<'local>(
     env: &mut Env<'local>,

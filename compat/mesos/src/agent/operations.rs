@@ -114,7 +114,7 @@ impl Operations {
         let message = wire::ApplyOperation {
             framework_id: framework.map(|value| FrameworkId { value }),
             operation,
-            // The field is required, but only resource providers read it.
+            // The resource version. The field is required, but only resource providers read it.
             resource_version: wire::ResourceVersion {
                 uuid: operation_uuid.clone(),
             },

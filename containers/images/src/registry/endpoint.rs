@@ -74,7 +74,7 @@ impl Endpoint {
         if self.is_insecure || ranges.is_empty() {
             return;
         }
-        // A name that only a proxy can resolve stays secure.
+        // A name that only a proxy can resolve is treated as secure.
         let resolved = tokio::net::lookup_host((host_of(&self.server), 0)).await;
         let mut addresses = resolved.into_iter().flatten().map(|address| address.ip());
         self.is_insecure = addresses.any(|ip| ranges.iter().any(|range| range.contains(&ip)));

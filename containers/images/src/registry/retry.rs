@@ -8,7 +8,8 @@ use crate::error::{RegistryError, causes};
 
 /// The number of retries after the first attempt.
 const RETRIES: u32 = 3;
-/// A pull fails if the registry asks for a longer wait, because the task holds its resources.
+/// The longest `Retry-After` delay that is honoured. A longer one fails the pull, because the task
+/// holds its resources meanwhile.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(300);
 
 /// A failed request, classified by whether it is retried.
