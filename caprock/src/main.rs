@@ -169,6 +169,23 @@ mod tests {
     }
 
     #[test]
+    fn every_visible_argument_has_help_text() {
+        let mut pending = vec![Cli::command()];
+        while let Some(command) = pending.pop() {
+            for argument in command.get_arguments().filter(|it| !it.is_hide_set()) {
+                assert!(
+                    argument.get_help().is_some(),
+                    "{} of {} has no help",
+                    argument.get_id(),
+                    command.get_name()
+                );
+            }
+            let visible = command.get_subcommands().filter(|it| !it.is_hide_set());
+            pending.extend(visible.cloned());
+        }
+    }
+
+    #[test]
     fn a_wrong_flag_is_an_error() {
         assert!(Cli::try_parse_from(["caprock", "master", "--no-such-flag"]).is_err());
     }

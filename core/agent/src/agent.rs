@@ -159,7 +159,7 @@ impl Agent {
         }
     }
 
-    /// Replies to a call that arrives when the process is about to exit, because every call must be
+    /// Rejects a call that arrives while the process is exiting, because every call must be
     /// answered.
     fn reject_call_at_exit(&mut self, input: &Input) {
         if let Input::Subscribe { request, .. } | Input::Call { request, .. } = input {

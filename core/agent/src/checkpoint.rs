@@ -28,7 +28,8 @@ pub struct Write {
 /// need not survive it. Anything that must be reported, or must not happen twice, does.
 pub(crate) fn outlasts_power(key: &Key, record: Option<&Record>) -> bool {
     match (key, record) {
-        // A task is launched at most once, and its terminal state is reported at least once.
+        // These writes ensure that a task is launched at most once, and that its terminal state is
+        // reported at least once.
         (Key::Task(..), Some(Record::Task(task))) => {
             task.state() == TaskState::TaskStaging || is_terminal(task.state())
         }
@@ -39,7 +40,7 @@ pub(crate) fn outlasts_power(key: &Key, record: Option<&Record>) -> bool {
         }
         // This record replaces the task's record, which is still on disk if this write is lost.
         (Key::Finished(..), _) => false,
-        // At worst, an acknowledged update is sent again.
+        // If this write is lost, at worst an acknowledged update is sent again.
         (Key::Task(..) | Key::Run(..) | Key::Update(..) | Key::Framework(_), None) => false,
         _ => true,
     }

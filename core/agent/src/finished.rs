@@ -23,7 +23,8 @@ pub(crate) struct Over {
     pub launch_index: u64,
     /// The terminal status, or `None` if the task is only known to have disappeared.
     pub status: Option<TaskStatus>,
-    /// Stored for earlier versions, which do not read this from the repeated launch.
+    /// Whether the framework is partition-aware. It is stored only for earlier versions, which do
+    /// not read it from the repeated launch.
     partition_aware: bool,
     sequence: u64,
 }
@@ -86,7 +87,7 @@ impl Finished {
             .map_or(1, |(last, _)| last + 1)
     }
 
-    /// Learns a launch's index when the leader resends it.
+    /// Records a launch's index when the leader resends the launch.
     pub fn learn_index(&mut self, framework: &FrameworkId, task: &TaskId, launch_index: u64) {
         let key = (framework.clone(), task.clone());
         if let Some(over) = self.by_task.get_mut(&key) {

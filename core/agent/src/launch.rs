@@ -160,7 +160,7 @@ impl Agent {
         let Some(earlier) = earlier else {
             let over = self.finished.get(framework, task).is_some();
             if !over && self.has_pending_terminal_update(framework, task) {
-                // An update saying that the agent does not know the task is in flight.
+                // An update that reports the task as unknown is already in flight.
                 return false;
             }
             self.drop_stream(framework, task);

@@ -18,7 +18,7 @@ pub(crate) struct Link {
     pub leadership: Option<Leadership>,
     /// Whether the master supports digests.
     pub takes_digest: bool,
-    /// When the leader wants this agent to attach. It staggers its agents.
+    /// When the leader wants this agent to attach. The leader staggers these times across agents.
     pub attach_at: Millis,
 }
 

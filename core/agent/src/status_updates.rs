@@ -103,7 +103,7 @@ impl Stream {
 }
 
 impl Agent {
-    /// Adds an update to the stream of its task; sends it if it is the only one.
+    /// Adds an update to its task's stream, and sends it if no other update is pending.
     pub(crate) fn enqueue_update(
         &mut self,
         framework: &FrameworkId,

@@ -124,7 +124,7 @@ impl Agent {
             return;
         };
         if !found.ever_delivered && found.queue.is_empty() {
-            // All its tasks were killed while it was starting.
+            // All of the executor's tasks were killed while it was starting.
             let grace = self.config.executor_shutdown_grace_period;
             self.shut_down_executor(framework, executor, grace);
             return;

@@ -147,7 +147,7 @@ pub struct TaskView {
     /// The task's networks, in the same form as its executor's.
     pub networks: Vec<NetworkInfo>,
     pub user: Option<String>,
-    /// Command tasks' executors are hidden from some readers.
+    /// Whether this is a command task, whose executor is hidden from some readers.
     pub is_command_task: bool,
 }
 

@@ -59,7 +59,7 @@ pub enum Reason {
     Constraints,
     /// One of the framework's tasks failed on the agent right after its launch.
     TaskFailed,
-    /// Only shared volumes are free, and the framework has an offer of them already.
+    /// Only shared volumes are free, and the framework already holds an offer for them.
     AlreadyOffered,
 }
 

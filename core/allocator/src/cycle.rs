@@ -329,7 +329,7 @@ impl<'a> Cycle<'a> {
             .iter()
             .any(|entry| entry.is_available_to(&state.role))
         {
-            // The resources were available, but other frameworks came first.
+            // The resources were available, but earlier frameworks took them.
             return;
         }
         state.clients.count_reserved_to_others();

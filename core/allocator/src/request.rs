@@ -66,7 +66,8 @@ pub struct FrameworkDemand {
     pub grants: u64,
     /// The framework's capabilities.
     pub capabilities: Capabilities,
-    /// Its own minimum for this role, instead of [`Options::min_allocatable`].
+    /// The framework's own minimum offer size for this role, which overrides
+    /// [`Options::min_allocatable`].
     pub min_allocatable: Option<Vec<Quantities>>,
 }
 
@@ -122,13 +123,13 @@ pub struct Quota {
 /// The allocation options. All but the seed stay the same between cycles.
 #[derive(Debug, Clone)]
 pub struct Options {
-    /// An offer holds at least one of these (`--min_allocatable_resources`); empty means that
-    /// anything is enough.
+    /// An offer must contain at least one of these (`--min_allocatable_resources`). If it is empty,
+    /// there is no minimum.
     pub min_allocatable: Vec<Quantities>,
     /// Whether agents with GPUs are kept for frameworks that ask for them
     /// (`--filter_gpu_resources`).
     pub filter_gpu_resources: bool,
-    /// Names that do not count in shares (`--fair_sharing_excluded_resource_names`).
+    /// The resources that do not count towards shares (`--fair_sharing_excluded_resource_names`).
     pub excluded_from_shares: BTreeSet<String>,
     /// The order of sibling roles (`--role_sorter`).
     pub role_sorter: Sorter,

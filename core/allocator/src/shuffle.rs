@@ -11,7 +11,8 @@ impl Random {
         Self(SplitMix64::new(seed))
     }
 
-    /// A number below `bound`. The bias is below one in 2^32 for any number of agents.
+    /// Returns a random number below `bound`. The bias is below one in 2^32 for any number of
+    /// agents.
     pub(crate) fn below(&mut self, bound: u64) -> u64 {
         ((u128::from(self.0.next_u64()) * u128::from(bound)) >> 64) as u64
     }

@@ -12,7 +12,8 @@ use crate::shuffle::Random;
 const ROOT: u32 = 0;
 const NOBODY: u32 = u32::MAX;
 
-/// The name of the hidden child that stands for the direct use of a role.
+/// The name of the hidden child that represents a role's own frameworks, as opposed to its
+/// subroles.
 const DIRECT: &str = ".";
 
 #[derive(Debug, Clone)]

@@ -1,5 +1,5 @@
-//! An index of tasks by name. An update costs as much as the changes since the last one, and a
-//! lookup as much as the instances that it returns.
+//! An index of tasks by name. The cost of an update is proportional to the changes since the last
+//! one, and that of a lookup to the number of instances returned.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -25,7 +25,8 @@ pub struct Entry {
     pub instance: Instance,
     /// The user that runs the task, for ACLs.
     pub user: String,
-    /// The user of its framework, for ACLs. Jobs have none: `view_tasks` alone guards them.
+    /// The user of the task's framework, for ACLs. It is `None` for jobs, which only `view_tasks`
+    /// protects.
     pub framework_user: Option<String>,
     pub(crate) key: Key,
     /// `instance.address`, followed by the other addresses of its container.

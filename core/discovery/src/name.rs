@@ -34,7 +34,8 @@ pub(crate) fn framework_key(framework: &Framework) -> Key {
     let key = key_of(&framework.info.name);
     match &key[..] {
         [] => vec!["unnamed".to_owned()],
-        // Its tasks would otherwise receive the traffic of services with the same names.
+        // Otherwise this framework's tasks would receive the traffic of job services with the same
+        // names.
         [only] if only == JOBS && !is_job_runner(framework) => vec!["jobs-framework".to_owned()],
         _ => key,
     }

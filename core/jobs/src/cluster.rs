@@ -1,4 +1,4 @@
-//! What the job runner knows about agents and quota, beyond the offers that it receives.
+//! The job runner's knowledge of agents and quota, beyond the offers that it receives.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -113,7 +113,8 @@ pub struct Quota {
 }
 
 impl Quota {
-    /// The first limit that `demand` would exceed on top of the runner's own usage.
+    /// Returns the first limit that `demand` would exceed if it were added to the runner's own
+    /// usage.
     pub(crate) fn exceeded(
         &self,
         used: &Quantities,

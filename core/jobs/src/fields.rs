@@ -1,5 +1,5 @@
-//! Field values in the forms that people bring from Kubernetes, Nomad, Slurm and compose files.
-//! An ambiguous form is rejected with a message that says what to write instead.
+//! Parses field values in the forms that Kubernetes, Nomad, Slurm and compose files use. An
+//! ambiguous form is rejected with a message that says what to write instead.
 
 mod amounts;
 mod duration;

@@ -51,7 +51,7 @@ impl Phase {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Dependency {
     pub job: JobId,
-    /// Any terminal phase satisfies the dependency, not only success.
+    /// Whether any terminal phase satisfies the dependency, instead of only success.
     pub any: bool,
 }
 
@@ -60,7 +60,7 @@ pub struct Dependency {
 pub struct Version {
     pub spec: Arc<Spec>,
     pub created_at: Millis,
-    /// All instances were healthy on this version at some point.
+    /// Whether all instances were healthy on this version at some point.
     pub deployed: bool,
     /// Why it was rolled back automatically; empty otherwise.
     pub failure: String,
@@ -124,7 +124,7 @@ pub struct Job {
     pub versions: u32,
     /// Set while a rolling update is in progress.
     pub fallback: Option<Fallback>,
-    /// The update in progress may only replace its canaries.
+    /// Whether the update in progress is waiting for promotion, and may replace only its canaries.
     pub unpromoted: bool,
     /// An update that waits for the jobs in `after`.
     pub pending: Option<Arc<Spec>>,

@@ -147,7 +147,7 @@ pub struct Jobs {
     disabled: Option<BTreeMap<JobId, Vec<Key>>>,
     /// Whether any master supports only schema 1 of the job records.
     older_masters: bool,
-    /// This is a copy in which [`Jobs::plan`] tries a submission.
+    /// Whether this is a copy in which [`Jobs::plan`] simulates a submission.
     planning: bool,
 }
 

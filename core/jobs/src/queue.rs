@@ -53,7 +53,7 @@ pub struct Item {
     pub service: bool,
     /// Whether the run replaces an instance that is still running.
     pub replacement: bool,
-    /// [`Placement::allows`] may exclude agents that other runs can use.
+    /// Whether [`Placement::allows`] may exclude agents that other runs can use.
     pub constrained: bool,
     /// The only node that it can run on.
     pub only: Option<usize>,
@@ -156,7 +156,7 @@ impl Node {
         }
     }
 
-    /// When the run will fit, and what will be left then.
+    /// Returns when the run will fit, and the resources that will remain then.
     fn room_at(&self, item: &Item, now: Millis) -> Option<(Millis, Quantities)> {
         let mut free = self.free.clone() + &self.withheld;
         let mut ends: Vec<_> = self.ends.iter().collect();

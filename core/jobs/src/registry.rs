@@ -14,7 +14,8 @@ use caprock_registry::{Agent, PackedStatus, Registry, Task};
 use crate::cluster::{self, Host, HostState, Quota};
 use crate::{Jobs, KnownTask};
 
-/// A new leader subscribes immediately, so this only expires if the runner stays disabled.
+/// The runner's failover timeout. A new leader subscribes immediately, so it expires only if the
+/// runner stays disabled.
 const FAILOVER_TIMEOUT_SECONDS: f64 = 7.0 * 24.0 * 3600.0;
 
 /// Returns the description of the runner. Each task sets its own user.

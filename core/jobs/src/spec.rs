@@ -366,7 +366,8 @@ impl Spec {
             && self.stop_delay() == other.stop_delay()
     }
 
-    /// A field in use that schema 1 of the job records lacks, so an older leader would ignore it.
+    /// Returns a field that is in use but missing from schema 1 of the job records, which an older
+    /// leader would ignore.
     pub(crate) fn newer_field(&self) -> Option<&'static str> {
         let service = self.service.clone().unwrap_or_default();
         let fields = [

@@ -63,7 +63,7 @@ impl LeaderState {
         }
     }
 
-    /// Makes the in-memory state follow the agents that imports have added and dropped.
+    /// Updates the in-memory state for the agents that imports have added or dropped.
     pub(crate) fn sweep_imported(&mut self, cx: &mut StepContext<'_>) {
         let registry = cx.registry;
         if !registry.is_migrating() {

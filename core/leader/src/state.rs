@@ -69,7 +69,7 @@ pub(crate) struct LeaderState {
     pub windows: Windows,
     pub inverse: InverseOffers,
     pub removal_limit: RemovalLimit,
-    /// When this leader last saw that no imported agent had switched yet.
+    /// The last time at which this leader saw that no imported agent had switched to Caprock yet.
     pub unswitched_at: Millis,
     pub new_ids: NewIds,
 }

@@ -233,7 +233,7 @@ impl Agent {
                 self.remove_framework_if_idle(framework);
             }
         }
-        // Only now is it known which executors to wait for.
+        // The executors to wait for are known only at this point.
         self.phase = Phase::Recovering;
         if self.config.recover == Recover::Cleanup {
             return self.clean_up();
@@ -291,7 +291,7 @@ impl Agent {
             let (wait_status, limitation) = end_of(probe);
             self.container_exited(&container, wait_status, limitation);
         } else if terminating {
-            // Its grace period was lost in the restart.
+            // The executor's grace period was lost in the restart.
             self.destroy_executor(framework, executor, None);
         }
     }

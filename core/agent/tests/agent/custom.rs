@@ -202,7 +202,7 @@ fn queued_and_delivered_tasks_can_be_killed() {
     rig.launch(custom_task("e", "t1"));
     let seen = statuses(&rig.kill("t1", None));
     assert_eq!(seen[0].reason(), Reason::TaskKilledDuringLaunch);
-    // Nothing is left for the executor to do.
+    // The executor has no tasks left to run.
     let effects = rig.subscribe("e", 1);
     assert_eq!(event_types(&effects), [Type::Shutdown]);
 

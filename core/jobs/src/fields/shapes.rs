@@ -1,4 +1,4 @@
-//! Fields that people write in more than one shape: a string or a list, a map or a list.
+//! Parses fields that accept several forms: a string or a list, or a map or a list.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -28,7 +28,7 @@ pub enum Action {
     Run,
     /// Stops a schedule from starting runs.
     Pause,
-    /// Undoes `Pause`. Missed runs are not started.
+    /// Resumes a paused schedule. Missed runs are not started.
     Resume,
 }
 
@@ -102,8 +102,8 @@ impl Jobs {
         Ok(affected)
     }
 
-    /// The users as whom a job runs before and after a change, for access checks. A job whose
-    /// record is corrupt counts as root's.
+    /// Returns the users that a job runs as before and after a change, for access checks. A job
+    /// whose record is corrupt counts as belonging to root.
     pub fn users_of(&self, id: JobId, action: Option<Action>) -> Vec<String> {
         let Some(job) = self.jobs.get(&id) else {
             return vec!["root".to_owned()];

@@ -50,7 +50,7 @@ impl Jobs {
         self.claims.range((name.clone(), 0)..=(name, Index::MAX))
     }
 
-    /// The claim that decides where a run starts.
+    /// Returns the volume claim that determines the agent of a run.
     pub(super) fn binding_claim(&self, spec: &Spec, index: Index) -> Option<&Claim> {
         if !spec.is_stateful() || faults::is(Fault::ForgetClaims) {
             return None;

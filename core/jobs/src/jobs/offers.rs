@@ -212,7 +212,7 @@ impl Jobs {
         self.calls.push(call);
     }
 
-    /// The filter lasts until every other role has had its turn.
+    /// Declines offers with a filter that lasts until every other role has had its turn.
     fn refuse(&self) -> Filters {
         Filters {
             refuse_seconds: Some(REFUSED_SECONDS * self.roles.competing() as f64),

@@ -178,7 +178,7 @@ struct Round<'a> {
 impl Placement for Round<'_> {
     fn allows(&self, item: &Item, node: usize) -> bool {
         let (agent, host) = self.hosts[node];
-        // Real offers are already cut down to the quota.
+        // Only a plan needs this check, because real offers are already limited by the quota.
         if self.jobs.planning && self.quota(item) != QuotaFit::Now {
             return false;
         }

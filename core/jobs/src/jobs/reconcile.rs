@@ -126,7 +126,7 @@ impl Jobs {
         let live = task.live(place, now);
         let claim = self.claims.get(&(spec.name.clone(), index));
         let is_detached = live.has_volumes && claim.is_none_or(|it| it.agent != task.agent.id);
-        // A service can have an old instance that outlives newer attempts.
+        // A service may have an old instance that keeps running after newer attempts have ended.
         let is_abandoned =
             place.number <= run.ended && (!is_service || live.unreachable_since.is_some());
         // With `stop_first`, no replacement may start before a killed instance has exited.

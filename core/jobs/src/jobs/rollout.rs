@@ -149,12 +149,13 @@ impl Jobs {
         let cannot_overlap = !self.can_overlap(job);
         let mut replacements = Vec::new();
         for (index, live) in candidates {
-            // Stopping first frees nothing that a replacement could use on a draining agent.
+            // On a draining agent, stopping the old instance first frees nothing that its
+            // replacement could use.
             let stop_first = service.stop_first
                 || (cannot_overlap && !live.draining)
                 || (live.has_volumes && job.target(index).0.is_stateful());
-            // These replacements cost no availability, and a drain has a deadline to meet.
-            // An instance whose agent has not reconnected after a failover may still be serving.
+            // These replacements do not reduce availability, and a drain has a deadline. However,
+            // an instance whose agent has not reconnected after a failover may still be serving.
             let may_return = stop_first && live.lost_since().is_some();
             let is_down = !live.is_healthy() && !may_return;
             let is_free = is_down || (live.draining && !stop_first);

@@ -77,7 +77,7 @@ impl Jobs {
             return;
         };
         let (spec, version) = (std::mem::replace(&mut job.spec, spec), job.version);
-        // An update on top of an unfinished one falls back to the version before both.
+        // An update that interrupts an unfinished one falls back to the version that preceded both.
         job.fallback.get_or_insert(Fallback { spec, version });
         job.versions = job.versions.max(version) + 1;
         (job.version, job.update_failed) = (job.versions, String::new());
@@ -146,7 +146,7 @@ impl Jobs {
         };
         let spec = Arc::new(target.with_count(job.spec.count));
         self.check_claims(&spec)?;
-        // Asking for the version that is being tried must not promote it.
+        // A rollback to the version that is being rolled out must not promote it.
         let changes_version = !job.spec.has_same_tasks(&spec);
         self.unlink_dependencies(id);
         if let Some(job) = self.jobs.get_mut(&id) {

@@ -5,12 +5,12 @@ use caprock_model::{DurationMs, Millis};
 use super::Jobs;
 use crate::record::Key;
 
-/// Smaller changes of the offset are noise from reading two clocks.
+/// Smaller changes of the clock offset are ignored as measurement noise.
 const NOISE: DurationMs = DurationMs::from_secs(1);
-/// After a smaller step back, schedules wait for the clock and repeat no run.
+/// If the clock steps back by less than this, schedules wait for it to catch up and repeat no run.
 const SMALL_STEP: DurationMs = DurationMs::from_secs(60);
-/// The clocks of masters differ by less, so a run that is further in the future was started under
-/// a wrong clock.
+/// The maximum clock skew between masters. A run that is further in the future was started under a
+/// wrong clock.
 const MAX_SKEW: DurationMs = DurationMs::from_secs(24 * 60 * 60);
 
 impl Jobs {

@@ -99,7 +99,8 @@ pub struct Comparison {
     pub leader: Duration,
 }
 
-/// The figures of Mesos 1.12-dev at -O2, and the published cycle of 1.8.
+/// Builds the comparisons with the figures of Mesos 1.12-dev at -O2 and the published cycle of
+/// Mesos 1.8.
 pub fn comparisons(tell: &mut dyn FnMut(Comparison)) {
     for (agents, first, last, added) in [
         (1_000, 37.0, 173.0, 47.0),

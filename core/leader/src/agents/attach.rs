@@ -398,7 +398,7 @@ fn compare(
         command.lost_executors = lost_executors(registry, known, attach, limit);
     }
     let as_known = known.is_some_and(|known| {
-        // The log follows the resources that a Mesos agent reports.
+        // The log adopts the resources that a Mesos agent reports.
         let same_total =
             !known.is_mesos() || expected_of(known, attach) == Some(known.total.clone());
         known.is_reachable() && same_description(known, attach) && same_total

@@ -42,7 +42,8 @@ impl Drains {
         }
     }
 
-    /// Starts to follow a drain. Repeating it with a grace period of zero ends the postponement.
+    /// Starts tracking a drain. Repeating the drain with a grace period of zero ends its
+    /// postponement.
     pub fn watch(&mut self, registry: &Registry, id: &AgentId, now: Millis) {
         let is_repeated = !self.watched.insert(id.clone());
         let Some(agent) = registry.agent(id) else {

@@ -14,8 +14,8 @@ use crate::state::LeaderState;
 const MICROS_PER_SECOND: i64 = 1_000_000;
 /// Turns that fall within this interval are granted in one batch.
 const SLICE: DurationMs = DurationMs(10);
-/// How long unused turns accumulate. A leader that is running late does not catch up on more,
-/// because that would delay it further.
+/// How long unused turns accumulate. A leader that is running late skips older turns, because
+/// catching up would delay it further.
 const KEPT: DurationMs = DurationMs(2 * SLICE.0);
 
 /// Spreads agent attachments over time.

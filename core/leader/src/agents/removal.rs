@@ -206,7 +206,7 @@ impl LeaderState {
         if let Some((session, attach)) = peer.deferred.take() {
             self.attach(cx, session, *attach);
         } else if !pending.was_reachable && peer.attaching.is_none() {
-            // The agent goes back to being unreachable.
+            // The agent becomes unreachable again.
             self.agents.remove(agent);
             return;
         }
@@ -307,7 +307,8 @@ impl LeaderState {
                 );
             }
         } else if let Some(removed) = registry.removed_agent(&pending.agent) {
-            // The removal has completed its tasks, with statuses that carry its time.
+            // The removal has completed the agent's tasks, with statuses that carry the time of the
+            // removal.
             let at = Some(removed.at.seconds_f64());
             let completed = registry.frameworks();
             let completed = completed.flat_map(|framework| framework.completed_tasks.iter());

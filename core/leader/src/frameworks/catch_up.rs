@@ -28,8 +28,8 @@ use crate::state::LeaderState;
 use crate::tasks::executors::{Exits, UNKNOWN_STATUS};
 use crate::tasks::status::MasterStatus;
 
-/// Tasks and executors of a view that the registry does not have. After a snapshot was restored
-/// they may still be running, so they are reported only when their agent has attached.
+/// The tasks and executors of a scheduler's view that are not in the registry. After a restore from
+/// a snapshot they may still be running, so they are reported only once their agent has attached.
 #[derive(Debug, Default)]
 pub(crate) struct Unresolved {
     tasks: Vec<(TaskId, KnownTask)>,
@@ -443,7 +443,7 @@ impl<'a> Comparison<'a> {
         true
     }
 
-    /// The state that the events of a stream do not convey.
+    /// Builds the baseline, which is the state that a stream's events do not convey.
     fn baseline(&self, view: &SchedulerView, unresolved: &Unresolved) -> SchedulerView {
         let (registry, framework) = (self.registry, self.framework);
         let last = registry.removed_agents().next_back();

@@ -173,8 +173,8 @@ impl LeaderState {
         }
     }
 
-    /// Why a stream cannot be resumed while the framework has another one. The registry fences
-    /// schedulers whose successor is not connected.
+    /// Returns why a stream cannot be resumed while the framework has another one. If the newer
+    /// scheduler is not connected, the registry rejects the older one instead.
     fn displacement(&self, framework: &FrameworkId, session: &Session) -> Option<&'static str> {
         let current = self.sessions.of(framework).filter(|_| session.resumes)?;
         match current.has_driver_of(session) {

@@ -24,7 +24,8 @@ pub(crate) struct PendingKill {
     task: TaskId,
     /// The agent that the scheduler named.
     agent: Option<AgentId>,
-    /// An operator gets a rejection as the reply, and the scheduler gets no status for it.
+    /// Whether an operator requested the kill. A rejection then goes to the operator, and the
+    /// scheduler gets no status for it.
     by_operator: bool,
 }
 

@@ -53,7 +53,7 @@ fn is_known(harness: &Harness, framework: &str) -> bool {
     harness.registry.framework(&framework.into()).is_some()
 }
 
-/// An agent attaches with a task of a framework `lost`, of which the log has nothing.
+/// Attaches an agent with a task of the framework `lost`, which is not in the log.
 fn orphaned(failover_timeout: f64) -> (Harness, AgentSessionId) {
     let mut harness = Harness::new();
     harness.answers_pings = true;
@@ -191,8 +191,8 @@ fn recent_undelivered_launch_is_resent() {
     assert_eq!(launch.launch_index, task.unwrap().launch_index);
 }
 
-/// The agent then says TASK_DROPPED or TASK_LOST: `reconciliation_reports_unknown_tasks`
-/// in core/agent.
+/// The agent then reports TASK_DROPPED or TASK_LOST; see `reconciliation_reports_unknown_tasks` in
+/// core/agent.
 #[test]
 fn old_undelivered_launch_is_reconciled_with_the_agent() {
     for (capabilities, aware) in [(&[Capability::PartitionAware][..], true), (&[][..], false)] {

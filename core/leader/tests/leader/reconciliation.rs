@@ -74,7 +74,7 @@ fn reconciliation_reflects_the_state_of_the_agent() {
 }
 
 #[test]
-fn killing_an_unknown_task_is_a_reconciliation() {
+fn kill_of_an_unknown_task_is_answered_like_a_reconciliation() {
     let (mut harness, agent, scheduler) = pair(&[]);
     let offer = harness.offers(scheduler.session)[0].clone();
     let kill = |task: &str, agent: Option<&str>| Call {

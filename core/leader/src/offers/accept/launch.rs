@@ -46,7 +46,7 @@ impl PendingLaunch {
         &self.new_executors
     }
 
-    /// Takes over starting the executors that this launch needs and an earlier, failed launch would
+    /// Makes this launch start the executors that it needs and that an earlier, failed launch would
     /// have started.
     pub fn inherit(&mut self, executors: &BTreeSet<ExecutorId>) {
         for id in executors {
