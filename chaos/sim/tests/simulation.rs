@@ -87,6 +87,11 @@ fn stale_update_of_a_returning_agent_does_not_revive_a_lost_task() {
 }
 
 #[test]
+fn job_runner_declines_the_offer_of_a_failed_accept() {
+    run(3_000_001_656);
+}
+
+#[test]
 fn job_runner_repeats_a_failed_revive() {
     run(1_798_263_000_000_000_564);
 }

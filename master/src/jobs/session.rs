@@ -277,12 +277,14 @@ impl<'a> Session<'a> {
             };
             let kind = call.r#type();
             self.master.count_call(&call);
-            async move { (kind, driver.call(caller, call).await) }
+            let offer_ids = call.accept.as_ref().map(|accept| accept.offer_ids.clone());
+            async move { (kind, offer_ids, driver.call(caller, call).await) }
         });
         // The calls arrive in this order and are answered once they are committed.
-        for (kind, answer) in join_all(calls).await {
+        for (kind, offer_ids, answer) in join_all(calls).await {
             if !matches!(answer, CallAnswer::Reply(Reply::Accepted | Reply::Ok)) {
                 tracing::info!(?kind, ?answer, "job runner call was rejected");
+                self.jobs.decline(offer_ids.unwrap_or_default());
                 self.reconcile_at = Instant::now();
             }
         }

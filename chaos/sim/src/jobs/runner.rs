@@ -1,7 +1,7 @@
 //! The shell around `Jobs`, modelled on the one in the master. Each step writes its records, then
 //! answers the user, then makes its calls, and the next step waits until the calls are answered.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use caprock_jobs::registry::{self, AgentTracker};
@@ -10,6 +10,7 @@ use caprock_leader::{Caller, Effect, Input, Reply, RequestId, SessionId};
 use caprock_model::Millis;
 use caprock_proto::caprock::registry::entry::Command;
 use caprock_proto::caprock::registry::{JobRecord, WriteJobs};
+use caprock_proto::mesos::v1::OfferId;
 use caprock_proto::mesos::v1::scheduler::{self, Call, call, event};
 
 use super::Request;
@@ -29,8 +30,8 @@ pub struct Runner {
     events: VecDeque<Arc<scheduler::Event>>,
     request: Option<Planned<Request>>,
     write: Option<Write>,
-    /// The calls that the leader has not answered yet.
-    calls: BTreeSet<RequestId>,
+    /// The calls that the leader has not answered yet, with the offers that they accept.
+    calls: BTreeMap<RequestId, Vec<OfferId>>,
     /// When to subscribe or to reconcile next, in the time of the world.
     due_at: i64,
     wake_at: Option<i64>,
@@ -66,7 +67,7 @@ impl World {
             events: VecDeque::new(),
             request: None,
             write: None,
-            calls: BTreeSet::new(),
+            calls: BTreeMap::new(),
             due_at: self.now,
             wake_at: None,
         }));
@@ -94,12 +95,20 @@ impl World {
         let mut has_news = false;
         for effect in effects {
             match effect {
-                Effect::Reply { request, reply } if runner.calls.remove(request) => match reply {
-                    Reply::Accepted | Reply::Ok => {}
-                    reply if reply.session().is_some() => {}
-                    _ if runner.is_subscribed => runner.due_at = self.now,
-                    _ => runner.session = None,
-                },
+                Effect::Reply { request, reply } => {
+                    let Some(offer_ids) = runner.calls.remove(request) else {
+                        continue;
+                    };
+                    match reply {
+                        Reply::Accepted | Reply::Ok => {}
+                        reply if reply.session().is_some() => {}
+                        _ if runner.is_subscribed => {
+                            runner.jobs.decline(offer_ids);
+                            runner.due_at = self.now;
+                        }
+                        _ => runner.session = None,
+                    }
+                }
                 Effect::Event { session, event } if runner.session == Some(*session) => {
                     runner.events.push_back(Arc::clone(event));
                 }
@@ -302,8 +311,14 @@ impl World {
     fn runner_calls(&mut self, member: usize, input: impl FnOnce(RequestId) -> Input) {
         let request = RequestId(self.fresh());
         if let Some(runner) = &mut self.members[member].runner {
-            runner.calls.insert(request);
-            self.step_member(member, input(request));
+            let input = input(request);
+            let accept = match &input {
+                Input::Call { call, .. } => call.accept.as_ref(),
+                _ => None,
+            };
+            let offer_ids = accept.map(|accept| accept.offer_ids.clone());
+            runner.calls.insert(request, offer_ids.unwrap_or_default());
+            self.step_member(member, input);
         }
     }
 }

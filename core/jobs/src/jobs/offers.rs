@@ -127,7 +127,9 @@ impl Jobs {
             && self.claims.values().any(|claim| claim.agent == agent)
     }
 
-    fn decline(&mut self, offer_ids: Vec<OfferId>) {
+    /// Declines offers. The caller must pass the offers of every ACCEPT that failed: the leader
+    /// keeps them outstanding for a retry, so their resources would never be offered again.
+    pub fn decline(&mut self, offer_ids: Vec<OfferId>) {
         if offer_ids.is_empty() {
             return;
         }
