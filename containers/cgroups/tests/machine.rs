@@ -170,8 +170,19 @@ fn kernel_enforces_the_limits() {
         (Some(0.01), [Some(40), Some(64)], Some(9))
     );
 
-    // Memory that was allocated before the move stays charged to the previous cgroup.
-    test.run("text=$(head -c 1000000 /dev/zero | tr '\\0' x); while :; do :; done");
+    // Memory that was allocated before the move stays charged to the previous cgroup. Under the
+    // quota, allocating it would take minutes in an emulated machine.
+    limits.cpu_quota = Some(f64::INFINITY);
+    test.group.set(&limits).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let ready = directory.path().join("ready");
+    test.run(&format!(
+        "text=$(head -c 1000000 /dev/zero | tr '\\0' x); : >{}; while :; do :; done",
+        ready.display()
+    ));
+    until("the memory is allocated", || ready.exists());
+    limits.cpu_quota = Some(0.01);
+    test.group.set(&limits).unwrap();
     until("it is throttled", || {
         let found = test.group.usage().unwrap().statistics;
         found.cpus_nr_throttled > Some(0)
