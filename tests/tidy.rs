@@ -16,15 +16,15 @@ fn root() -> PathBuf {
 /// All Rust sources with their paths relative to the workspace.
 fn sources() -> Vec<(String, String)> {
     let mut found = Vec::new();
-    let mut folders = vec![root()];
-    while let Some(folder) = folders.pop() {
-        let entries = std::fs::read_dir(&folder).expect("a readable folder");
+    let mut directories = vec![root()];
+    while let Some(directory) = directories.pop() {
+        let entries = std::fs::read_dir(&directory).expect("a readable folder");
         for path in entries.map(|e| e.expect("a readable entry").path()) {
             let name = path.file_name().map(|n| n.to_string_lossy().into_owned());
             let name = name.unwrap_or_default();
             if path.is_dir() {
                 if !name.starts_with('.') && name != "target" {
-                    folders.push(path);
+                    directories.push(path);
                 }
             } else if name.ends_with(".rs") {
                 let text = std::fs::read_to_string(&path).expect("a readable source");
@@ -72,7 +72,7 @@ fn product_code_after_a_test_item_is_checked() {
 
 /// Files that are compiled for tests only.
 fn is_test(path: &str) -> bool {
-    let folders = ["tests/", "/benches/", "/testing/"];
+    let directories = ["tests/", "/benches/", "/testing/"];
     let files = [
         "/tests.rs",
         "/properties.rs",
@@ -82,7 +82,7 @@ fn is_test(path: &str) -> bool {
         // Compiled with the feature `fault-injection` only.
         "/faults/switch.rs",
     ];
-    folders.iter().any(|f| path.contains(f)) || files.iter().any(|f| path.ends_with(f))
+    directories.iter().any(|f| path.contains(f)) || files.iter().any(|f| path.ends_with(f))
 }
 
 fn assert_none(problems: &[String], rule: &str) {

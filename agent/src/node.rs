@@ -173,7 +173,7 @@ fn own_identity(
     // An agent whose identity record is damaged starts as a new agent.
     let id = recovery::agent_id_in(&restored.records).ok().flatten();
     Ok(Start {
-        folder: CertificateDir::new(config.work_dir.join("tls")),
+        directory: CertificateDir::new(config.work_dir.join("tls")),
         token: config.join.token()?,
         applicant: Applicant {
             role: Role::Agent,

@@ -89,7 +89,7 @@ async fn world_with(flags: &[&str]) -> World {
     let mut master = FakeMaster::start().await;
     let work = tempfile::tempdir().unwrap();
     let agent = AgentProcess::start(master.address, work.path(), flags);
-    let attach = master.hear_attach().await;
+    let attach = master.receive_attach().await;
     assert_eq!(attach.address, format!("127.0.0.1:{}", agent.port));
     assert_eq!(attach.info.unwrap().hostname, "localhost");
     World {
@@ -100,7 +100,7 @@ async fn world_with(flags: &[&str]) -> World {
 }
 
 /// Whether the process is gone or a zombie.
-fn is_over(pid: &str) -> bool {
+fn has_exited(pid: &str) -> bool {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     let state = stat.rsplit(')').next().unwrap_or_default();
     stat.is_empty() || state.trim().starts_with(['Z', 'X'])
@@ -169,7 +169,10 @@ async fn command_task_runs_to_completion() {
     world
         .master
         .launch(command_task("t1", "echo $MESOS_ALLOCATION_ROLE; exit 7"));
-    let update = world.master.hear_state("t1", TaskState::TaskFailed).await;
+    let update = world
+        .master
+        .receive_state("t1", TaskState::TaskFailed)
+        .await;
     assert_eq!(
         update.status.unwrap().message(),
         "Command exited with status 7"
@@ -184,7 +187,10 @@ async fn a_task_is_killed_with_all_its_processes() {
     world
         .master
         .launch(command_task("t1", "sleep 1000 & echo $! > child; wait"));
-    world.master.hear_state("t1", TaskState::TaskRunning).await;
+    world
+        .master
+        .receive_state("t1", TaskState::TaskRunning)
+        .await;
     let file = sandbox(world.work.path(), "t1").join("child");
     until("the task writes a pid", || {
         fs::read_to_string(&file).is_ok_and(|text| text.ends_with('\n'))
@@ -194,7 +200,10 @@ async fn a_task_is_killed_with_all_its_processes() {
         task_id: "t1".into(),
         kill_policy: None,
     }));
-    world.master.hear_state("t1", TaskState::TaskKilled).await;
+    world
+        .master
+        .receive_state("t1", TaskState::TaskKilled)
+        .await;
     let pid = fs::read_to_string(&file).unwrap();
     assert!(!Path::new("/proc").join(pid.trim()).exists());
 }
@@ -211,7 +220,7 @@ async fn a_failed_fetch_fails_the_task() {
     world.master.launch(task);
     let status = world
         .master
-        .hear_state("t1", TaskState::TaskFailed)
+        .receive_state("t1", TaskState::TaskFailed)
         .await
         .status
         .unwrap();
@@ -232,24 +241,36 @@ async fn tasks_survive_the_agent() {
     world
         .master
         .launch(command_task("t2", "while ! test -e go; do :; done; exit 5"));
-    world.master.hear_state("t1", TaskState::TaskRunning).await;
-    world.master.hear_state("t2", TaskState::TaskRunning).await;
+    world
+        .master
+        .receive_state("t1", TaskState::TaskRunning)
+        .await;
+    world
+        .master
+        .receive_state("t2", TaskState::TaskRunning)
+        .await;
     world.agent.signal(Signal::KILL);
     world.agent.child.wait().unwrap();
     // One task exits while no agent is running, and the other under the next agent.
     fs::write(sandbox(world.work.path(), "t1").join("go"), "").unwrap();
     let port = world.agent.port;
     world.agent = AgentProcess::start_on(world.master.address, world.work.path(), port);
-    let attach = world.master.hear_attach().await;
+    let attach = world.master.receive_attach().await;
     assert_eq!(attach.agent_id, "S0");
     assert_eq!(attach.tasks.len(), 2);
     let message = |update: caprock_proto::caprock::session::StatusUpdate| {
         update.status.unwrap().message().to_string()
     };
-    let update = world.master.hear_state("t1", TaskState::TaskFailed).await;
+    let update = world
+        .master
+        .receive_state("t1", TaskState::TaskFailed)
+        .await;
     assert_eq!(message(update), "Command exited with status 4");
     fs::write(sandbox(world.work.path(), "t2").join("go"), "").unwrap();
-    let update = world.master.hear_state("t2", TaskState::TaskFailed).await;
+    let update = world
+        .master
+        .receive_state("t2", TaskState::TaskFailed)
+        .await;
     assert_eq!(message(update), "Command exited with status 5");
 }
 
@@ -260,7 +281,10 @@ async fn processes_of_a_killed_launcher_are_killed() {
         // The server has its own session, like a daemon.
         let script = "setsid sh -c 'echo $$ > server; exec sleep 1000' & sleep 1000";
         world.master.launch(command_task("t1", script));
-        world.master.hear_state("t1", TaskState::TaskRunning).await;
+        world
+            .master
+            .receive_state("t1", TaskState::TaskRunning)
+            .await;
         let server = text_of(&sandbox(world.work.path(), "t1").join("server"));
         let container = get_json(&world.agent.url("/containers"))[0]["container_id"].clone();
         let files = world.work.path().join("containers");
@@ -277,9 +301,12 @@ async fn processes_of_a_killed_launcher_are_killed() {
             let port = world.agent.port;
             world.agent = AgentProcess::start_on(world.master.address, world.work.path(), port);
         }
-        world.master.hear_state("t1", TaskState::TaskFailed).await;
+        world
+            .master
+            .receive_state("t1", TaskState::TaskFailed)
+            .await;
         // The processes must be gone, because their resources are offered again from now on.
-        assert!(is_over(command) && is_over(&server));
+        assert!(has_exited(command) && has_exited(&server));
     }
 }
 
@@ -291,7 +318,10 @@ async fn grace_period_applies_to_all_processes() {
                   echo yes > cleaned; exit\" TERM; echo $$ > ready; \
                   while :; do sleep 0.01; done' & wait";
     world.master.launch(command_task("t1", script));
-    world.master.hear_state("t1", TaskState::TaskRunning).await;
+    world
+        .master
+        .receive_state("t1", TaskState::TaskRunning)
+        .await;
     let sandbox = sandbox(world.work.path(), "t1");
     text_of(&sandbox.join("ready"));
     let command = get_json(&world.agent.url("/containers"))[0]["status"]["executor_pid"].clone();
@@ -306,9 +336,12 @@ async fn grace_period_applies_to_all_processes() {
         }),
     }));
     text_of(&sandbox.join("told"));
-    until("the shell has ended", || is_over(&command.to_string()));
+    until("the shell has ended", || has_exited(&command.to_string()));
     fs::write(sandbox.join("go"), "").unwrap();
-    world.master.hear_state("t1", TaskState::TaskKilled).await;
+    world
+        .master
+        .receive_state("t1", TaskState::TaskKilled)
+        .await;
     assert_eq!(text_of(&sandbox.join("cleaned")), "yes");
 }
 
@@ -318,7 +351,10 @@ async fn unsupported_container_settings_are_rejected() {
     let mut task = command_task("t1", "true");
     task.container = Some(container(r#""network_infos":[{"name":"weave"}]"#));
     world.master.launch(task);
-    let update = world.master.hear_state("t1", TaskState::TaskFailed).await;
+    let update = world
+        .master
+        .receive_state("t1", TaskState::TaskFailed)
+        .await;
     let status = update.status.unwrap();
     assert_eq!(status.reason(), Reason::ContainerLaunchFailed);
     assert!(status.message().contains("network 'weave'"), "{status:?}");
@@ -338,7 +374,10 @@ async fn read_only_volumes_cannot_be_written() {
     let volume = format!(r#"{{"mode":"RO","container_path":"data","host_path":"{host}"}}"#);
     task.container = Some(container(&format!(r#""volumes":[{volume}]"#)));
     world.master.launch(task);
-    let update = world.master.hear_state("t1", TaskState::TaskFailed).await;
+    let update = world
+        .master
+        .receive_state("t1", TaskState::TaskFailed)
+        .await;
     let status = update.status.unwrap();
     assert_eq!(status.message(), "Command exited with status 3");
     let output = sandbox(world.work.path(), "t1").join("stdout");
@@ -362,12 +401,15 @@ fn text_of(file: &Path) -> String {
 async fn sigterm_keeps_tasks_running_and_sigusr1_kills_them() {
     let mut world = world().await;
     world.master.launch(command_task("t1", "sleep 1000"));
-    world.master.hear_state("t1", TaskState::TaskRunning).await;
+    world
+        .master
+        .receive_state("t1", TaskState::TaskRunning)
+        .await;
     world.agent.signal(Signal::TERM);
     assert!(world.agent.child.wait().unwrap().success());
     let port = world.agent.port;
     world.agent = AgentProcess::start_on(world.master.address, world.work.path(), port);
-    assert_eq!(world.master.hear_attach().await.tasks.len(), 1);
+    assert_eq!(world.master.receive_attach().await.tasks.len(), 1);
     let state = get_json(&world.agent.url("/state"));
     let pid = get_json(&world.agent.url("/containers"))[0]["status"]["executor_pid"].clone();
     assert_eq!(
@@ -377,7 +419,7 @@ async fn sigterm_keeps_tasks_running_and_sigusr1_kills_them() {
     assert!(Path::new(&format!("/proc/{pid}")).exists());
     world.agent.signal(Signal::USR1);
     let unregister = |said| matches!(said, from_agent::Message::Unregister(_)).then_some(());
-    world.master.hear("Unregister", unregister).await;
+    world.master.receive("Unregister", unregister).await;
     assert!(world.agent.child.wait().unwrap().success());
     assert!(!Path::new(&format!("/proc/{pid}")).exists());
 }
@@ -388,7 +430,10 @@ async fn legacy_endpoints_report_tasks_and_files() {
     world
         .master
         .launch(command_task("t1", "echo out; sleep 1000"));
-    world.master.hear_state("t1", TaskState::TaskRunning).await;
+    world
+        .master
+        .receive_state("t1", TaskState::TaskRunning)
+        .await;
     let url = |path: &str| world.agent.url(path);
     assert_eq!(
         request("GET", &url("/health"), None, ""),
@@ -502,7 +547,10 @@ async fn operator_api_reports_state_and_files() {
 async fn the_executor_api_refuses_what_mesos_refuses() {
     let mut world = world().await;
     world.master.launch(command_task("t1", "sleep 1000"));
-    world.master.hear_state("t1", TaskState::TaskRunning).await;
+    world
+        .master
+        .receive_state("t1", TaskState::TaskRunning)
+        .await;
     let url = world.agent.url("/slave(1)/api/v1/executor");
     let json = Some("application/json");
     let post = |body: &str| request("POST", &url, json, body);
@@ -570,7 +618,7 @@ async fn an_unhealthy_task_is_killed() {
     world.master.launch(task);
     let status = world
         .master
-        .hear_state("t1", TaskState::TaskKilled)
+        .receive_state("t1", TaskState::TaskKilled)
         .await
         .status
         .unwrap();
@@ -592,7 +640,10 @@ async fn a_check_reports_its_results() {
     });
     world.master.launch(task);
     for expected in [None, Some(3), Some(9)] {
-        let update = world.master.hear_state("t1", TaskState::TaskRunning).await;
+        let update = world
+            .master
+            .receive_state("t1", TaskState::TaskRunning)
+            .await;
         let check = update
             .status
             .unwrap()
@@ -651,7 +702,10 @@ fn output_of(session: reqwest::Response, kind: &str) -> String {
 async fn world_with_container() -> (World, String) {
     let mut world = world().await;
     world.master.launch(command_task("t1", "sleep 1000"));
-    world.master.hear_state("t1", TaskState::TaskRunning).await;
+    world
+        .master
+        .receive_state("t1", TaskState::TaskRunning)
+        .await;
     let container = get_json(&world.agent.url("/containers"))[0]["container_id"].clone();
     (world, container.as_str().unwrap().to_string())
 }
@@ -747,7 +801,7 @@ async fn a_session_ends_with_its_client() {
     let pid = fs::read_to_string(&file).unwrap();
     assert!(Path::new("/proc").join(pid.trim()).exists());
     drop(session);
-    until("the session is over", || is_over(pid.trim()));
+    until("the session is over", || has_exited(pid.trim()));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -758,9 +812,9 @@ async fn sessions_do_not_survive_the_agent() {
     let pid = text_of(&sandbox(world.work.path(), "t1").join("pid"));
     world.agent.signal(Signal::KILL);
     world.agent.child.wait().unwrap();
-    assert!(!is_over(&pid), "nobody could end it");
+    assert!(!has_exited(&pid), "nobody could end it");
     let port = world.agent.port;
     world.agent = AgentProcess::start_on(world.master.address, world.work.path(), port);
-    assert_eq!(world.master.hear_attach().await.tasks.len(), 1);
-    until("the session is over", || is_over(&pid));
+    assert_eq!(world.master.receive_attach().await.tasks.len(), 1);
+    until("the session is over", || has_exited(&pid));
 }

@@ -131,7 +131,7 @@ fn pid_in(path: &Path) -> Pid {
 }
 
 /// Whether the process is gone or a zombie.
-fn is_over(pid: Pid) -> bool {
+fn has_exited(pid: Pid) -> bool {
     let stat = fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_pid()));
     match stat {
         Err(_) => true,
@@ -178,7 +178,7 @@ fn the_command_has_a_process_group_of_its_own() {
     assert_ne!(rustix::process::getpgid(None).unwrap(), group);
     kill_process_group(group, Signal::KILL).unwrap();
     assert_eq!(running.status(), Signal::KILL.as_raw());
-    until("the child is gone", || is_over(child));
+    until("the child is gone", || has_exited(child));
 }
 
 #[test]
@@ -189,7 +189,7 @@ fn leftover_processes_are_killed() {
     let mut running = run(script);
     assert_eq!(running.status(), 3 << 8);
     let stray = pid_in(&running.path("stray"));
-    until("the stray process is gone", || is_over(stray));
+    until("the stray process is gone", || has_exited(stray));
 }
 
 #[test]
@@ -201,7 +201,7 @@ fn other_processes_may_clean_up_during_the_grace_period() {
     fs::write(running.path("grace"), "when the command ends").unwrap();
     fs::write(running.path("go"), "").unwrap();
     assert_eq!(running.status(), 0);
-    assert!(is_over(stray));
+    assert!(has_exited(stray));
     assert_eq!(running.text("bye"), "bye\n");
     assert!(!running.path("processes").exists());
 }
@@ -285,7 +285,7 @@ fn the_status_survives_the_death_of_the_agent() {
         fs::read_to_string(status).unwrap().trim(),
         (5 << 8).to_string()
     );
-    until("the launcher is gone", || is_over(launcher));
+    until("the launcher is gone", || has_exited(launcher));
 }
 
 #[test]

@@ -174,7 +174,7 @@ impl Simulated {
         match message {
             Message::Input(input) => {
                 if let Input::Master { link, message } = input.as_ref() {
-                    self.hear(*link, message);
+                    self.receive(*link, message);
                 }
                 self.step(*input);
             }
@@ -196,7 +196,7 @@ impl Simulated {
     }
 
     /// Reports a master's message to the stopwatch.
-    fn hear(&mut self, link: LinkId, message: &FromMaster) {
+    fn handle_message(&mut self, link: LinkId, message: &FromMaster) {
         if self.sessions.insert(link) {
             self.world.watch.session_up();
         }

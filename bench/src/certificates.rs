@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail};
 use caprock_identity::client::{Proof, role_to_proto};
-use caprock_identity::directory::folder_in;
+use caprock_identity::directory::directory_in;
 use caprock_identity::{
     AnyToken, Applicant, CertificateDir, JoinToken, LocalCertificate, Masters, NewCluster, Request,
 };
@@ -70,7 +70,7 @@ impl Certificates {
             ..CreateTokenRequest::default()
         };
         let token = retry(async || {
-            let own = folder_in(&self.dir.join("master-1")).load()?;
+            let own = directory_in(&self.dir.join("master-1")).load()?;
             let masters = Masters {
                 addresses: self.masters.clone(),
                 tls: tls_of(&own.context("the first master has no certificate yet")?)?,

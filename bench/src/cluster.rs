@@ -34,7 +34,7 @@ pub struct Cluster {
     /// Set if the cluster requires TLS.
     certificates: Option<Certificates>,
     admin: Admin,
-    patience: Duration,
+    timeout: Duration,
 }
 
 impl Cluster {
@@ -55,7 +55,7 @@ impl Cluster {
             proxies: None,
             certificates: requires_tls.then(|| Certificates::new(dir, addresses.clone())),
             admin: Admin::new(targets),
-            patience: options.patience,
+            timeout: options.timeout,
         };
         if let Some(net) = cluster.net.clone() {
             let proxies = &cluster.proxies.insert(Threads::start()?).handle;
@@ -93,7 +93,7 @@ impl Cluster {
             if let (Some(net), Some(pid)) = (&cluster.net, gateway.pid()) {
                 net.know(pid, &name);
             }
-            wait_until_listening(&address(*port), options.patience).await?;
+            wait_until_listening(&address(*port), options.timeout).await?;
             cluster.gateways.push(gateway);
         }
         Ok(cluster)
@@ -125,12 +125,12 @@ impl Cluster {
             arguments.extend(token_flag.clone());
             arguments.extend(options.master_flags.iter().cloned());
             self.masters.push(start(options, dir, &name, arguments)?);
-            self.tell_net(place);
+            self.update_network(place);
         }
         Ok(())
     }
 
-    fn tell_net(&self, place: usize) {
+    fn update_network(&self, place: usize) {
         if let (Some(net), Some(pid)) = (&self.net, self.masters[place].pid()) {
             net.know(pid, &name(place));
         }
@@ -149,7 +149,7 @@ impl Cluster {
                 }
             }
             anyhow::ensure!(
-                began.elapsed() < self.patience,
+                began.elapsed() < self.timeout,
                 "timed out waiting for a leader"
             );
             tokio::time::sleep(POLL).await;
@@ -180,7 +180,7 @@ impl Cluster {
                 }
             }
             anyhow::ensure!(
-                began.elapsed() < self.patience,
+                began.elapsed() < self.timeout,
                 "timed out waiting for all members to join the quorum"
             );
             tokio::time::sleep(POLL).await;
@@ -214,7 +214,7 @@ impl Cluster {
     /// Returns the leader's current election timeout.
     pub async fn election_timeout(&mut self) -> Result<Duration> {
         self.check_runs()?;
-        let operator = Operator::new(self.addresses.join(",").parse()?, self.patience);
+        let operator = Operator::new(self.addresses.join(",").parse()?, self.timeout);
         let call = Call {
             r#type: Some(call::Type::GetMetrics as i32),
             get_metrics: Some(call::GetMetrics::default()),
@@ -283,13 +283,13 @@ impl Cluster {
                 while self.masters[place].pid().is_some() {
                     self.masters[place].take_end()?;
                     anyhow::ensure!(
-                        began.elapsed() < self.patience,
+                        began.elapsed() < self.timeout,
                         "timed out waiting for a master to stop"
                     );
                     tokio::time::sleep(POLL).await;
                 }
                 self.masters[place].start_again()?;
-                self.tell_net(place);
+                self.update_network(place);
                 Ok(())
             }
             Fault::Pause => self.masters[place].signal(Signal::CONT),
@@ -324,7 +324,7 @@ impl Cluster {
             }),
             ..Call::default()
         };
-        let operator = Operator::new(masters, self.patience);
+        let operator = Operator::new(masters, self.timeout);
         operator.call(call).await.context("cannot set the quota")?;
         Ok(())
     }
@@ -365,10 +365,10 @@ fn loopback(port: u16) -> SocketAddr {
     (Ipv4Addr::LOCALHOST, port).into()
 }
 
-async fn wait_until_listening(address: &str, patience: Duration) -> Result<()> {
+async fn wait_until_listening(address: &str, timeout: Duration) -> Result<()> {
     let began = Instant::now();
     while let Err(error) = tokio::net::TcpStream::connect(address).await {
-        if began.elapsed() > patience {
+        if began.elapsed() > timeout {
             return Err(error).with_context(|| format!("{address} is not listening"));
         }
         tokio::time::sleep(POLL).await;

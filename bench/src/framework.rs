@@ -27,7 +27,7 @@ use calls::{Caller, Outcome};
 const OFFERS_HELD: usize = 100;
 /// The filter duration for unwanted offers.
 const REFUSAL: Duration = Duration::from_secs(10);
-const REFUSAL_AT_REST: Duration = Duration::from_secs(3_600);
+const IDLE_REFUSAL: Duration = Duration::from_secs(3_600);
 /// Steady tasks per ACCEPT, so that they spread over the agents.
 const BATCH_MAX: usize = 10;
 const TICK: Duration = Duration::from_millis(100);
@@ -66,7 +66,7 @@ pub struct Plan {
     pub launches_per_second: f64,
     pub load_task: Duration,
     pub rests: bool,
-    pub patience: Duration,
+    pub timeout: Duration,
 }
 
 /// A handle to a framework that runs.
@@ -287,7 +287,7 @@ impl Framework {
             let rests = self.plan.rests;
             self.has_refused |= rests;
             self.caller
-                .decline(unwanted, if rests { REFUSAL_AT_REST } else { REFUSAL });
+                .decline(unwanted, if rests { IDLE_REFUSAL } else { REFUSAL });
         }
     }
 

@@ -43,7 +43,7 @@ pub struct Options {
     pub settle: Duration,
     /// The timeout after which a round is counted as incomplete.
     #[serde(rename = "patience_ms", serialize_with = "as_ms")]
-    pub patience: Duration,
+    pub timeout: Duration,
     /// The TLS mode between masters, gateways and agents.
     #[serde(serialize_with = "as_text")]
     pub tls: Mode,
@@ -83,7 +83,7 @@ impl Options {
             load_task: Duration::from_secs(3),
             away: Duration::from_secs(3),
             settle: Duration::from_secs(1),
-            patience: Duration::from_secs(60),
+            timeout: Duration::from_secs(60),
             tls: Mode::Allow,
             master_flags: Vec::new(),
             dir: None,

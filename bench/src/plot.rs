@@ -183,17 +183,17 @@ fn series(out: &mut String, report: &Report, scale: &Scale, top: f64) {
 }
 
 fn marks_of_faults(out: &mut String, report: &Report, x: impl Fn(usize) -> f64, bottom: f64) {
-    let (mut told, every) = (Vec::new(), report.rounds.len().div_ceil(50));
+    let (mut reported, every) = (Vec::new(), report.rounds.len().div_ceil(50));
     for (index, round) in report.rounds.iter().enumerate() {
         let letter = letter(round.fault);
-        if !told.contains(&round.fault) {
-            told.push(round.fault);
+        if !reported.contains(&round.fault) {
+            reported.push(round.fault);
         }
         if index % every == 0 {
             text(out, x(index), bottom + 18.0, "middle", letter);
         }
     }
-    let words: Vec<String> = told
+    let words: Vec<String> = reported
         .into_iter()
         .map(|fault| format!("{}: {}", letter(fault), fault.name()))
         .collect();

@@ -29,7 +29,7 @@ const CPUS_PER_AGENT: f64 = 8.0;
 /// The file descriptors that this process needs apart from the agents' sessions.
 const FILES_SPARE: u64 = 500;
 /// The number of declined offers that still counts as idle, because occasional launches move a few.
-const DECLINED_AT_REST: u64 = 200;
+const IDLE_DECLINES: u64 = 200;
 /// The period in which declined offers are counted.
 const QUIET: Duration = Duration::from_secs(5);
 /// The interval between progress messages during a slow start.
@@ -142,8 +142,8 @@ impl Bench {
         bench.wait_until_answered().await?;
         let mut span = start::SPAN;
         if bench.options.rests {
-            bench.wait_until_at_rest().await?;
-            span = start::SPAN_AT_REST;
+            bench.wait_until_idle().await?;
+            span = start::IDLE_SPAN;
         }
         let leader = bench.cluster.leader().await?;
         bench
@@ -165,7 +165,7 @@ impl Bench {
 
     /// Polls a condition until the run's timeout, which restarts whenever there is progress.
     async fn wait(&self, what: &str, goal: usize, have: impl Fn() -> usize) -> Result<()> {
-        let (mut moved, mut told) = (Instant::now(), Instant::now());
+        let (mut moved, mut reported) = (Instant::now(), Instant::now());
         let mut last = 0;
         loop {
             let now = have();
@@ -175,11 +175,11 @@ impl Bench {
             if now != last {
                 (last, moved) = (now, Instant::now());
             }
-            if told.elapsed() >= PROGRESS_INTERVAL {
+            if reported.elapsed() >= PROGRESS_INTERVAL {
                 self.say(&format!("{now} of {goal} {what}"));
-                told = Instant::now();
+                reported = Instant::now();
             }
-            let stuck = moved.elapsed() >= self.options.patience;
+            let stuck = moved.elapsed() >= self.options.timeout;
             anyhow::ensure!(!stuck, "only {now} of {goal} {what}");
             tokio::time::sleep(POLL).await;
         }
@@ -224,7 +224,7 @@ impl Bench {
                 launches_per_second: self.options.launches_per_second / count as f64,
                 load_task: self.options.load_task,
                 rests: self.options.rests,
-                patience: self.options.patience,
+                timeout: self.options.timeout,
             };
             let world = Arc::clone(&self.world);
             let handle = framework::start(&gateway, plan, world).await;
@@ -251,16 +251,16 @@ impl Bench {
     }
 
     /// Waits until the frameworks have declined all unneeded offers with long filters.
-    async fn wait_until_at_rest(&self) -> Result<()> {
+    async fn wait_until_idle(&self) -> Result<()> {
         let declined = || self.world.counts.declined.load(Ordering::Relaxed);
         let began = Instant::now();
         // Each framework declines each agent, and a quota limit lets it do so only in batches.
-        let timeout = self.options.patience * (2 + self.options.agents / 10_000) as u32;
+        let timeout = self.options.timeout * (2 + self.options.agents / 10_000) as u32;
         loop {
             self.say("waiting for offers to settle");
             let before = declined();
             tokio::time::sleep(QUIET).await;
-            if declined() - before <= DECLINED_AT_REST {
+            if declined() - before <= IDLE_DECLINES {
                 return Ok(());
             }
             anyhow::ensure!(
@@ -334,7 +334,7 @@ impl Bench {
         let began = Instant::now();
         loop {
             let missing = missing(&self.world.watch.marks())?;
-            if began.elapsed() >= self.options.patience {
+            if began.elapsed() >= self.options.timeout {
                 return Some(missing);
             }
             tokio::time::sleep(POLL).await;
@@ -375,7 +375,7 @@ impl Bench {
             if audit.short_open + audit.not_started == 0 {
                 break;
             }
-            if began.elapsed() > self.options.patience {
+            if began.elapsed() > self.options.timeout {
                 let text = format!(
                     "{} short tasks have not finished, {} tasks have not started",
                     audit.short_open, audit.not_started

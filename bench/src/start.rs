@@ -7,7 +7,7 @@ use caprock_local_cluster::Process;
 use serde::Serialize;
 
 /// How long `caprock bench scale` samples the masters. It includes one round of agent pings.
-pub(crate) const SPAN_AT_REST: Duration = Duration::from_secs(15);
+pub(crate) const IDLE_SPAN: Duration = Duration::from_secs(15);
 /// How long they are sampled otherwise.
 pub(crate) const SPAN: Duration = Duration::from_secs(3);
 

@@ -33,7 +33,7 @@ pub fn principal() -> Option<&'static str> {
 }
 
 /// The directory in which `caprock login` stores the certificate of this user.
-pub fn folder() -> anyhow::Result<CertificateDir> {
+pub fn directory() -> anyhow::Result<CertificateDir> {
     let named = Connection::current().login.identity.clone();
     let path = named.or_else(|| Some(contexts::directory()?.join("identity")));
     let path = path.context("cannot store a certificate: set HOME, or pass --identity DIR")?;
@@ -49,11 +49,11 @@ fn is_anonymous() -> bool {
 /// The certificate that `caprock login` stored, unless it has expired.
 fn of_login() -> anyhow::Result<Option<LocalCertificate>> {
     // `HOME` may be that of another user.
-    let folder = folder().ok().filter(|it| it.path().exists());
-    let Some(folder) = folder.filter(|_| !is_anonymous()) else {
+    let directory = directory().ok().filter(|it| it.path().exists());
+    let Some(directory) = directory.filter(|_| !is_anonymous()) else {
         return Ok(None);
     };
-    let own = folder.load()?;
+    let own = directory.load()?;
     let valid = own
         .as_ref()
         .is_some_and(|own| own.is_valid(SystemTime::now()));
@@ -71,7 +71,7 @@ fn own() -> anyhow::Result<Option<LocalCertificate>> {
     if is_anonymous() || Connection::current().context.is_some() {
         return Ok(None);
     }
-    let master = caprock_master::pki::folder_in(MASTER.as_ref());
+    let master = caprock_master::pki::directory_in(MASTER.as_ref());
     match master.load() {
         Ok(own) => Ok(own.filter(|own| own.is_valid(SystemTime::now()))),
         // The certificate belongs to another user.
@@ -129,9 +129,9 @@ pub fn share() -> anyhow::Result<()> {
         PRINCIPAL.get_or_init(|| principal);
     }
     if let Some(own) = own.filter(|_| Connection::current().login.principal.is_none()) {
-        let (folder, tls) = (folder()?, tls.clone());
+        let (directory, tls) = (directory()?, tls.clone());
         let reloader = std::thread::Builder::new().name("login".to_owned());
-        reloader.spawn(move || reload(&folder, &tls, own))?;
+        reloader.spawn(move || reload(&directory, &tls, own))?;
     }
     let shared = caprock_client::tls::share(tls);
     shared.map_err(|_| anyhow::anyhow!("the clients have certificates already"))
@@ -139,11 +139,11 @@ pub fn share() -> anyhow::Result<()> {
 
 /// Follows new logins of the same user. Masters close a connection when its certificate expires or
 /// its CA is retired, and a command such as `caprock run` has to reconnect then.
-fn reload(folder: &CertificateDir, tls: &Tls, mut current: LocalCertificate) {
+fn reload(directory: &CertificateDir, tls: &Tls, mut current: LocalCertificate) {
     loop {
         std::thread::sleep(RELOAD_INTERVAL);
         // The current certificate stays in use while the stored one is missing or unreadable.
-        let Ok(Some(stored)) = folder.load() else {
+        let Ok(Some(stored)) = directory.load() else {
             continue;
         };
         let is_new = stored.serial != current.serial || stored.authorities != current.authorities;

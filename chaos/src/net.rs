@@ -49,10 +49,10 @@ impl Net {
     /// Changes the rules of connections that `from` opens to the master `to`.
     pub fn change(&self, from: &str, to: &str, change: impl FnOnce(&mut Rules)) {
         self.links.change(from, to, change);
-        self.tell_kernel(from, to);
+        self.update_kernel(from, to);
     }
 
-    fn tell_kernel(&self, from: &str, to: &str) {
+    fn update_kernel(&self, from: &str, to: &str) {
         if let Some(kernel) = &self.kernel {
             let (rules, reverse) = (self.links.rules(from, to), self.links.rules(to, from));
             kernel.change(from, to, &rules, &reverse);
@@ -63,7 +63,7 @@ impl Net {
     pub fn heal(&self) {
         self.links.heal();
         for (from, to) in self.links.pairs() {
-            self.tell_kernel(&from, &to);
+            self.update_kernel(&from, &to);
         }
     }
 }

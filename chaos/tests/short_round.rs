@@ -50,13 +50,13 @@ fn short_round_of_faults_violates_no_property() -> Result<()> {
     let dir = temporary.path().join("round");
     let mut child = round(&dir)?;
     let started = Instant::now();
-    let mut told = false;
+    let mut reported = false;
     let status = loop {
         if let Some(status) = child.try_wait()? {
             break status;
         }
-        if started.elapsed() > TIMEOUT && !told {
-            told = true;
+        if started.elapsed() > TIMEOUT && !reported {
+            reported = true;
             give_up(&child);
         }
         std::thread::sleep(POLL);

@@ -35,16 +35,16 @@ fn headers_for(media: &'static str) -> HeaderMap {
 pub struct Operator {
     http: Http,
     masters: Masters,
-    patience: Duration,
+    timeout: Duration,
 }
 
 impl Operator {
-    /// Creates a client that waits up to `patience` for a leader.
-    pub fn new(masters: Masters, patience: Duration) -> Self {
+    /// Creates a client that waits up to `timeout` for a leader.
+    pub fn new(masters: Masters, timeout: Duration) -> Self {
         Operator {
             http: Http::default(),
             masters,
-            patience,
+            timeout,
         }
     }
 
@@ -207,7 +207,7 @@ impl Operator {
                     Err(e) => return Err(e),
                 }
             }
-            if !may_recover || started.elapsed() >= self.patience {
+            if !may_recover || started.elapsed() >= self.timeout {
                 let tried = self.masters.addresses().join(", ");
                 return Err(ClientError::Unreachable { tried, last });
             }

@@ -12,7 +12,7 @@ use caprock_http::cors::Cors;
 use caprock_http::limits::Limits;
 use caprock_http::server::{self, AnyBody, any_body};
 use caprock_http::{Reply, body, reply};
-use caprock_identity::directory::folder_in;
+use caprock_identity::directory::directory_in;
 use caprock_identity::keeper::Start;
 use caprock_identity::names::names_of;
 use caprock_identity::{Applicant, JoinFlags, Keeper, MasterList};
@@ -185,11 +185,11 @@ async fn run_until(config: GatewayConfig, shutdown: BoxFuture<'_, ()>) -> anyhow
     let relay = relay::Relay::new(link.clone());
     let gateway = Gateway::new(settings, LeaderAddress::new(leadership.clone()), link);
     // Gateways without certificates may share a directory, as they do by default.
-    let folder = config
+    let directory = config
         .data_dir
         .join(format!("drivers-{}", config.listen.port()));
     let advertised = libmesos::advertised(config.advertise.as_deref());
-    let (drivers, _sessions) = Drivers::start(gateway.clone(), folder, advertised)?;
+    let (drivers, _sessions) = Drivers::start(gateway.clone(), directory, advertised)?;
     let own = advertised.unwrap_or(listener.local_addr()?);
     let _announcement = config.zookeeper.start(own, false, leadership)?;
     tokio::spawn(access::warn_if_open(gateway.clone(), config.listen));
@@ -207,7 +207,7 @@ async fn run_until(config: GatewayConfig, shutdown: BoxFuture<'_, ()>) -> anyhow
 /// The settings with which the gateway obtains its certificate.
 fn own_identity(config: &GatewayConfig) -> anyhow::Result<Start> {
     Ok(Start {
-        folder: folder_in(&config.data_dir),
+        directory: directory_in(&config.data_dir),
         token: config.join.token()?,
         applicant: Applicant {
             role: Role::Gateway,

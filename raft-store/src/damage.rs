@@ -47,9 +47,9 @@ pub(crate) struct Synced {
 impl Synced {
     /// Reads `SYNCED` and checks the list of files. Must be called before the database is opened,
     /// since RocksDB changes its files then.
-    pub(crate) fn open(folder: &Path) -> Self {
-        let mut record = Record::open(folder);
-        if record.noted.manifest.is_damaged(folder) {
+    pub(crate) fn open(directory: &Path) -> Self {
+        let mut record = Record::open(directory);
+        if record.noted.manifest.is_damaged(directory) {
             // Record a number that the database does not have, so that `load` detects the damage
             // from now on. The in-memory copy covers this run if the file cannot be written.
             let missing = record.noted.number + 1;
@@ -163,20 +163,20 @@ struct Manifest {
 }
 
 impl Manifest {
-    fn path(folder: &Path, id: u64) -> PathBuf {
-        folder.join(format!("MANIFEST-{id:06}"))
+    fn path(directory: &Path, id: u64) -> PathBuf {
+        directory.join(format!("MANIFEST-{id:06}"))
     }
 
     /// Updates the checksum if the manifest has grown or been replaced.
-    fn update(&mut self, folder: &Path) -> io::Result<()> {
-        let same = std::fs::metadata(Self::path(folder, self.id));
+    fn update(&mut self, directory: &Path) -> io::Result<()> {
+        let same = std::fs::metadata(Self::path(directory, self.id));
         if same.is_ok_and(|file| file.len() == self.length) {
             return Ok(());
         }
-        let current = std::fs::read_to_string(folder.join("CURRENT"))?;
+        let current = std::fs::read_to_string(directory.join("CURRENT"))?;
         let id = current.trim_end().trim_start_matches("MANIFEST-").parse();
         let id = id.map_err(io::Error::other)?;
-        let path = Self::path(folder, id);
+        let path = Self::path(directory, id);
         let bytes = std::fs::read(&path)?;
         File::open(&path)?.sync_data()?;
         *self = Self {
@@ -189,9 +189,9 @@ impl Manifest {
 
     /// Whether the manifest no longer starts with the recorded prefix. A missing manifest has
     /// either been replaced, or is reported by RocksDB.
-    fn is_damaged(&self, folder: &Path) -> bool {
+    fn is_damaged(&self, directory: &Path) -> bool {
         let length = usize::try_from(self.length).unwrap_or(usize::MAX);
-        match std::fs::read(Self::path(folder, self.id)) {
+        match std::fs::read(Self::path(directory, self.id)) {
             Ok(bytes) => bytes
                 .get(..length)
                 .is_none_or(|bytes| digest_of(bytes) != self.digest),
@@ -203,24 +203,24 @@ impl Manifest {
 /// The `SYNCED` file and its latest contents. It is always overwritten in place.
 #[derive(Debug)]
 struct Record {
-    folder: PathBuf,
+    directory: PathBuf,
     noted: SyncedState,
     file: Option<File>,
     has_failed: bool,
 }
 
 impl Record {
-    fn open(folder: &Path) -> Self {
-        let noted = match std::fs::read(folder.join(FILE)) {
+    fn open(directory: &Path) -> Self {
+        let noted = match std::fs::read(directory.join(FILE)) {
             Ok(bytes) => SyncedState::decode(&bytes).unwrap_or_default(),
             Err(error) if error.kind() == io::ErrorKind::NotFound => SyncedState::default(),
             Err(error) => {
-                tracing::warn!(folder = %folder.display(), %error, "cannot read the SYNCED file");
+                tracing::warn!(directory = %directory.display(), %error, "cannot read the SYNCED file");
                 SyncedState::default()
             }
         };
         Self {
-            folder: folder.to_owned(),
+            directory: directory.to_owned(),
             noted,
             file: None,
             has_failed: false,
@@ -234,7 +234,7 @@ impl Record {
             Err(error) if !self.has_failed => {
                 self.has_failed = true;
                 tracing::warn!(
-                    folder = %self.folder.display(),
+                    directory = %self.directory.display(),
                     %error,
                     "cannot write the SYNCED file; damage at the end of the log may go undetected"
                 );
@@ -244,7 +244,7 @@ impl Record {
     }
 
     fn try_note(&mut self, number: u64) -> io::Result<()> {
-        self.noted.manifest.update(&self.folder)?;
+        self.noted.manifest.update(&self.directory)?;
         let manifest = self.noted.manifest;
         let file = match self.file.take() {
             Some(file) => file,
@@ -252,7 +252,7 @@ impl Record {
                 .write(true)
                 .create(true)
                 .truncate(false)
-                .open(self.folder.join(FILE))?,
+                .open(self.directory.join(FILE))?,
         };
         let bytes = SyncedState { number, manifest }.encode();
         self.file.insert(file).write_all_at(&bytes, 0)

@@ -65,7 +65,7 @@ impl Db {
         data_dir: &Path,
     ) -> Result<(Self, watch::Receiver<()>), OpenError> {
         let path = path_in(data_dir);
-        create_folder(&path).map_err(|error| unreadable(&path, &error))?;
+        create_directory(&path).map_err(|error| unreadable(&path, &error))?;
         check_contents(&path)?;
         make_private(&path);
         let mut synced = Synced::open(&path);
@@ -185,12 +185,12 @@ pub(crate) fn path_in(data_dir: &Path) -> PathBuf {
 
 /// Creates the directory and syncs the entry of every new directory in its path. Otherwise a synced
 /// file could be lost together with its directory.
-fn create_folder(path: &Path) -> io::Result<()> {
-    let is_new = |folder: &&Path| !folder.as_os_str().is_empty() && !folder.exists();
+fn create_directory(path: &Path) -> io::Result<()> {
+    let is_new = |directory: &&Path| !directory.as_os_str().is_empty() && !directory.exists();
     let new: Vec<&Path> = path.ancestors().take_while(is_new).collect();
     std::fs::create_dir_all(path)?;
-    for folder in new {
-        let above = folder
+    for directory in new {
+        let above = directory
             .parent()
             .filter(|above| !above.as_os_str().is_empty());
         File::open(above.unwrap_or(Path::new(".")))?.sync_all()?;

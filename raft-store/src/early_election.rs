@@ -138,9 +138,9 @@ async fn after_leases(node: &Node) {
             return;
         };
         let lease = Duration::from_millis(node.options.lease_ms());
-        let is_over = |status: &Status| status.leader.as_ref() != Some(&leader);
+        let has_changed = |status: &Status| status.leader.as_ref() != Some(&leader);
         let rest_of_lease = tokio::select! {
-            _ = status.wait_for(is_over) => continue,
+            _ = status.wait_for(has_changed) => continue,
             // A large process may close its connections long after it sent its last message.
             () = departure(node, &leader) => {
                 node.contact.departures.left(leader.member_id, Departure::Disconnected);
@@ -153,7 +153,7 @@ async fn after_leases(node: &Node) {
         node.channels.forget(&leader.address, Lane::Control);
         ask_for_election(node, &leader, rest_of_lease).await;
         // Wait before retrying, because the other members may still reach the leader.
-        let _elected = tokio::time::timeout(lease, status.wait_for(is_over)).await;
+        let _elected = tokio::time::timeout(lease, status.wait_for(has_changed)).await;
     }
 }
 

@@ -51,8 +51,8 @@ impl Latencies {
         took.sort_unstable_by(|a, b| b.cmp(a));
         let rank = OUTLIERS.max(took.len() / 100);
         let ended = took.get(rank).copied().unwrap_or_default();
-        let under_way = self.begun.map(|begun| now.saturating_sub(begun));
-        ended.max(under_way.unwrap_or_default())
+        let in_flight = self.begun.map(|begun| now.saturating_sub(begun));
+        ended.max(in_flight.unwrap_or_default())
     }
 
     fn expire(&mut self, now: Duration) {

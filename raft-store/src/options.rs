@@ -178,19 +178,19 @@ mod tests {
 
     #[test]
     fn each_invalid_option_is_named_in_the_error() {
-        let told = |change: &dyn Fn(&mut Options)| {
+        let reported = |change: &dyn Fn(&mut Options)| {
             let mut changed = options();
             change(&mut changed);
             changed.validate().unwrap_err().to_string()
         };
-        assert!(told(&|o| o.member_id = 0).contains("member id"));
-        assert!(told(&|o| o.data_dir = PathBuf::new()).contains("data directory"));
-        assert!(told(&|o| o.address = "here".to_owned()).contains("host:port"));
-        assert!(told(&|o| o.address = "http://a:1".to_owned()).contains("host:port"));
-        assert!(told(&|o| o.heartbeat_ms = 200).contains("timeouts"));
-        assert!(told(&|o| o.election_timeout_ms = (300, 300)).contains("timeouts"));
+        assert!(reported(&|o| o.member_id = 0).contains("member id"));
+        assert!(reported(&|o| o.data_dir = PathBuf::new()).contains("data directory"));
+        assert!(reported(&|o| o.address = "here".to_owned()).contains("host:port"));
+        assert!(reported(&|o| o.address = "http://a:1".to_owned()).contains("host:port"));
+        assert!(reported(&|o| o.heartbeat_ms = 200).contains("timeouts"));
+        assert!(reported(&|o| o.election_timeout_ms = (300, 300)).contains("timeouts"));
         let others = BTreeMap::from([(2, "127.0.0.1:5150".to_owned())]);
-        assert!(told(&|o| o.members = others.clone()).contains("not in the quorum"));
+        assert!(reported(&|o| o.members = others.clone()).contains("not in the quorum"));
     }
 
     #[test]

@@ -170,15 +170,15 @@ async fn log_why_leaderless(node: &Node, peers: &Peers) {
 /// Logs a warning if `--quorum` names other members than the cluster has, since the flag cannot
 /// change them.
 pub(crate) fn compare_quorum(node: &Node) {
-    let told = &node.options.members;
+    let reported = &node.options.members;
     let membership = node.metrics().membership_config;
     let members = membership.nodes();
     let members: BTreeMap<MemberId, String> = members
         .map(|(id, member)| (*id, member.addr.clone()))
         .collect();
-    if !told.is_empty() && !told.keys().eq(members.keys()) {
+    if !reported.is_empty() && !reported.keys().eq(members.keys()) {
         tracing::warn!(
-            told = describe_members(told),
+            reported = describe_members(reported),
             members = describe_members(&members),
             "--quorum differs from the cluster's membership and does not change it; use \
              `caprock quorum add` and `remove`, and correct the flag"
@@ -230,15 +230,15 @@ async fn moved(node: &Node, membership: &StoredMembership) -> BTreeMap<MemberId,
 /// it. In a cluster with other members, the address in the log is kept as long as it reaches this
 /// member, because only the others can verify a new address. The next leader records the new one.
 async fn own_address(node: &Node, logged: &str, is_alone: bool) -> String {
-    let told = &node.options.address;
-    if told == logged {
-        return told.clone();
+    let reported = &node.options.address;
+    if reported == logged {
+        return reported.clone();
     }
-    let may_stay = !is_alone || !reaches_self(node, told).await;
+    let may_stay = !is_alone || !reaches_self(node, reported).await;
     if may_stay && reaches_self(node, logged).await {
         return logged.to_owned();
     }
-    told.clone()
+    reported.clone()
 }
 
 /// Whether the address reaches this member itself.

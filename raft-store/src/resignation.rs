@@ -50,9 +50,9 @@ impl Resignation {
             anyhow::Ok(())
         };
         let followers = self.followers.iter();
-        let told = followers
+        let reported = followers
             .map(|(id, address)| async move { Some((*id, tell(*id, address).await.err()?)) });
-        join_all(told).await.into_iter().flatten().collect()
+        join_all(reported).await.into_iter().flatten().collect()
     }
 
     fn message(&self, to: MemberId) -> pb::TransferLeaderRequest {

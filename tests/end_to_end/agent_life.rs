@@ -58,11 +58,12 @@ async fn drain_continues_under_the_next_leader() -> Result<()> {
     let mut cluster = Cluster::start(3, 1).await?;
     let id = the_agent(&cluster).await?;
     let mut framework = Framework::subscribe(cluster.target(), "drained").await?;
-    let [ready, told, gate] = ["ready", "told", "gate"].map(|name| cluster.dir.path().join(name));
+    let [ready, reported, gate] =
+        ["ready", "told", "gate"].map(|name| cluster.dir.path().join(name));
     // The task ignores SIGTERM but records that it arrived.
     let script = format!(
         "trap 'touch {}' TERM; touch {}; while [ ! -e {} ]; do sleep 0.05; done",
-        told.display(),
+        reported.display(),
         ready.display(),
         gate.display()
     );
@@ -96,7 +97,7 @@ async fn drain_continues_under_the_next_leader() -> Result<()> {
     assert!(agent.deactivated() && !agent.active);
     assert!(agent.estimated_drain_start_time.is_some());
     // If the order was lost with the leader, the next leader resends it.
-    wait_for_file(&told).await;
+    wait_for_file(&reported).await;
     std::fs::write(&gate, "")?;
     let status = framework.wait_for("t", TaskState::TaskKilled).await?;
     assert_eq!(status.reason(), Reason::AgentDraining);

@@ -15,13 +15,13 @@ fn small_failover_bench_reports_no_losses_or_duplicates() -> Result<()> {
         .args(["--frameworks=3", "--away=1s", "-o=json", "--svg"])
         .arg(&svg)
         .output()?;
-    let told = String::from_utf8_lossy(&output.stderr);
+    let reported = String::from_utf8_lossy(&output.stderr);
     let report: Value =
-        serde_json::from_slice(&output.stdout).with_context(|| format!("no report: {told}"))?;
-    assert!(output.status.success(), "{told}");
+        serde_json::from_slice(&output.stdout).with_context(|| format!("no report: {reported}"))?;
+    assert!(output.status.success(), "{reported}");
     let counts = &report["counts"];
     for what in ["lost", "doubled", "streams_broken", "rounds_incomplete"] {
-        assert_eq!(counts[what], 0, "{what}: {told}");
+        assert_eq!(counts[what], 0, "{what}: {reported}");
     }
     assert!(counts["tasks_accepted"].as_u64() >= Some(40), "{counts}");
     let rounds = report["rounds"].as_array().context("no rounds")?;

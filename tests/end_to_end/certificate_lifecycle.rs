@@ -178,13 +178,17 @@ async fn certificates_name_their_hosts_and_satisfy_strict_clients_after_a_rotati
         address = socket.create_connection(sys.argv[1].split(':'))\n\
         context.wrap_socket(address, server_hostname='lb.example.com')\" 10.0.0.1:5050";
     site.run(handshake).await?;
-    let folder = CertificateDir::new(site.path("m1/master/tls"));
-    let before = folder.load()?.context("no certificate")?;
+    let directory = CertificateDir::new(site.path("m1/master/tls"));
+    let before = directory.load()?.context("no certificate")?;
     let old_ca = before.authorities.last().context("no CA")?;
     site.run(&format!("m1$ caprock cert rotate-ca {M1}"))
         .await?;
     eventually("a certificate from the new CA", async || {
-        ensure!(folder.load()?.is_some_and(|own| !own.is_signed_by(old_ca)));
+        ensure!(
+            directory
+                .load()?
+                .is_some_and(|own| !own.is_signed_by(old_ca))
+        );
         Ok(())
     })
     .await;

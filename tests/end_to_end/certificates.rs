@@ -112,7 +112,7 @@ fn restart(process: &mut Process, flag: &str) -> Result<()> {
 }
 
 /// Whether an empty message passes authorization and reaches its handler.
-async fn is_heard(address: &str, path: &str, material: Material) -> Result<bool> {
+async fn is_accepted(address: &str, path: &str, material: Material) -> Result<bool> {
     let tls = Tls::new(Mode::Require)?;
     tls.replace(material)?;
     let is_grpc = path.starts_with("/caprock");
@@ -192,12 +192,12 @@ async fn each_message_type_requires_a_valid_certificate_with_its_role() -> Resul
     };
     for (path, right, wrong) in KINDS {
         ensure!(
-            !is_heard(&address, path, of(wrong)?).await?,
+            !is_accepted(&address, path, of(wrong)?).await?,
             "{path} of a {wrong}"
         );
         for (_, what, material) in invalid.iter().filter(|(role, ..)| *role == right) {
             ensure!(
-                !is_heard(&address, path, material.clone()).await?,
+                !is_accepted(&address, path, material.clone()).await?,
                 "{path}: {what}"
             );
         }
@@ -205,7 +205,7 @@ async fn each_message_type_requires_a_valid_certificate_with_its_role() -> Resul
     assert_eq!(operate(&cluster, &["audit"]).await, before);
     for (path, right, _) in KINDS {
         ensure!(
-            is_heard(&address, path, of(right)?).await?,
+            is_accepted(&address, path, of(right)?).await?,
             "{path} of a {right}"
         );
     }
@@ -220,7 +220,7 @@ async fn register_agents_acl_restricts_who_may_run_an_agent() -> Result<()> {
     let cluster = Cluster::start_with(1, 0, &[acls]).await?;
     for id in ["good", "other"] {
         let material = join(&cluster, Role::Agent, id).await?.material();
-        let heard = is_heard(
+        let heard = is_accepted(
             &cluster.addresses(),
             "/caprock.session.AgentSession/Open",
             material,

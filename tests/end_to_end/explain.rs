@@ -39,13 +39,13 @@ async fn explain_and_simulate_show_why_a_framework_gets_no_offers() -> Result<()
     let set = set.map(str::to_owned);
     let done = tokio::task::spawn_blocking(move || Command::new(binary()).args(set).output());
     ensure!(done.await??.status.success(), "the quota is set");
-    let told = json(&["explain", "framework", "asked", &masters]).await?;
-    let role = &told["roles"][0];
-    ensure!(role["quota"]["limits"]["cpus"] == 0.1, "{told}");
-    ensure!(role["allocated"]["cpus"] == 0.1, "{told}");
+    let reported = json(&["explain", "framework", "asked", &masters]).await?;
+    let role = &reported["roles"][0];
+    ensure!(role["quota"]["limits"]["cpus"] == 0.1, "{reported}");
+    ensure!(role["allocated"]["cpus"] == 0.1, "{reported}");
     let got = role["would_get"].as_array().map_or(0, Vec::len);
     let reasons = role["refused"].as_array().cloned().unwrap_or_default();
-    ensure!(got > 0 || !reasons.is_empty(), "{told}");
+    ensure!(got > 0 || !reasons.is_empty(), "{reported}");
 
     let task = json(&["explain", "task", "t", &masters]).await?;
     ensure!(

@@ -208,8 +208,8 @@ async fn flood(slow: &WireScheduler, log: impl Fn() -> String) -> Result<()> {
             Ok(answer) => answer.status != 202,
             Err(_) => true,
         };
-        let told = log().contains("scheduler is not reading its events");
-        if told { Ok(()) } else { Err(refused) }
+        let reported = log().contains("scheduler is not reading its events");
+        if reported { Ok(()) } else { Err(refused) }
     })
     .await;
     Ok(())

@@ -125,9 +125,9 @@ impl Drop for Cluster {
     fn drop(&mut self) {
         let agents = self.running.iter_mut();
         for agent in agents.filter(|process| process.name.starts_with('a')) {
-            let told = agent.signal(Signal::USR1).is_ok();
+            let reported = agent.signal(Signal::USR1).is_ok();
             let deadline = Instant::now() + RETIREMENT;
-            while told && matches!(agent.take_end(), Ok(None)) && Instant::now() < deadline {
+            while reported && matches!(agent.take_end(), Ok(None)) && Instant::now() < deadline {
                 std::thread::sleep(Duration::from_millis(5));
             }
         }

@@ -76,8 +76,8 @@ async fn steps_down(cluster: &Cluster, leader: usize, complaint: &str) {
     eventually("another leader", async || {
         let now = cluster.leader().await;
         let log = cluster.masters[leader].log();
-        let told = log.contains(complaint) && log.contains("transferring leadership");
-        if told && now != leader {
+        let reported = log.contains(complaint) && log.contains("transferring leadership");
+        if reported && now != leader {
             return Ok(());
         }
         Err(format!("the master at {now} leads"))
@@ -122,9 +122,9 @@ struct Stutter {
 impl Stutter {
     fn of(pid: u32) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
-        let told = stop.clone();
+        let reported = stop.clone();
         let thread = std::thread::spawn(move || {
-            while !told.load(Ordering::Relaxed) {
+            while !reported.load(Ordering::Relaxed) {
                 for (signal, then_ms) in [(Signal::STOP, 1_000), (Signal::CONT, 500)] {
                     if signal_process(pid, signal).is_err() {
                         return;

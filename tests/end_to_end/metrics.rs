@@ -133,8 +133,8 @@ async fn prometheus_distinguishes_roles_with_similar_names() -> Result<()> {
         let own = name.strip_prefix("caprock/").unwrap_or(name);
         let own = own.replace(|c: char| !c.is_ascii_alphanumeric(), "_");
         let (gauge, counter) = (format!("caprock_{own}"), format!("caprock_{own}_total"));
-        let told = series.contains_key(gauge.as_str()) || series.contains_key(counter.as_str());
-        !of_role && !told
+        let reported = series.contains_key(gauge.as_str()) || series.contains_key(counter.as_str());
+        !of_role && !reported
     });
     assert_eq!(twice.collect::<Vec<_>>(), Vec::<&String>::new());
 

@@ -323,7 +323,7 @@ async fn mesos_cluster_switches_to_caprock_masters_and_back() -> Result<()> {
     cluster
         .masters
         .iter()
-        .for_each(|master| master.tell_to_stop());
+        .for_each(|master| master.request_stop());
     for master in &mut cluster.masters {
         master.ended().await;
     }

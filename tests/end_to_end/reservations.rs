@@ -116,11 +116,11 @@ async fn volume_data_survives_all_failures_and_is_deleted_on_destroy() -> Result
 
 /// Destroys the volume and releases the reservation through operator calls.
 async fn everything_is_undone(cluster: &Cluster, of: Resource) -> Result<()> {
-    let folder: PathBuf = cluster
+    let directory: PathBuf = cluster
         .dir
         .path()
         .join("agent-1/volumes/roles/test/v1/file");
-    assert!(folder.exists(), "{}", folder.display());
+    assert!(directory.exists(), "{}", directory.display());
     let agent = agent_of(cluster).await?;
     let agent_id = agent.agent_info.id.context("no id")?;
     let operator = cluster.operator();
@@ -137,7 +137,7 @@ async fn everything_is_undone(cluster: &Cluster, of: Resource) -> Result<()> {
     let total = total_of(cluster).await?;
     assert!(total.reserved().is_empty(), "{total}");
     eventually("the end of the volume", async || {
-        match folder.parent().is_some_and(|parent| parent.exists()) {
+        match directory.parent().is_some_and(|parent| parent.exists()) {
             true => Err("it is there"),
             false => Ok(()),
         }

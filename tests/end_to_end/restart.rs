@@ -54,8 +54,8 @@ async fn framework_without_failover_timeout_survives_a_restart_of_the_only_maste
     cluster.masters[0].start_again()?;
     framework.launch("next", "true").await?;
     framework.wait_for("next", TaskState::TaskFinished).await?;
-    let told = framework.statuses["long"].last().map(TaskStatus::state);
-    assert_eq!(told, Some(TaskState::TaskRunning));
+    let reported = framework.statuses["long"].last().map(TaskStatus::state);
+    assert_eq!(reported, Some(TaskState::TaskRunning));
     Ok(())
 }
 

@@ -161,10 +161,10 @@ async fn the_files_of_a_volume_are_read_through_the_sandbox() -> Result<()> {
         Ok(())
     })
     .await;
-    let folder = get("browse", "data").await?.text();
+    let directory = get("browse", "data").await?.text();
     assert!(
-        folder.contains("data/file") && folder.contains("data/x"),
-        "{folder}"
+        directory.contains("data/file") && directory.contains("data/x"),
+        "{directory}"
     );
     assert_eq!(
         get("read", "data/x").await?.text(),
@@ -195,10 +195,10 @@ async fn read_only_volume_cannot_be_written() -> Result<()> {
     let mut framework = Framework::subscribe(cluster.target(), "reading").await?;
     let of = volume(64, "v1");
     written(&mut framework, &of).await?;
-    let folder = cluster.dir.path().join("agent-1/volumes/roles/test/v1");
+    let directory = cluster.dir.path().join("agent-1/volumes/roles/test/v1");
     let try_to_write = format!(
         "test \"$(cat data/file)\" = kept && ! touch data/new && ! touch {}/new",
-        folder.display()
+        directory.display()
     );
     run(
         &mut framework,
@@ -209,6 +209,6 @@ async fn read_only_volume_cannot_be_written() -> Result<()> {
     .await?;
     // Only that task's mount was read-only, so the next task can write.
     run(&mut framework, "writer-again", "touch data/new", &of).await?;
-    let name = folder.join("new");
+    let name = directory.join("new");
     name.exists().then_some(()).context("it is written")
 }

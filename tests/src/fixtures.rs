@@ -214,9 +214,9 @@ mod tests {
         let more = json!({"tasks": [{"id": "a", "cpus": 1.0, "new": 1}], "leader": "x", "at": 2});
         assert!(missing(&old, &more).is_empty());
         let other = json!({"tasks": [{"id": "b", "cpus": 1.0}]});
-        let told = missing(&old, &other);
-        assert_eq!(told.len(), 2, "{told:?}");
-        assert!(told.contains(&r#"/tasks/0/id: "a" is "b" now"#.to_owned()));
+        let reported = missing(&old, &other);
+        assert_eq!(reported.len(), 2, "{reported:?}");
+        assert!(reported.contains(&r#"/tasks/0/id: "a" is "b" now"#.to_owned()));
         assert_eq!(missing(&old, &json!({"tasks": [], "leader": "x"})).len(), 1);
     }
 }

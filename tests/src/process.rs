@@ -104,13 +104,13 @@ impl Process {
     }
 
     /// Sends SIGTERM.
-    pub fn tell_to_stop(&self) {
+    pub fn request_stop(&self) {
         self.signal(Signal::TERM);
     }
 
     /// Sends SIGTERM, and returns the exit status.
     pub async fn stop(&mut self) -> ExitStatus {
-        self.tell_to_stop();
+        self.request_stop();
         self.ended().await
     }
 

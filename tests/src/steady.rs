@@ -61,10 +61,10 @@ impl Steady {
             states: BTreeMap::new(),
             offers: BTreeSet::new(),
         };
-        let told = Arc::clone(&progress);
+        let reported = Arc::clone(&progress);
         let running = tokio::spawn(async move {
             launcher.run().await.inspect_err(|error| {
-                told.failure.get_or_init(|| format!("{error:#}"));
+                reported.failure.get_or_init(|| format!("{error:#}"));
             })
         });
         Ok(Self { progress, running })

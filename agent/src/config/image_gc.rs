@@ -118,11 +118,11 @@ mod tests {
 
     #[test]
     fn invalid_fields_are_named_in_the_error() {
-        let told = |text: &str| text.parse::<ImageGc>().unwrap_err().to_string();
-        assert!(told(r#"{"headroom": 0.2}"#).contains("`headroom`"));
-        assert!(told(r#"{"image_disk_headroom": 20}"#).contains("between 0 and 1"));
+        let reported = |text: &str| text.parse::<ImageGc>().unwrap_err().to_string();
+        assert!(reported(r#"{"headroom": 0.2}"#).contains("`headroom`"));
+        assert!(reported(r#"{"image_disk_headroom": 20}"#).contains("between 0 and 1"));
         let appc = r#"{"excluded_images": [{"type": "APPC", "appc": {"name": "a"}}]}"#;
-        assert!(told(appc).contains("'docker'"));
-        assert!(told("/no/such/file").contains("/no/such/file"));
+        assert!(reported(appc).contains("'docker'"));
+        assert!(reported("/no/such/file").contains("/no/such/file"));
     }
 }

@@ -128,9 +128,9 @@ impl SandboxFile {
     fn with_real_names(&self, inner: &Path) -> io::Result<PathBuf> {
         let mut real = PathBuf::new();
         for part in inner {
-            let told = part.to_str().filter(|name| name.contains('\u{fffd}'));
-            let name = match told {
-                Some(told) => self.name_told_as(&real, told)?,
+            let reported = part.to_str().filter(|name| name.contains('\u{fffd}'));
+            let name = match reported {
+                Some(reported) => self.name_reported_as(&real, reported)?,
                 None => None,
             };
             real.push(name.as_deref().unwrap_or(part));
@@ -138,14 +138,14 @@ impl SandboxFile {
         Ok(real)
     }
 
-    fn name_told_as(&self, dir: &Path, told: &str) -> io::Result<Option<OsString>> {
+    fn name_reported_as(&self, dir: &Path, reported: &str) -> io::Result<Option<OsString>> {
         let dir = self.reach(
             &Path::new(".").join(dir),
             OFlags::RDONLY | OFlags::DIRECTORY,
         )?;
         for entry in Dir::read_from(dir)? {
             let entry = entry?;
-            if entry.file_name().to_string_lossy() == told {
+            if entry.file_name().to_string_lossy() == reported {
                 let name = entry.file_name().to_bytes().to_vec();
                 return Ok(Some(OsString::from_vec(name)));
             }

@@ -30,7 +30,10 @@ async fn cached_uri_is_downloaded_once_and_each_task_has_its_own_copy() {
             world.master.launch(task);
         }
         for id in ids {
-            world.master.hear_state(id, TaskState::TaskFinished).await;
+            world
+                .master
+                .receive_state(id, TaskState::TaskFinished)
+                .await;
             let output = fs::read_to_string(sandbox(world.work.path(), id).join("stdout"));
             assert_eq!(output.unwrap(), "contents");
         }

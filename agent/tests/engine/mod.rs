@@ -113,7 +113,10 @@ async fn docker_engine_runs_containers_to_completion() {
 
     let script = "echo $MORE; ls /etc/debian_version; echo text > $MESOS_SANDBOX/file; exit 7";
     world.master.launch(task("ends", &image, script));
-    let update = world.master.hear_state("ends", TaskState::TaskFailed).await;
+    let update = world
+        .master
+        .receive_state("ends", TaskState::TaskFailed)
+        .await;
     let status = update.status.unwrap();
     let directory = sandbox(world.work.path(), "ends");
     let output = |name: &str| fs::read_to_string(directory.join(name)).unwrap();
@@ -131,7 +134,7 @@ async fn docker_engine_runs_containers_to_completion() {
     world.master.launch(task("deaf", &image, deaf));
     world
         .master
-        .hear_state("deaf", TaskState::TaskRunning)
+        .receive_state("deaf", TaskState::TaskRunning)
         .await;
     assert_eq!(engine.containers().lines().count(), 1);
     world.master.order(order::Order::Kill(Kill {
@@ -139,7 +142,10 @@ async fn docker_engine_runs_containers_to_completion() {
         task_id: "deaf".into(),
         kill_policy: None,
     }));
-    world.master.hear_state("deaf", TaskState::TaskKilled).await;
+    world
+        .master
+        .receive_state("deaf", TaskState::TaskKilled)
+        .await;
     assert_eq!(engine.containers(), "");
 }
 
@@ -154,7 +160,7 @@ async fn an_engine_that_cannot_start_a_container_fails_the_task() {
     world.master.launch(task("missing", &missing, "true"));
     let update = world
         .master
-        .hear_state("missing", TaskState::TaskFailed)
+        .receive_state("missing", TaskState::TaskFailed)
         .await;
     let status = update.status.unwrap();
     assert_eq!(status.reason(), Reason::ContainerLaunchFailed);

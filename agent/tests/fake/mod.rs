@@ -123,7 +123,7 @@ impl FakeMaster {
     }
 
     /// Waits for the next matching message.
-    pub async fn hear<T>(
+    pub async fn receive<T>(
         &mut self,
         what: &str,
         fits: impl Fn(from_agent::Message) -> Option<T>,
@@ -141,8 +141,8 @@ impl FakeMaster {
             .unwrap_or_else(|_| panic!("the agent does not say: {what}"))
     }
 
-    pub async fn hear_attach(&mut self) -> Attach {
-        self.hear("Attach", |said| match said {
+    pub async fn receive_attach(&mut self) -> Attach {
+        self.receive("Attach", |said| match said {
             from_agent::Message::Attach(attach) => Some(attach),
             _ => None,
         })
@@ -150,7 +150,7 @@ impl FakeMaster {
     }
 
     /// Acknowledges all updates until this task has reached this state.
-    pub async fn hear_state(&mut self, task: &str, state: TaskState) -> StatusUpdate {
+    pub async fn receive_state(&mut self, task: &str, state: TaskState) -> StatusUpdate {
         let mut next = 0;
         loop {
             while let Some(update) = self.updates.get(next) {
@@ -164,7 +164,9 @@ impl FakeMaster {
                 from_agent::Message::Update(update) => Some(update),
                 _ => None,
             };
-            let update = self.hear(&format!("{task} is {state:?}"), is_update).await;
+            let update = self
+                .receive(&format!("{task} is {state:?}"), is_update)
+                .await;
             if let Some(status) = &update.status
                 && let Some(uuid) = status.uuid.clone()
             {

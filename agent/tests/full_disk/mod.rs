@@ -80,10 +80,10 @@ async fn agent_keeps_running_when_tasks_fill_its_disk() {
     let mut master = FakeMaster::start().await;
     let port = caprock_local_cluster::free_ports(1).unwrap()[0];
     let mut agent = disk.start_agent(&master, port);
-    master.hear_attach().await;
+    master.receive_attach().await;
 
     master.launch(command_task("t1", "dd if=/dev/zero of=big bs=64k; exit 7"));
-    let update = master.hear_state("t1", TaskState::TaskFailed).await;
+    let update = master.receive_state("t1", TaskState::TaskFailed).await;
     assert_eq!(
         update.status.unwrap().message(),
         "Command exited with status 7"
@@ -93,7 +93,7 @@ async fn agent_keeps_running_when_tasks_fill_its_disk() {
         !executors.join("t1").exists()
     });
     master.launch(command_task("t2", "true"));
-    master.hear_state("t2", TaskState::TaskFinished).await;
+    master.receive_state("t2", TaskState::TaskFinished).await;
 
     // On a disk that is already full, the agent starts by using its reserve.
     agent.signal(Signal::KILL);
@@ -101,9 +101,9 @@ async fn agent_keeps_running_when_tasks_fill_its_disk() {
     let filler = disk.path().join("filler");
     fill(&filler);
     agent = disk.start_agent(&master, port);
-    master.hear_attach().await;
+    master.receive_attach().await;
     fs::remove_file(filler).unwrap();
     master.launch(command_task("t3", "true"));
-    master.hear_state("t3", TaskState::TaskFinished).await;
+    master.receive_state("t3", TaskState::TaskFinished).await;
     drop(agent);
 }

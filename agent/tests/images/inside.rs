@@ -15,7 +15,10 @@ const WHERE: &str = "readlink /bin/cat";
 async fn running(container: &str, script: &str) -> Option<(World, tempfile::TempDir, String)> {
     let (mut world, images) = world().await?;
     world.master.launch(task("t1", container, command(script)));
-    world.master.hear_state("t1", TaskState::TaskRunning).await;
+    world
+        .master
+        .receive_state("t1", TaskState::TaskRunning)
+        .await;
     let id = get_json(&world.agent.url("/containers"))[0]["container_id"].clone();
     Some((world, images, id.as_str().unwrap().to_string()))
 }
@@ -126,7 +129,10 @@ async fn input_reaches_the_terminal_of_a_container() {
         fs::read_to_string(&output).is_ok_and(|text| text.ends_with('\n'))
     });
     type_into(&world, &json!({"value": id}), "hello\n");
-    world.master.hear_state("t1", TaskState::TaskFailed).await;
+    world
+        .master
+        .receive_state("t1", TaskState::TaskFailed)
+        .await;
     let output = fs::read_to_string(output).unwrap();
     assert!(output.starts_with("25 80\r\n"), "{output}");
     assert!(output.ends_with("got hello\r\n44 111\r\n"), "{output}");
@@ -167,7 +173,10 @@ async fn checks_run_inside_the_container() {
     world.master.launch(task);
     let (mut is_healthy, mut code) = (false, None);
     while !is_healthy || code != Some(9) {
-        let update = world.master.hear_state("t1", TaskState::TaskRunning).await;
+        let update = world
+            .master
+            .receive_state("t1", TaskState::TaskRunning)
+            .await;
         let status = update.status.unwrap();
         is_healthy |= status.healthy == Some(true);
         let check = status.check_status.and_then(|check| check.command);
@@ -228,6 +237,9 @@ async fn command_without_an_image_that_cannot_handle_sigterm_is_killed_immediate
         fs::read_to_string(format!("/proc/{pid}/wchan")).is_ok_and(|at| at.contains("sleep"))
     });
     super::support::kill(&world, "t1", 3600);
-    world.master.hear_state("t1", TaskState::TaskKilled).await;
+    world
+        .master
+        .receive_state("t1", TaskState::TaskKilled)
+        .await;
     is_clean(world.work.path());
 }

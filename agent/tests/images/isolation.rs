@@ -54,7 +54,10 @@ async fn disk_usage_is_reported_and_limited() {
     let (master, port) = (world.master.address, world.agent.port);
     world.agent = AgentProcess::start_with(master, world.work.path(), port, &flags);
     fs::write(sandbox(world.work.path(), "t1").join("go"), "").unwrap();
-    let update = world.master.hear_state("t1", TaskState::TaskFailed).await;
+    let update = world
+        .master
+        .receive_state("t1", TaskState::TaskFailed)
+        .await;
     let status = update.status.unwrap();
     assert_eq!(status.reason(), Reason::ContainerLimitationDisk);
     assert!(
@@ -67,7 +70,10 @@ async fn disk_usage_is_reported_and_limited() {
     world
         .master
         .order(pod_of(container(r#""volumes":[]"#), vec![plain]));
-    let update = world.master.hear_state("t2", TaskState::TaskFailed).await;
+    let update = world
+        .master
+        .receive_state("t2", TaskState::TaskFailed)
+        .await;
     assert_eq!(
         update.status.unwrap().reason(),
         Reason::ContainerLimitationDisk
@@ -129,7 +135,7 @@ containerEdits:
     let registry = format!("--docker-registry={}", images.path().display());
     let flags = [flags[0], flags[1], registry.as_str()];
     world.agent = AgentProcess::start_with(master, world.work.path(), port, &flags);
-    let attach = world.master.hear_attach().await;
+    let attach = world.master.receive_attach().await;
     let resources = attach.info.unwrap().resources;
     let gpus = resources.iter().find(|resource| resource.name == "gpus");
     assert_eq!(gpus.unwrap().scalar, Some(value::Scalar { value: 2.0 }));
@@ -173,7 +179,10 @@ async fn pod_tasks_share_namespaces_with_each_other_but_not_the_agent() {
         let pod = container(r#""linux_info":{"ipc_mode":"PRIVATE"}"#);
         world.master.order(pod_of(pod, tasks.into()));
         for id in ["t1", "t2"] {
-            world.master.hear_state(id, TaskState::TaskFinished).await;
+            world
+                .master
+                .receive_state(id, TaskState::TaskFinished)
+                .await;
         }
         let [first, second] =
             ["t1", "t2"].map(|id| log(&world, "pod", &format!("tasks/{id}/stdout")));
@@ -213,7 +222,10 @@ fn mounts_propagate_as_requested() {
             )
             .await;
             sh("mount -t tmpfs none $0/in; touch $0/in/file");
-            world.master.hear_state("t1", TaskState::TaskFinished).await;
+            world
+                .master
+                .receive_state("t1", TaskState::TaskFinished)
+                .await;
             let script = "mount -t tmpfs none /v/out && touch /v/out/file";
             output(&mut world, docker("t2", "app", &privileged, script)).await;
             sh("mountpoint $0/out; test -e $0/out/file; test -e $0/in/file; umount -R $0");

@@ -23,7 +23,7 @@ use rustix::process::Signal;
 use super::fake::{AgentProcess, command_task};
 use super::pods::pod_of;
 use super::{
-    World, command, container, get_json, groups, is_over, request, sandbox, text_of, until,
+    World, command, container, get_json, groups, has_exited, request, sandbox, text_of, until,
     world_with,
 };
 
@@ -64,7 +64,7 @@ async fn a_container_has_the_files_of_its_image_and_its_sandbox() {
         let script = "echo $MESOS_SANDBOX; cat /etc/passwd | wc -l; ls /etc/debian_version; \
                       echo text > $MESOS_SANDBOX/file; exit 7";
         world.master.launch(task(id, container, command(script)));
-        let update = world.master.hear_state(id, TaskState::TaskFailed).await;
+        let update = world.master.receive_state(id, TaskState::TaskFailed).await;
         let status = update.status.unwrap();
         assert_eq!(
             status.message(),
@@ -114,7 +114,10 @@ async fn containers_with_an_image_survive_the_agent() {
     let script = "trap 'exit 5' USR1; echo ready > $MESOS_SANDBOX/ready; \
                   while ! test -e $MESOS_SANDBOX/go; do sleep 0.01; done; exit 4";
     world.master.launch(task("t1", DOCKER, command(script)));
-    world.master.hear_state("t1", TaskState::TaskRunning).await;
+    world
+        .master
+        .receive_state("t1", TaskState::TaskRunning)
+        .await;
     let dir = sandbox(world.work.path(), "t1");
     text_of(&dir.join("ready"));
     world.agent.signal(Signal::KILL);
@@ -122,7 +125,10 @@ async fn containers_with_an_image_survive_the_agent() {
     fs::write(dir.join("go"), "").unwrap();
     let port = world.agent.port;
     world.agent = AgentProcess::start_on(world.master.address, world.work.path(), port);
-    let update = world.master.hear_state("t1", TaskState::TaskFailed).await;
+    let update = world
+        .master
+        .receive_state("t1", TaskState::TaskFailed)
+        .await;
     assert_eq!(
         update.status.unwrap().message(),
         "Command exited with status 4"
@@ -137,7 +143,10 @@ async fn missing_image_fails_the_task_and_is_named() {
     };
     let container = DOCKER.replace("app", "no-such-image");
     world.master.launch(task("t1", &container, command("true")));
-    let update = world.master.hear_state("t1", TaskState::TaskFailed).await;
+    let update = world
+        .master
+        .receive_state("t1", TaskState::TaskFailed)
+        .await;
     let message = update.status.unwrap().message().to_string();
     assert!(message.contains("no-such-image"), "{message}");
     is_clean(world.work.path());
@@ -176,7 +185,10 @@ async fn a_task_is_killed_while_its_image_is_pulled() {
         task_id: "t1".into(),
         kill_policy: None,
     }));
-    world.master.hear_state("t1", TaskState::TaskKilled).await;
+    world
+        .master
+        .receive_state("t1", TaskState::TaskKilled)
+        .await;
     is_clean(world.work.path());
     drop(go);
 }
@@ -184,7 +196,7 @@ async fn a_task_is_killed_while_its_image_is_pulled() {
 async fn failure(world: &mut World, task: TaskInfo) -> TaskStatus {
     let id = task.task_id.value.clone();
     world.master.launch(task);
-    let update = world.master.hear_state(&id, TaskState::TaskFailed).await;
+    let update = world.master.receive_state(&id, TaskState::TaskFailed).await;
     update.status.unwrap()
 }
 
@@ -217,7 +229,10 @@ async fn burstable_container_gets_a_higher_oom_score() {
         let value = f64::INFINITY;
         task.limits.insert("mem".into(), value::Scalar { value });
         world.master.launch(task);
-        world.master.hear_state(&id, TaskState::TaskFinished).await;
+        world
+            .master
+            .receive_state(&id, TaskState::TaskFinished)
+            .await;
         let output = fs::read_to_string(sandbox(world.work.path(), &id).join("stdout"));
         let score: i32 = output.unwrap().trim().parse().unwrap();
         assert!(score > 900, "{id}: {score}");
@@ -273,7 +288,7 @@ async fn container_address_is_reported_and_released() {
         let script = command(&format!("mount -t sysfs none /sys 2>/dev/null; {script}"));
         world.master.launch(task(id, container, script));
         for state in [TaskState::TaskStarting, TaskState::TaskRunning] {
-            let update = world.master.hear_state(id, state).await;
+            let update = world.master.receive_state(id, state).await;
             let networks = update
                 .status
                 .unwrap()
@@ -350,15 +365,21 @@ async fn nothing_is_left_when_a_launcher_is_killed() {
     world
         .master
         .launch(task("t1", DOCKER, command("sleep 1000 & sleep 1000")));
-    world.master.hear_state("t1", TaskState::TaskRunning).await;
+    world
+        .master
+        .receive_state("t1", TaskState::TaskRunning)
+        .await;
     let runs = fs::read_dir(world.work.path().join("containers")).unwrap();
     let run = runs.flatten().next().unwrap().path();
     let text = fs::read_to_string(run.join("processes")).unwrap();
     let (launcher, program) = text.trim().split_once(' ').unwrap();
     let launcher = rustix::process::Pid::from_raw(launcher.parse().unwrap()).unwrap();
     rustix::process::kill_process(launcher, Signal::KILL).unwrap();
-    world.master.hear_state("t1", TaskState::TaskFailed).await;
-    assert!(is_over(program));
+    world
+        .master
+        .receive_state("t1", TaskState::TaskFailed)
+        .await;
+    assert!(has_exited(program));
     is_clean(world.work.path());
 }
 
@@ -377,7 +398,10 @@ async fn tasks_of_a_pod_may_have_images() {
     world
         .master
         .order(pod_of(container(r#""volumes":[]"#), tasks.into()));
-    world.master.hear_state("t2", TaskState::TaskFinished).await;
+    world
+        .master
+        .receive_state("t2", TaskState::TaskFinished)
+        .await;
     let output = sandbox(world.work.path(), "pod").join("tasks/t2/stdout");
     assert_eq!(fs::read_to_string(output).unwrap(), "text\n");
 }
@@ -392,7 +416,10 @@ async fn memory_limit_is_visible_inside_the_container() {
     world
         .master
         .launch(task("t", DOCKER, command(&format!("{script}; true"))));
-    world.master.hear_state("t", TaskState::TaskFinished).await;
+    world
+        .master
+        .receive_state("t", TaskState::TaskFinished)
+        .await;
     let output = fs::read_to_string(sandbox(world.work.path(), "t").join("stdout")).unwrap();
     let limit: u64 = output.trim().parse().unwrap();
     // The limit is slightly above the task's 32 MB, so that the container's cgroup gets the OOM

@@ -174,7 +174,7 @@ async fn stop_signal_reaches_pid_1_and_programs_behind_wrappers_once() {
     kill(&world, "unhandled", 2);
     world
         .master
-        .hear_state("unhandled", TaskState::TaskKilled)
+        .receive_state("unhandled", TaskState::TaskKilled)
         .await;
     assert!(began.elapsed() >= Duration::from_millis(1900));
 }

@@ -50,7 +50,7 @@ pub fn log(world: &World, id: &str, name: &str) -> String {
 pub async fn output(world: &mut World, task: TaskInfo) -> String {
     let id = task.task_id.value.clone();
     world.master.launch(task);
-    let finished = world.master.hear_state(&id, TaskState::TaskFinished);
+    let finished = world.master.receive_state(&id, TaskState::TaskFinished);
     let finished = tokio::time::timeout(DEADLINE - Duration::from_secs(1), finished).await;
     let stdout = log(world, &id, "stdout");
     assert!(
@@ -65,7 +65,10 @@ pub async fn output(world: &mut World, task: TaskInfo) -> String {
 pub async fn serve(world: &mut World, task: TaskInfo, ready: &str) {
     let id = task.task_id.value.clone();
     world.master.launch(task);
-    world.master.hear_state(&id, TaskState::TaskRunning).await;
+    world
+        .master
+        .receive_state(&id, TaskState::TaskRunning)
+        .await;
     wait_for_log(world, &id, ready).await;
 }
 
@@ -98,6 +101,6 @@ pub fn kill(world: &World, id: &str, grace_seconds: i64) {
 /// Stops a task that must exit by itself, and returns its standard output.
 pub async fn stop(world: &mut World, id: &str) -> String {
     kill(world, id, 3600);
-    world.master.hear_state(id, TaskState::TaskKilled).await;
+    world.master.receive_state(id, TaskState::TaskKilled).await;
     log(world, id, "stdout")
 }

@@ -108,11 +108,14 @@ async fn many_containers_leave_nothing_behind() {
     // The first container of each kind opens files that stay open.
     let mut before = None;
     for (round, containers) in [4, containers].into_iter().enumerate() {
-        let mut under_way = VecDeque::new();
+        let mut in_flight = VecDeque::new();
         for number in 0..containers {
-            if under_way.len() == AT_ONCE {
-                let id: String = under_way.pop_front().unwrap();
-                world.master.hear_state(&id, TaskState::TaskFinished).await;
+            if in_flight.len() == AT_ONCE {
+                let id: String = in_flight.pop_front().unwrap();
+                world
+                    .master
+                    .receive_state(&id, TaskState::TaskFinished)
+                    .await;
             }
             let id = format!("t{round}-{number}");
             // One in three leaves a process in a session of its own.
@@ -123,10 +126,13 @@ async fn many_containers_leave_nothing_behind() {
             let mut task = command_task(&id, script);
             task.container = (number % 4 == 3).then(|| image.clone());
             world.master.launch(task);
-            under_way.push_back(id);
+            in_flight.push_back(id);
         }
-        for id in under_way {
-            world.master.hear_state(&id, TaskState::TaskFinished).await;
+        for id in in_flight {
+            world
+                .master
+                .receive_state(&id, TaskState::TaskFinished)
+                .await;
         }
         let found = || Traces::find(&world, &root);
         match &before {

@@ -13,7 +13,7 @@ use rustix::process::Signal;
 use super::fake::{AgentProcess, command_task};
 use super::pods::pod_of;
 use super::{
-    World, container, get_json, groups, is_over, sandbox, text_of, until, world, world_with,
+    World, container, get_json, groups, has_exited, sandbox, text_of, until, world, world_with,
 };
 
 fn is_root() -> bool {
@@ -35,7 +35,10 @@ async fn oom_kills_the_whole_container_and_is_reported() {
     // The shell itself uses little memory, and would keep running.
     let script = "sleep 1000 & echo $! > other; tail /dev/zero; sleep 1000";
     world.master.launch(command_task("t1", script));
-    let update = world.master.hear_state("t1", TaskState::TaskFailed).await;
+    let update = world
+        .master
+        .receive_state("t1", TaskState::TaskFailed)
+        .await;
     let status = update.status.unwrap();
     assert_eq!(status.reason(), Reason::ContainerLimitationMemory);
     let message = "Memory limit exceeded: Requested: 32MB Maximum Used: 32MB";
@@ -46,7 +49,7 @@ async fn oom_kills_the_whole_container_and_is_reported() {
         used.name == "mem" && (30.0..=32.0).contains(&megabytes),
         "{used:?}"
     );
-    assert!(is_over(&text_of(
+    assert!(has_exited(&text_of(
         &sandbox(world.work.path(), "t1").join("other")
     )));
     until("the group is gone", || groups(world.work.path()).is_empty());
@@ -63,7 +66,10 @@ async fn explicit_limits_apply_without_isolation() {
     let limits = limits.map(|(name, value)| (name.to_string(), value::Scalar { value }));
     task.limits = BTreeMap::from(limits).into_iter().collect();
     world.master.launch(task);
-    world.master.hear_state("t1", TaskState::TaskRunning).await;
+    world
+        .master
+        .receive_state("t1", TaskState::TaskRunning)
+        .await;
     let used = group_of_only_container(&world).usage().unwrap().statistics;
     assert_eq!(used.cpus_limit, Some(1.5));
     assert_eq!(used.mem_limit_bytes, None);
@@ -89,7 +95,10 @@ async fn plain_task_finds_its_limits_in_its_own_cgroup() {
         .map(|(name, value)| (name.to_string(), value::Scalar { value }))
         .into();
     world.master.launch(task);
-    world.master.hear_state("t1", TaskState::TaskFinished).await;
+    world
+        .master
+        .receive_state("t1", TaskState::TaskFinished)
+        .await;
     let output = fs::read_to_string(super::sandbox(world.work.path(), "t1").join("stdout"));
     assert_eq!(output.unwrap(), format!("{}\n150000\n", 65 << 20));
 }
@@ -104,7 +113,10 @@ async fn containers_are_not_in_the_agents_cgroup() {
     let script = "setsid env -i sh -c 'sh -c \"echo \\$\\$ > stray; exec sleep 1000\" &' \
                   & sleep 1000";
     world.master.launch(command_task("t1", script));
-    world.master.hear_state("t1", TaskState::TaskRunning).await;
+    world
+        .master
+        .receive_state("t1", TaskState::TaskRunning)
+        .await;
     let stray = text_of(&sandbox(world.work.path(), "t1").join("stray"));
     let group = group_of_only_container(&world);
     let members = group.processes().unwrap();
@@ -131,14 +143,17 @@ async fn containers_are_not_in_the_agents_cgroup() {
     world.agent.child.wait().unwrap();
     let port = world.agent.port;
     world.agent = AgentProcess::start_on(world.master.address, world.work.path(), port);
-    world.master.hear_attach().await;
+    world.master.receive_attach().await;
     until("the container is watched again", || {
         get_json(&world.agent.url("/containers"))[0]["container_id"].is_string()
     });
     let launcher = rustix::process::Pid::from_raw(launcher.parse().unwrap()).unwrap();
     rustix::process::kill_process(launcher, Signal::KILL).unwrap();
-    world.master.hear_state("t1", TaskState::TaskFailed).await;
-    assert!(is_over(&stray));
+    world
+        .master
+        .receive_state("t1", TaskState::TaskFailed)
+        .await;
+    assert!(has_exited(&stray));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -154,7 +169,10 @@ async fn the_tasks_of_a_pod_share_its_limits() {
     let tasks = tasks.map(|(id, script)| command_task(id, script));
     let nothing = container(r#""volumes":[]"#);
     world.master.order(pod_of(nothing.clone(), tasks.into()));
-    world.master.hear_state("t2", TaskState::TaskRunning).await;
+    world
+        .master
+        .receive_state("t2", TaskState::TaskRunning)
+        .await;
     let limit = |group: &Cgroup| group.usage().unwrap().statistics.mem_limit_bytes;
     let mut limits = groups(world.work.path())
         .iter()
@@ -163,7 +181,10 @@ async fn the_tasks_of_a_pod_share_its_limits() {
     limits.sort();
     assert_eq!(limits, [None, None, Some(64 << 20)]);
     fs::write(sandbox(world.work.path(), "pod").join("tasks/t2/go"), "").unwrap();
-    world.master.hear_state("t2", TaskState::TaskFinished).await;
+    world
+        .master
+        .receive_state("t2", TaskState::TaskFinished)
+        .await;
 }
 
 /// Earlier versions did not create cgroups either.
@@ -172,13 +193,19 @@ async fn containers_without_a_cgroup_are_recovered() {
     let mut world = world_with(&["--launcher=posix"]).await;
     let script = "while ! test -e go; do sleep 0.01; done; exit 3";
     world.master.launch(command_task("t1", script));
-    world.master.hear_state("t1", TaskState::TaskRunning).await;
+    world
+        .master
+        .receive_state("t1", TaskState::TaskRunning)
+        .await;
     assert!(groups(world.work.path()).is_empty());
     let mut task = command_task("t2", "true");
     let image = r#"{"type":"DOCKER","docker":{"image":"app"}}"#;
     task.container = Some(ContainerInfo::from_json(image.as_bytes()).unwrap());
     world.master.launch(task);
-    let update = world.master.hear_state("t2", TaskState::TaskFailed).await;
+    let update = world
+        .master
+        .receive_state("t2", TaskState::TaskFailed)
+        .await;
     let message = update.status.unwrap().message().to_string();
     let reasons = ["--launcher=posix", "runs as root"];
     assert!(
@@ -189,9 +216,12 @@ async fn containers_without_a_cgroup_are_recovered() {
     world.agent.child.wait().unwrap();
     let port = world.agent.port;
     world.agent = AgentProcess::start_on(world.master.address, world.work.path(), port);
-    world.master.hear_attach().await;
+    world.master.receive_attach().await;
     fs::write(sandbox(world.work.path(), "t1").join("go"), "").unwrap();
-    let update = world.master.hear_state("t1", TaskState::TaskFailed).await;
+    let update = world
+        .master
+        .receive_state("t1", TaskState::TaskFailed)
+        .await;
     assert_eq!(
         update.status.unwrap().message(),
         "Command exited with status 3"

@@ -19,7 +19,10 @@ async fn usage_fetches_and_removals_appear_in_metrics() {
         });
         world.master.launch(task);
     }
-    world.master.hear_state("bad", TaskState::TaskFailed).await;
+    world
+        .master
+        .receive_state("bad", TaskState::TaskFailed)
+        .await;
     let url = world.agent.url("/metrics/snapshot");
     until("one task runs and one sandbox is to be removed", || {
         let metrics = get_json(&url);
@@ -55,7 +58,7 @@ async fn containers_are_measured_by_their_cgroups() {
     free.limits.insert("mem".into(), infinite);
     for (id, task) in [("limited", limited), ("free", free)] {
         world.master.launch(task);
-        world.master.hear_state(id, TaskState::TaskRunning).await;
+        world.master.receive_state(id, TaskState::TaskRunning).await;
     }
 
     let measured = |path: &str, id: &str| {

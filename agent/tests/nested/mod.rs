@@ -7,7 +7,7 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use super::{
-    AgentProcess, FOR_RECORDS, get_json, is_over, open_session, output_of, request, send, until,
+    AgentProcess, FOR_RECORDS, get_json, has_exited, open_session, output_of, request, send, until,
     world_with_container,
 };
 
@@ -155,14 +155,17 @@ async fn nested_containers_survive_a_restart_and_end_with_their_parent() {
     world.agent.child.wait().unwrap();
     let port = world.agent.port;
     world.agent = AgentProcess::start_on(world.master.address, world.work.path(), port);
-    world.master.hear_attach().await;
-    assert!(!is_over(&pid_below) && !is_over(&pid_alone));
+    world.master.receive_attach().await;
+    assert!(!has_exited(&pid_below) && !has_exited(&pid_alone));
 
     let of_task = json!({"container_id": {"value": container}});
     assert_eq!(call(&world.agent, "KILL_CONTAINER", &of_task).0, 200);
-    world.master.hear_state("t1", TaskState::TaskFailed).await;
-    until("what was below it is over", || is_over(&pid_below));
-    assert!(!is_over(&pid_alone));
+    world
+        .master
+        .receive_state("t1", TaskState::TaskFailed)
+        .await;
+    until("what was below it is over", || has_exited(&pid_below));
+    assert!(!has_exited(&pid_alone));
     let of_alone = json!({"container_id": alone, "signal": 15});
     assert_eq!(call(&world.agent, "KILL_CONTAINER", &of_alone).0, 200);
     assert_eq!(wait(&world.agent, &alone), 15);
@@ -191,7 +194,10 @@ async fn a_container_is_killed_while_it_is_launched() {
         let id = json!({"container_id": {"value": name}});
         call(&world.agent, "KILL_CONTAINER", &id).0 == 200
     });
-    let update = world.master.hear_state("t1", TaskState::TaskFailed).await;
+    let update = world
+        .master
+        .receive_state("t1", TaskState::TaskFailed)
+        .await;
     let status = update.status.unwrap();
     assert!(status.message().contains("being launched"), "{status:?}");
 }

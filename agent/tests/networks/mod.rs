@@ -66,7 +66,10 @@ fn a_server_on_a_bridge_answers_at_its_mapped_port() {
             r#""network":"BRIDGE","port_mappings":[{"host_port":31080,"container_port":80}]"#;
         let script = "mkdir /www; echo hello > /www/page; exec httpd -f -p 80 -h /www";
         world.master.launch(task("t1", script, ports));
-        let update = world.master.hear_state("t1", TaskState::TaskRunning).await;
+        let update = world
+            .master
+            .receive_state("t1", TaskState::TaskRunning)
+            .await;
         let networks = networks(update.status);
         assert_eq!(networks[0].port_mappings[0].host_port, 31080);
         assert!(
@@ -83,7 +86,10 @@ fn a_server_on_a_bridge_answers_at_its_mapped_port() {
             ..Kill::default()
         };
         world.master.order(order::Order::Kill(kill));
-        world.master.hear_state("t1", TaskState::TaskKilled).await;
+        world
+            .master
+            .receive_state("t1", TaskState::TaskKilled)
+            .await;
         let links = run("ip", &["-o", "link"]);
         assert!(
             links.contains("caprock0") && !links.contains("veth"),
@@ -94,7 +100,10 @@ fn a_server_on_a_bridge_answers_at_its_mapped_port() {
 
         let wrong = ports.replace("31080", "31081");
         world.master.launch(task("t2", script, &wrong));
-        let update = world.master.hear_state("t2", TaskState::TaskFailed).await;
+        let update = world
+            .master
+            .receive_state("t2", TaskState::TaskFailed)
+            .await;
         let message = update.status.unwrap().message().to_string();
         assert!(message.contains("Port [31081] not included"), "{message}");
     });
@@ -131,10 +140,13 @@ fn named_volume_is_initialized_from_the_image_and_outlives_its_container() {
             world.master.launch(task(id, script, &docker));
             if id == "t3" {
                 // The task fails, because the empty volume hides the image's programs.
-                world.master.hear_state(id, TaskState::TaskFailed).await;
+                world.master.receive_state(id, TaskState::TaskFailed).await;
                 continue;
             }
-            world.master.hear_state(id, TaskState::TaskFinished).await;
+            world
+                .master
+                .receive_state(id, TaskState::TaskFinished)
+                .await;
         }
         let output = |id| fs::read_to_string(sandbox(world.work.path(), id).join("stdout"));
         assert_eq!(output("t1").unwrap(), "of the host\n");
@@ -167,7 +179,10 @@ fn images_and_file_systems_can_be_volumes() {
         let mut task = task("t1", script, "");
         task.container = Some(ContainerInfo::from_json(volumes.as_bytes()).unwrap());
         world.master.launch(task);
-        world.master.hear_state("t1", TaskState::TaskFinished).await;
+        world
+            .master
+            .receive_state("t1", TaskState::TaskFinished)
+            .await;
         let output = fs::read_to_string(sandbox(world.work.path(), "t1").join("stdout"));
         assert_eq!(output.unwrap(), "text\nscratch /memory tmpfs\n");
     });

@@ -45,7 +45,10 @@ async fn pod_volumes_are_available_to_its_tasks() {
     let tasks = ["t1", "t2"];
     world.master.order(pod(info, &tasks, "cat ../../data/file"));
     for task in tasks {
-        world.master.hear_state(task, TaskState::TaskFinished).await;
+        world
+            .master
+            .receive_state(task, TaskState::TaskFinished)
+            .await;
         let output = sandbox(world.work.path(), "pod").join("tasks").join(task);
         assert_eq!(fs::read_to_string(output.join("stdout")).unwrap(), "text");
     }
@@ -57,7 +60,10 @@ async fn unsupported_pod_settings_fail_the_pod() {
     let info = container(r#""network_infos":[{"name":"weave"}]"#);
     // Use one task, because the first failure kills the others.
     world.master.order(pod(info, &["t1"], "true"));
-    let update = world.master.hear_state("t1", TaskState::TaskFailed).await;
+    let update = world
+        .master
+        .receive_state("t1", TaskState::TaskFailed)
+        .await;
     let status = update.status.unwrap();
     assert!(status.message().contains("network 'weave'"), "{status:?}");
 }

@@ -249,13 +249,13 @@ impl Peers {
 
 impl Drop for Peers {
     fn drop(&mut self) {
-        let folder = self
+        let directory = self
             .namespace
             .parent()
             .map(Path::to_path_buf)
             .unwrap_or_default();
         let overlay = self.podman[1].clone() + "/overlay";
-        for mount in [&self.namespace, &folder, Path::new(&overlay)] {
+        for mount in [&self.namespace, &directory, Path::new(&overlay)] {
             // Some paths are mounted more than once, and others not at all.
             let unmount = || {
                 let mut command = std::process::Command::new("umount");

@@ -48,7 +48,7 @@ pub async fn measure(masters: usize, transfers: usize, behind: Behind) -> Result
         }
         let calls = Calls::start(scheduler.clone());
         let at = Instant::now();
-        cluster.masters[leader].tell_to_stop();
+        cluster.masters[leader].request_stop();
         let (rescinded, offered) = next_offers(&mut stream).await?;
         let rescinded = rescinded.context("offers came without a RESCIND before them")?;
         times.signal_to_offers.record(offered - at);
@@ -130,10 +130,10 @@ struct Calls {
 impl Calls {
     fn start(scheduler: Scheduler) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
-        let told = stop.clone();
+        let reported = stop.clone();
         let running = tokio::spawn(async move {
             let mut longest = Duration::ZERO;
-            while !told.load(Ordering::Relaxed) {
+            while !reported.load(Ordering::Relaxed) {
                 let begun = Instant::now();
                 let reconcile = Call {
                     r#type: Some(call::Type::Reconcile as i32),

@@ -97,10 +97,10 @@ impl Framework {
                 self.caller.reconcile(probe.waiting.iter());
             }
         }
-        let patience = self.plan.patience;
+        let timeout = self.plan.timeout;
         if let Some(audit) = &mut self.audit {
             audit.waiting.retain(|id| self.tasks.contains_key(id));
-            if audit.began.elapsed() >= patience {
+            if audit.began.elapsed() >= timeout {
                 let waiting = std::mem::take(&mut audit.waiting);
                 for id in waiting.into_iter().chain(audit.unasked.drain(..)) {
                     self.world.lost(&id, "no answer to RECONCILE");

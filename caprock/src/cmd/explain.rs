@@ -218,13 +218,13 @@ fn agent(answer: &AgentAnswer, out: &mut String) -> Told {
         writeln!(out, "\nCandidates:")?;
     }
     for line in answer.candidates.iter().take(LINES * 3) {
-        let told = match line.resources.is_empty() {
+        let reported = match line.resources.is_empty() {
             true => format!("no: {}", line.text),
             false => line.resources.clone(),
         };
         writeln!(
             out,
-            "  {} ({}) in role {}: {told}",
+            "  {} ({}) in role {}: {reported}",
             line.name, line.framework_id, line.role
         )?;
     }

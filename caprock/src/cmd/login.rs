@@ -16,13 +16,13 @@ use crate::{block_on, operator};
 
 pub fn run(flags: &LoginFlags) -> anyhow::Result<ExitCode> {
     let own = block_on(log_in(flags))??;
-    let folder = operator::folder()?;
-    folder.store(&own)?;
+    let directory = operator::directory()?;
+    directory.store(&own)?;
     println!(
         "logged in as {} until {}; the certificate is in {}",
         describe(&own.identity),
         crate::output::utc(ms(own.ends)),
-        folder.path().display()
+        directory.path().display()
     );
     Ok(ExitCode::SUCCESS)
 }
@@ -93,8 +93,8 @@ async fn as_master(flags: &LoginFlags, name: Option<String>) -> anyhow::Result<L
         .data_dir
         .as_deref()
         .unwrap_or(operator::MASTER.as_ref());
-    let folder: CertificateDir = caprock_master::pki::folder_in(data_dir);
-    let own = folder.load()?.with_context(|| {
+    let directory: CertificateDir = caprock_master::pki::directory_in(data_dir);
+    let own = directory.load()?.with_context(|| {
         format!(
             "no credentials to log in with: pass a token from `caprock token create --role \
              operator` in --join-token-file, or run this on a master's machine with its \

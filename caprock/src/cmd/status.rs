@@ -218,7 +218,7 @@ async fn jobs(operator: &Operator) -> anyhow::Result<Finding> {
     let failed = failed.count();
     let degraded: Vec<&str> = jobs
         .iter()
-        .filter(|job| job.kind == "service" && !job.state.is_over() && job.tasks.waiting > 0)
+        .filter(|job| job.kind == "service" && !job.state.is_finished() && job.tasks.waiting > 0)
         .map(|job| job.name.as_str())
         .collect();
     let mut detail =

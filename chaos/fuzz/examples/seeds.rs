@@ -6,11 +6,11 @@ use std::{env, fs, io};
 use caprock_fuzz::TARGETS;
 
 fn main() -> io::Result<()> {
-    let Some(folder) = env::args_os().nth(1).map(PathBuf::from) else {
+    let Some(directory) = env::args_os().nth(1).map(PathBuf::from) else {
         return Err(io::Error::other("usage: seeds DIR"));
     };
     for target in TARGETS {
-        let corpus = folder.join(target.name);
+        let corpus = directory.join(target.name);
         fs::create_dir_all(&corpus)?;
         let seeds = (target.seeds)();
         for (number, seed) in seeds.iter().enumerate() {

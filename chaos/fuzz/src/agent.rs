@@ -30,22 +30,22 @@ const TRUE_TERM: u8 = 0x80;
 
 /// Runs each piece as one input to the agent.
 pub fn run(input: &[u8]) {
-    let mut told = Harness::new();
-    play(&mut told, input);
-    told.restart();
+    let mut reported = Harness::new();
+    play(&mut reported, input);
+    reported.restart();
 }
 
-fn play(told: &mut Harness, input: &[u8]) {
+fn play(reported: &mut Harness, input: &[u8]) {
     for piece in pieces::cut(input) {
         match piece.kind % TRUE_TERM % KINDS {
-            MASTER => told.master(piece.bytes, piece.kind & TRUE_TERM != 0),
-            EXECUTOR => told.executor(piece.bytes),
-            CONTAINER_STARTED => told.started(),
-            CONTAINER_EXITED => told.exited(piece.bytes),
-            TIME => told.pass(i64::from(piece.bytes.first().copied().unwrap_or(1)) * 100),
-            RESTART => told.restart(),
+            MASTER => reported.master(piece.bytes, piece.kind & TRUE_TERM != 0),
+            EXECUTOR => reported.executor(piece.bytes),
+            CONTAINER_STARTED => reported.started(),
+            CONTAINER_EXITED => reported.exited(piece.bytes),
+            TIME => reported.pass(i64::from(piece.bytes.first().copied().unwrap_or(1)) * 100),
+            RESTART => reported.restart(),
             // The only remaining kind is LINK.
-            _ => told.relink(),
+            _ => reported.relink(),
         }
     }
 }
@@ -63,7 +63,7 @@ struct Harness {
 
 impl Harness {
     fn new() -> Self {
-        let mut told = Self {
+        let mut reported = Self {
             rig: AgentRig::new(),
             fence: (0, 0),
             next: 0,
@@ -71,8 +71,8 @@ impl Harness {
             launched: 0,
             answers: BTreeMap::new(),
         };
-        told.relink();
-        told
+        reported.relink();
+        reported
     }
 
     fn fresh(&mut self) -> u64 {
@@ -299,9 +299,9 @@ mod tests {
     #[test]
     fn the_seeds_launch_containers() {
         let launches = |seed: &Vec<u8>| {
-            let mut told = Harness::new();
-            play(&mut told, seed);
-            !told.rig.timers.is_empty() && told.launched > 0
+            let mut reported = Harness::new();
+            play(&mut reported, seed);
+            !reported.rig.timers.is_empty() && reported.launched > 0
         };
         assert!(seeds().iter().filter(|seed| launches(seed)).count() > 3);
     }

@@ -43,21 +43,21 @@ const KINDS: u8 = 6;
 const TRUE_IDS: u8 = 0x80;
 
 fn play(input: &[u8]) -> Harness {
-    let mut told = Harness::new();
+    let mut reported = Harness::new();
     for piece in pieces::cut(input) {
         let true_ids = piece.kind & TRUE_IDS != 0;
         match piece.kind % TRUE_IDS % KINDS {
-            SCHEDULER => told.scheduler(piece.bytes, true_ids),
-            OPERATOR => told.operator(piece.bytes, true_ids),
-            AGENT => told.agent(piece.bytes, true_ids),
-            TIME => told.pass(i64::from(piece.bytes.first().copied().unwrap_or(1)) * 100),
-            ELECTION => told.elect(),
+            SCHEDULER => reported.scheduler(piece.bytes, true_ids),
+            OPERATOR => reported.operator(piece.bytes, true_ids),
+            AGENT => reported.agent(piece.bytes, true_ids),
+            TIME => reported.pass(i64::from(piece.bytes.first().copied().unwrap_or(1)) * 100),
+            ELECTION => reported.elect(),
             // The only remaining kind is AGENT_RETURNS.
-            _ => told.agent_returns(),
+            _ => reported.agent_returns(),
         }
     }
-    told.pass(2_000);
-    told
+    reported.pass(2_000);
+    reported
 }
 
 /// A leader under test with one agent and at most one scheduler, and the state needed to check its
@@ -77,7 +77,7 @@ impl Harness {
         let mut rig = LeaderRig::new();
         // Skip the slow check to keep the fuzzer's throughput high.
         rig.is_allocator_checked = false;
-        let mut told = Self {
+        let mut reported = Self {
             rig,
             log: vec![first_entry()],
             answers: BTreeMap::new(),
@@ -86,8 +86,8 @@ impl Harness {
             offers: Vec::new(),
             agent: AgentSessionId(0),
         };
-        told.agent_returns();
-        told
+        reported.agent_returns();
+        reported
     }
 
     fn elect(&mut self) {

@@ -46,7 +46,7 @@ pub fn run(input: &[u8]) {
         while let Some(input) = next {
             for effect in adapter.step(input) {
                 match effect {
-                    Effect::ToLeader(message) => leader.hear(session, *message),
+                    Effect::ToLeader(message) => leader.receive(session, *message),
                     Effect::Reconnect => {
                         leader.step(LeaderInput::AgentDisconnected(session));
                         session = connect(&mut leader, &adapter);

@@ -1,7 +1,7 @@
 //! Fuzzes ZooKeeper client messages and stored variables. Each is parsed or rejected, and every
 //! response has its declared length.
 
-use caprock_zookeeper::answer::Folder;
+use caprock_zookeeper::answer::Directory;
 use caprock_zookeeper::request::{Connect, Request};
 use caprock_zookeeper::state::decode_znode;
 use caprock_zookeeper::wire::Writer;
@@ -11,15 +11,15 @@ pub fn run(input: &[u8]) {
     if let Ok((variable, _)) = decode_znode("/a", input) {
         assert!(variable.value.len() < input.len());
     }
-    let folder = Folder {
+    let directory = Directory {
         number: 7,
         data: "{}".to_owned(),
     };
     if let Ok(connect) = Connect::read(input) {
-        check(&folder.connected(&connect, 1));
+        check(&directory.connected(&connect, 1));
     }
     if let Ok(request) = Request::read(input) {
-        let answers = folder.answer(&request);
+        let answers = directory.answer(&request);
         assert!(!answers.is_empty());
         for answer in answers {
             check(&answer);

@@ -145,9 +145,9 @@ impl Disks {
     }
 
     /// Flips a bit in the first half of the newest log, which makes the rest unreadable.
-    fn damage(&mut self, folder: &Path, names: &[OsString]) -> io::Result<String> {
+    fn damage(&mut self, directory: &Path, names: &[OsString]) -> io::Result<String> {
         let newest = names.iter().rfind(|name| is_write_ahead_log(name));
-        let path = newest.map(|name| folder.join(name));
+        let path = newest.map(|name| directory.join(name));
         let mut bytes = path.as_ref().map_or(Ok(Vec::new()), fs::read)?;
         if bytes.len() <= EMPTY_LOG_BYTES {
             bytes.clear();
@@ -155,7 +155,7 @@ impl Disks {
         let place = self.rng.between(0, bytes.len() as u64 / 2);
         let damaged = usize::try_from(place).ok().and_then(|at| bytes.get_mut(at));
         let (Some(path), Some(byte)) = (path, damaged) else {
-            fs::remove_dir_all(folder)?;
+            fs::remove_dir_all(directory)?;
             return Ok("its disk is lost".to_owned());
         };
         *byte ^= 1 << self.rng.between(0, 7);

@@ -244,7 +244,7 @@ impl World {
     }
 
     /// Handles a message from an agent's session.
-    pub fn member_hears(&mut self, member: usize, pipe: PipeId, message: from_agent::Message) {
+    pub fn deliver_to_member(&mut self, member: usize, pipe: PipeId, message: from_agent::Message) {
         let leads = self.members[member].office.is_some();
         let session = AgentSessionId(pipe);
         match message {

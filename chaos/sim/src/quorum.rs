@@ -124,23 +124,23 @@ impl World {
 
     /// Deposes the leader, which finds out after a delay.
     pub fn lose_leader(&mut self) {
-        let Some(former) = self.quorum.leader.take() else {
+        let Some(previous) = self.quorum.leader.take() else {
             return;
         };
         self.quorum.takes_office = None;
-        self.note(|| format!("member {former} has lost its majority"));
-        self.note_leader_lost(former);
-        let member = &mut self.members[former];
+        self.note(|| format!("member {previous} has lost its majority"));
+        self.note_leader_lost(previous);
+        let member = &mut self.members[previous];
         let (life, term) = (member.process.life, self.quorum.term);
         let waiting = std::mem::take(&mut member.waiting);
         for (_, id) in waiting {
-            self.answer(former, id, Err(ProposalFailure::Unknown));
+            self.answer(previous, id, Err(ProposalFailure::Unknown));
         }
         let delay = self.rngs.quorum.between(0, 600);
         self.after(
             delay,
             Event::Depose {
-                member: former,
+                member: previous,
                 life,
                 term,
             },
@@ -229,7 +229,7 @@ impl World {
         // The response must also get through.
         if self.members_talk(leader, member) {
             self.advance();
-            self.tell_committed(member);
+            self.notify_committed(member);
         }
     }
 
@@ -255,12 +255,12 @@ impl World {
         }
         self.quorum.committed = agreed;
         for member in 0..self.members.len() {
-            self.tell_committed(member);
+            self.notify_committed(member);
         }
     }
 
     /// Sends the commit index to a member.
-    pub fn tell_committed(&mut self, member: usize) {
+    pub fn notify_committed(&mut self, member: usize) {
         let Some(leader) = self.quorum.leader else {
             return;
         };

@@ -86,7 +86,7 @@ pub struct Plan<'a> {
     pub jobs: usize,
     /// Whether to stop at the first failure.
     pub fail_fast: bool,
-    pub is_over: &'a (dyn Fn() -> bool + Sync),
+    pub is_finished: &'a (dyn Fn() -> bool + Sync),
     pub prepare: &'a (dyn Fn() + Sync),
     pub on_run: &'a (dyn Fn(u64, &Result<Stats, Violation>) + Sync),
 }
@@ -111,7 +111,7 @@ pub fn run_many(plan: &Plan<'_>) -> Summary {
                 (plan.prepare)();
                 loop {
                     let at = next.fetch_add(1, Ordering::Relaxed);
-                    if at >= plan.seeds || stop.load(Ordering::Relaxed) || (plan.is_over)() {
+                    if at >= plan.seeds || stop.load(Ordering::Relaxed) || (plan.is_finished)() {
                         break;
                     }
                     let seed = plan.from + at;

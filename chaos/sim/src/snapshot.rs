@@ -117,7 +117,7 @@ impl World {
         }
         state.process.alive = true;
         self.members_changed();
-        self.tell_committed(member);
+        self.notify_committed(member);
     }
 
     /// Restarts the member as another version, on the same data.

@@ -70,7 +70,7 @@ pub struct World {
     pub oracles: Oracles,
     pub violation: Option<Violation>,
     /// The tasks for which the current step sends updates.
-    pub told: BTreeSet<String>,
+    pub reported: BTreeSet<String>,
     pub stats: Stats,
 }
 
@@ -122,7 +122,7 @@ impl World {
             trace,
             oracles: Oracles::default(),
             violation: None,
-            told: BTreeSet::new(),
+            reported: BTreeSet::new(),
             stats: Stats::default(),
             case,
         }
@@ -340,7 +340,7 @@ impl World {
                 container,
                 connection,
                 event,
-            } => self.executor_hears(agent, &container, connection, event.map(|event| *event)),
+            } => self.deliver_to_executor(agent, &container, connection, event.map(|event| *event)),
             E::RunnerActs { member, life } => self.runner_acts(member, life),
             E::UserActs => self.user_acts(),
             E::Operate { number, attempt } => self.operate(number, attempt),
@@ -379,15 +379,15 @@ impl World {
         }
         match (node, payload) {
             (Node::Member(member), Payload::ToMember(message)) => {
-                self.member_hears(member, id, message);
+                self.deliver_to_member(member, id, message);
             }
             (Node::Member(member), Payload::End) => self.member_pipe_ended(member, id, client),
             (Node::Agent(agent), Payload::ToAgent(message)) => {
-                self.agent_hears(agent, id, message);
+                self.deliver_to_agent(agent, id, message);
             }
             (Node::Agent(agent), Payload::End) => self.agent_pipe_ended(agent, id),
             (Node::Scheduler(framework), Payload::Event(event)) => {
-                self.scheduler_hears(framework, id, &event);
+                self.deliver_to_scheduler(framework, id, &event);
             }
             (Node::Scheduler(_), Payload::Accepted(request, session)) => {
                 let reply = caprock_leader::Reply::Stream(session);

@@ -112,13 +112,13 @@ fn same_seed_gives_the_same_trace() {
 
 #[test]
 fn same_seed_gives_the_same_trace_in_every_process() {
-    let told = || {
+    let reported = || {
         let output = std::process::Command::new(env!("CARGO_BIN_EXE_caprock-sim"))
             .args(["replay", "--seed", "7", "--trace"])
             .output();
         output.expect("the simulator runs").stdout
     };
-    let first = told();
+    let first = reported();
     assert!(first.len() > 10_000, "only {} bytes", first.len());
-    assert!(first == told(), "seed 7 has two stories");
+    assert!(first == reported(), "seed 7 has two stories");
 }

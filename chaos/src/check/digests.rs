@@ -19,8 +19,8 @@ pub fn check(records: &[Record]) -> Finding {
     }
     let mut violations = Vec::new();
     if digests.len() as u64 != masters {
-        let told: Vec<&str> = digests.iter().map(|d| d.0).collect();
-        violations.push(format!("{masters} members, and digests of {told:?}"));
+        let reported: Vec<&str> = digests.iter().map(|d| d.0).collect();
+        violations.push(format!("{masters} members, and digests of {reported:?}"));
     }
     for pair in digests.windows(2) {
         let ((a, at, one), (b, other_at, other)) = (pair[0], pair[1]);

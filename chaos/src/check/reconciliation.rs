@@ -11,7 +11,7 @@ const REASON: &str = "REASON_RECONCILIATION";
 
 pub fn check(records: &[Record]) -> Finding {
     let mut believed: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
-    let mut told: BTreeMap<&str, BTreeMap<&str, &str>> = BTreeMap::new();
+    let mut reported: BTreeMap<&str, BTreeMap<&str, &str>> = BTreeMap::new();
     for record in records {
         match &record.what {
             What::Final {
@@ -23,7 +23,7 @@ pub fn check(records: &[Record]) -> Finding {
                 update: Some(update),
                 ..
             } if update.reason == REASON && believed.contains_key(record.by.as_str()) => {
-                let of = told.entry(&record.by).or_default();
+                let of = reported.entry(&record.by).or_default();
                 of.insert(&update.task, &update.state);
             }
             _ => {}
@@ -32,10 +32,10 @@ pub fn check(records: &[Record]) -> Finding {
     let mut violations = Vec::new();
     let mut checked = 0;
     for (by, believed) in &believed {
-        let told = told.remove(by).unwrap_or_default();
+        let reported = reported.remove(by).unwrap_or_default();
         checked += believed.len() as u64;
         for task in believed {
-            match told.get(task) {
+            match reported.get(task) {
                 Some(&"TASK_RUNNING") => {}
                 Some(state) => {
                     violations.push(format!("{task} is running, but was reported as {state}"));
@@ -43,7 +43,7 @@ pub fn check(records: &[Record]) -> Finding {
                 None => violations.push(format!("{task} is running, but was not reported")),
             }
         }
-        for (task, state) in told {
+        for (task, state) in reported {
             if !believed.contains(task) && !is_terminal(state) {
                 violations.push(format!(
                     "{task} was reported as {state}, but is not running"
@@ -59,11 +59,11 @@ mod tests {
     use super::super::testing::History;
     use super::*;
 
-    fn of(told: &[(&str, &str)]) -> usize {
+    fn of(reported: &[(&str, &str)]) -> usize {
         let mut history = History::default();
         let tasks = vec!["t".to_owned()];
         history.fact(1, "s", Fact::Believed { tasks });
-        for (task, state) in told {
+        for (task, state) in reported {
             history.update(2, task, state, None);
         }
         check(&history.done()).count

@@ -37,11 +37,11 @@ pub fn check(records: &[Record]) -> Finding {
 }
 
 fn limit(records: &[Record]) -> f64 {
-    let told = records.iter().find_map(|r| match &r.what {
+    let reported = records.iter().find_map(|r| match &r.what {
         What::Run { settings } => settings["stall_limit"].as_f64(),
         _ => None,
     });
-    told.unwrap_or(LIMIT_SECONDS)
+    reported.unwrap_or(LIMIT_SECONDS)
 }
 
 #[cfg(test)]

@@ -43,13 +43,13 @@ pub struct Signed {
 }
 
 impl Authority {
-    /// Creates a CA. It is cross-signed by `former`, for clients that trust only that one.
+    /// Creates a CA. It is cross-signed by `previous`, for clients that trust only that one.
     ///
     /// # Errors
     /// Fails if the system provides no random numbers.
     pub fn new(
         cluster: &str,
-        former: Option<&Self>,
+        previous: Option<&Self>,
         now: SystemTime,
     ) -> Result<Self, IdentityError> {
         // A random suffix gives each CA a distinct name.
@@ -60,7 +60,7 @@ impl Authority {
         let certificate = params.self_signed(&key)?.into();
         // Strict verifiers, such as Python 3.13, require this of every intermediate certificate.
         params.use_authority_key_identifier_extension = true;
-        let cross = former.map(|former| params.signed_by(&key, &former.issuer));
+        let cross = previous.map(|previous| params.signed_by(&key, &previous.issuer));
         Ok(Self {
             certificate,
             cross: cross.transpose()?.map(Into::into),

@@ -169,13 +169,13 @@ impl Masters {
         proof: Proof<'_>,
         request: &Request,
     ) -> Result<LocalCertificate, IdentityError> {
-        let mut told: Option<Instant> = None;
+        let mut reported: Option<Instant> = None;
         loop {
             match Self::join(addresses, applicant, proof, request).await {
                 Err(IdentityError::Unreachable(cause)) => {
-                    if told.is_none_or(|told| told.elapsed() > LOG_INTERVAL) {
+                    if reported.is_none_or(|reported| reported.elapsed() > LOG_INTERVAL) {
                         tracing::info!(cause, "waiting for a master to join the cluster");
-                        told = Some(Instant::now());
+                        reported = Some(Instant::now());
                     }
                     tokio::time::sleep(RETRY).await;
                 }

@@ -200,7 +200,7 @@ fn certificates(blocks: Vec<Pem>) -> Vec<CertificateDer<'static>> {
 }
 
 /// Where a process with this data directory stores its certificate.
-pub fn folder_in(data_dir: &Path) -> CertificateDir {
+pub fn directory_in(data_dir: &Path) -> CertificateDir {
     CertificateDir::new(data_dir.join("tls"))
 }
 
@@ -217,21 +217,21 @@ mod tests {
     #[test]
     fn stored_certificate_round_trips_and_is_private() {
         let place = tempfile::tempdir().unwrap();
-        let folder = CertificateDir::new(place.path().join("a/tls"));
-        assert!(folder.load().unwrap().is_none());
+        let directory = CertificateDir::new(place.path().join("a/tls"));
+        assert!(directory.load().unwrap().is_none());
         let cluster = NewCluster::new(HOUR).unwrap();
         let own = cluster.certificate(3).unwrap();
-        folder.store(&own).unwrap();
-        folder.store(&own).unwrap();
-        let read = folder.load().unwrap().unwrap();
+        directory.store(&own).unwrap();
+        directory.store(&own).unwrap();
+        let read = directory.load().unwrap().unwrap();
         assert_eq!(read.identity, own.identity);
         assert_eq!(read.certificate.chain, own.certificate.chain);
         assert_eq!(read.authorities, own.authorities);
         let mode = |path: &Path| path.metadata().unwrap().permissions().mode() & 0o777;
-        assert_eq!(mode(folder.path()), 0o700);
-        assert_eq!(mode(&folder.identity()), 0o600);
-        std::fs::write(folder.identity(), "nonsense").unwrap();
-        let error = folder.load().unwrap_err().to_string();
+        assert_eq!(mode(directory.path()), 0o700);
+        assert_eq!(mode(&directory.identity()), 0o600);
+        std::fs::write(directory.identity(), "nonsense").unwrap();
+        let error = directory.load().unwrap_err().to_string();
         assert!(error.contains("identity.pem"), "{error}");
     }
 

@@ -19,12 +19,12 @@ pub(crate) fn read(path: &Path) -> Result<Option<Vec<u8>>, IdentityError> {
 /// Replaces the file atomically, and creates its directory if necessary.
 pub(crate) fn write(path: &Path, bytes: &[u8]) -> Result<(), IdentityError> {
     let written = || {
-        let folder = path.parent().filter(|it| !it.as_os_str().is_empty());
-        let folder = folder.unwrap_or(Path::new("."));
+        let directory = path.parent().filter(|it| !it.as_os_str().is_empty());
+        let directory = directory.unwrap_or(Path::new("."));
         DirBuilder::new()
             .recursive(true)
             .mode(0o700)
-            .create(folder)?;
+            .create(directory)?;
         let new = path.with_added_extension("new");
         // A temporary file left by a crashed process may have different permissions.
         match fs::remove_file(&new) {
@@ -40,7 +40,7 @@ pub(crate) fn write(path: &Path, bytes: &[u8]) -> Result<(), IdentityError> {
         file.write_all(bytes)?;
         file.sync_all()?;
         fs::rename(&new, path)?;
-        File::open(folder)?.sync_all()
+        File::open(directory)?.sync_all()
     };
     written().map_err(|error| failed(path, error))
 }

@@ -79,8 +79,8 @@ mod tests {
         };
         assert!(flags.token().unwrap().is_some());
         assert!(!format!("{flags:?}").contains(&token));
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("token");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("token");
         let flags = JoinFlags {
             join_token: None,
             join_token_file: Some(path.clone()),

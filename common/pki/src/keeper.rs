@@ -75,7 +75,7 @@ impl MasterList {
 /// The settings of a [`Keeper`].
 #[derive(Debug)]
 pub struct Start {
-    pub folder: CertificateDir,
+    pub directory: CertificateDir,
     pub token: Option<AnyToken>,
     pub applicant: Applicant,
     pub masters: MasterList,
@@ -87,8 +87,8 @@ impl Start {
     /// Returns the stored certificate or a new one, or the reason why there is none.
     async fn certificate(&self, tls: &Tls) -> Result<LocalCertificate, IdentityError> {
         // A gateway needs no directory, and may be started in one that it cannot enter.
-        let stored = match self.folder.path().exists() {
-            true => self.folder.load()?,
+        let stored = match self.directory.path().exists() {
+            true => self.directory.load()?,
             false => None,
         };
         let mut refusal = None;
@@ -97,7 +97,7 @@ impl Start {
             Some(AnyToken::New(_)) | None => None,
         };
         // An unused token asks the process to join again, for example after a revocation.
-        if let Some(unused) = token.take_if(|it| self.folder.joined_with() != Some(it.id())) {
+        if let Some(unused) = token.take_if(|it| self.directory.joined_with() != Some(it.id())) {
             match self.join(unused, stored.as_ref()).await {
                 Err(IdentityError::Refused(reason)) => refusal = Some(reason),
                 joined => return joined,
@@ -161,7 +161,7 @@ impl Start {
                 // If it is the local clock that is wrong, the masters accept the certificate.
                 Err(error) => tracing::warn!(%error, "the certificate is not valid yet"),
             }
-            self.folder.store(&own)?;
+            self.directory.store(&own)?;
         }
         if self.applicant.role == Role::Agent && self.applicant.id.is_none() {
             // Without checkpoints, this process must not be mistaken for a registered agent.
@@ -181,7 +181,7 @@ impl Start {
             let renewed = self.until_answered(renew).await;
             tls.replace(Material::default()).map_err(unusable)?;
             own = renewed?;
-            self.folder.store(&own)?;
+            self.directory.store(&own)?;
         }
         Ok(own)
     }
@@ -204,8 +204,8 @@ impl Start {
             Masters::join(&addresses, applicant, Proof::Token(token), request).await
         };
         let own = self.until_answered(join).await?;
-        self.folder.store(&own)?;
-        self.folder.note_token(&token.id())?;
+        self.directory.store(&own)?;
+        self.directory.note_token(&token.id())?;
         tracing::info!(identity = describe(&own.identity), "joined the cluster");
         Ok(own)
     }
@@ -239,7 +239,7 @@ impl Start {
 pub struct Keeper {
     masters: MasterList,
     tls: Tls,
-    folder: CertificateDir,
+    directory: CertificateDir,
     own: LocalCertificate,
     names: Vec<String>,
     trust: TrustBundle,
@@ -259,7 +259,7 @@ impl Keeper {
         if tls.mode() == Mode::Off || start.is_certified {
             return Ok(None);
         }
-        let had_certificate = start.folder.identity().exists();
+        let had_certificate = start.directory.identity().exists();
         let is_optional = tls.mode() != Mode::Require && (had_certificate || start.token.is_none());
         let own = match Box::pin(start.certificate(&tls)).await {
             Err(IdentityError::Refused(reason)) if is_optional => {
@@ -277,7 +277,7 @@ impl Keeper {
             renewal_requested: names.iter().any(is_missing),
             masters: start.masters,
             tls,
-            folder: start.folder,
+            directory: start.directory,
             own,
             names,
             trust: TrustBundle::default(),
@@ -338,7 +338,7 @@ impl Keeper {
         let is_new = authorities != self.own.authorities;
         self.own.authorities = authorities;
         self.trust = bundle;
-        if is_new && let Err(error) = self.folder.store_authorities(&self.own.authorities) {
+        if is_new && let Err(error) = self.directory.store_authorities(&self.own.authorities) {
             tracing::warn!(%error, "cannot store the CA certificates");
         }
         if let Err(error) = self.apply() {
@@ -391,7 +391,7 @@ impl Keeper {
             };
             masters.renew(&wanted).await?
         };
-        self.folder.store(&own)?;
+        self.directory.store(&own)?;
         let signing = own.authorities.last();
         self.renewal_requested = signing.is_some_and(|ca| !self.own.is_signed_by(ca));
         self.own = own;

@@ -142,8 +142,8 @@ mod tests {
 
     #[test]
     fn key_file_must_be_long_enough_and_may_end_with_a_newline() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("key");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("key");
         let read = |text: &str| {
             std::fs::write(&path, text).unwrap();
             UnlockKey::from_file(&path)
@@ -151,7 +151,7 @@ mod tests {
         let long = "0123456789abcdef0123456789abcdef";
         assert_eq!(read(long).unwrap(), read(&format!("{long}\r\n")).unwrap());
         assert!(read("hunter2").unwrap_err().to_string().contains("openssl"));
-        let own = folder.path().join("own/unlock.key");
+        let own = directory.path().join("own/unlock.key");
         assert!(UnlockKey::load(&own).unwrap().is_empty());
         let keys = [UnlockKey::new().unwrap(), UnlockKey::new().unwrap()];
         UnlockKey::store(&keys, &own).unwrap();

@@ -19,14 +19,14 @@ pub(crate) struct Complaints(Mutex<BTreeMap<String, Instant>>);
 impl Complaints {
     /// Whether this message should be logged now.
     pub(crate) fn is_due(&self, text: &str) -> bool {
-        let mut told = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if told.get(text).is_some_and(|at| at.elapsed() < INTERVAL) {
+        let mut reported = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if reported.get(text).is_some_and(|at| at.elapsed() < INTERVAL) {
             return false;
         }
-        if told.len() >= PEERS_MAX {
-            told.clear();
+        if reported.len() >= PEERS_MAX {
+            reported.clear();
         }
-        told.insert(text.to_owned(), Instant::now());
+        reported.insert(text.to_owned(), Instant::now());
         true
     }
 }

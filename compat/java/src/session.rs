@@ -114,7 +114,7 @@ impl Session {
     /// Opens a stream, however long it takes. Returns none if the masters refuse the framework, or
     /// if the driver is stopped for a failover.
     async fn connect(&mut self) -> Option<EventStream<Event>> {
-        let told_at = Instant::now() + UNNOTICED;
+        let reported_at = Instant::now() + UNNOTICED;
         self.apply_settings();
         let shared = Arc::clone(&self.shared);
         let mut state = self.state;
@@ -127,7 +127,7 @@ impl Session {
                 biased;
                 () = shared.retired.notified() => return None,
                 result = &mut attempts => break result,
-                () = sleep_until(told_at), if state == State::Connected => {
+                () = sleep_until(reported_at), if state == State::Connected => {
                     shared.life.tell(Callback::Disconnected);
                     state = State::Disconnected;
                 }

@@ -48,21 +48,21 @@ impl Records {
     /// Durably replaces a record, readable only by this user. If this fails, the driver is still
     /// served until this process exits.
     pub async fn store(&self, pid: &Pid, record: &impl Message) {
-        let (folder, path, bytes) = (
+        let (directory, path, bytes) = (
             self.0.clone(),
             self.path(pid, RECORD),
             record.encode_to_vec(),
         );
         let stored = tokio::task::spawn_blocking(move || {
-            fs::create_dir_all(&folder)?;
-            let mut file = NamedTempFile::new_in(&folder)?;
+            fs::create_dir_all(&directory)?;
+            let mut file = NamedTempFile::new_in(&directory)?;
             file.write_all(&bytes)?;
             file.as_file().sync_all()?;
             file.persist(path)?;
-            File::open(folder)?.sync_all()
+            File::open(directory)?.sync_all()
         });
         if let Err(error) = stored.await.unwrap_or_else(|error| Err(error.into())) {
-            tracing::error!(folder = ?self.0, %error, "cannot save driver record for restarts");
+            tracing::error!(directory = ?self.0, %error, "cannot save driver record for restarts");
         }
     }
 

@@ -21,18 +21,18 @@ const EPHEMERAL_SEQUENTIAL: i32 = 3;
 /// Keeps the entry in ZooKeeper while `usable` is true, and returns when its sender is dropped.
 /// Failures are retried, and repeats of the same error are logged once.
 pub async fn announce(url: ZkUrl, entry: Entry, mut usable: watch::Receiver<bool>) {
-    let mut told = String::new();
+    let mut reported = String::new();
     // The last value remains readable after the sender is dropped.
     while usable.has_changed().is_ok() && usable.wait_for(|usable| *usable).await.is_ok() {
         if let Err(error) = keep(&url, &entry, &mut usable).await {
             let error = error.to_string();
-            if error != told {
+            if error != reported {
                 tracing::warn!(%url, %error, "cannot register in ZooKeeper; retrying");
-                told = error;
+                reported = error;
             }
             tokio::time::sleep(PAUSE).await;
         } else {
-            told.clear();
+            reported.clear();
         }
     }
 }

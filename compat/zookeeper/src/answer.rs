@@ -19,14 +19,14 @@ const READ: i32 = 1;
 
 /// The directory as a client sees it on one connection.
 #[derive(Debug, Clone)]
-pub struct Folder {
+pub struct Directory {
     /// The entry's sequence number. It doubles as the last transaction ID, so a client coming from
     /// another server sees a change.
     pub number: u32,
     pub data: String,
 }
 
-impl Folder {
+impl Directory {
     /// Builds the response to a connect message.
     pub fn connected(&self, connect: &Connect, new_session: i64) -> Vec<u8> {
         // Sessions hold no state here, so any session from another server can be resumed.
@@ -71,7 +71,7 @@ impl Folder {
             Operation::GetChildren { path, with_stat } => match self.find(path) {
                 Some(node) => {
                     let answer = match node {
-                        Node::Folder => header(0).int(1).buffer(self.name().as_bytes()),
+                        Node::Directory => header(0).int(1).buffer(self.name().as_bytes()),
                         Node::Entry => header(0).int(0),
                     };
                     if *with_stat {
@@ -95,13 +95,13 @@ impl Folder {
             },
             Operation::Sync { path } => header(0).buffer(path.as_bytes()),
             Operation::Create { path } => match self.find(path) {
-                Some(Node::Folder) if !path.ends_with('_') => header(EXISTS),
+                Some(Node::Directory) if !path.ends_with('_') => header(EXISTS),
                 _ => header(NOT_PERMITTED),
             },
-            Operation::SetWatches { seen, folders } => {
+            Operation::SetWatches { seen, directories } => {
                 let mut answers = vec![header(0).framed()];
                 if *seen != i64::from(self.number) {
-                    answers.extend(folders.iter().map(|path| children_changed(path)));
+                    answers.extend(directories.iter().map(|path| children_changed(path)));
                 }
                 return answers;
             }
@@ -122,13 +122,13 @@ impl Folder {
         } else if last.starts_with(entry::LABEL) && last != entry::LABEL {
             None
         } else {
-            Some(Node::Folder)
+            Some(Node::Directory)
         }
     }
 
     fn data_of(&self, node: Node) -> &[u8] {
         match node {
-            Node::Folder => &[],
+            Node::Directory => &[],
             Node::Entry => self.data.as_bytes(),
         }
     }
@@ -149,14 +149,14 @@ impl Folder {
             // The ephemeral owner's session ID.
             .long(0)
             .int(i32::try_from(length).expect("an entry is short"))
-            .int((node == Node::Folder).into())
+            .int((node == Node::Directory).into())
             .long(change)
     }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Node {
-    Folder,
+    Directory,
     Entry,
 }
 

@@ -42,8 +42,8 @@ async fn ask(
     found: &mut BTreeMap<String, String>,
 ) -> Result<(), Failure> {
     let mut connection = Session::default().connect_to(server, url).await?;
-    let folder = Writer::default().buffer(url.path.as_bytes()).bool(false);
-    let (code, names) = connection.get(GET_CHILDREN, folder).await?;
+    let directory = Writer::default().buffer(url.path.as_bytes()).bool(false);
+    let (code, names) = connection.get(GET_CHILDREN, directory).await?;
     accepted("listing the masters", code, &[NO_NODE])?;
     let names = if code == 0 {
         Reader(&names).texts()?

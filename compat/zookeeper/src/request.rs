@@ -69,7 +69,7 @@ pub enum Operation {
     /// Restores watches after a reconnection, with the last transaction ID that the client saw.
     SetWatches {
         seen: i64,
-        folders: Vec<String>,
+        directories: Vec<String>,
     },
     /// Any other operation, by its code.
     Other(i32),
@@ -120,9 +120,9 @@ fn set_watches(reader: &mut Reader<'_>) -> Result<Operation, Malformed> {
     // Skip the data and existence watches, because neither can fire here.
     reader.texts()?;
     reader.texts()?;
-    let folders = reader.texts()?;
+    let directories = reader.texts()?;
     Ok(Operation::SetWatches {
         seen,
-        folders: folders.into_iter().map(str::to_owned).collect(),
+        directories: directories.into_iter().map(str::to_owned).collect(),
     })
 }

@@ -10,7 +10,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 
-use crate::answer::Folder;
+use crate::answer::Directory;
 use crate::request::{Connect, Operation, Request};
 use crate::{Entry, frame};
 
@@ -83,20 +83,22 @@ async fn converse(
         return stream.write_all(b"imok").await;
     };
     let connect = Connect::read(&first).map_err(io::Error::other)?;
-    let folder = Folder {
+    let directory = Directory {
         number,
         data: entry(dialled).json(),
     };
     let session = rand::random_range(1..i64::MAX);
     stream
-        .write_all(&folder.connected(&connect, session))
+        .write_all(&directory.connected(&connect, session))
         .await?;
     while let Some(message) = message(&mut stream).await? {
         let request = Request::read(&message).map_err(io::Error::other)?;
         if let Operation::Create { path } = &request.operation {
             tracing::debug!(%client, path, "ZooKeeper emulation does not support creating znodes");
         }
-        stream.write_all(&folder.answer(&request).concat()).await?;
+        stream
+            .write_all(&directory.answer(&request).concat())
+            .await?;
         if request.operation == Operation::Close {
             break;
         }

@@ -332,13 +332,13 @@ mod tests {
     fn failure_to_create_a_cgroup_includes_advice() {
         let tree = Unified::new("memory");
         let hierarchies = tree.hierarchies();
-        let told = |errno: Errno| {
+        let reported = |errno: Errno| {
             let error = named("make", Path::new("/x"), errno.into());
             explain(&hierarchies.all()[0], error).to_string()
         };
-        assert!(told(Errno::ROFS).contains("mounted read-only"));
-        assert!(told(Errno::ACCESS).contains("run as root"));
-        assert!(told(Errno::ACCESS).contains("Delegate=yes"));
-        assert!(told(Errno::NOSPC).starts_with("cannot make /x"));
+        assert!(reported(Errno::ROFS).contains("mounted read-only"));
+        assert!(reported(Errno::ACCESS).contains("run as root"));
+        assert!(reported(Errno::ACCESS).contains("Delegate=yes"));
+        assert!(reported(Errno::NOSPC).starts_with("cannot make /x"));
     }
 }

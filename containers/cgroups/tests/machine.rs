@@ -561,7 +561,11 @@ fn available_controllers_are_reported() {
         return;
     };
     for controller in [Controller::Cpu, Controller::Memory, Controller::Pids] {
-        let told = hierarchies.require(controller);
-        assert_eq!(told.is_ok(), hierarchies.controls(controller), "{told:?}");
+        let reported = hierarchies.require(controller);
+        assert_eq!(
+            reported.is_ok(),
+            hierarchies.controls(controller),
+            "{reported:?}"
+        );
     }
 }

@@ -31,7 +31,7 @@ const MAX_DEPTH: usize = 5;
 /// The files of an archive, by their paths in it.
 #[derive(Debug)]
 pub enum Archive {
-    Folder(PathBuf),
+    Directory(PathBuf),
     Tar {
         file: Arc<File>,
         parts: HashMap<String, Part>,
@@ -83,7 +83,7 @@ impl Archive {
     /// Opens an archive. A compressed one is decompressed into the directory `scratch`.
     pub fn open(path: &Path, scratch: &Path) -> io::Result<Self> {
         if path.is_dir() {
-            return Ok(Self::Folder(path.to_owned()));
+            return Ok(Self::Directory(path.to_owned()));
         }
         let mut file = File::open(path)?;
         let mut start = Vec::new();
@@ -216,7 +216,7 @@ impl Archive {
     /// The content of a file, and its size.
     pub fn content(&self, name: &str) -> io::Result<(Box<dyn Read + Send>, u64)> {
         match self {
-            Self::Folder(dir) => {
+            Self::Directory(dir) => {
                 let inside = |part| matches!(part, Component::Normal(_) | Component::CurDir);
                 if !Path::new(name).components().all(inside) {
                     return Err(io::Error::other("it is outside of the archive"));

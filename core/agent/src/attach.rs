@@ -121,12 +121,12 @@ impl Agent {
         if let Some(State::Asked { exits, .. }) = state {
             exits.push(exited);
         } else {
-            self.tell_leader(from_agent::Message::ExecutorExited(exited));
+            self.send_to_leader(from_agent::Message::ExecutorExited(exited));
         }
     }
 
     /// Sends a message to the leader, if the agent is attached to one.
-    pub(crate) fn tell_leader(&mut self, message: from_agent::Message) -> bool {
+    pub(crate) fn send_to_leader(&mut self, message: from_agent::Message) -> bool {
         let established = self
             .attachment
             .as_ref()
@@ -165,9 +165,9 @@ impl Agent {
             self.identity.cluster_id = attached.cluster_id;
             self.mark(Key::Identity);
         }
-        let told = i64::from(attached.ping_timeout_ms) * i64::from(attached.max_ping_timeouts);
-        let silence = if told > 0 {
-            DurationMs(told)
+        let reported = i64::from(attached.ping_timeout_ms) * i64::from(attached.max_ping_timeouts);
+        let silence = if reported > 0 {
+            DurationMs(reported)
         } else {
             self.config.master_silence
         };
@@ -180,7 +180,7 @@ impl Agent {
                 .leadership(leadership.epoch, leadership.term),
         );
         for exited in exits {
-            self.tell_leader(from_agent::Message::ExecutorExited(exited));
+            self.send_to_leader(from_agent::Message::ExecutorExited(exited));
         }
         self.drain_order(attached.drain.as_ref());
         self.resend_all();

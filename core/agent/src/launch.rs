@@ -199,7 +199,7 @@ impl Agent {
             latest_state: status.state,
             status: Some(status),
         };
-        self.tell_leader(from_agent::Message::Update(update));
+        self.send_to_leader(from_agent::Message::Update(update));
     }
 
     /// Reports a task that was abandoned in an agent restart, because its framework does not
@@ -328,7 +328,7 @@ impl Agent {
             .executor(framework, executor)
             .is_none_or(|found| found.state == ExecutorState::Terminated);
         if request.new_executor && absent && request.kind != ExecutorKind::Command {
-            self.tell_executor_exited(framework, executor, None);
+            self.send_executor_exit(framework, executor, None);
         }
     }
 

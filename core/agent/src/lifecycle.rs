@@ -217,7 +217,7 @@ impl Agent {
             .get(framework)
             .is_none_or(|found| found.terminating);
         if kind != ExecutorKind::Command && !terminating {
-            self.tell_executor_exited(framework, executor, wait_status);
+            self.send_executor_exit(framework, executor, wait_status);
         }
         self.emit(Effect::CollectSandbox(container));
         self.mark(Key::Run(framework.clone(), executor.clone()));
@@ -226,7 +226,7 @@ impl Agent {
         self.continue_retiring();
     }
 
-    pub(crate) fn tell_executor_exited(
+    pub(crate) fn send_executor_exit(
         &mut self,
         framework: &FrameworkId,
         executor: &ExecutorId,

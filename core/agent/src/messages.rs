@@ -25,7 +25,8 @@ impl Agent {
             executor_id: executor.to_string(),
             data,
         };
-        let sent = !terminating && self.tell_leader(from_agent::Message::ExecutorMessage(message));
+        let sent =
+            !terminating && self.send_to_leader(from_agent::Message::ExecutorMessage(message));
         self.count_message(sent);
     }
 

@@ -181,7 +181,7 @@ impl Agent {
             latest_status: Some(found.status.clone()),
             operation_uuid: found.uuid.clone(),
         };
-        self.tell_leader(from_agent::Message::OperationUpdate(update));
+        self.send_to_leader(from_agent::Message::OperationUpdate(update));
         self.wake(again_at, TimerKey::RetryOperation(key.to_vec()));
     }
 

@@ -16,8 +16,8 @@ impl Agent {
             let here = owner.is_some_and(|found| found.task(&task).is_some());
             // A task with a corrupt record may still have pending updates, but possibly no terminal
             // one.
-            let told = here || self.has_pending_terminal_update(&framework, &task);
-            if !told && !self.resend_terminal_update(&framework, &task) {
+            let reported = here || self.has_pending_terminal_update(&framework, &task);
+            if !reported && !self.resend_terminal_update(&framework, &task) {
                 self.report_unknown_task(reference);
             }
         }

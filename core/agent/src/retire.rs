@@ -94,7 +94,7 @@ impl Agent {
             return;
         };
         if let Some(message) = retirement.farewell {
-            self.tell_leader(from_agent::Message::Unregister(Unregister { message }));
+            self.send_to_leader(from_agent::Message::Unregister(Unregister { message }));
         }
         self.detach();
         self.wipe();

@@ -175,7 +175,7 @@ impl Agent {
             status: Some(status),
             latest_state,
         };
-        self.tell_leader(from_agent::Message::Update(update));
+        self.send_to_leader(from_agent::Message::Update(update));
         let key = TimerKey::RetryUpdate {
             framework: framework.clone(),
             task: task.to_string(),

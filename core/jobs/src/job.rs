@@ -39,7 +39,7 @@ pub enum Phase {
 
 impl Phase {
     /// Whether the phase is terminal.
-    pub fn is_over(self) -> bool {
+    pub fn is_finished(self) -> bool {
         match self {
             Self::Blocked | Self::Active | Self::Cancelling => false,
             Self::Succeeded | Self::Failed | Self::Cancelled => true,

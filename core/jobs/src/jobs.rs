@@ -154,8 +154,9 @@ pub struct Jobs {
 impl Jobs {
     /// Whether there is work that needs a subscription.
     pub fn is_busy(&self) -> bool {
-        let is_idle =
-            |job: &Job| job.phase.is_over() || (job.is_scheduled() && job.phase == Phase::Active);
+        let is_idle = |job: &Job| {
+            job.phase.is_finished() || (job.is_scheduled() && job.phase == Phase::Active)
+        };
         !self.live.is_empty() || !self.ready.is_empty() || !self.jobs.values().all(is_idle)
     }
 
@@ -285,7 +286,7 @@ impl Jobs {
         if job.is_updatable() {
             self.updatable.insert(name.clone(), id);
         }
-        if job.phase.is_over() {
+        if job.phase.is_finished() {
             self.finished.insert((job.ended_at, id));
             self.finished_runs += job.runs.len();
         } else {

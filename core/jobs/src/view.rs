@@ -34,7 +34,7 @@ pub enum State {
 
 impl State {
     /// Whether the state is terminal.
-    pub fn is_over(self) -> bool {
+    pub fn is_finished(self) -> bool {
         matches!(self, Self::Succeeded | Self::Failed | Self::Cancelled)
     }
 }
@@ -231,7 +231,10 @@ pub struct Queue {
 impl Jobs {
     /// Lists the jobs by ID. Finished jobs are included if `all` is set.
     pub fn list(&self, all: bool) -> Vec<Summary> {
-        let jobs = self.jobs.values().filter(|job| all || !job.phase.is_over());
+        let jobs = self
+            .jobs
+            .values()
+            .filter(|job| all || !job.phase.is_finished());
         let explainer = Explainer::new(self);
         jobs.map(|job| summary(job, &explainer)).collect()
     }
@@ -318,7 +321,7 @@ fn summary(job: &Job, explainer: &Explainer<'_>) -> Summary {
 }
 
 fn reason(job: &Job, explainer: &Explainer<'_>) -> String {
-    if job.phase.is_over() {
+    if job.phase.is_finished() {
         return job.reason.clone();
     }
     if let Some(trouble) = explainer.trouble() {

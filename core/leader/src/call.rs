@@ -26,7 +26,7 @@ pub(crate) struct Admitted<'a> {
     /// Set if the call may be sent more than once.
     pub key: Option<CallKey>,
     /// Offers from previous leaders, as reported by a gateway.
-    pub former_offers: &'a [Offer],
+    pub previous_offers: &'a [Offer],
     /// The operations that the framework is not authorized to request, with the reasons.
     pub denied_operations: &'a BTreeMap<usize, String>,
     /// The tasks that the framework is not authorized to run, with the reasons.
@@ -78,7 +78,7 @@ impl LeaderState {
             framework,
             principal,
             key,
-            former_offers: &caller.former_offers,
+            previous_offers: &caller.previous_offers,
             denied_operations: &caller.denied_operations,
             denied_tasks: &caller.denied_tasks,
         };

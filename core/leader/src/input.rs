@@ -79,7 +79,7 @@ pub struct Caller {
     /// The scheduler's view of its tasks, for a SUBSCRIBE that asks for missed events.
     pub view: Option<Arc<SchedulerView>>,
     /// The offers from previous leaders that the call refers to, as recorded by a gateway.
-    pub former_offers: Vec<Offer>,
+    pub previous_offers: Vec<Offer>,
     /// The reason why the ACLs deny a SUBSCRIBE.
     pub denied_subscription: Option<String>,
     /// The unauthorized operations of an ACCEPT, by index, with the reasons.

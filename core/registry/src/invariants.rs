@@ -284,7 +284,7 @@ impl Registry {
                 format!("framework {}: {count} completed tasks", framework.id)
             });
             for task in framework.completed_tasks.iter() {
-                let ended = task.end_was_told() && task.framework_id == framework.id;
+                let ended = task.end_was_reported() && task.framework_id == framework.id;
                 faults.check(ended, || {
                     format!("task {}/{}: completed, and goes on", framework.id, task.id)
                 });

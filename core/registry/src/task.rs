@@ -84,7 +84,7 @@ impl Task {
 
     /// Returns whether the terminal state was sent to the scheduler and only awaits
     /// acknowledgement.
-    pub fn end_was_told(&self) -> bool {
+    pub fn end_was_reported(&self) -> bool {
         self.has_ended() && is_terminal(self.state)
     }
 
@@ -104,7 +104,7 @@ impl Task {
         state: TaskState,
         latest_state: TaskState,
     ) -> Result<(), Rejection> {
-        if self.end_was_told() {
+        if self.end_was_reported() {
             if !is_terminal(state) {
                 return Err(Rejection::TaskEnded(self.id.clone(), self.state));
             }
@@ -140,7 +140,7 @@ impl Task {
 
     /// Records that the agent became unreachable. `latest_state` keeps its last report.
     pub(crate) fn become_unreachable(&mut self, status: &TaskStatus, state: TaskState) {
-        if self.end_was_told() {
+        if self.end_was_reported() {
             return;
         }
         self.state = state;

@@ -262,7 +262,7 @@ impl LeaderRig {
             session,
             hello: Hello::default(),
         });
-        self.hear(session, from_agent::Message::Attach(attach));
+        self.receive(session, from_agent::Message::Attach(attach));
         session
     }
 
@@ -282,7 +282,7 @@ impl LeaderRig {
         }
     }
 
-    pub fn hear(&mut self, session: AgentSessionId, message: from_agent::Message) {
+    pub fn receive(&mut self, session: AgentSessionId, message: from_agent::Message) {
         self.step(Input::AgentMessage { session, message });
     }
 
@@ -308,7 +308,7 @@ impl LeaderRig {
             status: Some(status),
             latest_state: state as i32,
         };
-        self.hear(session, from_agent::Message::Update(update));
+        self.receive(session, from_agent::Message::Update(update));
     }
 
     pub fn subscribe(&mut self, info: FrameworkInfo) -> Scheduler {

@@ -114,7 +114,7 @@ impl Row for &Summary {
         let id = self.id as f64;
         match column {
             // Unfinished jobs come first, and the newest first within both groups.
-            "active" if self.state.is_over() => Key::Number(-1.0 / (id + 1.0)),
+            "active" if self.state.is_finished() => Key::Number(-1.0 / (id + 1.0)),
             "name" => Key::text(&self.name),
             "kind" => Key::text(&self.kind),
             "state" => Key::text(state(self)),

@@ -101,14 +101,19 @@ impl Agents {
 
     /// Sends an agent the list of members, unless this stream has carried the same list already.
     /// If that fails, the next ping tries again.
-    pub fn tell_members(&mut self, session: AgentSessionId, stamp: Stamp, members: &Arc<Members>) {
+    pub fn announce_members(
+        &mut self,
+        session: AgentSessionId,
+        stamp: Stamp,
+        members: &Arc<Members>,
+    ) {
         let known = self.streams.get(&session).map(|stream| &stream.members);
         if known.is_none_or(|known| known == members) {
             return;
         }
         let message = from_master::Message::Members((**members).clone());
-        let told = self.send(session, stamp, message);
-        if let Some(stream) = self.streams.get_mut(&session).filter(|_| told) {
+        let reported = self.send(session, stamp, message);
+        if let Some(stream) = self.streams.get_mut(&session).filter(|_| reported) {
             stream.members = Arc::clone(members);
         }
     }
@@ -120,7 +125,7 @@ impl Agents {
         let informed = streams.filter(|(_, stream)| !stream.members.addresses.is_empty());
         let sessions: Vec<AgentSessionId> = informed.map(|(session, _)| *session).collect();
         for session in sessions {
-            self.tell_members(session, stamp, members);
+            self.announce_members(session, stamp, members);
         }
     }
 

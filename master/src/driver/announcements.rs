@@ -74,8 +74,8 @@ mod tests {
     fn each_agent_is_notified_once_for_each_leader() {
         let mut announcements = Announcements::new(DurationMs(15_000));
         announcements.restart(Millis(0), 250);
-        let told = [(); 3].map(|()| next(&mut announcements));
-        assert_eq!(told, [(500, 0, 100), (510, 100, 100), (520, 200, 50)]);
+        let reported = [(); 3].map(|()| next(&mut announcements));
+        assert_eq!(reported, [(500, 0, 100), (510, 100, 100), (520, 200, 50)]);
         assert_eq!(announcements.at, None);
         announcements.restart(Millis(15_525), 250);
         assert_eq!(next(&mut announcements), (16_025, 0, 100));

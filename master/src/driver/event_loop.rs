@@ -538,7 +538,7 @@ impl Driver {
 
     /// Tells agents that this member is not the leader, and which one is.
     fn leader_notice(&self) -> session::Standing {
-        let patience = self.settings.agent_ping_timeout * self.settings.max_agent_ping_timeouts;
+        let timeout = self.settings.agent_ping_timeout * self.settings.max_agent_ping_timeouts;
         let leader = match &*self.leadership.borrow() {
             Leadership::Following(leader) => leader.clone(),
             _ => caprock_raft_store::Leader::default(),
@@ -553,7 +553,7 @@ impl Driver {
                 .cluster_id()
                 .unwrap_or_default()
                 .to_owned(),
-            ping_timeout_ms: u32::try_from(patience.as_millis()).unwrap_or(u32::MAX),
+            ping_timeout_ms: u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX),
             ..session::Standing::default()
         }
     }
@@ -615,7 +615,7 @@ impl Driver {
                     self.agent_closed(session);
                 } else if members_follow {
                     self.agents
-                        .tell_members(session, self.stamp(), &self.members);
+                        .announce_members(session, self.stamp(), &self.members);
                 }
             }
             Effect::CloseAgent(session) => {

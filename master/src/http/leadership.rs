@@ -77,9 +77,9 @@ async fn answer_forwarded(master: &Arc<Master>) -> Decision {
 
 async fn settles_as_leader(master: &Master) -> bool {
     let mut leadership = master.store.leadership();
-    let patience = Duration::from_millis(master.config.raft_timers().max_ms);
+    let timeout = Duration::from_millis(master.config.raft_timers().max_ms);
     let settled = leadership.wait_for(|now| !now.is_preparing());
-    match tokio::time::timeout(patience, settled).await {
+    match tokio::time::timeout(timeout, settled).await {
         Ok(Ok(settled)) => settled.leading_term().is_some(),
         Ok(Err(_)) | Err(_) => false,
     }

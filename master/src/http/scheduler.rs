@@ -90,7 +90,7 @@ where
     let accept = VouchedAccept::decode(&bytes[..]).map_err(|error| bad(error.to_string()))?;
     let call = accept.call.ok_or_else(|| bad("no call".to_owned()))?;
     let caller = Caller {
-        former_offers: accept.offers,
+        previous_offers: accept.offers,
         ..Caller::default()
     };
     Ok((call, caller))

@@ -45,18 +45,18 @@ impl Identities {
 
     /// Creates the first CA.
     pub(super) async fn make_authority(&self, master: &Master) -> Result<(), Status> {
-        let mut former = Vec::new();
+        let mut previous = Vec::new();
         let mut before = None;
         if let Some(forming) = &self.forming {
             let authority = forming.authority().map_err(refused)?;
-            former.push(AuthorityRecord {
+            previous.push(AuthorityRecord {
                 certificate: Bytes::copy_from_slice(authority.certificate()),
                 trusted_until_ms: Some(clock::millis(forming.until()).0),
                 ..AuthorityRecord::default()
             });
             before = Some(authority);
         }
-        self.put_authority(master, "", former, before.as_ref())
+        self.put_authority(master, "", previous, before.as_ref())
             .await?;
         tracing::info!("created the cluster's CA");
         Ok(())
@@ -71,13 +71,13 @@ impl Identities {
     ) -> Result<(), Status> {
         let now = clock::wall();
         let registry = master.published.registry_to_keep();
-        let mut former = registry.identities().authorities().to_vec();
-        for record in &mut former {
+        let mut previous = registry.identities().authorities().to_vec();
+        for record in &mut previous {
             let until = record.trusted_until_ms.unwrap_or(i64::MAX);
             record.trusted_until_ms = Some(until.min((now + keep_old).0));
             record.sealed_key = Bytes::new();
         }
-        former.retain(|record| record.trusted_until_ms.is_some_and(|until| until > now.0));
+        previous.retain(|record| record.trusted_until_ms.is_some_and(|until| until > now.0));
         let before = match self.signing(master).await {
             Ok(before) => Some(before),
             Err(error) => {
@@ -85,7 +85,7 @@ impl Identities {
                 None
             }
         };
-        self.put_authority(master, principal, former, before.as_deref())
+        self.put_authority(master, principal, previous, before.as_deref())
             .await?;
         self.await_key_replication(master).await;
         Ok(())
@@ -95,7 +95,7 @@ impl Identities {
         &self,
         master: &Master,
         principal: &str,
-        former: Vec<AuthorityRecord>,
+        previous: Vec<AuthorityRecord>,
         before: Option<&Authority>,
     ) -> Result<(), Status> {
         let registry = master.published.registry_to_keep();
@@ -109,7 +109,7 @@ impl Identities {
             sealed_key: authority.sealed_key(&unlock).map_err(refused)?.into(),
             trusted_until_ms: None,
         };
-        let mut authorities = former;
+        let mut authorities = previous;
         authorities.push(record);
         let command = Command::ReplaceAuthorities(ReplaceAuthorities {
             generation: registry.identities().generation(),

@@ -201,7 +201,7 @@ impl Identities {
         own: LocalCertificate,
         is_from_leader: bool,
     ) -> anyhow::Result<()> {
-        self.folder.store(&own)?;
+        self.directory.store(&own)?;
         let mut state = self.state();
         (state.own, state.is_from_leader) = (Some(own), is_from_leader);
         drop(state);
@@ -221,7 +221,7 @@ impl Identities {
             let authorities: Vec<_> = authorities.collect();
             if own.authorities != authorities {
                 own.authorities = authorities;
-                self.folder.store_authorities(&own.authorities)?;
+                self.directory.store_authorities(&own.authorities)?;
                 self.state().own = Some(own.clone());
             }
         }

@@ -26,7 +26,7 @@ use std::time::{Duration, Instant, SystemTime};
 use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
 use caprock_identity::client::Proof;
-pub use caprock_identity::directory::folder_in;
+pub use caprock_identity::directory::directory_in;
 use caprock_identity::names::names_of;
 use caprock_identity::{
     AnyToken, Applicant, Authority, CertificateDir, JoinToken, LocalCertificate, Masters,
@@ -49,7 +49,7 @@ const REJOIN_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub struct Identities {
     tls: Tls,
-    folder: CertificateDir,
+    directory: CertificateDir,
     member: u64,
     /// Host names and addresses at which clients reach this master.
     names: BTreeSet<String>,
@@ -94,7 +94,7 @@ impl Identities {
         let outside = outside.map(UnlockKey::from_file).transpose();
         let mut identities = Self {
             tls,
-            folder: folder_in(&config.data_dir),
+            directory: directory_in(&config.data_dir),
             member: config.id,
             names: names::of_master(config)?,
             outside: outside.context("--unlock-key-file")?,
@@ -112,7 +112,7 @@ impl Identities {
 
     async fn begin(&mut self, config: &MasterConfig) -> anyhow::Result<()> {
         let token = config.join.token().context("the join token")?;
-        let own = match self.folder.load()? {
+        let own = match self.directory.load()? {
             Some(stored) => Some(Box::pin(self.rejoin(config, token, stored)).await),
             None => Box::pin(self.first_certificate(config, token)).await?,
         };
@@ -144,7 +144,7 @@ impl Identities {
         stored: LocalCertificate,
     ) -> LocalCertificate {
         let token = match token {
-            Some(AnyToken::Join(it)) if self.folder.joined_with() != Some(it.id()) => it,
+            Some(AnyToken::Join(it)) if self.directory.joined_with() != Some(it.id()) => it,
             _ => return stored,
         };
         let joining = self.join(config, &token, Some(&stored));
@@ -166,7 +166,8 @@ impl Identities {
         token: Option<AnyToken>,
     ) -> anyhow::Result<Option<LocalCertificate>> {
         let has_log = config.data_dir.join("raft").exists();
-        let can_reissue = has_log && (self.outside.is_some() || self.folder.unlock_key().exists());
+        let can_reissue =
+            has_log && (self.outside.is_some() || self.directory.unlock_key().exists());
         let cluster = match token {
             Some(AnyToken::Join(token)) if !can_reissue => {
                 return self.join(config, &token, None).await.map(Some);
@@ -210,8 +211,8 @@ impl Identities {
         };
         let proof = Proof::Token(token);
         let own = Masters::join_with_retries(&others, &applicant, proof, &request).await?;
-        self.folder.store(&own)?;
-        self.folder.note_token(&token.id())?;
+        self.directory.store(&own)?;
+        self.directory.note_token(&token.id())?;
         self.state().is_from_leader = true;
         tracing::info!(member = self.member, "joined the cluster with a token");
         Ok(own)

@@ -13,7 +13,7 @@ use caprock_registry::Registry;
 use caprock_tls::identity::BadIdentity;
 use caprock_tls::{Identity, Role};
 
-use super::{folder_in, names_of, unlock};
+use super::{directory_in, names_of, unlock};
 
 /// The lifetime of the first certificate, which the master replaces as soon as it has a leader.
 const FIRST_CERTIFICATE_LIFETIME: Duration = Duration::from_secs(24 * 60 * 60);
@@ -84,11 +84,11 @@ pub(crate) struct Prepared {
 
 impl Prepared {
     pub fn write(&self, data_dir: &Path) -> Result<(), IdentityError> {
-        let folder = folder_in(data_dir);
+        let directory = directory_in(data_dir);
         if let Some(key) = &self.stored_key {
-            UnlockKey::store(std::slice::from_ref(key), &folder.unlock_key())?;
+            UnlockKey::store(std::slice::from_ref(key), &directory.unlock_key())?;
         }
-        self.own.as_ref().map_or(Ok(()), |own| folder.store(own))
+        self.own.as_ref().map_or(Ok(()), |own| directory.store(own))
     }
 }
 

@@ -13,7 +13,7 @@ impl Identities {
     fn unlock_keys(&self) -> Result<Vec<UnlockKey>, IdentityError> {
         let mut state = self.state();
         if state.unlock.is_empty() {
-            state.unlock = UnlockKey::load(&self.folder.unlock_key())?;
+            state.unlock = UnlockKey::load(&self.directory.unlock_key())?;
         }
         let outside = self.outside.iter();
         Ok(outside.chain(&state.unlock).cloned().collect())
@@ -53,7 +53,7 @@ impl Identities {
     }
 
     fn keep_unlock_keys(&self, keys: Vec<UnlockKey>) -> Result<(), IdentityError> {
-        UnlockKey::store(&keys, &self.folder.unlock_key())?;
+        UnlockKey::store(&keys, &self.directory.unlock_key())?;
         self.state().unlock = keys;
         Ok(())
     }
@@ -122,7 +122,7 @@ impl Identities {
 
     /// Deletes the stored keys once `--unlock-key-file` has replaced them.
     pub(super) fn forget_unlock_keys(&self) -> Result<(), IdentityError> {
-        if self.outside.is_some() && !UnlockKey::load(&self.folder.unlock_key())?.is_empty() {
+        if self.outside.is_some() && !UnlockKey::load(&self.directory.unlock_key())?.is_empty() {
             self.keep_unlock_keys(Vec::new())?;
             tracing::info!("removed the stored unlock key in favour of --unlock-key-file");
         }

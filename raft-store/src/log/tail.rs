@@ -35,8 +35,8 @@ impl Tail {
         self.next_number += 1;
         self.last = Some(entry.log_id());
         self.bytes += size_of_entry(&entry);
-        let former = self.newest.insert(entry.index(), (number, entry));
-        self.forget(former);
+        let previous = self.newest.insert(entry.index(), (number, entry));
+        self.forget(previous);
         number
     }
 

@@ -31,11 +31,11 @@ impl Proxy {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let fault = watch::Sender::new(Fault::None);
-        let told = fault.clone();
+        let reported = fault.clone();
         tokio::spawn(async move {
             loop {
                 let (client, _) = listener.accept().await.unwrap();
-                tokio::spawn(connection(client, member.clone(), told.subscribe()));
+                tokio::spawn(connection(client, member.clone(), reported.subscribe()));
             }
         });
         Self { address, fault }

@@ -38,15 +38,15 @@ async fn members_that_all_moved_find_each_other_through_the_quorum_flag() {
     log_has(&cluster, &cluster.addresses.clone()).await;
     let leader = cluster.leader().await;
     for member in cluster.members.values() {
-        let told = member
+        let reported = member
             .wait("the leader", |status| status.leader.is_some())
             .await;
-        if told
+        if reported
             .leader
             .as_ref()
             .is_some_and(|known| known.member_id == leader)
         {
-            assert_eq!(told.leader.unwrap().address, cluster.addresses[&leader]);
+            assert_eq!(reported.leader.unwrap().address, cluster.addresses[&leader]);
         }
     }
     cluster.stop_all().await;

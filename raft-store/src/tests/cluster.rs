@@ -430,10 +430,10 @@ async fn only_the_leader_changes_the_membership() {
         address,
     });
     for answer in answers {
-        let Err(MemberError::NotLeader { leader: told }) = answer else {
+        let Err(MemberError::NotLeader { leader: reported }) = answer else {
             panic!("{answer:?}");
         };
-        assert_eq!(told, leader);
+        assert_eq!(reported, leader);
     }
     let fresh = Cluster::new(3).await;
     let alone = Member::start(fresh.options(1)).await.unwrap();

@@ -91,12 +91,12 @@ impl Files {
         if data_dir.exists() {
             std::fs::remove_dir_all(&data_dir).unwrap();
         }
-        let folder = path_in(&data_dir);
-        std::fs::create_dir_all(&folder).unwrap();
+        let directory = path_in(&data_dir);
+        std::fs::create_dir_all(&directory).unwrap();
         for (name, bytes) in &self.0 {
             let change = changes.iter().find(|(changed, _)| changed == name);
             if let Some(bytes) = change.map_or(Some(bytes.as_slice()), |(_, bytes)| *bytes) {
-                std::fs::write(folder.join(name), bytes).unwrap();
+                std::fs::write(directory.join(name), bytes).unwrap();
             }
         }
         data_dir

@@ -230,10 +230,10 @@ async fn changes_that_would_lose_the_quorum_are_refused() {
     assert!(matches!(removed, OpenError::Removed { .. }), "{removed}");
     // Two members remain and both respond, so one can be removed.
     store.remove(alive, false).await.unwrap();
-    let told = cluster.members[&alive]
+    let reported = cluster.members[&alive]
         .wait("its end", |s| s.failure.is_some())
         .await;
-    assert!(told.failure.unwrap().contains("was removed"));
+    assert!(reported.failure.unwrap().contains("was removed"));
     let error = store.remove(leader, true).await.unwrap_err();
     assert!(error.to_string().contains("the only voter"), "{error}");
     // This ID was never bound to a disk, but it still cannot be reused.

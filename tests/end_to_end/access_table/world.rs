@@ -110,8 +110,10 @@ async fn join_flags(cluster: &Cluster, security: Security, role: &str) -> Result
 }
 
 async fn material(cluster: &Cluster, directory: &str) -> Material {
-    let folder = CertificateDir::new(cluster.dir.path().join(directory));
-    let own = eventually(directory, async || folder.load()?.context("no certificate"));
+    let directory = CertificateDir::new(cluster.dir.path().join(directory));
+    let own = eventually(directory, async || {
+        directory.load()?.context("no certificate")
+    });
     own.await.material()
 }
 

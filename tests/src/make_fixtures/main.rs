@@ -43,14 +43,14 @@ async fn main() -> Result<()> {
     let argument = std::env::args().nth(1);
     match argument.context("usage: caprock-make-fixtures FOLDER")? {
         word if word == "executor" => executor::run().await,
-        folder => {
-            Box::pin(make(Path::new(&folder))).await?;
-            Box::pin(secure::make(Path::new(&folder))).await
+        directory => {
+            Box::pin(make(Path::new(&directory))).await?;
+            Box::pin(secure::make(Path::new(&directory))).await
         }
     }
 }
 
-async fn make(folder: &Path) -> Result<()> {
+async fn make(directory: &Path) -> Result<()> {
     let mut cluster = Cluster::start_masters(test_dir()?, &MASTER_PORTS, &FLAGS)?;
     cluster.leader().await;
     for name in AGENTS {
@@ -60,7 +60,7 @@ async fn make(folder: &Path) -> Result<()> {
         };
         cluster.start_agent_at(port, &[&format!("--attributes=name:{name}")])?;
     }
-    let made = Box::pin(drive(&mut cluster, folder)).await;
+    let made = Box::pin(drive(&mut cluster, directory)).await;
     // Restart the killed agents, so that they kill their tasks when the cluster stops.
     for agent in &mut cluster.agents {
         agent.kill();
@@ -77,7 +77,7 @@ async fn make(folder: &Path) -> Result<()> {
     made
 }
 
-async fn drive(cluster: &mut Cluster, folder: &Path) -> Result<()> {
+async fn drive(cluster: &mut Cluster, directory: &Path) -> Result<()> {
     cluster.wait_for_agents(AGENTS.len()).await;
     set_up_roles_and_machines(&cluster.operator()).await?;
 
@@ -87,8 +87,8 @@ async fn drive(cluster: &mut Cluster, folder: &Path) -> Result<()> {
     frameworks.see_agents_go().await?;
     change_leader(cluster).await?;
 
-    std::fs::create_dir_all(folder)?;
-    let file = folder.join("snapshot");
+    std::fs::create_dir_all(directory)?;
+    let file = directory.join("snapshot");
     let snapshot = take_snapshots(cluster, &file)?;
     frameworks.make_log_only_changes(cluster).await?;
     cluster.assert_members_agree().await;
@@ -98,8 +98,12 @@ async fn drive(cluster: &mut Cluster, folder: &Path) -> Result<()> {
         .map(|id| format!("master-{id}"))
         .collect();
     let dir = cluster.dir.path().to_owned();
-    fixtures::pack(&folder.join("masters.tar.gz"), &dir, &members)?;
-    fixtures::pack(&folder.join("agent.tar.gz"), &dir, &["agent-1".to_owned()])?;
+    fixtures::pack(&directory.join("masters.tar.gz"), &dir, &members)?;
+    fixtures::pack(
+        &directory.join("agent.tar.gz"),
+        &dir,
+        &["agent-1".to_owned()],
+    )?;
     let read = members
         .iter()
         .map(|name| fixtures::read_directory(&dir.join(name)));
@@ -112,7 +116,7 @@ async fn drive(cluster: &mut Cluster, folder: &Path) -> Result<()> {
     let answers = fixtures::answers(&cluster.operator()).await?;
     let expected = json!({"members": read, "snapshot": snapshot, "answers": answers});
     let text = expected.to_string() + "\n";
-    std::fs::write(folder.join("expected.json"), text)?;
+    std::fs::write(directory.join("expected.json"), text)?;
     Ok(())
 }
 

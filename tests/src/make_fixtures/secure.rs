@@ -11,14 +11,14 @@ use serde_json::{Value, json};
 
 const MASTER_PORT: u16 = 9_055;
 
-pub async fn make(folder: &Path) -> Result<()> {
+pub async fn make(directory: &Path) -> Result<()> {
     let mut cluster = secure::start_master(test_dir()?, MASTER_PORT)?;
     let create = ["token", "create", "--role=agent"];
     let token = format!("--join-token={}", run(&cluster, &create).await);
     cluster.start_agent_at(AGENT_PORT, &["--tls=require", &token])?;
     submit_jobs(&cluster).await?;
 
-    let file = folder.join("secure.snapshot");
+    let file = directory.join("secure.snapshot");
     if file.exists() {
         std::fs::remove_file(&file)?;
     }
@@ -29,7 +29,7 @@ pub async fn make(folder: &Path) -> Result<()> {
     cluster.masters[0].kill();
     cluster.agents[0].kill();
     let names = ["master-1".to_owned(), "agent-1".to_owned()];
-    fixtures::pack(&folder.join("secure.tar.gz"), cluster.dir.path(), &names)?;
+    fixtures::pack(&directory.join("secure.tar.gz"), cluster.dir.path(), &names)?;
     let member = fixtures::read_directory(&cluster.dir.path().join("master-1"))?;
     cluster.masters[0].start_again()?;
     let expected = json!({
@@ -37,7 +37,7 @@ pub async fn make(folder: &Path) -> Result<()> {
         "snapshot": fixtures::read_snapshot(&file)?,
         "report": secure::report(&cluster).await?,
     });
-    std::fs::write(folder.join("secure.json"), expected.to_string() + "\n")?;
+    std::fs::write(directory.join("secure.json"), expected.to_string() + "\n")?;
 
     // A running agent kills its tasks when the cluster is dropped.
     cluster.agents[0].start_again()?;

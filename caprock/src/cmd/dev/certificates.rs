@@ -29,7 +29,7 @@ pub fn flags(dir: &Path, token: &str) -> [String; 2] {
 
 /// Where the first master keeps its certificate.
 pub fn of_master(dir: &Path) -> CertificateDir {
-    caprock_master::pki::folder_in(&dir.join("master-1"))
+    caprock_master::pki::directory_in(&dir.join("master-1"))
 }
 
 /// Creates the new-cluster token, unless it already exists.

@@ -65,7 +65,7 @@ async fn follow(flags: &LogsFlags) -> anyhow::Result<ExitCode> {
         if logs.is_empty() && !flags.follow {
             eprintln!("job {job} has no task with output");
         }
-        if !flags.follow || detail.summary.state.is_over() {
+        if !flags.follow || detail.summary.state.is_finished() {
             break;
         }
         tokio::time::sleep(POLL_INTERVAL).await;

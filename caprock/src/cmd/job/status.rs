@@ -157,7 +157,7 @@ fn facts(detail: &Detail) -> Vec<Fact> {
         facts.push(Fact::new("ended", &output::utc(ended.0)));
     }
     if let Some(expected) = detail.expected_ms
-        && !job.state.is_over()
+        && !job.state.is_finished()
     {
         facts.push(Fact::new("expected to take", &expected));
     }

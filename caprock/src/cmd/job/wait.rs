@@ -62,7 +62,7 @@ fn result(detail: &Detail) -> anyhow::Result<Option<(bool, &'static str)>> {
     let Summary {
         id, name, state, ..
     } = &detail.summary;
-    if state.is_over() {
+    if state.is_finished() {
         return Ok(Some((*state == State::Succeeded, list::word(*state))));
     }
     match (detail.rollout.as_ref(), detail.summary.kind.as_str()) {

@@ -119,16 +119,16 @@ fn text(error: &ClientError) -> String {
 /// Prints what the command is waiting for, on each change and periodically.
 #[derive(Default)]
 struct Progress {
-    told: Option<(String, Instant)>,
+    reported: Option<(String, Instant)>,
 }
 
 impl Progress {
     fn tell(&mut self, text: &str) {
-        let known = self.told.as_ref();
-        if known.is_some_and(|(told, at)| told == text && at.elapsed() < REPEAT) {
+        let known = self.reported.as_ref();
+        if known.is_some_and(|(reported, at)| reported == text && at.elapsed() < REPEAT) {
             return;
         }
         eprintln!("waiting: {text}");
-        self.told = Some((text.to_owned(), Instant::now()));
+        self.reported = Some((text.to_owned(), Instant::now()));
     }
 }

@@ -49,7 +49,7 @@ impl World {
                 container: spec.container.clone(),
                 message: "no such file".to_owned(),
             };
-            return self.tell_of_container(agent, input);
+            return self.send_container_input(agent, input);
         }
         self.observe_start(agent, spec);
         let custom = spec.task_id.is_none();
@@ -94,7 +94,7 @@ impl World {
                     pid,
                     networks: Vec::new(),
                 };
-                self.tell_of_container(agent, started);
+                self.send_container_input(agent, started);
                 match task {
                     Some(_) if program == Some(Program::Serves) => {}
                     Some(_) => {
@@ -135,18 +135,18 @@ impl World {
             wait_status: Some(status),
             limitation: None,
         };
-        self.tell_of_container(agent, input);
+        self.send_container_input(agent, input);
     }
 
     /// Notifies the agent's process, if it is still alive by then.
-    fn tell_of_container(&mut self, agent: usize, input: Input) {
+    fn send_container_input(&mut self, agent: usize, input: Input) {
         if !self.agents[agent].process.alive {
             return;
         }
         let life = self.agents[agent].process.life;
         let delay = self.rngs.agents.between(0, 3);
-        let at = self.agents[agent].told_at.max(self.now + delay);
-        self.agents[agent].told_at = at;
+        let at = self.agents[agent].reported_at.max(self.now + delay);
+        self.agents[agent].reported_at = at;
         let input = Box::new(input);
         self.at(at, Event::ContainerTold { agent, life, input });
     }
@@ -178,7 +178,7 @@ impl World {
                     wait_status: None,
                     limitation: None,
                 };
-                self.tell_of_container(agent, input);
+                self.send_container_input(agent, input);
             }
         }
     }

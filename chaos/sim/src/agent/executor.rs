@@ -58,14 +58,14 @@ impl Executor {
     }
 
     fn subscribe(&self) -> call::Subscribe {
-        let untold = self.tasks.values();
-        let untold = untold.filter(|task| {
-            let told = |status: &TaskStatus| status.task_id == task.info.task_id;
-            task.state == TaskState::TaskStaging || self.unacknowledged.iter().any(told)
+        let unreported = self.tasks.values();
+        let unreported = unreported.filter(|task| {
+            let reported = |status: &TaskStatus| status.task_id == task.info.task_id;
+            task.state == TaskState::TaskStaging || self.unacknowledged.iter().any(reported)
         });
         let updates = self.unacknowledged.iter();
         call::Subscribe {
-            unacknowledged_tasks: untold.map(|task| task.info.clone()).collect(),
+            unacknowledged_tasks: unreported.map(|task| task.info.clone()).collect(),
             unacknowledged_updates: updates
                 .map(|status| call::Update {
                     status: status.clone(),
@@ -183,7 +183,7 @@ impl World {
         };
         let request = RequestId(self.fresh());
         self.agents[agent].requests.insert(request.0, id.clone());
-        self.tell_agent_of_executor(agent, Input::Call { request, call });
+        self.send_executor_input(agent, Input::Call { request, call });
     }
 
     fn executor_subscribes(&mut self, agent: usize, id: &ContainerId) {
@@ -200,26 +200,26 @@ impl World {
             subscribe: executor.subscribe(),
         };
         self.agents[agent].requests.insert(request, id.clone());
-        self.tell_agent_of_executor(agent, input);
+        self.send_executor_input(agent, input);
     }
 
-    fn tell_agent_of_executor(&mut self, agent: usize, input: Input) {
+    fn send_executor_input(&mut self, agent: usize, input: Input) {
         let life = self.agents[agent].process.life;
         let input = Box::new(input);
         self.after(1, Event::ContainerTold { agent, life, input });
     }
 
     /// Handles the agent's response to an executor's call.
-    pub fn executor_told(&mut self, agent: usize, id: &ContainerId, reply: &Reply) {
+    pub fn handle_executor_reply(&mut self, agent: usize, id: &ContainerId, reply: &Reply) {
         let Some(executor) = self.executor(agent, id) else {
             return;
         };
         match reply {
             Reply::Stream(connection) => {
-                let told = executor.subscribing.take().unwrap_or_default();
+                let reported = executor.subscribing.take().unwrap_or_default();
                 executor.connection = Some(connection.0);
                 // Send the updates that were created since the SUBSCRIBE.
-                let since = executor.unacknowledged.iter().skip(told);
+                let since = executor.unacknowledged.iter().skip(reported);
                 let since: Vec<TaskStatus> = since.cloned().collect();
                 self.agents[agent]
                     .connections
@@ -237,7 +237,12 @@ impl World {
     }
 
     /// Sends an agent's event, or the end of the stream, to the executor.
-    pub fn tell_executor(&mut self, agent: usize, connection: u64, event: Option<executor::Event>) {
+    pub fn send_to_executor(
+        &mut self,
+        agent: usize,
+        connection: u64,
+        event: Option<executor::Event>,
+    ) {
         let Some(container) = self.agents[agent].connections.get(&connection).cloned() else {
             return;
         };
@@ -253,7 +258,7 @@ impl World {
         );
     }
 
-    pub fn executor_hears(
+    pub fn deliver_to_executor(
         &mut self,
         agent: usize,
         id: &ContainerId,
@@ -293,14 +298,14 @@ impl World {
                 let waiting = &mut executor.unacknowledged;
                 waiting.retain(|status| status.uuid != uuid);
                 let waiting = executor.unacknowledged.clone();
-                let told = |task: &Running| {
+                let reported = |task: &Running| {
                     waiting
                         .iter()
                         .any(|status| status.task_id == task.info.task_id)
                 };
                 executor
                     .tasks
-                    .retain(|_, task| !is_terminal(task.state) || told(task));
+                    .retain(|_, task| !is_terminal(task.state) || reported(task));
             }
             event::Type::Shutdown => {
                 for task in executor.tasks.values_mut() {

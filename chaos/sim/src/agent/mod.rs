@@ -50,7 +50,7 @@ pub struct AgentHost {
     /// The machine was booted since the process ran last.
     pub rebooted: bool,
     /// The arrival time of the last container event, which keeps these events in order.
-    pub told_at: i64,
+    pub reported_at: i64,
     /// The time of the last disturbance that its leader may have noticed.
     pub disturbed_at: i64,
 }
@@ -76,7 +76,7 @@ impl AgentHost {
             pending: Effects::new(),
             failed_starts: 0,
             rebooted: false,
-            told_at: 0,
+            reported_at: 0,
             disturbed_at: 0,
         }
     }
@@ -202,9 +202,9 @@ impl World {
                 }
                 Effect::Reply { request, reply } => self.executor_answered(agent, request, &reply),
                 Effect::Event { connection, event } => {
-                    self.tell_executor(agent, connection.0, Some(*event));
+                    self.send_to_executor(agent, connection.0, Some(*event));
                 }
-                Effect::Close(connection) => self.tell_executor(agent, connection.0, None),
+                Effect::Close(connection) => self.send_to_executor(agent, connection.0, None),
                 Effect::Launch(spec) => self.launch_container(agent, &spec),
                 Effect::Signal { container, signal } => self.signal(agent, &container, signal),
                 Effect::Wake { at, key } => self.set_agent_timer(agent, at, key),
@@ -302,7 +302,7 @@ impl World {
         );
     }
 
-    pub fn agent_hears(&mut self, agent: usize, pipe: PipeId, message: FromMaster) {
+    pub fn deliver_to_agent(&mut self, agent: usize, pipe: PipeId, message: FromMaster) {
         let Some(member) = self.agents[agent].member_of(pipe) else {
             return;
         };
@@ -335,7 +335,7 @@ impl World {
 
     fn executor_answered(&mut self, agent: usize, request: RequestId, reply: &Reply) {
         if let Some(container) = self.agents[agent].requests.remove(&request.0) {
-            self.executor_told(agent, &container, reply);
+            self.handle_executor_reply(agent, &container, reply);
         }
     }
 }

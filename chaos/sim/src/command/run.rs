@@ -40,17 +40,17 @@ const SHOWN: usize = 600;
 
 pub fn run(args: &Run) -> anyhow::Result<ExitCode> {
     let processors = || std::thread::available_parallelism().map_or(1, |count| count.get());
-    if let Some(folder) = &args.failures {
-        std::fs::create_dir_all(folder)
-            .with_context(|| format!("cannot create {}", folder.display()))?;
+    if let Some(directory) = &args.failures {
+        std::fs::create_dir_all(directory)
+            .with_context(|| format!("cannot create {}", directory.display()))?;
     }
     let started = Instant::now();
     let limit = args
         .minutes
         .map(|minutes| Duration::from_secs_f64(minutes * 60.0));
-    let is_over = || limit.is_some_and(|limit| started.elapsed() >= limit);
+    let is_finished = || limit.is_some_and(|limit| started.elapsed() >= limit);
     let done = AtomicU64::new(0);
-    let told = Mutex::new(Instant::now());
+    let reported = Mutex::new(Instant::now());
     let unwritten = Mutex::new(None);
     let plan = Plan {
         from: args.from,
@@ -61,21 +61,21 @@ pub fn run(args: &Run) -> anyhow::Result<ExitCode> {
         },
         jobs: args.jobs.unwrap_or_else(processors),
         fail_fast: args.fail_fast,
-        is_over: &is_over,
+        is_finished: &is_finished,
         prepare: &|| {},
         on_run: &|seed, result| {
             let count = done.fetch_add(1, Ordering::Relaxed) + 1;
             if let Err(violation) = result {
                 tell(seed, violation);
-                if let Some(folder) = &args.failures
-                    && let Err(error) = store(folder, seed, violation)
+                if let Some(directory) = &args.failures
+                    && let Err(error) = store(directory, seed, violation)
                 {
                     *unwritten.lock().expect("nobody panics with the lock") = Some(error);
                 }
             }
-            let mut told = told.lock().expect("nobody panics with the lock");
-            if told.elapsed() >= PROGRESS {
-                *told = Instant::now();
+            let mut reported = reported.lock().expect("nobody panics with the lock");
+            if reported.elapsed() >= PROGRESS {
+                *reported = Instant::now();
                 eprintln!("{count} seeds in {} s", started.elapsed().as_secs());
             }
         },
@@ -100,8 +100,8 @@ fn tell(seed: u64, violation: &Violation) {
 }
 
 /// Writes one file for each failure, with the command that reproduces it.
-fn store(folder: &Path, seed: u64, violation: &Violation) -> anyhow::Result<()> {
-    let path = folder.join(format!("sim-{seed}.json"));
+fn store(directory: &Path, seed: u64, violation: &Violation) -> anyhow::Result<()> {
+    let path = directory.join(format!("sim-{seed}.json"));
     let content = serde_json::json!({
         "seed": seed,
         "property": violation.property,

@@ -58,8 +58,8 @@ impl World {
         }
         let pipe = self.open_pipe(here, there);
         let framework = &mut self.frameworks[number];
-        if let Some(former) = framework.subscribing.replace(pipe) {
-            self.close_pipe(former, End::Client);
+        if let Some(previous) = framework.subscribing.replace(pipe) {
+            self.close_pipe(previous, End::Client);
         }
         let framework = &mut self.frameworks[number];
         let caller = Caller {

@@ -12,7 +12,12 @@ use crate::request::Asked;
 use crate::world::World;
 
 impl World {
-    pub fn scheduler_hears(&mut self, number: usize, stream: u64, event: &Arc<scheduler::Event>) {
+    pub fn deliver_to_scheduler(
+        &mut self,
+        number: usize,
+        stream: u64,
+        event: &Arc<scheduler::Event>,
+    ) {
         let framework = &mut self.frameworks[number];
         // Ignore events from an old stream.
         if framework.stream != Some(stream) {
@@ -29,10 +34,10 @@ impl World {
                 let subscribed = event.subscribed.as_ref();
                 let id = subscribed.map(|subscribed| subscribed.framework_id.value.clone());
                 let id = id.unwrap_or_default();
-                let former = framework.id.replace(id.clone());
+                let previous = framework.id.replace(id.clone());
                 framework.offers.clear();
-                if former.as_ref().is_some_and(|former| *former != id) {
-                    let text = format!("framework {number} was {former:?} and is {id}");
+                if previous.as_ref().is_some_and(|previous| *previous != id) {
+                    let text = format!("framework {number} was {previous:?} and is {id}");
                     self.fail(property::ANSWERS, text);
                 }
             }
@@ -73,7 +78,7 @@ impl World {
             task.over = caprock_model::task::is_terminal(state) || lost;
             task.rejected |= status.uuid.is_none() && task.over;
         }
-        self.observe_heard(number, status);
+        self.observe_received(number, status);
         let willing = self.frameworks[number].profile.acknowledges;
         let (Some(uuid), Some(agent_id)) = (&status.uuid, &status.agent_id) else {
             return;
@@ -158,8 +163,8 @@ impl World {
             return;
         }
         framework.subscribing = None;
-        if let Some(former) = framework.stream.replace(pipe) {
-            self.close_pipe(former, End::Client);
+        if let Some(previous) = framework.stream.replace(pipe) {
+            self.close_pipe(previous, End::Client);
         }
     }
 

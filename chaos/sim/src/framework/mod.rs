@@ -39,7 +39,7 @@ pub struct Framework {
     pub info: FrameworkInfo,
     pub id: Option<String>,
     /// Ids that it had before it was removed.
-    pub former: Vec<String>,
+    pub previous: Vec<String>,
     pub stream: Option<u64>,
     /// The stream that the leader opened last, until it starts to close.
     pub opened: Option<u64>,
@@ -97,7 +97,7 @@ impl Framework {
             transparent: number.is_multiple_of(2).then(Transparent::default),
             info,
             id: None,
-            former: Vec::new(),
+            previous: Vec::new(),
             stream: None,
             opened: None,
             left_at: 0,
@@ -113,7 +113,7 @@ impl Framework {
 
     /// Starts again under a new ID after the framework was removed.
     pub fn restart_with_new_id(&mut self) {
-        self.former.extend(self.id.take());
+        self.previous.extend(self.id.take());
         self.offers.clear();
         self.tasks.clear();
         self.generations += 1;

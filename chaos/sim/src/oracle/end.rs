@@ -43,7 +43,7 @@ impl World {
         // These checks come first, because their reports are more specific than those of unfinished
         // work.
         self.judge_launches();
-        self.judge_heard();
+        self.check_received();
         self.judge_views(leader);
         self.judge_frameworks(leader);
         self.judge_agents(leader);

@@ -15,8 +15,8 @@ impl World {
         }
         let config = self.case.pace.leader(0);
         let pings = config.agent_ping_timeout.0 * (i64::from(config.max_agent_ping_timeouts) + 2);
-        let patience = config.agent_reregister_timeout.0.max(pings);
-        let grace = patience + 4 * self.case.pace.keepalive();
+        let timeout = config.agent_reregister_timeout.0.max(pings);
+        let grace = timeout + 4 * self.case.pace.keepalive();
         let quiet_for = self.now - host.disturbed_at;
         if quiet_for > grace {
             let text = format!(

@@ -249,7 +249,7 @@ impl World {
                 .map_err(|error| error.to_string())?;
             let state = job.summary.state;
             if history.cancelled.contains(id) || spec.service.is_none() {
-                if !state.is_over() && (has_capacity || history.cancelled.contains(id)) {
+                if !state.is_finished() && (has_capacity || history.cancelled.contains(id)) {
                     return Err(format!("a job has not finished: {job:?}"));
                 }
                 if state == State::Succeeded && !history.has_succeeded(spec) {
@@ -264,7 +264,9 @@ impl World {
 
     fn check_service(&self, job: &Detail, accepted: &Spec) -> Result<(), String> {
         let is_rolled_back = job.summary.reason.contains("rolled back");
-        if job.summary.state.is_over() || job.spec.command != accepted.command && !is_rolled_back {
+        if job.summary.state.is_finished()
+            || job.spec.command != accepted.command && !is_rolled_back
+        {
             return Err(format!(
                 "{accepted:?} was accepted, but the runner has {job:?}"
             ));

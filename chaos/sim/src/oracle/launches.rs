@@ -18,13 +18,13 @@ fn has(framework: &Framework, task: &str) -> bool {
 
 impl World {
     /// Records the tasks for which a step sends updates.
-    pub fn note_told(&mut self, effects: &[Effect]) {
-        self.told.clear();
+    pub fn note_notifications(&mut self, effects: &[Effect]) {
+        self.reported.clear();
         for effect in effects {
             if let Effect::Event { event, .. } = effect
                 && let Some(update) = &event.update
             {
-                self.told.insert(update.status.task_id.value.clone());
+                self.reported.insert(update.status.task_id.value.clone());
             }
         }
     }
@@ -43,10 +43,10 @@ impl World {
         if !connected.contains_key(&framework) {
             return;
         }
-        let told = |task: &str| self.told.contains(task);
+        let reported = |task: &str| self.reported.contains(task);
         let lost = tasks
             .iter()
-            .find(|(task, _)| !has(found, task) && !told(task));
+            .find(|(task, _)| !has(found, task) && !reported(task));
         if let Some((task, _)) = lost {
             let text = format!("{task} of {framework} was accepted but is not in the log");
             self.fail(LAUNCHES, text);
@@ -65,7 +65,7 @@ impl World {
                 let harmed = self.oracles.harm.may_lose(&state.agent, checkpoint);
                 let excused = !state.accepted || state.rejected || harmed;
                 // Its agent may have reported that it could not start, or was killed first.
-                let answered = || self.oracles.updates.has_heard(&id, task);
+                let answered = || self.oracles.updates.has_received(&id, task);
                 !excused && !self.was_started(&id, task) && !answered()
             });
             if let Some((task, state)) = lost {

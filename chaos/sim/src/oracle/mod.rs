@@ -138,7 +138,7 @@ impl World {
 
     /// Observes a leader's step before its effects are executed.
     pub fn observe_step(&mut self, member: usize, effects: &[Effect]) {
-        self.note_told(effects);
+        self.note_notifications(effects);
         if !self.is_in_office(member) {
             return;
         }

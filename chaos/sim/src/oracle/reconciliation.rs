@@ -33,19 +33,24 @@ impl World {
         }
     }
 
-    fn check_answer(&self, member: usize, number: usize, told: &TaskStatus) -> Result<(), String> {
+    fn check_answer(
+        &self,
+        member: usize,
+        number: usize,
+        reported: &TaskStatus,
+    ) -> Result<(), String> {
         let Some(id) = &self.frameworks[number].id else {
             return Ok(());
         };
         let registry = &self.members[member].registry;
         let framework = FrameworkId::from(id.as_str());
-        let task = TaskId::from(&told.task_id);
+        let task = TaskId::from(&reported.task_id);
         if let Some(known) = registry.task(&framework, &task) {
             let states = [known.state, known.latest_state];
-            if !states.contains(&told.state()) {
+            if !states.contains(&reported.state()) {
                 return Err(format!(
                     "{task} of {id} is said to be {:?}; the log has {states:?}",
-                    told.state()
+                    reported.state()
                 ));
             }
             return Ok(());
@@ -56,32 +61,32 @@ impl World {
             TaskState::TaskRunning,
             TaskState::TaskKilling,
         ];
-        if live.contains(&told.state()) {
+        if live.contains(&reported.state()) {
             return Err(format!(
                 "{task} of {id} is said to be {:?}; the log does not have it",
-                told.state()
+                reported.state()
             ));
         }
-        self.check_absence(id, told)
+        self.check_absence(id, reported)
     }
 
     /// Checks that a task reported as absent is not running where it was launched.
-    fn check_absence(&self, framework: &str, told: &TaskStatus) -> Result<(), String> {
-        let agent = told.agent_id.as_ref().map(|id| id.value.as_str());
+    fn check_absence(&self, framework: &str, reported: &TaskStatus) -> Result<(), String> {
+        let agent = reported.agent_id.as_ref().map(|id| id.value.as_str());
         let host = self.agents.iter().find(|host| Some(&*host.id) == agent);
         let Some(host) = host.filter(|host| !self.oracles.harm.may_lose(&host.id, false)) else {
             return Ok(());
         };
         let runs = host.containers.values().any(|one| {
-            let here = one.task.as_deref() == Some(told.task_id.value.as_str());
+            let here = one.task.as_deref() == Some(reported.task_id.value.as_str());
             here && one.is_alive() && one.framework == framework
         });
         match runs {
             false => Ok(()),
             true => Err(format!(
                 "{} of {framework} runs, and is said to be {:?}",
-                told.task_id.value,
-                told.state()
+                reported.task_id.value,
+                reported.state()
             )),
         }
     }

@@ -32,7 +32,7 @@ impl Updates {
     }
 
     /// Whether the scheduler has received the task's terminal state from the agent.
-    pub fn has_heard(&self, framework: &str, task: &str) -> bool {
+    pub fn has_received(&self, framework: &str, task: &str) -> bool {
         let key = (framework.to_owned(), task.to_owned());
         self.heard.contains(&key)
     }
@@ -92,7 +92,7 @@ impl World {
     }
 
     /// Observes an update that a scheduler receives.
-    pub fn observe_heard(&mut self, number: usize, status: &TaskStatus) {
+    pub fn observe_received(&mut self, number: usize, status: &TaskStatus) {
         let framework = self.frameworks[number].id.clone().unwrap_or_default();
         if status.uuid.is_some() && is_terminal(status.state()) {
             let task = status.task_id.value.clone();
@@ -101,7 +101,7 @@ impl World {
     }
 
     /// Checks that every terminal state was received.
-    pub fn judge_heard(&mut self) {
+    pub fn check_received(&mut self) {
         for number in self.case.frameworks.clone() {
             let framework = &self.frameworks[number];
             let Some(id) = framework.id.clone() else {
@@ -111,7 +111,7 @@ impl World {
                 let checkpoint = framework.info.checkpoint();
                 let harmed = self.oracles.harm.may_lose(&state.agent, checkpoint);
                 let ran = self.was_started(&id, task);
-                ran && !harmed && !self.oracles.updates.has_heard(&id, task)
+                ran && !harmed && !self.oracles.updates.has_received(&id, task)
             });
             if let Some((task, state)) = silent {
                 let text = format!("{id} did not receive the terminal state of {task}: {state:?}");

@@ -89,8 +89,9 @@ impl Beliefs {
             let task = framework.task(&id);
             let task = task.or_else(|| framework.unreachable_tasks.get(&id));
             let recorded = task.map(|task| task.state);
-            let is_over = |state: TaskState| is_terminal(state) || state == TaskState::TaskUnknown;
-            if !is_over(*believed) && recorded.is_none_or(is_over) {
+            let is_finished =
+                |state: TaskState| is_terminal(state) || state == TaskState::TaskUnknown;
+            if !is_finished(*believed) && recorded.is_none_or(is_finished) {
                 return Err(format!(
                     "believes {id} to be {believed:?}, not {recorded:?}"
                 ));

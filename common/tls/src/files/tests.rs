@@ -5,8 +5,8 @@ use std::fs;
 use super::*;
 
 fn sample(name: &str) -> PathBuf {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR"));
-    folder.join("tests/files").join(name)
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR"));
+    directory.join("tests/files").join(name)
 }
 
 fn read(certificate: &str, key: Option<&str>) -> Result<Material, String> {
@@ -79,8 +79,8 @@ fn combined_file_loads_after_reformatting_by_editors() {
         utf16(u16::to_le_bytes),
         utf16(u16::to_be_bytes),
     ];
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("all.pem");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("all.pem");
     for (place, content) in saved.into_iter().enumerate() {
         fs::write(&path, content).unwrap();
         let files = Files {

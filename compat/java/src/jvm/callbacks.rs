@@ -57,23 +57,23 @@ impl Listener<Callback> for JavaScheduler {
 
 /// Runs a callback.
 pub fn tell(call: impl FnOnce(&mut Env<'_>) -> Result<()>) -> std::result::Result<(), Failed> {
-    let told = attached(|env| {
-        let told = call(env);
+    let reported = attached(|env| {
+        let reported = call(env);
         if env.exception_check() {
             // Print the exception and its stack trace to stderr.
             env.exception_describe();
             env.exception_clear();
         }
-        told
+        reported
     });
-    told.map_err(|error| {
+    reported.map_err(|error| {
         tracing::error!(%error, "a callback failed");
         Failed
     })
 }
 
 /// The signature of a callback: the driver, and these classes.
-macro_rules! told {
+macro_rules! reported {
     ($($argument:tt)*) => {
         jni_sig!((driver: org.apache.mesos.SchedulerDriver, $($argument)*) -> void)
     };
@@ -89,7 +89,7 @@ impl JavaScheduler {
             } => {
                 let id = write(env, &classes.framework_id, &framework_id)?;
                 let master = write(env, &classes.master_info, &master)?;
-                let signature = told!(
+                let signature = reported!(
                     id: org.apache.mesos.Protos::FrameworkID,
                     master: org.apache.mesos.Protos::MasterInfo
                 );
@@ -99,12 +99,15 @@ impl JavaScheduler {
             }
             Callback::Reregistered { master } => {
                 let master = write(env, &classes.master_info, &master)?;
-                let signature = told!(master: org.apache.mesos.Protos::MasterInfo);
+                let signature = reported!(master: org.apache.mesos.Protos::MasterInfo);
                 let arguments = [(&master).into()];
                 self.0
                     .invoke(env, jni_str!("reregistered"), &signature, &arguments)
             }
-            Callback::Disconnected => self.0.invoke(env, jni_str!("disconnected"), &told!(), &[]),
+            Callback::Disconnected => {
+                self.0
+                    .invoke(env, jni_str!("disconnected"), &reported!(), &[])
+            }
             Callback::ResourceOffers(offers) => {
                 let list = env.new_object(jni_str!("java/util/ArrayList"), jni_sig!("()V"), &[])?;
                 let list = env.cast_local::<JList<'_>>(list)?;
@@ -114,20 +117,20 @@ impl JavaScheduler {
                         list.add(env, &offer).map(|_| ())
                     })?;
                 }
-                let signature = told!(offers: java.util.List);
+                let signature = reported!(offers: java.util.List);
                 let arguments = [JValue::Object(&list)];
                 self.0
                     .invoke(env, jni_str!("resourceOffers"), &signature, &arguments)
             }
             Callback::OfferRescinded(id) => {
                 let id = write(env, &classes.offer_id, &id)?;
-                let signature = told!(id: org.apache.mesos.Protos::OfferID);
+                let signature = reported!(id: org.apache.mesos.Protos::OfferID);
                 self.0
                     .invoke(env, jni_str!("offerRescinded"), &signature, &[(&id).into()])
             }
             Callback::StatusUpdate(status) => {
                 let status = write(env, &classes.task_status, &*status)?;
-                let signature = told!(status: org.apache.mesos.Protos::TaskStatus);
+                let signature = reported!(status: org.apache.mesos.Protos::TaskStatus);
                 self.0.invoke(
                     env,
                     jni_str!("statusUpdate"),
@@ -143,7 +146,7 @@ impl JavaScheduler {
                 let executor = write(env, &classes.executor_id, &executor_id)?;
                 let agent = write(env, &classes.agent_id, &agent_id)?;
                 let data = env.byte_array_from_slice(&data)?;
-                let signature = told!(
+                let signature = reported!(
                     executor: org.apache.mesos.Protos::ExecutorID,
                     agent: org.apache.mesos.Protos::SlaveID,
                     data: byte[]
@@ -154,7 +157,7 @@ impl JavaScheduler {
             }
             Callback::AgentLost(id) => {
                 let id = write(env, &classes.agent_id, &id)?;
-                let signature = told!(agent: org.apache.mesos.Protos::SlaveID);
+                let signature = reported!(agent: org.apache.mesos.Protos::SlaveID);
                 self.0
                     .invoke(env, jni_str!("slaveLost"), &signature, &[(&id).into()])
             }
@@ -165,7 +168,7 @@ impl JavaScheduler {
             } => {
                 let executor = write(env, &classes.executor_id, &executor_id)?;
                 let agent = write(env, &classes.agent_id, &agent_id)?;
-                let signature = told!(
+                let signature = reported!(
                     executor: org.apache.mesos.Protos::ExecutorID,
                     agent: org.apache.mesos.Protos::SlaveID,
                     status: int
@@ -176,7 +179,7 @@ impl JavaScheduler {
             }
             Callback::Error(message) => {
                 let message = env.new_string(message)?;
-                let signature = told!(message: java.lang.String);
+                let signature = reported!(message: java.lang.String);
                 self.0.invoke(
                     env,
                     jni_str!("error"),

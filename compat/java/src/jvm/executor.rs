@@ -96,7 +96,7 @@ impl Listener<Callback> for JavaExecutor {
 }
 
 /// The signature of a callback: the driver, and these classes.
-macro_rules! told {
+macro_rules! reported {
     ($($argument:tt)*) => {
         jni_sig!((driver: org.apache.mesos.ExecutorDriver, $($argument)*) -> void)
     };
@@ -110,7 +110,7 @@ impl JavaExecutor {
                 let executor = write(env, &classes.executor_info, &known.executor_info)?;
                 let framework = write(env, &classes.framework_info, &known.framework_info)?;
                 let agent = write(env, &classes.agent_info, &known.agent_info)?;
-                let signature = told!(
+                let signature = reported!(
                     executor: org.apache.mesos.Protos::ExecutorInfo,
                     framework: org.apache.mesos.Protos::FrameworkInfo,
                     agent: org.apache.mesos.Protos::SlaveInfo
@@ -121,7 +121,7 @@ impl JavaExecutor {
             }
             Callback::Reregistered(agent) => {
                 let agent = write(env, &classes.agent_info, &*agent)?;
-                let signature = told!(agent: org.apache.mesos.Protos::SlaveInfo);
+                let signature = reported!(agent: org.apache.mesos.Protos::SlaveInfo);
                 self.0.invoke(
                     env,
                     jni_str!("reregistered"),
@@ -129,30 +129,33 @@ impl JavaExecutor {
                     &[(&agent).into()],
                 )
             }
-            Callback::Disconnected => self.0.invoke(env, jni_str!("disconnected"), &told!(), &[]),
+            Callback::Disconnected => {
+                self.0
+                    .invoke(env, jni_str!("disconnected"), &reported!(), &[])
+            }
             Callback::LaunchTask(task) => {
                 let task = write(env, &classes.task_info, &*task)?;
-                let signature = told!(task: org.apache.mesos.Protos::TaskInfo);
+                let signature = reported!(task: org.apache.mesos.Protos::TaskInfo);
                 self.0
                     .invoke(env, jni_str!("launchTask"), &signature, &[(&task).into()])
             }
             Callback::KillTask(id) => {
                 let id = write(env, &classes.task_id, &id)?;
-                let signature = told!(task: org.apache.mesos.Protos::TaskID);
+                let signature = reported!(task: org.apache.mesos.Protos::TaskID);
                 self.0
                     .invoke(env, jni_str!("killTask"), &signature, &[(&id).into()])
             }
             Callback::FrameworkMessage(data) => {
                 let data = env.byte_array_from_slice(&data)?;
                 let arguments = [JValue::Object(&data)];
-                let signature = told!(data: byte[]);
+                let signature = reported!(data: byte[]);
                 self.0
                     .invoke(env, jni_str!("frameworkMessage"), &signature, &arguments)
             }
-            Callback::Shutdown => self.0.invoke(env, jni_str!("shutdown"), &told!(), &[]),
+            Callback::Shutdown => self.0.invoke(env, jni_str!("shutdown"), &reported!(), &[]),
             Callback::Error(message) => {
                 let message = env.new_string(message)?;
-                let signature = told!(message: java.lang.String);
+                let signature = reported!(message: java.lang.String);
                 self.0.invoke(
                     env,
                     jni_str!("error"),

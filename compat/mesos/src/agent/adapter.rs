@@ -125,8 +125,8 @@ impl Adapter {
     /// Processes one input.
     pub fn step(&mut self, input: Input) -> Vec<Effect> {
         match input {
-            Input::Agent(message) => self.hear_agent(message),
-            Input::Master(message) => self.hear_master(*message),
+            Input::Agent(message) => self.handle_agent_message(message),
+            Input::Master(message) => self.handle_master_message(*message),
             Input::SessionClosed => self.detach(),
             Input::AgentExited => self.report_or_defer(ToLeader::Exited(AgentExited::default())),
         }
@@ -184,7 +184,7 @@ impl Adapter {
 
     // ---- From the agent ----
 
-    fn hear_agent(&mut self, message: FromMesos) {
+    fn handle_agent_message(&mut self, message: FromMesos) {
         match message {
             FromMesos::Report(report) => self.take_report(report),
             FromMesos::Inventory(inventory) => self.take_inventory(&inventory),
@@ -309,7 +309,7 @@ impl Adapter {
 
     // ---- From the leader ----
 
-    fn hear_master(&mut self, message: FromMaster) {
+    fn handle_master_message(&mut self, message: FromMaster) {
         use from_master::Message;
 
         let stamp = (message.epoch, message.term);

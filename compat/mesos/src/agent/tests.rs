@@ -142,7 +142,7 @@ impl Rig {
                 Effect::ToAgent(message) => self.to_agent.push(message),
                 Effect::ToLeader(message) => {
                     self.to_leader.push((*message).clone());
-                    self.leader.hear(self.session, *message);
+                    self.leader.receive(self.session, *message);
                 }
                 Effect::Reconnect => self.connect(),
                 Effect::Warn(_) => {}

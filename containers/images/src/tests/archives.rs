@@ -13,11 +13,11 @@ fn run(program: &str, arguments: &[&str]) {
 }
 
 /// A source directory for images, and an OCI layout next to it.
-struct Folder {
+struct Directory {
     around: TempDir,
 }
 
-impl Folder {
+impl Directory {
     fn new() -> Self {
         let around = tempfile::tempdir().unwrap();
         fs::create_dir(around.path().join("images")).unwrap();
@@ -51,7 +51,7 @@ impl Folder {
 
 #[tokio::test]
 async fn archives_of_all_kinds_are_found_by_name() {
-    let dir = Folder::new();
+    let dir = Directory::new();
     // Files have Mesos' names or arbitrary ones. Docker archives cannot have zstd layers.
     let second = Files::default().file("file1", b"b");
     let two = image(&["a"]).layer(second, Packing::Gzip);
@@ -101,7 +101,7 @@ async fn archives_of_all_kinds_are_found_by_name() {
 
 #[tokio::test]
 async fn single_archive_can_be_the_source() {
-    let dir = Folder::new();
+    let dir = Directory::new();
     dir.copy(&image(&["a"]), "docker-archive", "one.tar", ":team/app:1");
     let path = dir.path("one.tar");
     let given = Given::with(|settings| settings.registry = path.parse().unwrap());
@@ -115,7 +115,7 @@ async fn single_archive_can_be_the_source() {
 
 #[tokio::test]
 async fn shared_layers_of_a_docker_archive_are_resolved_through_links() {
-    let dir = Folder::new();
+    let dir = Directory::new();
     dir.copy(&image(&["a"]), "docker-archive", "one.tar", ":x:1");
     let unpacked = dir.path("../unpacked");
     fs::create_dir(&unpacked).unwrap();
@@ -137,7 +137,7 @@ async fn shared_layers_of_a_docker_archive_are_resolved_through_links() {
 
 #[tokio::test]
 async fn error_names_the_damaged_archives() {
-    let dir = Folder::new();
+    let dir = Directory::new();
     fs::write(dir.path("broken:1.tar"), "x".repeat(2000)).unwrap();
     fs::write(dir.path("notes.txt"), "nothing").unwrap();
     let given = dir.given();

@@ -62,8 +62,8 @@ fn faulty_plugin_is_named_in_the_error_and_leaves_nothing_behind() {
             let pid = fs::read_to_string(&sleeper).unwrap();
             // The process may be a zombie that its parent has not reaped yet.
             let stat = fs::read_to_string(format!("/proc/{}/stat", pid.trim()));
-            let is_over = stat.map_or(true, |stat| stat.contains(") Z "));
-            assert!(is_over, "what a plugin started lives on");
+            let is_finished = stat.map_or(true, |stat| stat.contains(") Z "));
+            assert!(is_finished, "what a plugin started lives on");
         },
     );
 }
@@ -154,8 +154,8 @@ fn plugins_receive_the_containers_settings() {
         );
         fixture.networks.attach("c1", &request).await.unwrap();
         fixture.networks.detach("c1").await;
-        let told = fs::read_to_string(fixture.dir.path().join("log")).unwrap();
-        let lines: Vec<&str> = told.lines().collect();
+        let reported = fs::read_to_string(fixture.dir.path().join("log")).unwrap();
+        let lines: Vec<&str> = reported.lines().collect();
         let orders: Vec<&str> = lines.iter().copied().step_by(2).collect();
         let (add, delete) = ("ADD c1 eth0 ns", "DEL c1 eth0 ns");
         assert_eq!(orders, [add, add, delete, delete]);

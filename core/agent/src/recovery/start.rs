@@ -174,9 +174,9 @@ impl Agent {
         for (framework, found) in &self.frameworks {
             for executor in found.executors.values() {
                 let over = executor.tasks.iter().filter(|(_, task)| task.is_terminal());
-                let untold =
+                let unreported =
                     over.filter(|(id, _)| !self.has_pending_terminal_update(framework, id));
-                for (_, task) in untold {
+                for (_, task) in unreported {
                     let end = task.statuses.last().cloned();
                     let end = end.filter(|status| is_terminal(status.state()));
                     lost.extend(end.map(|end| (framework.clone(), executor.id.clone(), end)));

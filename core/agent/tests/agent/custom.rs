@@ -18,14 +18,14 @@ fn shutdown(rig: &mut AgentRig, executor: &str) -> Effects {
     }))
 }
 
-fn exits_told(effects: &Effects) -> Vec<i32> {
-    let told = to_masters(effects)
+fn reported_exits(effects: &Effects) -> Vec<i32> {
+    let reported = to_masters(effects)
         .into_iter()
         .filter_map(|(_, message)| match message {
             from_agent::Message::ExecutorExited(exited) => Some(exited.wait_status),
             _ => None,
         });
-    told.collect()
+    reported.collect()
 }
 
 #[test]
@@ -154,7 +154,7 @@ fn a_crashed_executor_fails_its_tasks_and_then_is_reported() {
     let effects = rig.exited(&container, 3 << 8);
     let messages = to_masters(&effects);
     assert!(matches!(messages[0].1, from_agent::Message::Update(_)));
-    assert_eq!(exits_told(&effects), [3 << 8]);
+    assert_eq!(reported_exits(&effects), [3 << 8]);
     let seen = rig.acknowledge_all(&effects);
     assert_eq!(states(&seen), [TaskState::TaskFailed]);
     assert_eq!(seen[0].reason(), Reason::ExecutorTerminated);
@@ -307,7 +307,7 @@ fn shutdown_of_a_command_executor_kills_its_task() {
     let effects = rig.exited(&container, 9);
     assert_eq!(states(&statuses(&effects)), [TaskState::TaskKilled]);
     assert!(
-        exits_told(&effects).is_empty(),
+        reported_exits(&effects).is_empty(),
         "command executors are nobody's business"
     );
 }
@@ -351,7 +351,7 @@ fn unenforceable_task_limits_are_rejected() {
     assert_eq!(states(&seen), [TaskState::TaskFailed]);
     assert_eq!(seen[0].reason(), Reason::ContainerUpdateFailed);
     assert_eq!(
-        exits_told(&effects),
+        reported_exits(&effects),
         [-1],
         "the executor's resources are free"
     );
@@ -422,7 +422,7 @@ fn exit_during_attachment_is_reported_afterwards() {
     rig.step(Input::LinkUp(LINK));
     let effects = rig.master(LINK, 1, standing(true));
     assert_eq!(attaches(&effects)[0].1.executors.len(), 1);
-    assert!(exits_told(&rig.exited(&container, 9)).is_empty());
-    assert_eq!(exits_told(&rig.answer_attach(LINK)), [9]);
-    assert!(exits_told(&rig.answer_attach(LINK)).is_empty(), "once");
+    assert!(reported_exits(&rig.exited(&container, 9)).is_empty());
+    assert_eq!(reported_exits(&rig.answer_attach(LINK)), [9]);
+    assert!(reported_exits(&rig.answer_attach(LINK)).is_empty(), "once");
 }

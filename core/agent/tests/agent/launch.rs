@@ -116,9 +116,10 @@ fn dropped_launch_releases_its_executor() {
         statuses(&effects)[0].message.as_deref(),
         Some("Executor terminated")
     );
-    let told = to_masters(&effects);
+    let reported = to_masters(&effects);
     assert!(
-        told.iter()
+        reported
+            .iter()
             .any(|(_, m)| matches!(m, from_agent::Message::ExecutorExited(_)))
     );
 }
@@ -144,8 +145,8 @@ fn finished_launch_releases_its_executor() {
     let effects = rig.order(order);
     assert!(launches(&effects).is_empty());
     assert_eq!(states(&statuses(&effects)), [TaskState::TaskLost]);
-    let told = to_masters(&effects);
-    let exits = told
+    let reported = to_masters(&effects);
+    let exits = reported
         .iter()
         .filter(|(_, m)| matches!(m, from_agent::Message::ExecutorExited(_)));
     assert_eq!(exits.count(), 1);

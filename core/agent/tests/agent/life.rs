@@ -72,7 +72,7 @@ struct World {
     launched_tasks: BTreeSet<String>,
     delivered: BTreeSet<String>,
     in_flight: BTreeMap<String, Bytes>,
-    told: BTreeMap<Bytes, (String, TaskState)>,
+    reported: BTreeMap<Bytes, (String, TaskState)>,
     sent: Vec<StatusUpdate>,
     /// Tasks whose terminal update was acknowledged.
     acknowledged: BTreeSet<String>,
@@ -89,7 +89,7 @@ impl World {
             launched_tasks: BTreeSet::new(),
             delivered: BTreeSet::new(),
             in_flight: BTreeMap::new(),
-            told: BTreeMap::new(),
+            reported: BTreeMap::new(),
             sent: Vec::new(),
             acknowledged: BTreeSet::new(),
             connection: 0,
@@ -139,7 +139,7 @@ impl World {
         };
         let id = status.task_id.value.clone();
         let what = (id.clone(), status.state());
-        let before = self.told.insert(uuid.clone(), what.clone());
+        let before = self.reported.insert(uuid.clone(), what.clone());
         assert!(
             before.is_none_or(|before| before == what),
             "one uuid for two statuses"

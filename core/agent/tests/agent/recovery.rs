@@ -261,8 +261,8 @@ fn task_with_a_lost_record_is_reported_despite_leftover_updates() {
         partition_aware: true,
     };
     let effects = rig.order(order::Order::Reconcile(Reconcile { tasks: vec![task] }));
-    let told = updates(&effects);
-    assert_eq!(told[0].latest_state(), TaskState::TaskDropped);
+    let reported = updates(&effects);
+    assert_eq!(reported[0].latest_state(), TaskState::TaskDropped);
 }
 
 /// Found by simulation (seed 910000014741): the leader missed the task and ordered it again.
@@ -290,8 +290,8 @@ fn launch_with_a_corrupt_record_does_not_run_twice() {
         };
         let effects = rig.order(order(1));
         assert!(launches(&effects).is_empty(), "{damaged:?}");
-        let told = rig.acknowledge_all(&effects);
-        assert_eq!(states(&told), [TaskState::TaskDropped], "{damaged:?}");
+        let reported = rig.acknowledge_all(&effects);
+        assert_eq!(states(&reported), [TaskState::TaskDropped], "{damaged:?}");
         // No unusable record remains for the next start, and the ID can be reused.
         rig.restart(dead);
         let metrics = rig.agent.view().metrics;
@@ -328,9 +328,9 @@ fn corrupt_terminal_update_is_recreated() {
         *record = bytes::Bytes::from_static(b"\xff\xff");
     }
     rig.restart(dead);
-    let told = updates(&rig.attach());
-    assert_eq!(told[0].latest_state(), TaskState::TaskFinished);
-    assert!(updates(&rig.acknowledge(&told[0])).is_empty());
+    let reported = updates(&rig.attach());
+    assert_eq!(reported[0].latest_state(), TaskState::TaskFinished);
+    assert!(updates(&rig.acknowledge(&reported[0])).is_empty());
 }
 
 #[test]

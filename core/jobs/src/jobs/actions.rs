@@ -124,7 +124,7 @@ impl Jobs {
     /// The unfinished jobs that may still start a task with this secret.
     pub fn users_of_secret(&self, name: &str) -> Vec<JobId> {
         let uses = |spec: &Arc<Spec>| spec.secret_names().any(|(_, used)| used == name);
-        let jobs = self.jobs.values().filter(|job| !job.phase.is_over());
+        let jobs = self.jobs.values().filter(|job| !job.phase.is_finished());
         let jobs = jobs.filter(|job| job.specs().any(uses));
         jobs.map(|job| job.id).collect()
     }
@@ -190,7 +190,7 @@ impl Jobs {
             let Some(job) = self.jobs.get_mut(&id) else {
                 continue;
             };
-            if job.phase.is_over() || job.phase == Phase::Cancelling {
+            if job.phase.is_finished() || job.phase == Phase::Cancelling {
                 continue;
             }
             job.phase = Phase::Cancelling;

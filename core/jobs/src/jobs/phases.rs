@@ -12,7 +12,7 @@ impl Jobs {
         let Some(job) = self.jobs.get_mut(&id) else {
             return;
         };
-        if job.phase.is_over() || job.phase == Phase::Blocked || job.is_updatable() {
+        if job.phase.is_finished() || job.phase == Phase::Blocked || job.is_updatable() {
             return;
         }
         // Arrays start in the order of their indexes, so this usually stops at the first run.
@@ -79,7 +79,7 @@ impl Jobs {
         for dependency in &job.after {
             let other = self.jobs.get(&dependency.job);
             // A finished dependency was evaluated when it finished, or at submission.
-            if other.is_some_and(|other| !other.phase.is_over()) {
+            if other.is_some_and(|other| !other.phase.is_finished()) {
                 *blockers.entry(dependency.job).or_insert(true) &= dependency.any;
                 self.dependents.insert((dependency.job, id));
             }

@@ -107,7 +107,11 @@ impl Jobs {
             return;
         }
         let (id, index, task_id) = (place.job, place.index, &task.info.task_id.value);
-        let Some(job) = self.jobs.get_mut(&id).filter(|job| !job.phase.is_over()) else {
+        let Some(job) = self
+            .jobs
+            .get_mut(&id)
+            .filter(|job| !job.phase.is_finished())
+        else {
             return self.kill(task_id, &task.agent.id);
         };
         let (is_service, spec) = (job.is_service(), Arc::clone(&job.spec));
@@ -158,7 +162,7 @@ impl Jobs {
     /// The tasks of runs that are not among `seen`.
     fn missing(&self, seen: &BTreeSet<String>) -> Vec<(JobId, Index, String)> {
         let mut missing = Vec::new();
-        for job in self.jobs.values().filter(|job| !job.phase.is_over()) {
+        for job in self.jobs.values().filter(|job| !job.phase.is_finished()) {
             for (index, run) in (0..).zip(&job.runs) {
                 let tasks = run.tasks().filter(|task| !seen.contains(&task.task));
                 missing.extend(tasks.map(|task| (job.id, index, task.task.clone())));

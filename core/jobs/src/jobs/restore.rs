@@ -33,7 +33,7 @@ impl Jobs {
                     reason: error.to_string(),
                 })?;
         }
-        let unfinished = jobs.jobs.values().filter(|job| !job.phase.is_over());
+        let unfinished = jobs.jobs.values().filter(|job| !job.phase.is_finished());
         let ids: Vec<JobId> = unfinished.map(|job| job.id).collect();
         for id in ids {
             jobs.link_dependencies(id);
@@ -72,7 +72,11 @@ impl Jobs {
     pub(super) fn cancel_while_disabled(&mut self, id: JobId) {
         let corrupt = self.disabled.as_mut().and_then(|all| all.remove(&id));
         self.changed.extend(corrupt.into_iter().flatten());
-        if let Some(job) = self.jobs.get_mut(&id).filter(|job| !job.phase.is_over()) {
+        if let Some(job) = self
+            .jobs
+            .get_mut(&id)
+            .filter(|job| !job.phase.is_finished())
+        {
             job.phase = Phase::Cancelling;
             self.changed.insert(Key::Job(id));
         }

@@ -34,7 +34,7 @@ pub(super) struct Roles {
 
 impl Roles {
     pub fn note(&mut self, job: &Job) {
-        if !job.phase.is_over() {
+        if !job.phase.is_finished() {
             self.named
                 .extend(job.specs().filter_map(|it| it.role.clone()));
         }
@@ -94,7 +94,7 @@ impl Jobs {
     }
 
     fn named_roles(&self) -> BTreeSet<String> {
-        let unfinished = self.jobs.values().filter(|job| !job.phase.is_over());
+        let unfinished = self.jobs.values().filter(|job| !job.phase.is_finished());
         let specs = unfinished.flat_map(Job::specs);
         specs.filter_map(|spec| spec.role.clone()).collect()
     }

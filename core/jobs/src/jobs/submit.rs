@@ -229,7 +229,9 @@ impl Jobs {
     }
 
     fn has_finished(&self, id: JobId) -> bool {
-        self.jobs.get(&id).is_some_and(|job| job.phase.is_over())
+        self.jobs
+            .get(&id)
+            .is_some_and(|job| job.phase.is_finished())
     }
 
     fn check_admission(&self, jobs: &[Job]) -> Result<(), Refusal> {

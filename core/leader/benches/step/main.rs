@@ -30,7 +30,7 @@ use report::Report;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() {
-    let (mut sizes, mut folder) = (measure::AGENTS.to_vec(), None);
+    let (mut sizes, mut directory) = (measure::AGENTS.to_vec(), None);
     let mut arguments = std::env::args().skip(1);
     while let Some(argument) = arguments.next() {
         match argument.as_str() {
@@ -39,7 +39,7 @@ fn main() {
                 let number = |size: &str| size.parse().expect("--agents needs numbers");
                 sizes = given.split(',').map(number).collect();
             }
-            "--write" => folder = arguments.next().map(PathBuf::from),
+            "--write" => directory = arguments.next().map(PathBuf::from),
             // Cargo passes this argument itself.
             "--bench" => {}
             other => panic!("unknown argument {other}"),
@@ -61,7 +61,9 @@ fn main() {
         }
     }
     println!("{}", report.markdown());
-    if let Some(folder) = folder {
-        report.write(&folder).expect("the folder has allocation.md");
+    if let Some(directory) = directory {
+        report
+            .write(&directory)
+            .expect("the folder has allocation.md");
     }
 }

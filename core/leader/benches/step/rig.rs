@@ -69,12 +69,12 @@ impl Rig {
     fn look(&mut self) {
         for effect in self.cluster.take() {
             if let Effect::Event { session, event } = effect {
-                self.hear(session, &event);
+                self.receive(session, &event);
             }
         }
     }
 
-    fn hear(&mut self, session: SessionId, event: &Event) {
+    fn receive(&mut self, session: SessionId, event: &Event) {
         if let Some(subscribed) = &event.subscribed {
             let id = subscribed.framework_id.value.clone();
             self.frameworks.insert(session, id);

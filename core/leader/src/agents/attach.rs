@@ -98,19 +98,19 @@ impl LeaderState {
             *asked = (session, Box::new(attach));
             return;
         }
-        if let Some(former) = self.agents.by_address(&attach.address).cloned()
+        if let Some(previous) = self.agents.by_address(&attach.address).cloned()
             && cx
                 .registry
-                .agent(&former)
+                .agent(&previous)
                 .is_some_and(|agent| *agent.address == *attach.address)
         {
-            if self.agents.attached_session(&former).is_some() {
+            if self.agents.attached_session(&previous).is_some() {
                 // The previous process may have just died. Its stream will then break, and this
                 // agent will retry.
                 let line = LogLine::warn("another agent is still attached at this address");
-                return cx.log(line.agent(&former).detail(&attach.address));
+                return cx.log(line.agent(&previous).detail(&attach.address));
             }
-            self.remove_agent(cx, &former, RemovalReason::Replaced);
+            self.remove_agent(cx, &previous, RemovalReason::Replaced);
         }
         // If the agent already has a certificate, it gets the ID in that certificate.
         let agent = match attach.certified_id.as_str() {

@@ -277,8 +277,8 @@ impl Agents {
     /// Associates a stream with an agent.
     pub fn assign(&mut self, session: AgentSessionId, agent: &AgentId) {
         if let Some(link) = self.links.get_mut(&session) {
-            if let Some(former) = link.agent.replace(agent.clone()) {
-                self.assigned.remove(&(former, session));
+            if let Some(previous) = link.agent.replace(agent.clone()) {
+                self.assigned.remove(&(previous, session));
             }
             self.assigned.insert((agent.clone(), session));
         }

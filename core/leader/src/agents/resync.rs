@@ -100,14 +100,14 @@ impl LeaderState {
         report: &Report<'_>,
         returned: &[Arc<Task>],
     ) {
-        let former = self.agents.attached_session(agent);
+        let previous = self.agents.attached_session(agent);
         // An agent repeats its Attach if the response is slow.
-        let is_repeated = former == Some(session);
-        if let Some(former) = former
+        let is_repeated = previous == Some(session);
+        if let Some(previous) = previous
             && !is_repeated
         {
-            self.agents.close(former);
-            cx.out.push(Effect::CloseAgent(former));
+            self.agents.close(previous);
+            cx.out.push(Effect::CloseAgent(previous));
         }
         self.agents.set_presence(agent, Presence::Attached(session));
         if let Some(peer) = self.agents.peer_mut(agent) {

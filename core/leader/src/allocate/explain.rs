@@ -61,7 +61,7 @@ pub fn task_facts(registry: &Registry, id: &TaskId, framework: Option<&str>) -> 
 
 /// Describes a task. A terminal task that is still in the active set has not been acknowledged.
 fn facts_of(task: &Task, is_present: bool) -> TaskFacts {
-    let is_over = is_terminal(task.state);
+    let is_finished = is_terminal(task.state);
     let role = task.resources.allocations().into_keys().next();
     TaskFacts {
         task_id: task.id.to_string(),
@@ -69,11 +69,11 @@ fn facts_of(task: &Task, is_present: bool) -> TaskFacts {
         framework: task.framework_id.clone(),
         agent: task.agent_id.clone(),
         state: task.state.as_str_name().to_owned(),
-        is_terminal: is_over,
+        is_terminal: is_finished,
         role: role.unwrap_or_default().to_string(),
         resources: task.resources.unallocated().to_string(),
         kill_requested: task.kill.is_some(),
-        is_unacknowledged: is_over && is_present,
+        is_unacknowledged: is_finished && is_present,
     }
 }
 

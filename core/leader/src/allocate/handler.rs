@@ -112,7 +112,7 @@ impl AllocationHandler<'_> {
         };
         let limits = (cx.config.batch_delay, cx.config.allocation_interval);
         allocation.pace.ran(cx.now, work, everything, limits);
-        if !allocation.round.is_over() {
+        if !allocation.round.is_finished() {
             allocation.ask_for_run(cx, DurationMs::ZERO);
         }
         cx.metrics.count(metrics::ALLOCATION_RUNS);

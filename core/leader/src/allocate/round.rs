@@ -21,7 +21,7 @@ impl Round {
         self.left = agents.count();
     }
 
-    pub fn is_over(&self) -> bool {
+    pub fn is_finished(&self) -> bool {
         self.left == 0
     }
 

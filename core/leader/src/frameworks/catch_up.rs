@@ -302,7 +302,7 @@ impl<'a> Comparison<'a> {
             let missed_outage = outage.filter(|(at, _)| Some(*at) != reported);
             if let Some((_, status)) = missed_outage
                 && view.has_baseline
-                && !task.end_was_told()
+                && !task.end_was_reported()
                 && known.is_some_and(|known| known != TaskState::TaskUnreachable)
             {
                 self.resend(task, status);
@@ -467,7 +467,7 @@ impl<'a> Comparison<'a> {
         }
         let tasks = framework.tasks.values();
         for task in tasks.chain(framework.unreachable_tasks.values()) {
-            if let Some((at, _)) = last_outage(task).filter(|_| !task.end_was_told()) {
+            if let Some((at, _)) = last_outage(task).filter(|_| !task.end_was_reported()) {
                 let known = baseline.agents.entry(task.agent_id.to_string());
                 known.or_default().unreachable_ms = Some(at);
             }

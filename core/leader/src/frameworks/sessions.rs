@@ -105,11 +105,11 @@ impl Sessions {
         self.framework_of.insert(session.id, framework.clone());
         self.connected.insert_mut(framework.clone(), ());
         self.touched.insert(framework.clone());
-        let former = self.current.insert(framework, session);
-        if let Some(former) = &former {
-            self.framework_of.remove(&former.id);
+        let previous = self.current.insert(framework, session);
+        if let Some(previous) = &previous {
+            self.framework_of.remove(&previous.id);
         }
-        former
+        previous
     }
 
     /// Removes a closed stream. Returns it, with the framework whose current stream it was.

@@ -235,16 +235,16 @@ impl LeaderState {
         } else {
             self.offer_handler().discard_of_framework(cx, id);
         }
-        if let Some(former) = self.sessions.of(id) {
-            let text = if former.has_driver_of(next) {
+        if let Some(previous) = self.sessions.of(id) {
+            let text = if previous.has_driver_of(next) {
                 MOVED
             } else {
                 FAILED_OVER
             };
-            let former = former.id;
-            cx.event(former, event::error(text));
-            cx.close(former);
-            self.sessions.remove(former);
+            let previous = previous.id;
+            cx.event(previous, event::error(text));
+            cx.close(previous);
+            self.sessions.remove(previous);
         }
     }
 

@@ -104,9 +104,10 @@ impl OperationHandler<'_> {
         let agent = acknowledge.agent_id.as_ref().map(AgentId::from);
         let id = acknowledge.operation_id.value.as_str();
         let known = find(cx.registry, framework, agent.as_ref(), id);
-        let told = known.and_then(|operation| Some((operation, operation.status.as_ref()?)));
-        let told = told.filter(|(_, status)| status_uuid(status) == Some(&acknowledge.uuid));
-        let Some((operation, status)) = told else {
+        let reported = known.and_then(|operation| Some((operation, operation.status.as_ref()?)));
+        let reported =
+            reported.filter(|(_, status)| status_uuid(status) == Some(&acknowledge.uuid));
+        let Some((operation, status)) = reported else {
             cx.metrics.count(metrics::DROPPED_MESSAGES);
             return cx.accepted(admitted.request);
         };

@@ -180,14 +180,14 @@ fn drain_rescinds_offers_and_finishes_after_the_last_acknowledgement() {
             hello: Default::default(),
         });
         let attach = harness.attach("a", id.as_str(), AGENT);
-        harness.hear(session, from_agent::Message::Attach(attach));
+        harness.receive(session, from_agent::Message::Attach(attach));
         session
     };
-    let told = harness.messages(agent).into_iter().find_map(|m| match m {
+    let reported = harness.messages(agent).into_iter().find_map(|m| match m {
         from_master::Message::Attached(attached) => Some(attached.drain.is_some()),
         _ => None,
     });
-    assert_eq!(told, Some(true));
+    assert_eq!(reported, Some(true));
     let info = FrameworkInfo {
         id: Some(FrameworkId {
             value: scheduler.id,
@@ -465,7 +465,7 @@ fn agent_with_slow_ping_replies_stays_healthy() {
     harness.pass(interval);
     for sequence in 1..20 {
         harness.pass(interval);
-        harness.hear(agent, from_agent::Message::Pong(Pong { sequence }));
+        harness.receive(agent, from_agent::Message::Pong(Pong { sequence }));
     }
     let known = harness.registry.agents().next().unwrap();
     assert!(known.is_reachable());

@@ -63,7 +63,7 @@ fn agent(
             ..Attribute::default()
         })
         .collect();
-    harness.hear(session, from_agent::Message::Attach(attach));
+    harness.receive(session, from_agent::Message::Attach(attach));
 }
 
 /// Returns the hosts and roles offered to a framework since the effects were last taken.

@@ -325,18 +325,21 @@ fn invalid_task_does_not_affect_the_others() {
         harness.accept(&scheduler, &[&offer], vec![launch(tasks)]),
         Reply::Accepted
     );
-    let told: Vec<(String, String)> = harness
+    let reported: Vec<(String, String)> = harness
         .statuses(scheduler.session)
         .iter()
         .map(|status| (status.task_id.value.clone(), status.message().to_owned()))
         .collect();
     assert_eq!(
-        told[0],
+        reported[0],
         ("nothing".to_owned(), "Task uses no resources".to_owned())
     );
-    assert!(told[1].1.contains("is more than available"), "{told:?}");
+    assert!(
+        reported[1].1.contains("is more than available"),
+        "{reported:?}"
+    );
     assert_eq!(
-        told[2],
+        reported[2],
         ("good".to_owned(), "Task has duplicate ID: good".to_owned())
     );
     assert_eq!(harness.orders(agent).len(), 1);

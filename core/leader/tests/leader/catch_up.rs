@@ -229,7 +229,7 @@ fn tasks_of_a_previous_scheduler_are_tracked_and_old_failures_are_not_repeated()
     let mut rig = Rig::running(true);
     let other = rig.harness.agent_as("r2", "", AGENT);
     let unregister = from_agent::Message::Unregister(Default::default());
-    rig.harness.hear(other, unregister);
+    rig.harness.receive(other, unregister);
     assert_eq!(rig.deliver(), ["agent failure"]);
     rig.view = TrackedView::default();
     assert_eq!(rig.resume(), NOTHING);
@@ -245,7 +245,7 @@ fn executor_exit_is_reported_with_its_status() {
         executor_id: "e".to_owned(),
         wait_status: 9,
     });
-    rig.harness.hear(rig.agent, exited);
+    rig.harness.receive(rig.agent, exited);
     assert_eq!(rig.resume(), ["executor failure 9"]);
     assert_eq!(rig.resume(), NOTHING);
 }

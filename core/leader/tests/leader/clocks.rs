@@ -83,7 +83,7 @@ fn accept(harness: &mut Harness, scheduler: &Scheduler, key: &str, offer: &Offer
     let caller = Caller {
         stream_id: Some(format!("s{}", scheduler.session.0)),
         idempotency_key: Some(key.to_owned()),
-        former_offers: vec![offer.clone()],
+        previous_offers: vec![offer.clone()],
         ..Caller::default()
     };
     let accept = call::Accept {

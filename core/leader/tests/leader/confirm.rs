@@ -74,7 +74,7 @@ fn confirm(harness: &mut Harness, attach: &Attach) -> AgentSessionId {
         agent_id: attach.agent_id.clone(),
         digest: Inventory::of(attach).digest().to_vec().into(),
     };
-    harness.hear(session, from_agent::Message::Confirm(confirm));
+    harness.receive(session, from_agent::Message::Confirm(confirm));
     session
 }
 
@@ -124,7 +124,7 @@ fn repeated_attach_is_not_counted_as_a_reregistration() {
     let registered_at = harness.registry.agent(&id).unwrap().registered_at;
     harness.pass(2_000);
     let again = harness.attach("a", "", AGENT);
-    harness.hear(session, from_agent::Message::Attach(again));
+    harness.receive(session, from_agent::Message::Attach(again));
     assert!(is_attached(&harness, session));
     assert_eq!(
         harness.leader.view().attached_at.get(&id),
@@ -141,7 +141,7 @@ fn mismatched_digest_triggers_a_full_report() {
     let session = confirm(&mut harness, &attach);
     assert!(is_asked_for_all(&harness, session) && !is_attached(&harness, session));
     assert_eq!(harness.leader.view().unconfirmed_agents, 1);
-    harness.hear(session, from_agent::Message::Attach(attach));
+    harness.receive(session, from_agent::Message::Attach(attach));
     assert!(is_attached(&harness, session));
     let orders = harness.orders(session);
     let asked = orders.iter().find_map(|order| match order {
@@ -197,7 +197,7 @@ fn agents_are_asked_to_attach_at_a_limited_rate() {
     let greeted = |harness: &Harness| sessions.map(|session| greetings(harness, session));
     assert_eq!(greeted(&harness), [1, 0, 0, 0]);
     // A second Hello does not take a second turn, and a closed stream receives nothing.
-    harness.hear(sessions[1], from_agent::Message::Hello(Hello::default()));
+    harness.receive(sessions[1], from_agent::Message::Hello(Hello::default()));
     harness.step(Input::AgentDisconnected(sessions[2]));
     harness.pass(100);
     assert_eq!(greeted(&harness), [1, 1, 0, 0]);
@@ -230,9 +230,9 @@ fn agent_that_has_seen_a_newer_leader_counts_as_disconnected() {
         })
     };
     // A rejection from this member's earlier term is ignored.
-    harness.hear(agent, fenced(0));
+    harness.receive(agent, fenced(0));
     assert_eq!(harness.leader.view().connected_agents.size(), 1);
-    harness.hear(agent, fenced(1));
+    harness.receive(agent, fenced(1));
     assert_eq!(harness.leader.view().connected_agents.size(), 0);
     assert_eq!(harness.metric("caprock/fenced_orders"), 2.0);
     harness.take();
@@ -276,7 +276,7 @@ fn agent_with_pending_orders_is_asked_to_attach_immediately() {
         filters: None,
     });
     let mut gateway = caller(scheduler.session);
-    gateway.former_offers = vec![offer];
+    gateway.previous_offers = vec![offer];
     let call = Call {
         accept,
         ..Call::default()

@@ -118,7 +118,7 @@ fn executor_of_an_expired_launch_is_removed() {
     harness.step(Input::AgentConnected { session, hello });
     let mut attach = harness.attach("registration1", &id, AGENT);
     attach.version = "2".to_owned();
-    harness.hear(session, from_agent::Message::Attach(attach));
+    harness.receive(session, from_agent::Message::Attach(attach));
     harness.now += DurationMs(1);
     harness.let_go();
     let orders = harness.orders(session);
@@ -135,10 +135,10 @@ fn executor_that_exited_between_two_reports_is_removed() {
     let mut report = harness.attach("registration1", &offer.agent_id.value, AGENT);
     let running = group("a", &offer, &scheduler).launch_group.unwrap();
     report.executors = vec![running.executor];
-    harness.hear(agent, from_agent::Message::Attach(report.clone()));
+    harness.receive(agent, from_agent::Message::Attach(report.clone()));
     // The agent attaches again before its first report is committed.
     report.executors.clear();
-    harness.hear(agent, from_agent::Message::Attach(report));
+    harness.receive(agent, from_agent::Message::Attach(report));
     harness.let_go();
     assert_eq!(executors(&harness), 1);
     harness.let_go();

@@ -264,8 +264,8 @@ fn granted(view: &ClusterView) -> Grants {
     grants.map(line).collect()
 }
 
-fn told_of_frameworks(view: &ClusterView) -> Grants {
-    let mut told = Grants::new();
+fn explained_by_framework(view: &ClusterView) -> Grants {
+    let mut reported = Grants::new();
     for id in view.frameworks.keys() {
         let Some(Answer::Framework(answer)) = explain(view, &Question::Framework(id.clone()))
         else {
@@ -274,15 +274,15 @@ fn told_of_frameworks(view: &ClusterView) -> Grants {
         for role in answer.roles {
             for line in role.would_get {
                 let key = (role.role.clone(), id.to_string(), line.agent_id);
-                told.insert(key, line.resources);
+                reported.insert(key, line.resources);
             }
         }
     }
-    told
+    reported
 }
 
-fn told_of_agents(view: &ClusterView) -> Grants {
-    let mut told = Grants::new();
+fn explained_by_agent(view: &ClusterView) -> Grants {
+    let mut reported = Grants::new();
     for id in view.agents.keys() {
         let Some(Answer::Agent(answer)) = explain(view, &Question::Agent(id.clone())) else {
             panic!("{id} is there");
@@ -290,11 +290,11 @@ fn told_of_agents(view: &ClusterView) -> Grants {
         for line in answer.candidates {
             if !line.resources.is_empty() {
                 let key = (line.role, line.framework_id, id.to_string());
-                told.insert(key, line.resources);
+                reported.insert(key, line.resources);
             }
         }
     }
-    told
+    reported
 }
 
 /// The cases are the same on every run.
@@ -316,8 +316,8 @@ fn explanations_agree_with_the_allocator() {
             let now = harness.now + DurationMs(1);
             let view = harness.leader.cluster_view(&harness.registry, now).unwrap();
             let granted = granted(&view);
-            prop_assert_eq!(&told_of_frameworks(&view), &granted);
-            prop_assert_eq!(&told_of_agents(&view), &granted);
+            prop_assert_eq!(&explained_by_framework(&view), &granted);
+            prop_assert_eq!(&explained_by_agent(&view), &granted);
         }
         Ok(())
     });

@@ -71,7 +71,7 @@ impl Failover {
         let caller = Caller {
             stream_id: Some(format!("s{}", self.scheduler.session.0)),
             idempotency_key: Some(key.to_owned()),
-            former_offers: vouched.then(|| self.offer.clone()).into_iter().collect(),
+            previous_offers: vouched.then(|| self.offer.clone()).into_iter().collect(),
             ..Caller::default()
         };
         let accept = call::Accept {
@@ -640,8 +640,8 @@ fn uncommitted_call_can_be_retried_in_the_same_term() {
     failover.harness.log_refuses = false;
     failover.harness.take();
     assert_eq!(failover.accept("key", false, second), Reply::Accepted);
-    let told = failover.harness.statuses(failover.scheduler.session);
-    assert_eq!(told, [], "the offer was still good");
+    let reported = failover.harness.statuses(failover.scheduler.session);
+    assert_eq!(reported, [], "the offer was still good");
     let framework = failover.scheduler.id.as_str().into();
     let task = failover.harness.registry.task(&framework, &"t".into());
     assert!(task.is_some(), "it is launched");

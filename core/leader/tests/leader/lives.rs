@@ -235,7 +235,7 @@ fn agent_keeps_its_tasks_at_a_new_address_once_the_old_connection_has_closed() {
     assert_eq!(address(&harness), "a:5051");
 
     harness.step(Input::AgentDisconnected(old));
-    harness.hear(new, from_agent::Message::Attach(moved));
+    harness.receive(new, from_agent::Message::Attach(moved));
     harness.pass(10);
     assert_eq!(address(&harness), "elsewhere:5051");
     assert!(harness.statuses(scheduler.session).is_empty());
@@ -248,7 +248,7 @@ fn agent_keeps_its_tasks_at_a_new_address_once_the_old_connection_has_closed() {
 #[test]
 fn unregistered_agent_is_reported_to_all_frameworks() {
     let (mut harness, agent, scheduler) = running(framework_info(&[]));
-    harness.hear(
+    harness.receive(
         agent,
         from_agent::Message::Unregister(Unregister::default()),
     );

@@ -113,7 +113,7 @@ fn report(harness: &mut Harness, agent: AgentSessionId, order: &ApplyOperation) 
         latest_status: Some(status),
         operation_uuid: order.operation_uuid.clone(),
     };
-    harness.hear(agent, from_agent::Message::OperationUpdate(update));
+    harness.receive(agent, from_agent::Message::OperationUpdate(update));
 }
 
 /// Counts the operations of a type that terminated in this state.
@@ -206,10 +206,13 @@ fn operation_result_is_resent_until_acknowledged() {
     for _ in 0..2 {
         harness.take();
         report(&mut harness, agent, &order);
-        let told = pending_status(&harness, &scheduler).remove(0);
-        assert_eq!(told.state(), OperationState::OperationFinished);
-        assert!(told.agent_id.is_some() && told.uuid.is_some());
-        assert_eq!(ended(&harness, operation::Type::Reserve, told.state()), 1);
+        let reported = pending_status(&harness, &scheduler).remove(0);
+        assert_eq!(reported.state(), OperationState::OperationFinished);
+        assert!(reported.agent_id.is_some() && reported.uuid.is_some());
+        assert_eq!(
+            ended(&harness, operation::Type::Reserve, reported.state()),
+            1
+        );
     }
     let acknowledge = |uuid: &'static str| Call {
         acknowledge_operation_status: Some(call::AcknowledgeOperationStatus {

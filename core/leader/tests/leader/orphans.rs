@@ -214,20 +214,20 @@ fn old_undelivered_launch_is_reconciled_with_the_agent() {
 #[test]
 fn late_messages_from_a_replaced_stream_are_ignored() {
     let mut harness = Harness::new();
-    let former = AgentSessionId(harness.fresh());
+    let previous = AgentSessionId(harness.fresh());
     let hello = Hello::default();
     harness.step(Input::AgentConnected {
-        session: former,
+        session: previous,
         hello,
     });
     harness.agent_as("a", "", AGENT);
     let agent = harness.registry.agents().next().unwrap().id.clone();
     let attach = report(&harness, &agent, &named("lost", 0.0));
-    harness.hear(former, from_agent::Message::Attach(attach));
+    harness.receive(previous, from_agent::Message::Attach(attach));
     assert!(!is_known(&harness, "lost"));
     let connected = &harness.leader.view().connected_agents;
     assert!(connected.contains_key(&agent));
     let closes =
-        |effect: &Effect| matches!(effect, Effect::CloseAgent(session) if *session == former);
+        |effect: &Effect| matches!(effect, Effect::CloseAgent(session) if *session == previous);
     assert!(harness.take().iter().any(closes));
 }

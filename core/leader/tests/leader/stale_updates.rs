@@ -73,7 +73,7 @@ fn terminated_task_that_the_log_has_forgotten_is_not_revived() {
         latest_state: TaskKilled as i32,
         ..StatusUpdate::default()
     };
-    harness.hear(agent, from_agent::Message::Update(update));
+    harness.receive(agent, from_agent::Message::Update(update));
     assert_eq!(states(&harness, &scheduler), []);
     assert!(acknowledges_first(&harness.orders(agent)));
 }

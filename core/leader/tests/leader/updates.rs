@@ -42,14 +42,14 @@ fn backlog_of_updates_is_logged_in_batches_without_data() {
             latest_state: TaskState::TaskRunning as i32,
             ..StatusUpdate::default()
         };
-        harness.hear(agent, from_agent::Message::Update(update));
+        harness.receive(agent, from_agent::Message::Update(update));
     }
     while let Some((_, entry)) = harness.held.as_ref().and_then(VecDeque::front) {
         assert!(entry.encoded_len() < 2 * MESSAGE, "{}", entry.encoded_len());
         harness.let_go();
     }
-    let told = harness.statuses(scheduler.session);
-    let told: Vec<_> = told
+    let reported = harness.statuses(scheduler.session);
+    let reported: Vec<_> = reported
         .iter()
         .map(|status| {
             (
@@ -58,7 +58,7 @@ fn backlog_of_updates_is_logged_in_batches_without_data() {
             )
         })
         .collect();
-    assert_eq!(told, ids.map(|id| (id, DATA)));
+    assert_eq!(reported, ids.map(|id| (id, DATA)));
 }
 
 /// Otherwise the agent would forget the task, and the log would revive it when the agent returns.

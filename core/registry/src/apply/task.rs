@@ -62,7 +62,7 @@ fn record_update(
     after.record(status, state, latest_state)?;
     let frees = after.has_ended() && !before.has_ended();
     let ends = is_terminal(state) && after.status_uuid.is_empty();
-    if after.end_was_told() && !before.end_was_told() {
+    if after.end_was_reported() && !before.end_was_reported() {
         registry.record_failure(moment, &after, status);
     }
     if let Some(framework) = registry.framework_mut(&framework_id) {
@@ -93,7 +93,7 @@ pub(super) fn acknowledge(
     )?;
     let task_id = task.id.clone();
     let is_last = !call.uuid.is_empty() && task.status_uuid == call.uuid;
-    if !is_last || !task.end_was_told() {
+    if !is_last || !task.end_was_reported() {
         return Err(Rejection::NotTheLastUpdate(task_id));
     }
     complete(registry, &framework_id, &task_id);

@@ -245,7 +245,7 @@ impl World {
 
     pub fn run_until_over(&mut self, id: JobId) {
         for _ in 0..10_000 {
-            if self.state(id).is_over() {
+            if self.state(id).is_finished() {
                 return;
             }
             self.run(1);

@@ -5,13 +5,13 @@
 //! `operations` handles reservations and volumes, and `steps` combines them with launches in one
 //! entry.
 
-mod former_offers;
 pub(crate) mod launch;
 mod launch_group;
 mod offers_check;
 mod operations;
 pub(crate) mod pending;
 mod plan;
+mod previous_offers;
 pub(crate) mod repeat;
 pub(crate) mod steps;
 mod unauthorized;
@@ -70,9 +70,9 @@ impl OfferHandler<'_> {
             }
         }
         let ids: Vec<OfferId> = accept.offer_ids.iter().map(OfferId::from).collect();
-        let mut former = self.known_former_offers(cx, &framework, admitted.former_offers);
-        former.extend(self.rescinded_among(cx.now, &ids));
-        let mut basis = match offers_check::check(self.offers, &former, &framework.id, &ids) {
+        let mut previous = self.known_previous_offers(cx, &framework, admitted.previous_offers);
+        previous.extend(self.rescinded_among(cx.now, &ids));
+        let mut basis = match offers_check::check(self.offers, &previous, &framework.id, &ids) {
             Ok(basis) => basis,
             Err(error) => {
                 self.discard_named(cx, &framework, &ids);
@@ -106,14 +106,14 @@ impl OfferHandler<'_> {
             .extend(ids.iter().filter_map(|id| self.offers.take(id)));
         basis.lapsed |= ids.iter().any(|id| self.rescinded.was_shrunk(id));
         self.limit_to_free(cx, &agent, &mut basis);
-        let uses_former = !basis.former.is_empty();
+        let uses_previous = !basis.previous.is_empty();
         let accepted = Accepted {
             basis,
             todo,
             filters: accept.filters,
         };
         self.carry_out(cx, admitted, &framework, &agent, accepted, pending_accept);
-        if uses_former {
+        if uses_previous {
             self.make_room(cx, &framework.id, &agent);
         }
     }
@@ -127,7 +127,7 @@ impl OfferHandler<'_> {
             return false;
         }
         self.agents.is_active(id)
-            || (!basis.former.is_empty() && agent.is_reachable() && self.agents.is_returning(id))
+            || (!basis.previous.is_empty() && agent.is_reachable() && self.agents.is_returning(id))
     }
 
     /// Applies the operations to the offered resources, in order.

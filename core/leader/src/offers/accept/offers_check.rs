@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use caprock_model::{AgentId, FrameworkId, OfferId, Resources, Role};
 
-use super::former_offers::FormerOffers;
+use super::previous_offers::PreviousOffers;
 use super::sum;
 use crate::offers::{Offers, Outstanding};
 
@@ -17,14 +17,14 @@ pub(super) struct Basis {
     /// The resources, in allocated form.
     pub resources: Resources,
     /// The part of the resources that comes from previous leaders' offers.
-    pub former: Resources,
+    pub previous: Resources,
     /// Whether some of the originally offered resources are no longer free.
     pub lapsed: bool,
 }
 
 pub(super) fn check(
     offers: &Offers,
-    former: &FormerOffers,
+    previous: &PreviousOffers,
     framework: &FrameworkId,
     ids: &[OfferId],
 ) -> Result<Basis, String> {
@@ -34,7 +34,7 @@ pub(super) fn check(
     }
     let used: Vec<(&OfferId, &Outstanding)> = ids
         .iter()
-        .map(|id| check_one(offers, former, framework, id))
+        .map(|id| check_one(offers, previous, framework, id))
         .collect::<Result<_, _>>()?;
     let Some((_, first)) = used.first() else {
         return Err("No offers specified".to_owned());
@@ -57,7 +57,7 @@ pub(super) fn check(
         agent: first.agent.clone(),
         role: first.role.clone(),
         resources: sum(used.iter().map(|(_, offer)| &offer.resources)),
-        former: sum(used
+        previous: sum(used
             .iter()
             .filter(|(id, _)| offers.get(id).is_none())
             .map(|(_, offer)| &offer.resources)),
@@ -67,11 +67,11 @@ pub(super) fn check(
 
 fn check_one<'a>(
     offers: &'a Offers,
-    former: &'a FormerOffers,
+    previous: &'a PreviousOffers,
     framework: &FrameworkId,
     id: &'a OfferId,
 ) -> Result<(&'a OfferId, &'a Outstanding), String> {
-    let Some(offer) = offers.get(id).or_else(|| former.get(id)) else {
+    let Some(offer) = offers.get(id).or_else(|| previous.get(id)) else {
         return Err(format!("Offer {id} is no longer valid"));
     };
     if offer.framework != *framework {
@@ -111,7 +111,7 @@ mod tests {
 
     fn error(ids: &[&str]) -> String {
         let ids: Vec<OfferId> = ids.iter().map(|id| OfferId::from(*id)).collect();
-        check(&offers(), &FormerOffers::new(), &"f".into(), &ids).unwrap_err()
+        check(&offers(), &PreviousOffers::new(), &"f".into(), &ids).unwrap_err()
     }
 
     #[test]
@@ -133,8 +133,8 @@ mod tests {
     #[test]
     fn offers_of_one_agent_and_role_add_up() {
         let ids = ["o1".into(), "o2".into()];
-        let basis = check(&offers(), &FormerOffers::new(), &"f".into(), &ids).unwrap();
-        assert!(basis.former.is_empty());
+        let basis = check(&offers(), &PreviousOffers::new(), &"f".into(), &ids).unwrap();
+        assert!(basis.previous.is_empty());
         assert_eq!(
             basis.resources,
             Resources::parse("cpus:2", "*").unwrap().allocated_to("r")

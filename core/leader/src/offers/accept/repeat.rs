@@ -77,7 +77,7 @@ impl Todo {
             let known = whole.or_else(part);
             if let Some(remembered) = known {
                 todo.repeated = true;
-                rejected.extend(told_again(cx, framework, &operation, remembered));
+                rejected.extend(repeated_outcome(cx, framework, &operation, remembered));
             } else {
                 todo.operations.push(operation);
                 todo.runs.push(run);
@@ -87,7 +87,7 @@ impl Todo {
     }
 }
 
-fn told_again(
+fn repeated_outcome(
     cx: &StepContext<'_>,
     framework: &Framework,
     operation: &Operation,

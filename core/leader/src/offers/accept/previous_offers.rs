@@ -28,32 +28,32 @@ use crate::offers::handler::OfferHandler;
 const SHRUNK_OFFER_LIFE: DurationMs = DurationMs(1_000);
 
 /// Offers from previous leaders that were supplied with a call.
-pub(super) type FormerOffers = BTreeMap<OfferId, Outstanding>;
+pub(super) type PreviousOffers = BTreeMap<OfferId, Outstanding>;
 
 impl OfferHandler<'_> {
     /// Returns the supplied offers that are eligible: those that a previous leader made to this
     /// framework for one of its current roles.
-    pub(super) fn known_former_offers(
+    pub(super) fn known_previous_offers(
         &self,
         cx: &mut StepContext<'_>,
         framework: &Framework,
         offers: &[Offer],
-    ) -> FormerOffers {
-        let mut former = FormerOffers::new();
+    ) -> PreviousOffers {
+        let mut previous = PreviousOffers::new();
         for offer in offers {
             if self.new_ids.made_offer(&offer.id.value) || framework.id != offer.framework_id {
                 continue;
             }
             if let Some(outstanding) = outstanding(framework, offer) {
                 cx.metrics.count(metrics::FORMER_OFFERS);
-                former.insert(OfferId::from(&offer.id), outstanding);
+                previous.insert(OfferId::from(&offer.id), outstanding);
             }
         }
-        former
+        previous
     }
 
     /// Returns the offers among `ids` that this leader rescinded recently.
-    pub(super) fn rescinded_among(&self, now: Millis, ids: &[OfferId]) -> FormerOffers {
+    pub(super) fn rescinded_among(&self, now: Millis, ids: &[OfferId]) -> PreviousOffers {
         let rescinded = |id: &OfferId| Some((id.clone(), self.rescinded.get(id, now)?.clone()));
         ids.iter().filter_map(rescinded).collect()
     }
@@ -61,14 +61,14 @@ impl OfferHandler<'_> {
     /// Reduces previous leaders' offers to the resources that are still free. This leader's other
     /// offers are ignored, because they have lower precedence.
     pub(super) fn limit_to_free(&self, cx: &StepContext<'_>, agent: &Agent, basis: &mut Basis) {
-        if basis.former.is_empty() {
+        if basis.previous.is_empty() {
             return;
         }
-        let own = &basis.resources - &basis.former;
+        let own = &basis.resources - &basis.previous;
         let mut free = agent.available();
         free = free.left_by(&self.held_on(cx, &agent.id));
         free = free.left_by(&own.unallocated());
-        let wanted = basis.former.unallocated();
+        let wanted = basis.previous.unallocated();
         let missing = &wanted - &free;
         let granted = (&wanted - &missing).allocated_to(basis.role.as_str());
         basis.lapsed |= !missing.is_empty();
