@@ -5,7 +5,7 @@ use caprock_agent_core::view::{AgentView, ExecutorView, FrameworkView};
 use caprock_auth::acl::{Action as List, Common};
 use serde::Deserialize;
 
-/// The ACLs of an agent. Without any, everything is allowed.
+/// The ACLs of an agent. If no ACLs are configured, everything is allowed.
 #[derive(Debug, Default, Deserialize)]
 #[serde(transparent)]
 pub struct Acls {
@@ -114,7 +114,7 @@ impl Acls {
         seen
     }
 
-    /// Takes out the executors that are hidden from this principal, with their tasks.
+    /// Removes the executors that are hidden from this principal, and their tasks.
     pub fn hide_executors(&self, principal: Option<&str>, seen: &mut AgentView) {
         for_frameworks(seen, |framework| {
             let user = framework.info.user.clone();

@@ -16,9 +16,10 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const WARN_EVERY: u32 = 60;
 const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
-/// Returns `host:port`: `--advertise`, else `--listen`, else the source address of packets to a
-/// master. If no master resolves or has a route yet, the address from the previous run is used so
-/// that running tasks are recovered without delay. Without one, this waits.
+/// Returns `host:port` from `--advertise`, else from `--listen`, else the source address of packets
+/// to a master. If no master resolves or has a route yet, the address from the previous run is used
+/// so that running tasks are recovered without delay. If there is no previous address either, this
+/// function waits.
 pub async fn advertised(
     config: &AgentConfig,
     store: &CheckpointStore,

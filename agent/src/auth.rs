@@ -23,7 +23,7 @@ pub enum Caller {
 }
 
 impl Caller {
-    /// The principal that access control lists know; executors have none.
+    /// The principal that ACLs are checked against. Executors have none.
     pub fn principal(&self) -> Option<&str> {
         match self {
             Self::Operator(principal) => principal.as_deref(),

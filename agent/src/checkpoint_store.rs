@@ -13,7 +13,7 @@ use rocksdb::{BlockBasedOptions, Cache, DB, IteratorMode, Options, WriteBatch, W
 
 use crate::disk_reserve;
 
-/// Version of the store's own layout; records have one too.
+/// The version of the store's layout. Each record also has its own version.
 const FORMAT: &str = "1";
 
 /// The prefix of this module's own keys. Typed keys never start with zero.

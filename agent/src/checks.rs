@@ -1,6 +1,6 @@
-//! Runs the checks and health checks of tasks that the agent runs itself. A check reports changes,
-//! and a health check reports failures and recoveries, on which the core acts (Mesos:
-//! src/checks/checker.cpp, src/checks/health_checker.cpp).
+//! Runs the checks and health checks of tasks that the agent runs itself. A check reports changes
+//! of its result. A health check reports failures and recoveries, and the state machine acts on
+//! them (Mesos: src/checks/checker.cpp, src/checks/health_checker.cpp).
 
 mod judge;
 mod probe;

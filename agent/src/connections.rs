@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 
 use crate::inbox::{EventStream, Inbox, PendingCall};
 
-/// Requests and streams by the ids under which the core knows them.
+/// The pending requests and open streams, keyed by the IDs that the state machine uses.
 #[derive(Debug)]
 pub struct Connections {
     inbox: Inbox,
@@ -82,7 +82,7 @@ impl Connections {
         );
     }
 
-    /// Answers a call. A stream that the answer does not open is forgotten.
+    /// Responds to a call. If the response does not open the call's stream, the stream is dropped.
     pub fn reply(&mut self, request: RequestId, reply: Reply) {
         let connection = ConnectionId(request.0);
         if reply != Reply::Stream(connection) {

@@ -133,7 +133,7 @@ impl Loop {
         Some(self)
     }
 
-    /// Sends the messages that `commit` has left.
+    /// Sends the messages that `commit` left unsent.
     fn send(&mut self) {
         for effect in std::mem::take(&mut self.effects) {
             self.carry_out(effect);

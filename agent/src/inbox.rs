@@ -24,11 +24,11 @@ pub enum Message {
     LinkUp { link: LinkId, outbox: Outbox },
     /// The connection to a master was lost.
     LinkDown(LinkId),
-    /// An executor's call; with a stream if it is SUBSCRIBE.
+    /// A call from an executor. A SUBSCRIBE call also carries an event stream.
     Call(Box<PendingCall>),
     /// A reader requests the agent's current state.
     View(oneshot::Sender<Arc<AgentView>>),
-    /// SIGTERM: stop, and leave the containers alone.
+    /// The agent received SIGTERM and must stop, leaving the containers running.
     Stop,
 }
 

@@ -56,8 +56,8 @@ pub(crate) const NETWORK_NAMESPACE: &str = "--network-namespace";
 /// First argument of a process that creates the PID and IPC namespaces of a pod.
 pub(crate) const POD_NAMESPACES: &str = "--pod-namespaces";
 
-/// Precedes all other arguments with the agent's original soft limit of open files. The agent
-/// raises its own limit, but containers get the original one.
+/// This option precedes all other arguments, and passes the agent's original soft limit on open
+/// files. The agent raises its own limit, but containers get the original one.
 pub(crate) const OPEN_FILES: &str = "--open-files";
 
 /// Runs the launcher with the arguments that follow `launch`.
@@ -230,7 +230,7 @@ fn start(info: &LaunchInfo, spec_path: &Path, group: Option<&Group>) -> Result<u
     }
 }
 
-/// This precedes the exit status, so that a reader of the status finds it too.
+/// The limitation is recorded before the exit status, so that it is there when the status is read.
 fn record_limitation(run: &RunDir, group: &Group) -> io::Result<()> {
     match group.exceeded()? {
         Some(exceeded) => run.record_limitation(&exceeded),
@@ -240,6 +240,6 @@ fn record_limitation(run: &RunDir, group: &Group) -> io::Result<()> {
 
 /// The agent listens on the other end of standard input.
 fn notify_agent(line: &str) {
-    // The agent may be gone, in which case the next one reads the files.
+    // The agent may have exited, in which case the next agent reads the files in the run directory.
     let _ = rustix::io::write(io::stdin().as_fd(), line.as_bytes());
 }

@@ -31,7 +31,7 @@ async fn connect(context: &Context, pid: &Pid) -> io::Result<Link> {
     Link::open(&format!("slave(1)@{}", context.address), pid).await
 }
 
-/// Takes one message.
+/// Handles one message from a driver.
 pub async fn take(context: Context, letter: Letter) -> Result<(), Box<Reply>> {
     letter.admit(crate::http::table::MESSAGES)?;
     let call = Box::new(executor::read(&letter.message, &context.config.limits)?);
@@ -109,7 +109,8 @@ async fn pass_events(
     }
 }
 
-/// Asks the executors from before the restart to reregister, which they wait for.
+/// Asks the executors that were running before the agent restarted to reregister. They do not
+/// reregister until they are asked.
 pub fn reconnect_all(context: &Context) -> io::Result<()> {
     for record in records(&context.config.work_dir).load()? {
         tokio::spawn(reconnect(context.clone(), record));

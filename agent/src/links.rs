@@ -40,7 +40,7 @@ impl Links {
                     master = link.0,
                     "master is not reading messages; reconnecting"
                 );
-                // Ends the session; the link reports that itself.
+                // Dropping the outbox closes the session. The link then reports that it is down.
                 self.outboxes.remove(&link);
             }
         }

@@ -233,8 +233,9 @@ pub struct Segment {
     pub end: u64,
 }
 
-/// Finds the file that contains an offset. If that file has been deleted, returns the oldest one;
-/// if the offset has not been written yet, the newest. `open` opens a file beside the stream's.
+/// Finds the file that contains an offset. Returns the oldest file if the requested one has been
+/// deleted, and the newest file if the offset has not been written yet. `open` opens a file in the
+/// stream's directory.
 pub fn locate(
     open: impl Fn(&str) -> io::Result<File>,
     name: &str,

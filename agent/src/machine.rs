@@ -7,8 +7,8 @@ use procfs::{Current, Meminfo};
 
 const GIB: u64 = 1 << 30;
 
-/// The given resources; of cpus, mem, disk and ports, those that are not given are detected
-/// (Mesos: src/slave/containerizer/containerizer.cpp `Containerizer::resources`).
+/// Returns the configured resources. Any of cpus, mem, disk and ports that are not configured are
+/// detected (Mesos: src/slave/containerizer/containerizer.cpp `Containerizer::resources`).
 pub fn resources(
     given: Option<&str>,
     default_role: &str,

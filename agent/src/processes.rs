@@ -52,8 +52,8 @@ fn read(pid: u32, name: &str) -> Vec<u8> {
     std::fs::read(format!("/proc/{pid}/{name}")).unwrap_or_default()
 }
 
-/// Whether a process is PID 1 of a namespace and certainly has no use for a signal. The kernel
-/// discards such a signal, where any other process would be terminated by it.
+/// Whether a process is PID 1 of a namespace and is certain not to handle a signal. The kernel
+/// discards such a signal, although it would terminate any other process.
 pub fn discards_signal(pid: u32, signal: i32) -> bool {
     let Some(process) = open(pid) else {
         return false;
@@ -63,7 +63,8 @@ pub fn discards_signal(pid: u32, signal: i32) -> bool {
             .status()
             .is_ok_and(|status| discards(&status, signal))
     };
-    // A signal looks unblocked during sigwait(3), which only the wait channel reveals.
+    // During sigwait(3) a signal appears to be unblocked. Only the wait channel (`wchan`) shows
+    // that the process is waiting for it.
     let is_elsewhere = |channel: &str| channel.len() > 1 && !channel.contains("sigtimedwait");
     is_unused() && process.wchan().is_ok_and(|name| is_elsewhere(&name)) && is_unused()
 }

@@ -167,7 +167,7 @@ pub fn read_only<'m>(
         let is_read_only = dirs
             .entry(path_of(work_dir, &mount.volume)?)
             .or_insert(true);
-        // A volume that is writable under one path is writable under all.
+        // If a volume is writable at one mount path, it is writable at all of them.
         *is_read_only &= mount.read_only;
     }
     dirs.retain(|_, is_read_only| *is_read_only);

@@ -1,4 +1,5 @@
-//! The launcher on real processes: what it leaves on disk, and what it leaves running (nothing).
+//! Tests of the launcher with real processes. They check the files that it writes, and that it
+//! leaves no process running.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
@@ -156,7 +157,7 @@ fn the_command_gets_its_environment_and_directory_only() {
     let lines: Vec<&str> = text.lines().collect();
     assert_eq!(lines[0], "hello");
     assert_eq!(Path::new(lines[1]), done.dir.path().canonicalize().unwrap());
-    // PATH and GREETING; the shell adds PWD and may add OLDPWD, SHLVL, _.
+    // The environment has PATH and GREETING. The shell adds PWD, and may add OLDPWD, SHLVL and `_`.
     assert!(lines[2].trim().parse::<u32>().unwrap() <= 6, "{text}");
 }
 
@@ -183,7 +184,8 @@ fn the_command_has_a_process_group_of_its_own() {
 
 #[test]
 fn leftover_processes_are_killed() {
-    // It has its own session and ignores SIGTERM, so only adoption by the launcher finds it.
+    // The process has its own session and ignores SIGTERM, so it is found only because the launcher
+    // adopts orphans.
     let script = "setsid sh -c 'trap \"\" TERM; echo $$ > stray; exec sleep 1000' & \
                   while ! test -s stray; do :; done; exit 3";
     let mut running = run(script);
@@ -300,7 +302,7 @@ fn switch_to_another_user_is_permanent() {
         let account = json!({"uid": 65534, "gid": 65533, "groups": groups});
         let mut done = run_as(&json!(["sh", "-c", script]), "/bin/sh", &account);
         assert_eq!(done.status(), 6 << 8);
-        // The spec of this test is readable by all; that of an agent is not.
+        // The spec file in this test is world-readable, unlike one that an agent writes.
         let expected = format!("65534\n65533\n{shown}\nread\n");
         assert_eq!(done.text("stdout"), expected);
     }

@@ -1,5 +1,6 @@
 //! Applies the access table at a gateway. The leader authenticates and authorizes each forwarded
-//! request, so a gateway only has to keep out what the leader would attribute to the gateway.
+//! request, so a gateway only has to reject requests that the leader would treat as the gateway's
+//! own.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -34,7 +35,8 @@ pub fn admit<B>(request: &Request<B>) -> Result<(), Box<Reply>> {
 }
 
 /// Warns if other machines can launch tasks anonymously through this gateway. Only the leader knows
-/// that: it authenticates a call before it rejects the call as empty.
+/// whether authentication is required, so the gateway sends it an empty call. The leader
+/// authenticates the call before it rejects it as empty.
 pub async fn warn_if_open(gateway: Gateway, listen: SocketAddr) {
     if listen.ip().to_canonical().is_loopback() {
         return;

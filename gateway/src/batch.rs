@@ -115,7 +115,8 @@ impl Batcher {
         let mut queued = queued.into_iter().peekable();
         while queued.peek().is_some() {
             let (mut calls, mut waiters, mut bytes) = (Vec::new(), BTreeMap::new(), 0);
-            // A call is much smaller than the half that remains.
+            // Filling stops at half of the size limit. One call is much smaller than the other
+            // half, so the batch never exceeds the limit.
             while calls.len() < CALLS_MAX
                 && bytes < BATCH_BYTES_MAX / 2
                 && let Some((call, waiter)) = queued.next()

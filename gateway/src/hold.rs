@@ -53,7 +53,7 @@ struct Held<'a> {
     launches: SchedulerView,
     /// Whether an earlier attempt may have been processed.
     maybe_applied: bool,
-    /// Its position among the pipelined calls of the scheduler.
+    /// The call's position among the pipelined calls of the scheduler.
     ticket: Option<Ticket>,
 }
 
@@ -84,7 +84,7 @@ fn prepare<'a>(
     if kind == call::Type::Teardown {
         session.tear_down();
     }
-    // A MESSAGE is not retried, so it should not share the fate of a batch.
+    // A MESSAGE is not retried, so it is sent alone and is not lost if a batch fails.
     if kind != call::Type::Message {
         parts.extensions.insert(Batchable);
     }

@@ -1,8 +1,9 @@
 //! Orders a scheduler's pipelined calls on their way to the leader. Acknowledgements are forwarded
 //! concurrently. ACCEPT and REVIVE keep their order, but do not block acknowledgements.
 //!
-//! A launch or a REVIVE waits only until the calls before it are in the queue of the same leader,
-//! so that they can share a commit. This is what a leader does with pipelined calls of its own.
+//! A launch or a REVIVE waits only until the earlier calls are queued at the same leader, so that
+//! they can share a commit. A leader treats the pipelined calls that it receives directly in the
+//! same way.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -23,7 +24,8 @@ pub struct InFlight {
 struct Earlier {
     /// The task, if the call is an acknowledgement.
     acknowledges: Option<String>,
-    /// The stream of the leader that has queued the call. It is closed when the call is answered.
+    /// The stream ID of the leader that has queued the call. The channel is closed when the call is
+    /// answered.
     open: watch::Receiver<Option<String>>,
 }
 

@@ -51,7 +51,7 @@ impl LeaderAddress {
     }
 }
 
-/// A point in time after which no leadership change is missed.
+/// A marker from which the caller can wait for leadership changes without missing any.
 #[derive(Debug)]
 pub struct Mark(watch::Receiver<Leadership>);
 

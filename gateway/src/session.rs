@@ -32,7 +32,8 @@ struct Session {
     gateway: Gateway,
     /// The scheduler's request, without its body.
     parts: Parts,
-    /// The client tracks a view of its own, and needs the baselines.
+    /// Whether baseline events are forwarded, because the client tracks its own view and needs
+    /// them.
     passes_baselines: bool,
     event_media: MediaType,
     /// The stream ID that the scheduler knows.

@@ -119,9 +119,9 @@ impl SharedSession {
         let _: Result<_, watch::error::RecvError> = state.wait_for(is_other).await;
     }
 
-    /// Records that a leader has accepted launches. Returns false if its stream has been lost
-    /// since: rejections may have been lost with it, and the next leader will not report them
-    /// unless it receives the call again.
+    /// Records that a leader has accepted launches. Returns false if that leader's stream has since
+    /// been lost. Rejections of the launches may have been lost with the stream, and the next
+    /// leader reports them only if it receives the call again.
     pub fn confirm(&self, upstream: &Arc<Upstream>, launches: &SchedulerView) -> bool {
         // The lock orders this check with the copy of the view that is sent to the next leader.
         let mut subscription = self.subscription();
@@ -167,12 +167,12 @@ impl SharedSession {
         self.tearing_down.load(Ordering::Relaxed)
     }
 
-    /// Returns the offers of a call that was not carried out to the subscription. Rescinds those
-    /// whose leader is lost, since the next one does not know them.
+    /// Puts the offers of a call that was not carried out back into the subscription. Offers from a
+    /// lost leader are rescinded, because the next leader does not know them.
     pub fn release_claim(&self, claim: Claim) {
         let rescinds = self.subscription().release_claim(claim, Instant::now());
         for event in rescinds {
-            // A full buffer ends the stream at the next event of the leader.
+            // If the buffer is full, the stream is closed when the leader's next event arrives.
             if self.send_event(&event).is_err() {
                 return;
             }

@@ -2,8 +2,8 @@
 //! later calls, the outstanding offers, and the scheduler's view.
 //!
 //! Offers become invalid when their leader is lost, and the unused ones are rescinded immediately.
-//! An offer that a call names is forwarded with that call. So is a recently rescinded one, because
-//! the call may have crossed the RESCIND.
+//! An offer that a call refers to is forwarded with that call. This includes a recently rescinded
+//! offer, because the scheduler may have sent the call before it received the RESCIND.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +15,8 @@ use caprock_proto::mesos::v1::scheduler::{Call, Event, call, event};
 use caprock_proto::mesos::v1::{AgentId, FrameworkId, Offer, OfferId};
 use tokio::time::Instant;
 
-/// How long after its RESCIND an offer may still be named by a call that crossed it.
+/// How long a rescinded offer may still be used by a call that the scheduler sent before it
+/// received the RESCIND.
 const CROSSING: Duration = Duration::from_secs(10);
 
 /// The error message for a removed framework. It is matched only for older leaders, which send no
@@ -41,8 +42,9 @@ impl Claim {
         self.offers.first().map(|known| &known.offer.agent_id)
     }
 
-    /// The offers that arrived before the leader's stream with this ID. The term cannot tell them
-    /// apart: a leader that loses and regains its quorum keeps its term, but not its offers.
+    /// The offers that arrived before the leader's stream with this ID began. The term is not
+    /// enough to identify them, because a leader that loses and regains its quorum keeps its term
+    /// but discards its offers.
     pub fn made_before<'a>(&'a self, stream: &'a str) -> impl Iterator<Item = &'a Offer> {
         let is_older = move |known: &&HeldOffer| known.stream.as_deref() != Some(stream);
         self.offers

@@ -11,7 +11,7 @@ use serde::Deserialize;
 
 pub use users::Viewer;
 
-/// The ACLs of a master. Without any, everything is allowed.
+/// The ACLs of a master. If no ACLs are configured, everything is allowed.
 #[derive(Debug, Default, Deserialize)]
 #[serde(transparent)]
 pub struct Acls {

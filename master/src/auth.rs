@@ -105,7 +105,8 @@ impl Authenticator {
     /// The proof is wrong, or it is missing although agents must authenticate.
     pub fn mesos_agent(&self, proof: &str) -> Result<Option<String>, &'static str> {
         let is_optional = !self.authenticates_agents;
-        // Otherwise the certificate of any agent would be enough to pose as a Mesos agent.
+        // Without agent authentication, any agent's certificate would be enough to pose as a Mesos
+        // agent.
         if is_optional && self.requires_tls {
             return Err("with --tls require, Mesos agents need --authenticate-agents");
         }

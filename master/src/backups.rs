@@ -209,7 +209,7 @@ async fn save_if_due(
     if age < interval {
         return Ok(interval - age);
     }
-    // A member that is cut off must not replace its history with copies of an outdated state.
+    // A partitioned member must not replace its older snapshots with copies of an outdated state.
     if master.store.readiness().is_err() {
         return Ok(READY_POLL);
     }

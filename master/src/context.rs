@@ -56,7 +56,7 @@ pub struct Master {
     pub logging_level: LoggingLevel,
     pub operator_streams: Subscribers,
     pub requests: Requests,
-    /// Calls that wait for their answers, by principal and framework id.
+    /// The calls in flight, by principal and framework ID.
     pub open_calls: Tally<(Option<String>, String)>,
     pub traffic: Traffic,
 }

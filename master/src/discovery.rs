@@ -16,13 +16,14 @@ use tokio::sync::Mutex;
 
 use crate::context::Master;
 
-/// How often the catalog is updated without a query, so that no query has to catch up on much.
+/// How often the catalog is updated in the background, so that a query has few changes to apply.
 const UPDATE_INTERVAL: Duration = Duration::from_millis(500);
-/// How long a member that has just started, and may be far behind, sends clients to the other
-/// members. It stops earlier once it has caught up.
+/// For how long a member that has just started, and may be far behind, sends clients to the other
+/// members. The period ends early once the member has caught up.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The catalog of a master. It is built on first use, so it costs nothing in other clusters.
+/// The catalog of a master. It is built on first use, so it costs nothing in clusters that do not
+/// use service discovery.
 #[derive(Debug)]
 pub struct Discovery {
     catalog: Arc<ArcSwapOption<Catalog>>,

@@ -62,7 +62,8 @@ impl Service for Port {
     }
 
     async fn answer(&self, request: Request<Incoming>) -> Response<AnyBody> {
-        // Only --plaintext-mesos-agents lets such a connection in.
+        // Where TLS is required, a plaintext connection is accepted only because of
+        // --plaintext-mesos-agents.
         let peer = request.extensions().get::<Peer>();
         let is_for_agents = peer.is_some_and(|it| it.mode == Mode::Require && !it.is_encrypted);
         let is_grpc = accept::is_grpc(request.headers());

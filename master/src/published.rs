@@ -18,7 +18,7 @@ use crate::timer::Timer;
 /// An operator stream that lags by more than this many changes is closed.
 const CHANGE_BUFFER: usize = 16_384;
 
-/// Counts of what the driver holds open.
+/// Counts of the objects that the driver currently holds open.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Open {
     pub scheduler_streams: usize,

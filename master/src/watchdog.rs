@@ -1,6 +1,7 @@
-//! A small process beside the leader that notifies the other members when the leader has exited, so
-//! that they need not wait for its lease to expire. Other machines cannot detect this: a firewall
-//! also closes connections, while the leader behind it still answers reads.
+//! A small process that runs next to the leader and notifies the other members when the leader has
+//! exited, so that they need not wait for its lease to expire. Other machines cannot detect the
+//! exit from a closed connection, because a firewall can also close connections while the leader
+//! behind it still answers reads.
 //!
 //! ```text
 //!   leader ── a pipe, which closes when it dies ──► watchdog ── resignation ──► followers
@@ -83,7 +84,8 @@ impl Credentials {
     }
 }
 
-/// Runs a watchdog whenever this member leads other members, if a binary for it is configured.
+/// Runs a watchdog whenever this member is the leader and has followers, if a watchdog binary is
+/// configured.
 pub(crate) async fn keep(program: Option<PathBuf>, store: RegistryStore, tls: Tls) {
     let Some(program) = program else { return };
     let mut leadership = store.leadership();

@@ -72,7 +72,7 @@ fn check_status(kind: check_info::Type, outcome: Option<&Outcome>) -> CheckStatu
     status
 }
 
-/// Reports each failure, and each success that follows a failure or is the first.
+/// Reports every failure, the first success, and each success that follows a failure.
 #[derive(Debug)]
 pub struct HealthJudge {
     started: Instant,

@@ -39,7 +39,7 @@ pub enum Probe {
 pub enum Outcome {
     /// The command exited with this code.
     Exited(i32),
-    /// The server has answered with this status.
+    /// The server responded with this HTTP status.
     Answered(u16),
     /// Whether the port accepted a connection.
     Connected(bool),
@@ -140,7 +140,8 @@ impl Probe {
 }
 
 /// Runs a probe in the container's network namespace, so that it reaches the container's 127.0.0.1.
-/// Namespaces are per thread, so it uses a new thread instead of moving one of the runtime's.
+/// Namespaces are per thread, so the probe gets a new thread, and Tokio's threads stay in the
+/// agent's namespace.
 async fn in_network<L>(
     namespace: Option<PathBuf>,
     look: impl FnOnce() -> L + Send + 'static,

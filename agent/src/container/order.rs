@@ -1,5 +1,6 @@
-//! The messages between the agent and a reusable launcher, on the launcher's standard input. Both
-//! always run the same binary, because a launcher takes no more orders once its agent has exited.
+//! The messages between the agent and a reusable launcher, on the launcher's standard input. An
+//! order tells the launcher to run one container. Both sides always run the same binary, because a
+//! launcher accepts no more orders once its agent has exited.
 
 use std::ffi::OsStr;
 use std::io::{self, IoSlice, IoSliceMut};

@@ -1,7 +1,7 @@
-//! A container's run directory: the files that its launcher and the agent share, so that either can
-//! die. They are `spec.json` (what to run; the launcher holds a lock on it), `processes` (the
-//! PIDs), `status` (the raw wait(2) status of the command) and `grace` (present during a grace
-//! period).
+//! A container's run directory holds the files that its launcher and the agent share, so that
+//! either process can die without losing state. The files are `spec.json` (what to run; the
+//! launcher holds a lock on it), `processes` (the PIDs), `status` (the raw wait(2) status of the
+//! command) and `grace` (present during a grace period).
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -35,7 +35,7 @@ const BUNDLE: &str = "bundle.json";
 const ENGINE: &str = "engine.json";
 /// The bundle directory, which also holds the container's writable layer.
 const BUNDLE_DIR: &str = "bundle";
-/// The record of the cgroup, for as long as that may exist.
+/// The record of the container's cgroup. It is kept for as long as the cgroup may exist.
 const GROUP: &str = "cgroup";
 /// The path of the sandbox, if the container has its own.
 const SANDBOX: &str = "sandbox";
@@ -82,8 +82,8 @@ pub struct LaunchInfo {
     /// settings.
     #[serde(default)]
     pub log_rotation: Option<Rotation>,
-    /// The arguments that make this binary a launcher. The stored name is that of the first
-    /// release, so that a downgraded agent can still run checks.
+    /// The arguments that make this binary a launcher. The field is serialized under the name that
+    /// the first release used, so that a downgraded agent can still run checks.
     #[serde(rename = "shim_arguments", alias = "launcher_arguments")]
     pub launcher_arguments: Vec<String>,
 }
@@ -129,7 +129,7 @@ pub struct LimitExceeded {
 pub enum Grace {
     /// All processes have received SIGTERM.
     Signalled,
-    /// Only the command was asked to exit. The others receive SIGTERM when it has.
+    /// Only the command was asked to exit. The other processes receive SIGTERM after it exits.
     WhenCommandEnds,
 }
 
@@ -391,7 +391,8 @@ impl RunDir {
         fs::write(self.path.join(RESERVED_STATUS), [b' '; RESERVED_BYTES])
     }
 
-    /// Records the exit status. With `is_alone`, no agent will checkpoint it, so it is synced.
+    /// Records the exit status. `is_alone` means that no agent will checkpoint the status, so the
+    /// file is synced to disk.
     pub fn record_status(&self, raw: i32, is_alone: bool) -> io::Result<()> {
         let reserved = self.path.join(RESERVED_STATUS);
         let mut file = OpenOptions::new().write(true).open(&reserved)?;

@@ -113,7 +113,7 @@ impl Owner {
         }
     }
 
-    /// The owner of a running container, which the path of its sandbox names.
+    /// Derives the owner of a running container from the path of its sandbox.
     pub fn of_sandbox(work_dir: &Path, sandbox: &Path) -> Option<Self> {
         let inner = sandbox.strip_prefix(work_dir.join("slaves")).ok()?;
         let mut ids = inner.iter().step_by(2);

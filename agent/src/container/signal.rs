@@ -40,7 +40,8 @@ pub fn chosen_to_stop(run: &RunDir) -> Option<Signal> {
 pub fn send(container: Processes, signal: Signal) -> bool {
     let all = processes::all();
     let below = processes::descendants(&all, container.launcher);
-    // A lone PID 1 without a handler would discard the signal, and has nothing to clean up.
+    // A PID 1 without a handler would discard the signal. If it is the only process, it has nothing
+    // to clean up, so it is killed.
     let is_alone = below.len() == 1 && below[0].pid == container.command;
     let ends = [Signal::TERM, Signal::INT, Signal::QUIT, Signal::HUP].contains(&signal);
     if is_alone && ends && processes::discards_signal(container.command, signal.as_raw()) {
@@ -90,8 +91,9 @@ pub fn send_to_main(bundle: &Bundle, container: Processes, signal: Signal) {
     }
 }
 
-/// The main process, and the first process below each chain of wrappers. Inner wrappers are left
-/// out: their exit would end the container before their programs have shut down.
+/// Returns the main process, and the first process that is not a wrapper below each chain of
+/// wrappers. Nested wrappers are omitted, because their exit would stop the container before the
+/// programs that they started have shut down.
 fn recipients(all: &[Process], main: u32, is_wrapper: impl Fn(u32) -> bool) -> Vec<u32> {
     let mut found = vec![main];
     let mut pending = vec![main];
@@ -129,9 +131,9 @@ pub fn kill_abandoned(container: Processes, sandbox: &Path) {
     }
 }
 
-/// Finds the processes of a container without a launcher. They have no common parent, and the
+/// Finds the processes of a container whose launcher is gone. They have no common parent, and the
 /// recorded PIDs may have been reused. They are recognized by the sandbox path in their
-/// environment, or in that of their session leader or an ancestor.
+/// environment, or in the environment of their session leader or of an ancestor.
 fn abandoned(
     all: &BTreeMap<u32, Process>,
     launcher: u32,
@@ -160,7 +162,8 @@ fn abandoned(
     found
 }
 
-/// Kills a session whose agent was killed. If its ID was reused, no member refers to the sandbox.
+/// Kills a session that was left behind by a killed agent. A reused session ID is detected because
+/// no process in that session refers to the sandbox.
 pub fn kill_abandoned_session(session: u32, sandbox: &Path) {
     let all = processes::all();
     let mut members = all.values().filter(|process| process.session == session);

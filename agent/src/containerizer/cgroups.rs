@@ -25,7 +25,7 @@ pub struct Groups {
     /// The parent cgroup of all containers (`--cgroups_root`).
     root: PathBuf,
     policy: Policy,
-    /// The resources of containers whose tasks have changed since their launch was ordered.
+    /// The new resources of containers whose tasks have changed since the launch was requested.
     updated: Mutex<BTreeMap<ContainerId, ContainerResources>>,
     /// Held while a cgroup is created or limited, so that the newest limits are applied last.
     changing: Mutex<()>,

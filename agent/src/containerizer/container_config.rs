@@ -28,18 +28,18 @@ pub(super) struct ContainerConfig {
     pub inside: Option<Box<ExecSpec>>,
     /// Whether the container runs an executor, which must be able to reach the agent.
     pub is_executor: bool,
-    /// The ancestor whose network it uses.
+    /// The ancestor container whose network this container uses.
     pub network_of: Option<String>,
-    /// The pod whose network it shares.
+    /// The pod whose network this container shares.
     pub pod: Option<Pod>,
     pub resources: ContainerResources,
-    /// The files that it shares with its launcher.
+    /// The files that the agent shares with the container's launcher.
     pub run: RunDir,
     pub sandbox: Sandbox,
     pub command: CommandInfo,
     /// Volumes, networks, images and rlimits.
     pub info: ContainerInfo,
-    /// If `None`, it stays in the agent's cgroup.
+    /// If `None`, the container stays in the agent's cgroup.
     pub group: Option<cgroups::Request>,
     /// The environment variables. Later entries override earlier ones.
     pub environment: Vec<(String, String)>,
@@ -48,9 +48,9 @@ pub(super) struct ContainerConfig {
     pub persistent_volumes: Vec<VolumeMount>,
     /// Read-only directories in addition to those in `info`.
     pub read_only: Vec<PathBuf>,
-    /// The sandbox of the container that it is nested in.
+    /// The sandbox of the parent container.
     pub parent_sandbox: Option<PathBuf>,
-    /// The main process of that container, if it has its own namespaces.
+    /// The main process of the parent container, if the parent has its own namespaces.
     pub parent_pid: Option<u32>,
 }
 

@@ -132,7 +132,7 @@ impl Containerizer {
         Ok(ContainerConfig {
             needs_root: None,
             info: plain(),
-            // The engine enforces the container's limits, and the client needs none.
+            // The engine enforces the container's limits, and the Docker client needs no limits.
             group: None,
             command: CommandInfo {
                 value: Some(client.clone()),

@@ -20,14 +20,16 @@ use crate::container::order::{IDLE, Order};
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of idle launchers.
 const IDLE_MAX: usize = 32;
-/// Enough for a usual answer. Every running container has such a buffer.
+/// A buffer size that fits a typical reply from a launcher. It is small because every running
+/// container has such a buffer.
 const ANSWER_BYTES: usize = 64;
 
 /// A launcher that this agent has started.
 #[derive(Debug)]
 pub(super) struct Launcher {
     pub child: Child,
-    /// The launcher's standard input, because its other streams belong to the container.
+    /// The socket is the launcher's standard input, because its stdout and stderr belong to the
+    /// container.
     socket: BufReader<UnixStream>,
     is_reusable: bool,
 }
@@ -76,8 +78,8 @@ impl Launcher {
 pub(super) struct Pool {
     /// Ordered by the time at which each one expires.
     idle: Mutex<Vec<(Instant, Launcher)>>,
-    /// Limits concurrent starts, which are CPU-bound. In a burst of short commands, the later ones
-    /// then reuse the launchers of the earlier ones.
+    /// Limits concurrent launcher starts, which are CPU-bound. In a burst of short commands, later
+    /// commands then reuse the launchers of earlier ones.
     starting: Semaphore,
 }
 

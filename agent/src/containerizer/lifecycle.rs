@@ -75,7 +75,8 @@ impl Containerizer {
         }
     }
 
-    /// Changes a container's limits. One that is still launching gets them before it starts.
+    /// Changes a container's limits. If the container is still launching, the limits are applied
+    /// before it starts.
     pub fn update(&self, container: &ContainerId, resources: ContainerResources) {
         self.update_disk_limit(container, &resources);
         self.settings().tools.gpus.resize(container, &resources);

@@ -20,8 +20,9 @@ pub struct Policy {
 }
 
 impl Policy {
-    /// The limits of a container. With `always`, they apply regardless of `--isolation`. An
-    /// unlimited resource is set explicitly, because it may have been limited before.
+    /// Computes the limits of a container. With `always`, they apply regardless of `--isolation`.
+    /// An unlimited resource is explicitly set to unlimited, because it may have had a limit
+    /// before.
     pub fn limits(&self, resources: &ContainerResources, always: bool) -> Limits {
         // Explicit limits are always enforced.
         let always = always || resources.is_limited();

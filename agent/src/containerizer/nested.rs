@@ -1,7 +1,7 @@
 //! Nested and standalone containers, which clients launch through the operator API. The state
-//! machine does not know them, and they use no offered resources. They survive an agent restart,
-//! end with their parent, and are known until they are removed (Mesos: `Http::_launchContainer` in
-//! src/slave/http.cpp).
+//! machine does not track them, and they use no offered resources. They survive an agent restart,
+//! terminate with their parent, and are remembered until they are removed (Mesos:
+//! `Http::_launchContainer` in src/slave/http.cpp).
 
 use std::fs;
 use std::path::PathBuf;
@@ -180,7 +180,7 @@ impl Containerizer {
         })
     }
 
-    /// The cgroup lies inside the parent's, whose limits apply.
+    /// The cgroup is created inside the parent's cgroup, so the parent's limits apply to it.
     fn group_of_nested(&self, own: &str, parent: Option<&LaunchInfo>) -> Option<cgroups::Request> {
         let groups = self.settings().tools.groups.as_ref().ok()?;
         let container = ContainerId::from(own);

@@ -25,9 +25,9 @@ use crate::volumes::described::SecretFiles;
 pub(super) struct Pod {
     pub id: String,
     pub info: ContainerInfo,
-    /// Its persistent volumes.
+    /// The pod's persistent volumes.
     pub volumes: Vec<VolumeMount>,
-    /// The host ports that it may map.
+    /// The host ports that the pod may map.
     pub ports: Vec<RangeInclusive<u64>>,
 }
 

@@ -48,17 +48,17 @@ pub(super) struct OciContainer {
     pub persistent_volumes: Vec<VolumeMount>,
     /// Whether the container runs an executor, which must be able to reach the agent.
     pub is_executor: bool,
-    /// The ancestor whose network it uses.
+    /// The ancestor container whose network this container uses.
     pub network_of: Option<String>,
-    /// The pod whose network it shares.
+    /// The pod whose network this container shares.
     pub pod: Option<Pod>,
     /// The container's resources, including the host ports that it may map.
     pub resources: ContainerResources,
-    /// The cgroup that has its limits.
+    /// The cgroup that enforces the container's limits.
     pub group: Option<PathBuf>,
     /// The main process of the parent, for a nested container whose parent has a root filesystem.
     pub parent_pid: Option<u32>,
-    /// The devices that are assigned to it.
+    /// The GPU devices that are assigned to the container.
     pub gpus: Vec<String>,
 }
 
@@ -119,8 +119,8 @@ impl OciContainer {
         }
     }
 
-    /// Separates the volumes that refer to a persistent volume of the pod. In the pod's sandbox
-    /// that is a link, which an OCI container cannot follow.
+    /// Separates the volumes that refer to a persistent volume of the pod. In the pod's sandbox, a
+    /// persistent volume is a symbolic link, which an OCI container cannot follow.
     fn volumes_of_pod(&self, volumes: Vec<Volume>) -> (Vec<Volume>, Vec<VolumeMount>) {
         let persistent = self.pod.as_ref().map(|pod| pod.volumes.as_slice());
         let persistent = persistent.unwrap_or_default();
@@ -253,7 +253,8 @@ impl Containerizer {
             .as_ref()
             .map_err(Arc::clone)?;
         if let Some(pod) = &root.pod {
-            // The first task of a pod attaches it, and the others wait for that.
+            // The first task of a pod attaches the pod to its networks, and the other tasks wait
+            // for it.
             let _alone = self.shared.joining_pod.lock().await;
             if let Some(attached) = networks.attached(id) {
                 return Ok(Some(attached));

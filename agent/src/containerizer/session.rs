@@ -211,7 +211,8 @@ impl Containerizer {
         let this = self.clone();
         tokio::spawn(async move {
             let status = child.wait().await;
-            // Any leftover process keeps the session ID from being reused, so this is safe.
+            // This is safe, because a session ID is not reused while any process remains in the
+            // session.
             let _ = tokio::task::spawn_blocking(move || signal::kill_session(pid)).await;
             let exit = status.ok().map(raw);
             this.shared.exits.remember(id.clone(), exit);

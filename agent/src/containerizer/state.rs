@@ -48,11 +48,12 @@ pub(super) struct Shared {
     pub counts: Arc<Counts>,
 }
 
-/// A container, from the order to launch it until its launcher exits.
+/// A container's state from the launch request until its launcher exits.
 #[derive(Debug)]
 pub(super) struct Live {
     pub processes: Option<Processes>,
-    /// The most severe signal so far. One that precedes the process is delivered after its start.
+    /// The most severe signal so far. A signal that arrives before the process exists is delivered
+    /// once the process has started.
     pub pending: channel::Sender<Option<Signal>>,
     pub exit: channel::Sender<Option<Exit>>,
 }
@@ -100,8 +101,8 @@ pub(super) fn is_below(id: &[String], container: &ContainerId) -> bool {
 }
 
 impl Containerizer {
-    /// Signals a container. One that is still launching is not started, or receives the signal
-    /// as soon as it has a process.
+    /// Signals a container. If the container is still launching, either the launch is aborted or
+    /// the signal is delivered as soon as the container has a process.
     pub fn signal(&self, container: &ContainerId, signal: Signal) {
         let live = self.live();
         let Some(entry) = live.get(container) else {

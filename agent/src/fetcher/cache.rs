@@ -27,7 +27,7 @@ pub struct Cache {
 }
 
 impl Cache {
-    /// Empties the cache, as Mesos does when the agent starts. None if `max_bytes` is 0.
+    /// Empties the cache, as Mesos does when the agent starts. Returns `None` if `max_bytes` is 0.
     pub fn open(root: PathBuf, max_bytes: u64) -> io::Result<Option<Self>> {
         if max_bytes > 0 {
             create_directories(&root)?;
@@ -47,7 +47,8 @@ impl Cache {
         Ok(directory)
     }
 
-    /// Enforces the size limit. A fetcher that is copying an entry keeps it open.
+    /// Enforces the size limit. Eviction does not disturb a fetcher that is copying an entry,
+    /// because the fetcher has the file open.
     pub fn evict(&self) -> io::Result<()> {
         self.shrink_to(self.max_bytes)
     }
@@ -140,7 +141,8 @@ pub fn fetch(
 ) -> Result<(), Error> {
     let mut cached = match open_or_download(directory, uri, &download) {
         Err(error @ (Error::File { .. } | Error::Download(DownloadError::Write(_)))) => {
-            // This goes to the task's log. The download reports it if that disk is full too.
+            // This message goes to the task's log. If that disk is full too, the download reports
+            // the error.
             let _ = writeln!(io::stderr(), "Bypassing the fetcher cache: {error}");
             return download(target);
         }
@@ -179,7 +181,7 @@ fn open_or_download(
         let lock = options.read(true).append(true).create(true).open(&partial);
         let lock = lock.map_err(failed)?;
         lock.lock().map_err(failed)?;
-        // The previous holder may have renamed or removed the file.
+        // The previous holder of the lock may have renamed or removed the file.
         if is_at(&lock, &partial) && !entry.exists() {
             if let Err(error) = download(&partial) {
                 // The space may be needed for a download that bypasses the cache.

@@ -88,7 +88,7 @@ async fn log_in(url: &Url) -> Result<AsyncRustlsFtpStream, DownloadError> {
     Ok(client)
 }
 
-/// A part of a URL as a word of a command, which must not hold another command.
+/// Decodes a part of a URL for use in an FTP command. The result must not inject another command.
 fn decoded(part: &str) -> Result<String, DownloadError> {
     let text = percent_decode_str(part).decode_utf8();
     match text {

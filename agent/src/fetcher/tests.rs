@@ -100,7 +100,7 @@ fn error_names_the_missing_file() {
 
 #[test]
 fn link_at_the_target_is_followed_with_the_users_rights() {
-    // The fetcher runs as the task's user: a link gives it no right that it lacks.
+    // The fetcher runs as the task's user, so a link gives it no additional permissions.
     let (sandbox, source) = sandbox_and_source();
     let file = source.path().join("a");
     fs::write(&file, "x").unwrap();

@@ -59,7 +59,7 @@ pub async fn statistics(
     Ok(write(headers, query, &Value::Array(rows)))
 }
 
-/// Measures the containers of the operator API's answer.
+/// Adds usage statistics to the containers in a response of the operator API.
 pub async fn add_statistics(context: &Context, view: &AgentView, found: &mut GetContainers) {
     for container in &mut found.containers {
         let id = ContainerId::from(container.container_id.value.as_str());

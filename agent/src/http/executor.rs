@@ -17,7 +17,7 @@ use crate::libmesos;
 
 /// Answers one call.
 pub async fn handle(context: &Context, caller: Caller, request: Request<Incoming>) -> Reply {
-    // Drivers have no tokens. A caller that presents one is checked against its claims below.
+    // libmesos drivers have no tokens. If a caller presents a token, its claims are checked below.
     if caprock_libprocess::is_message(&request) && !matches!(caller, Caller::Executor(_)) {
         let (context, limits) = (context.clone(), context.config.limits.clone());
         let take = |letter| libmesos::take(context, letter);
@@ -99,7 +99,7 @@ async fn subscribe(
     call: Call,
     media: caprock_proto::MediaType,
 ) -> Result<Reply, Refusal> {
-    // The stream has the media type of its records, not that of the framing.
+    // The response's content type is the media type of the records, not that of the framing.
     let (sender, opened) = stream::open(
         media.as_str(),
         backlog::capacity(context.config.executor_event_buffer),

@@ -102,7 +102,7 @@ fn text_of(data: &[u8], may_grow: bool) -> String {
     for chunk in data.utf8_chunks() {
         text.push_str(chunk.valid());
         let invalid = chunk.invalid();
-        // Up to here, the text has the length of its bytes.
+        // The text so far has the same length as the bytes that it was decoded from.
         let is_last = text.len() + invalid.len() == data.len();
         let cut_off = str::from_utf8(invalid).is_err_and(|error| error.error_len().is_none());
         if !(is_last && cut_off && (may_grow || !text.is_empty())) {
@@ -347,7 +347,7 @@ async fn open(context: &Context, path: String) -> Result<File, Refusal> {
     blocking(move || found.open()).await
 }
 
-/// The file, with the volumes that its container was given.
+/// Finds the file, and allows links to the volumes of its container.
 async fn find(context: &Context, path: &str) -> Result<SandboxFile, Refusal> {
     let view = context.view().await?;
     let agent_id = view.agent_id.as_ref().map(|id| id.as_str());

@@ -89,7 +89,7 @@ impl SandboxFile {
 
     /// Opens the file or directory for reading.
     pub fn open(&self) -> io::Result<File> {
-        // A pipe without a writer must not hold up the reader.
+        // Opening a pipe that has no writer must not block.
         let opened = self.reach(&self.inner, OFlags::RDONLY | OFlags::NONBLOCK)?;
         Ok(opened.into())
     }
@@ -153,8 +153,8 @@ impl SandboxFile {
         Ok(None)
     }
 
-    /// Redirects a path through a link to a volume, or an absolute link into the sandbox. The
-    /// kernel would reject both as escaping.
+    /// Rewrites a path that passes through a link to a volume, or through an absolute link into the
+    /// sandbox. The kernel would reject both kinds of link as escaping the sandbox.
     fn follow(&self, dir: &OwnedFd, inner: &Path) -> Option<(&Path, PathBuf)> {
         let mut way = PathBuf::new();
         let mut rest = inner.components();
@@ -168,7 +168,7 @@ impl SandboxFile {
             let mut roots = self.volumes.iter().chain([&self.root]);
             let led = roots.find_map(|root| Some((root, target.strip_prefix(root).ok()?)));
             if let Some((root, below)) = led {
-                // There is always a path to open, if only to the root itself.
+                // The leading `.` keeps the path non-empty when it refers to the root itself.
                 let parts = [Component::CurDir].into_iter().chain(below.components());
                 return Some((root.as_path(), parts.chain(rest).collect()));
             }

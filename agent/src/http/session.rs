@@ -66,7 +66,7 @@ pub async fn launch(context: &Context, headers: &HeaderMap, call: &Call) -> Resu
     Ok(reply)
 }
 
-/// The records of a streamed answer, on their way to the client.
+/// Sends the records of a streamed response to the client.
 pub struct Records {
     sender: Sender,
     media: MediaType,

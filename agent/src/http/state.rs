@@ -304,8 +304,9 @@ fn attribute_text(attribute: &Attribute) -> String {
     format!("{{{items}}}")
 }
 
-/// Totals by name: the four well-known scalars are always there, revocable parts have a name
-/// of their own (Mesos: src/common/http.cpp `model(const Resources&)`).
+/// Returns the totals by resource name. The four well-known scalars are always present, and
+/// revocable resources are listed under separate names (Mesos: src/common/http.cpp `model(const
+/// Resources&)`).
 pub fn summary(resources: &Resources) -> Value {
     let mut row = Map::new();
     for name in ["cpus", "gpus", "mem", "disk"] {

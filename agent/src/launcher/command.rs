@@ -28,7 +28,8 @@ pub(super) fn spawn(info: &LaunchInfo, spec_path: &Path) -> Result<u32, Error> {
         }
         command
     } else {
-        // The stage still runs as root, so the container's environment must not reach its loader.
+        // The intermediate stage still runs as root, so the container's environment must not reach
+        // its dynamic loader.
         let mut command = Command::new("/proc/self/exe");
         command
             .args(&info.launcher_arguments)
@@ -48,8 +49,8 @@ fn cannot_execute(info: &LaunchInfo, error: io::Error) -> Error {
     Error::io(format!("execute '{}'", info.program), error)
 }
 
-/// Enters the sandbox. This precedes the change of user, who may not be allowed to traverse its
-/// parent directories.
+/// Enters the sandbox. This happens before switching users, because the task's user may not be
+/// allowed to traverse the sandbox's parent directories.
 fn enter_sandbox(info: &LaunchInfo) -> Result<(), Error> {
     std::env::set_current_dir(&info.directory).map_err(|error| {
         let sandbox = info.directory.display();

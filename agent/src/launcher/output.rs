@@ -131,7 +131,8 @@ impl Stream {
     ) -> io::Result<(Self, PipeWriter)> {
         let file = File::from(original.as_fd().try_clone_to_owned()?);
         let (pipe, writer) = io::pipe()?;
-        // Any user of the container may reopen it as `/dev/stdout`. Others cannot reach it.
+        // Any user in the container may reopen the pipe as `/dev/stdout`. Other users cannot reach
+        // it.
         fchmod(&writer, Mode::from_raw_mode(0o622))?;
         let log = Writer::new(sandbox, name, file, rotation)?;
         Ok((

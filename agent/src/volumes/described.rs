@@ -48,7 +48,7 @@ pub fn attach(
             source,
         })?;
         if let Some(dir) = dir {
-            // A volume that is writable under one path is writable under all.
+            // If a volume is writable at one mount path, it is writable at all of them.
             *dirs.entry(dir).or_insert(true) &= volume.mode() == Mode::Ro;
         }
     }

@@ -25,7 +25,7 @@ pub struct Place<'a> {
     pub work_dir: &'a Path,
     /// The sandbox's host path.
     pub sandbox: &'a Path,
-    /// The sandbox of the container that it is nested in.
+    /// The sandbox of the parent container.
     pub parent: Option<&'a Path>,
     /// An absolute path that only root can enter, and that is deleted with the container.
     pub private: &'a Path,
@@ -103,8 +103,9 @@ impl Place<'_> {
         Ok(mounts)
     }
 
-    /// Resolves a volume whose source is at or below another volume in the sandbox. That volume is
-    /// only mounted in the container: on the host, its place is an empty directory.
+    /// Resolves a volume whose source is at or below another volume in the sandbox. The other
+    /// volume is mounted only inside the container, so on the host its mount point is an empty
+    /// directory.
     fn through_mount<'m>(
         &self,
         volume: &Volume,

@@ -227,7 +227,7 @@ pub fn command_task(id: &str, script: &str) -> TaskInfo {
     }
 }
 
-/// An agent process; killed without its containers when it is dropped.
+/// An agent process. Dropping this value kills the agent but not its containers.
 pub struct AgentProcess {
     pub port: u16,
     pub child: Child,

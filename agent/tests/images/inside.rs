@@ -225,7 +225,8 @@ async fn nested_containers_with_an_image_share_the_network() {
     assert!(output.ends_with("\r\n\r\nhello\n"), "{output}");
 }
 
-/// PID 1 discards a SIGTERM that it does not handle, where the same plain command would exit.
+/// PID 1 discards a SIGTERM that it does not handle, whereas the same command would exit in a plain
+/// container.
 #[tokio::test(flavor = "multi_thread")]
 async fn command_without_an_image_that_cannot_handle_sigterm_is_killed_immediately() {
     let container = r#"{"type":"MESOS","hostname":"web"}"#;

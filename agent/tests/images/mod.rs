@@ -32,7 +32,7 @@ async fn world() -> Option<(World, tempfile::TempDir)> {
     world_and(&[]).await
 }
 
-/// The same with additional agent flags.
+/// Like `world`, with additional agent flags.
 async fn world_and(flags: &[&str]) -> Option<(World, tempfile::TempDir)> {
     if !rustix::process::geteuid().is_root() {
         return None;

@@ -118,7 +118,7 @@ async fn many_containers_leave_nothing_behind() {
                     .await;
             }
             let id = format!("t{round}-{number}");
-            // One in three leaves a process in a session of its own.
+            // One container in three leaves a process behind in a separate session.
             let script = match number % 3 {
                 0 => "setsid sleep 1000 &",
                 _ => "true",

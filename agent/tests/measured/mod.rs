@@ -1,4 +1,4 @@
-//! Metrics of an agent at work.
+//! Tests of the metrics of an agent that runs tasks.
 
 use std::collections::BTreeMap;
 

@@ -82,8 +82,9 @@ impl Hierarchies {
         found.or_else(|| self.all.iter().find(counts_always))
     }
 
-    /// On a hybrid host, v2 often has no controllers and only tracks services. An agent in its root
-    /// cgroup belongs to no service, so its containers skip that hierarchy and start faster.
+    /// On a hybrid host, v2 often has no controllers and only tracks services. If the agent is in
+    /// the v2 root cgroup, it belongs to no service, so its containers skip that hierarchy and
+    /// start faster.
     pub(crate) fn is_in_use(&self, hierarchy: &Hierarchy) -> bool {
         let mut offered = hierarchy.controllers.iter();
         hierarchy.version == Version::V1

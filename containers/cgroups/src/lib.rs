@@ -2,11 +2,11 @@
 //! hybrid hosts.
 //!
 //! ```text
-//! /sys/fs/cgroup/…/caprock            all containers: they leave the agent its share
+//! /sys/fs/cgroup/…/caprock            all containers, limited to reserve resources for the agent
 //!                  ├── launchers      the small processes that watch containers
 //!                  ├── CONTAINER      limits, statistics, out of memory
-//!                  │   ├── leaf       the processes, if they are plain ones
-//!                  │   └── run        or those that an OCI runtime has put there
+//!                  │   ├── leaf       the processes of a plain container
+//!                  │   └── run        the processes of an OCI container
 //!                  └── POD
 //!                      ├── leaf
 //!                      └── CONTAINER  a task of the pod, with limits of its own

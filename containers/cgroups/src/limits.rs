@@ -133,8 +133,8 @@ impl Cgroup {
         Ok(quota.map(|quota| (quota, PERIOD_US)))
     }
 
-    /// Programs read the quota from their own group, so the groups of the processes mirror it,
-    /// unless a Docker option has given them another one.
+    /// Programs read the quota from their own cgroup, so it is copied to the child cgroups that
+    /// hold the processes, unless a Docker option has set a different quota there.
     fn set_quota(&self, quota: u64) -> io::Result<()> {
         let (version, dir) = self.dir_with(Controller::Cpu)?;
         let previous = read_quota(version, &dir)?;
@@ -144,7 +144,7 @@ impl Cgroup {
         let mut mirrors = Vec::new();
         for group in PROCESSES.map(|group| dir.join(group)) {
             if previous.is_some() && read_quota(version, &group)? == previous {
-                // Version 1 refuses a quota below that of a child.
+                // Cgroup v1 rejects a quota that is lower than the quota of a child cgroup.
                 write_quota(version, &group, UNLIMITED)?;
                 mirrors.push(group);
             }
@@ -157,8 +157,8 @@ impl Cgroup {
     fn set_soft_memory(&self, bytes: u64) -> io::Result<()> {
         match self.dir_with(Controller::Memory)? {
             (Version::V1, dir) => soft_limit::write(&dir, &text(bytes, "-1")),
-            // In v2, the soft limit is memory that is protected from reclaim. A child is
-            // protected only as far as it claims protection itself.
+            // In v2, the soft limit is memory that is protected from reclaim. A child cgroup is
+            // protected only up to its own `memory.low`.
             (Version::V2, dir) => {
                 files::write(&dir.join("memory.low"), text(bytes, "max"))?;
                 let claims = PROCESSES.map(|group| dir.join(group).join("memory.low"));
@@ -239,8 +239,9 @@ fn write_quota(version: Version, dir: &Path, quota: u64) -> io::Result<()> {
     }
 }
 
-/// The memory limit of the cgroup that holds a container's processes, by which programs size
-/// themselves. It is slightly above the container's limit, so that the OOM event occurs there.
+/// The memory limit of the child cgroup that holds a container's processes. Programs read this
+/// limit to size themselves. It is slightly above the container's limit, so that the OOM event
+/// occurs in the container's cgroup.
 pub fn shown_memory(memory_bytes: u64) -> u64 {
     match memory_bytes {
         UNLIMITED => UNLIMITED,

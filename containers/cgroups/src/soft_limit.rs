@@ -19,7 +19,7 @@ pub(crate) fn write(dir: &Path, value: &str) -> io::Result<()> {
         return Ok(());
     }
     match setxattr(dir, ATTRIBUTE, value.as_bytes(), XattrFlags::empty()) {
-        // Kernels without these attributes are old enough to store the limit.
+        // A kernel without these attributes is old enough to store the soft limit itself.
         Ok(()) | Err(Errno::NOTSUP) => Ok(()),
         Err(errno) => Err(files::named("store the soft limit of", dir, errno.into())),
     }

@@ -67,7 +67,8 @@ impl Cgroup {
 
     fn add_cpu_limits(&self, to: &mut ResourceStatistics) -> io::Result<()> {
         let (version, dir) = self.dir_with(Controller::Cpu)?;
-        // The groups of the processes mirror the quota, and either level can throttle them.
+        // The child cgroups that hold the processes have the same quota, so throttling can occur at
+        // either level.
         let mut texts = vec![files::read(&dir.join("cpu.stat"))?];
         for group in crate::limits::PROCESSES {
             texts.extend(files::read_if_there(&dir.join(group).join("cpu.stat"))?);

@@ -205,7 +205,8 @@ fn check_repository(repository: &str) -> Result<(), NameError> {
     }
 }
 
-/// A component is groups of letters and digits, joined by a dot, one or two underscores, or dashes.
+/// A component consists of groups of letters and digits, joined by a dot, one or two underscores,
+/// or dashes.
 fn is_component(part: &str) -> bool {
     let group = |c: char| c.is_ascii_alphanumeric();
     let joints = part.split(group).filter(|joint| !joint.is_empty());

@@ -178,8 +178,8 @@ impl Puller {
         Err(PullError::IndexTooDeep(MAX_DEPTH))
     }
 
-    /// The pull secret takes precedence over the agent's configuration. That is read for every
-    /// pull, because some logins expire within hours.
+    /// The pull secret takes precedence over the agent's configuration. The configuration is read
+    /// for every pull, because some logins expire within hours.
     async fn login(
         &self,
         endpoint: &Endpoint,

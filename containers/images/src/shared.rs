@@ -1,5 +1,5 @@
-//! Lets concurrent requests share a pull. A pull continues without waiters, so that a task that
-//! timed out finds the image when it is retried.
+//! Lets concurrent requests share a pull. A pull continues even if no request waits for it, so that
+//! a task that timed out finds the image when it is retried.
 
 use std::collections::HashMap;
 use std::convert::Infallible;

@@ -69,8 +69,8 @@ fn named(path: &Path, error: &io::Error) -> io::Error {
 struct Layer {
     root: Root,
     superuser: bool,
-    /// Directory modes and times, which are applied last, because adding entries changes the time
-    /// and the mode may forbid it.
+    /// Directory modes and times. They are applied last, because adding an entry changes the time,
+    /// and the mode may forbid adding entries.
     dirs: BTreeMap<PathBuf, (Mode, Timestamps)>,
     unpacked: Unpacked,
 }
@@ -185,7 +185,7 @@ impl Layer {
         set_times(place, entry)
     }
 
-    /// Hides a name of the lower layers.
+    /// Creates a whiteout, which hides this name in the lower layers.
     fn delete(&self, name: &OsStr, dir: OwnedFd) -> io::Result<()> {
         if matches!(name.as_bytes(), b"" | b"." | b"..") {
             return Err(io::Error::other("the whiteout has no valid name"));

@@ -116,7 +116,8 @@ fn hosts(hostname: &str, request: &Request, outcomes: &[Outcome], host: &Host) -
     let own = outcomes.iter().flat_map(|outcome| &outcome.addresses);
     let own: Vec<String> = own.map(IpAddr::to_string).collect();
     let loopback = ["127.0.1.1".to_string()];
-    // Programs resolve their own host name. The host's file already has the host's name.
+    // Programs must be able to resolve their own host name. The host's hosts file already contains
+    // the name of the host.
     let addresses = match own.is_empty() {
         true if is_shared && hostname == host.name => &[][..],
         true => &loopback[..],

@@ -496,7 +496,7 @@ impl Networks {
     fn unlock_container(&self, container: &str, guard: OwnedMutexGuard<()>) {
         let mut busy = self.busy();
         drop(guard);
-        // Waiters hold a reference too.
+        // Tasks that wait for the lock also hold a reference to it.
         if busy
             .get(container)
             .is_some_and(|lock| Arc::strong_count(lock) == 1)

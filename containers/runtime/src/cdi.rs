@@ -18,7 +18,7 @@ const ALL: &str = "all";
 /// The GPUs of one vendor, which may be described by several files.
 #[derive(Debug, Clone)]
 pub struct Spec {
-    /// In ascending precedence.
+    /// The files, in ascending order of precedence.
     files: Vec<SpecFile>,
 }
 
@@ -172,8 +172,8 @@ impl Spec {
         devices.iter().map(|device| device.name.clone()).collect()
     }
 
-    /// Gives the named devices to a container. One without an image has the host's driver
-    /// already, and hooks would modify the host's files, so it gets neither mounts nor hooks.
+    /// Adds the named devices to a container. A container without an image gets neither mounts nor
+    /// hooks, because it already has the host's driver, and hooks would modify the host's files.
     pub fn inject(&self, names: &[String], has_image: bool, container: &mut Container) {
         let known = self.devices();
         let devices = names.iter().filter_map(|name| known.get(name.as_str()));

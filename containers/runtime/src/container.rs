@@ -102,7 +102,7 @@ impl LogOptions {
     pub const MAX_FILES: u32 = 1000;
 }
 
-/// Which part of a mount's source is given to a non-root user that is defined by the image.
+/// Which part of a mount's source changes its owner to a non-root user that the image defines.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Ownership {
     #[default]

@@ -10,8 +10,9 @@ use rustix::fs::{Mode, OFlags, ResolveFlags, openat2};
 
 use crate::container::{Container, Mount};
 
-/// Adds a mount for each path that is not inside another mount. Docker also mounts an anonymous
-/// volume inside a volume, which sends data that was meant to persist to a temporary directory.
+/// Adds a mount for each path that is not inside another mount. This differs from Docker, which
+/// also mounts an anonymous volume inside another volume, so that data that was meant to persist
+/// goes to a temporary directory.
 pub fn add(container: &mut Container, root: &Path, bundle: &Path) -> io::Result<()> {
     if container.image_volumes.is_empty() {
         return Ok(());

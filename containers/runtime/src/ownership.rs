@@ -1,5 +1,5 @@
-//! Gives the sandbox and persistent volumes to the user of an image. The agent cannot do this,
-//! because the user is only known once the image's `/etc/passwd` is mounted.
+//! Changes the owner of the sandbox and of persistent volumes to the image's user. The agent cannot
+//! do this, because the user is only known once the image's `/etc/passwd` is mounted.
 
 use std::ffi::OsStr;
 use std::fs::File;

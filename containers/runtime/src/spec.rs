@@ -44,7 +44,7 @@ const READ_ONLY: [&str; 5] = [
 pub struct Found {
     /// The mounted root filesystem.
     pub root: PathBuf,
-    /// Whether that is the host's root.
+    /// Whether the root filesystem is the host's.
     pub is_host: bool,
     pub account: Account,
     pub devices: Vec<devices::Found>,

@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use caprock_proto::mesos::v1::OfferId;
 
 pub(super) const EXTENSION: &str = "offers";
-/// The file is compacted when it has this many lines more than twice the number of offers.
+/// The file is compacted when its number of lines exceeds twice the number of offers by this much.
 const SLACK: usize = 1_000;
 
 pub(super) struct HeldOffers {

@@ -39,7 +39,8 @@ struct Session {
     record: SchedulerRecord,
     inbox: Inbox,
     view: Arc<Mutex<StoredView>>,
-    /// Set while the driver waits for a response to SUBSCRIBE, to whether it is reregistering.
+    /// `Some` while the driver waits for a response to SUBSCRIBE. The value is true if the driver
+    /// is reregistering.
     unanswered: Option<bool>,
     /// Whether the next subscription evicts any other scheduler.
     takes_over: bool,
@@ -129,8 +130,8 @@ impl Session {
             let Err(end) = Box::pin(self.subscription(&link, &offers)).await;
             match end {
                 End::TornDown => return Ok(()),
-                // The driver subscribed through this member, so it has not moved. The clock of its
-                // previous member must be ahead.
+                // The driver has just subscribed through this member, so it has not moved to
+                // another one. The clock of the member that it used before must be ahead.
                 End::Error(text) if text == MOVED && self.unanswered.is_some() => {
                     self.takes_over = true;
                 }
@@ -298,7 +299,8 @@ impl Session {
                 sleep(RETRY_DELAY).await;
                 continue;
             }
-            // A driver does not see the response, so it expects updates even after a refusal.
+            // A driver does not see the HTTP response, so it expects status updates even if the
+            // call was rejected.
             let launches = scheduler_view::launches(call, None);
             lock(&self.view).view.confirm(&launches);
             self.call = None;

@@ -91,7 +91,7 @@ pub(super) async fn next_event(events: &mut Body) -> Option<Box<Event>> {
         .ok()
 }
 
-/// Makes a call under a key, which is the same for each attempt.
+/// Makes a call with an idempotency key, which is the same for each attempt.
 pub(super) async fn call(
     gateway: &Gateway,
     session: &Arc<SharedSession>,

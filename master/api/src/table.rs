@@ -288,7 +288,7 @@ pub const GRPC: &[Grpc] = &[
     grpc("/caprock.identity.Identities/Renew", ANYONE, Public, Open),
     grpc("/caprock.identity.Identities/UnlockKey", MASTERS, Public, Open),
     grpc("/caprock.identity.Identities/CreateToken", OPERATORS, Identity, Require(ManageTokens)),
-    // The key lets its holder issue any certificate, as a token for a master does.
+    // The holder of the key can issue any certificate, as can the holder of a master's join token.
     grpc("/caprock.identity.Identities/SnapshotKey", OPERATORS, Identity, Require(ManageTokens)),
     grpc("/caprock.identity.Identities/ListTokens", OPERATORS, Identity, Require(ManageTokens)),
     grpc("/caprock.identity.Identities/RevokeToken", OPERATORS, Identity, Require(ManageTokens)),

@@ -7,8 +7,9 @@ use caprock_proto::mesos::v1::master::{Call, call};
 use super::Acls;
 
 impl Acls {
-    /// Whether this principal may run an agent. Without the list every agent may register, even if
-    /// `permissive` is false, so that files which predate the action lock no agent out.
+    /// Whether this principal may run an agent. If the ACL file has no list for this action, every
+    /// agent may register, even if `permissive` is false, so that older ACL files do not lock
+    /// agents out.
     pub fn may_register_agent(&self, principal: Option<&str>) -> bool {
         let action = Action::RegisterAgents;
         !self.common.has_list(action) || self.allows(action, principal, None)

@@ -1,4 +1,4 @@
-//! Authorizes running tasks as a user, and seeing what a user runs.
+//! Authorizes running tasks as a user, and viewing a user's frameworks, tasks and executors.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -71,7 +71,7 @@ impl Acls {
     }
 }
 
-/// The user that a task names itself.
+/// The user that the task itself specifies, if any.
 fn user_of(task: &TaskInfo) -> Option<&str> {
     let of_executor = task.executor.as_ref().and_then(executor_user);
     let command = task.command.as_ref();

@@ -37,8 +37,8 @@ use crate::context::Master;
 
 /// The caller's principal, percent-encoded; see `agent/src/http/on_behalf.rs`.
 const ON_BEHALF_OF: HeaderName = HeaderName::from_static("caprock-on-behalf-of");
-/// Agents that predate the proxy do not serve this prefix. Without it they would grant the caller
-/// the rights of the master's certificate.
+/// Agents that predate the proxy do not serve this prefix, so they reject proxied requests. Without
+/// the prefix, they would grant the caller the rights of the master's certificate.
 const ON_BEHALF: &str = "/on-behalf";
 /// How long an agent may take to start its response, and a client to send its first record.
 const TIMEOUT: Duration = Duration::from_secs(20);

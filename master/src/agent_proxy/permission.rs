@@ -18,7 +18,7 @@ use http::StatusCode;
 use super::{Refusal, error};
 use crate::context::Master;
 
-/// The users that something runs as; empty if unknown.
+/// The users that an executor or container runs as. The set is empty if they are unknown.
 type Users = BTreeSet<String>;
 
 /// Decides what one principal may do on one agent.

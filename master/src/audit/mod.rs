@@ -1,7 +1,7 @@
 //! The audit log. Each Raft entry names its requester and carries the audit records that the
 //! registry stores.
 //!
-//! Reading order: [`Requester`], `describe` (the words), `http` (`GET /audit`).
+//! Reading order: [`Requester`], `describe` (the text of the records), `http` (`GET /audit`).
 
 mod describe;
 pub(crate) mod http;
@@ -41,7 +41,8 @@ pub(crate) struct Requester {
 }
 
 impl Requester {
-    /// The sender of a request to this member, whose right to forward others has been checked.
+    /// Identifies the sender of a request to this member. The sender's right to forward requests
+    /// for other clients has already been checked.
     pub fn of<B>(request: &Request<B>, member: u64) -> Self {
         let (headers, peer) = (request.headers(), request.extensions().get::<Peer>());
         // gRPC is never forwarded, so its forwarding headers have not been verified.

@@ -1,9 +1,9 @@
 //! Password logins of browsers. A session is a signed token, so it needs no stored state and is
 //! valid on every member, with or without a leader.
 //!
-//! The signing key derives from the principal's password and the encrypted key of the cluster's
-//! CA. Changing either ends the session, and the latter keeps the holder of a token from guessing
-//! the password offline.
+//! The signing key is derived from the principal's password and the encrypted key of the cluster's
+//! CA. Changing either one invalidates the session. Including the CA's key prevents the holder of a
+//! token from guessing the password offline.
 
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};

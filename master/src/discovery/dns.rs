@@ -23,8 +23,8 @@ use crate::config::DnsFlags;
 use crate::context::Master;
 
 pub(super) const PACKET_BYTES_MAX: usize = u16::MAX as usize;
-/// Limits on concurrent work. Forwarded queries cannot take all places, so a dead upstream server
-/// does not affect the cluster's own names.
+/// Limits on concurrent work. Forwarded queries cannot use all slots, so a dead upstream server
+/// does not affect queries for the cluster's own names.
 const UDP_QUERIES_MAX: usize = 1024;
 const FORWARDS_MAX: usize = 256;
 const CONNECTIONS_MAX: usize = 256;

@@ -20,7 +20,7 @@ pub type Addresses = watch::Receiver<Option<Vec<IpAddr>>>;
 pub struct Hosts(Mutex<HashMap<String, (Instant, Addresses)>>);
 
 impl Hosts {
-    /// Returns what is known about a name, and starts a lookup if that is old.
+    /// Returns the cached addresses of a name, and starts a lookup if they are stale.
     pub fn get(&self, name: &str) -> Addresses {
         let mut names = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let previous = match names.get(name) {

@@ -32,7 +32,7 @@ pub struct AgentStream {
 pub struct Stamp {
     /// The epoch of the cluster.
     pub epoch: u64,
-    /// The term of this member's leadership, or else the highest that it knows.
+    /// The term in which this member is the leader, or else the highest term that it knows.
     pub term: u64,
     /// This member's ID if it is the leader, or 0.
     pub leader_id: u64,
@@ -118,8 +118,8 @@ impl Agents {
         }
     }
 
-    /// Sends a changed list of members to the agents that have an earlier one. The others would
-    /// ignore it: they get it when this leader announces itself to them.
+    /// Sends a changed list of members to the agents that have received an earlier list. The other
+    /// agents would ignore it, and receive it when this leader announces itself to them.
     pub fn update_members(&mut self, stamp: Stamp, members: &Arc<Members>) {
         let streams = self.streams.iter();
         let informed = streams.filter(|(_, stream)| !stream.members.addresses.is_empty());

@@ -11,8 +11,8 @@ const DELAY_MS: i64 = 2;
 const SLICE: usize = 100;
 const PAUSE: DurationMs = DurationMs(10);
 
-/// One round over all agent streams after each change of leader, in slices. A new stream is
-/// notified when it opens, so an unchanged leader is not announced again.
+/// After each change of leader, all agent streams are notified once, in batches called slices. A
+/// new stream is notified when it opens, so an unchanged leader is not announced again.
 #[derive(Debug)]
 pub struct Announcements {
     /// The longest delay before a round.

@@ -230,7 +230,7 @@ impl Driver {
                 .flush(&registry, clock::now(), &mut self.effects);
             self.published.set_view(self.leader.view());
         }
-        // Closing a stream that is too slow makes new effects: carry out those too.
+        // Closing a stream that is too slow produces new effects, which must be performed too.
         while !self.effects.is_empty() {
             for effect in std::mem::take(&mut self.effects) {
                 self.carry_out(effect);
@@ -407,8 +407,8 @@ impl Driver {
         });
     }
 
-    /// Kills a task. Its event is part of the same log entry, so it is recorded if and only if the
-    /// kill is.
+    /// Kills a task. The kill's event is in the same log entry, so either both are recorded or
+    /// neither is.
     fn kill_task(
         &mut self,
         principal: Option<String>,
@@ -461,7 +461,7 @@ impl Driver {
         let hello = stream.hello.clone();
         warn_of_newer_epoch(&hello, self.store.epoch());
         self.agents.insert(session, stream);
-        // A leader's state machine sends `Standing` itself, when the agent's turn has come.
+        // On the leader, the state machine sends `Standing` itself when it processes this agent.
         if self.term.is_some() {
             return self.step(Input::AgentConnected { session, hello });
         }

@@ -82,7 +82,7 @@ pub(crate) enum Command {
         message: Box<from_agent::Message>,
     },
     AgentClosed(AgentSessionId),
-    /// Measures the delay of the queue: it is answered when its turn comes.
+    /// Measures the queue's delay. The driver replies as soon as it dequeues this command.
     Probe(oneshot::Sender<()>),
 }
 

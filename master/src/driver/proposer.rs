@@ -14,7 +14,8 @@ use tokio::task::coop::unconstrained;
 
 use crate::machine::RegistryStore;
 
-/// The leadership in which a proposal was made: it is logged in that term or not at all.
+/// The period of leadership in which a proposal was made. The proposal is logged in that term or
+/// not at all.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LeadershipId {
     /// Distinguishes two periods of leadership of this process, even within one term.

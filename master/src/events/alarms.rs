@@ -30,7 +30,8 @@ type Problems = BTreeMap<String, (Severity, String)>;
 struct Alarms {
     /// The messages of the raised alarms, by name.
     raised: BTreeMap<String, String>,
-    /// For how many checks each alarm has differed from the facts.
+    /// For each alarm, the number of consecutive checks whose result disagreed with the alarm's
+    /// state.
     differing: BTreeMap<String, u32>,
 }
 

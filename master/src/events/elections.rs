@@ -1,5 +1,5 @@
-//! Records each election: who won, why there was one, and how long the cluster had no leader. Only
-//! the winner knows all of that, so it writes the event as soon as it serves.
+//! Records each election: the winner, the reason, and how long the cluster had no leader. Only the
+//! winner knows all of that, so it writes the event as soon as it starts serving.
 
 use std::time::{Duration, Instant};
 

@@ -1,8 +1,9 @@
 //! The event timeline: what happened in the cluster, in the order of the log.
 //!
-//! Events are records of the audit trail, so every member has the same ones under the same log
-//! indexes. A change that a user asked for is one record for both; everything else is stored under
-//! a kind that starts with `event/`, which `/audit` omits.
+//! Events are records of the audit trail, so every member has the same events under the same log
+//! indexes. A change that a user requested has a single record, which is both an audit record and
+//! an event. All other events are stored under a kind that starts with `event/`, which `/audit`
+//! omits.
 //!
 //! | Source | Module |
 //! |---|---|
@@ -34,7 +35,7 @@ pub(crate) use elections::announce_transfer;
 pub(crate) use notice::Notice;
 pub use page::{Event, Incomplete, Page, Severity};
 
-/// Starts the kinds of the audit trail that hold only events.
+/// The prefix of the audit record kinds that hold only events.
 pub(crate) const KIND_PREFIX: &str = "event/";
 
 /// The names of all kinds of events, sorted.

@@ -67,9 +67,11 @@ impl Notice {
         self.details
     }
 
-    /// A record of its own, attributed to the current request if there is one.
+    /// Builds a separate audit record for the event, attributed to the current request if there is
+    /// one.
     pub fn record(mut self, principal: Option<&str>) -> AuditRecord {
-        // The message is in the text, which members keep even during an upgrade from 0.2.0.
+        // The message is stored in the record's text, which members keep even during an upgrade
+        // from 0.2.0.
         let text = std::mem::take(&mut self.details.message);
         AuditRecord {
             kind: format!("{KIND_PREFIX}{}", self.history),

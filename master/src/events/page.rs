@@ -57,7 +57,7 @@ pub struct Incomplete {
 pub struct Page {
     /// The events, oldest first.
     pub events: Vec<Event>,
-    /// The value of `after` with which any member continues without gaps or repeats.
+    /// Passing this value as `after` to any member resumes without gaps or duplicates.
     pub index: u64,
     /// Whether the limit has cut the page short.
     pub more: bool,

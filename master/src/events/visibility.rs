@@ -1,5 +1,5 @@
-//! Which events a caller may see. An event is visible to those who may see its object; one that
-//! names no user is visible only to those who may read the audit trail.
+//! Decides which events a caller may see. An event is visible to callers who may see its object. An
+//! event that names no user is visible only to callers who may read the audit trail.
 
 use caprock_auth::acl::{Action, Common};
 

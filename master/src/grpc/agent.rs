@@ -239,7 +239,7 @@ mod tests {
         size_of::<F>()
     }
 
-    /// Every master has one reader for each agent.
+    /// The size matters because every master has one reader for each agent.
     #[test]
     fn reader_of_a_session_is_small() {
         let bytes = size_of_future(read);

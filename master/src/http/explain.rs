@@ -97,7 +97,7 @@ impl Visible<'_> {
         })
     }
 
-    /// The task's own user decides, because all jobs share one framework.
+    /// Visibility depends on the task's own user, because all jobs share one framework.
     fn task(&self, framework: &FrameworkId, id: &TaskId) -> bool {
         let Some(viewer) = &self.viewer else {
             return true;

@@ -58,7 +58,8 @@ where
         .unwrap_or_else(|refused| *refused)
 }
 
-/// Reads the call, and what Caprock's own media types add to it: vouched offers, or a view.
+/// Reads the call, and the extra data in Caprock's own media types: the offers that a gateway
+/// vouches for, or the scheduler's view.
 async fn read<B>(
     headers: &HeaderMap,
     body: B,

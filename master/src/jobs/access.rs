@@ -65,8 +65,9 @@ impl JobAccess {
         }
     }
 
-    /// Checks that the caller may give a job its secrets, role and volumes, and may take over what
-    /// it would replace. The runner has no principal, so the leader does not check its calls.
+    /// Checks that the caller may use the job's secrets, role and volumes, and may take over
+    /// anything that the job would replace. The runner has no principal, so the leader does not
+    /// check the runner's calls.
     pub fn check_spec(&self, jobs: &Jobs, spec: &Spec) -> Result<(), Forbidden> {
         let principal = self.principal.as_deref();
         let denies =

@@ -106,7 +106,8 @@ impl Request<'_> {
         Ok(specs)
     }
 
-    /// A secret that the caller may not use is left to the access check, which hides its absence.
+    /// A secret that the caller may not use is left to the access check, so that the response does
+    /// not reveal whether the secret exists.
     fn check_secrets_exist(&self, spec: &Spec) -> Result<(), Box<Reply>> {
         let (registry, acls) = (self.master.published.registry(), &self.master.acls);
         let mut missing = spec.secret_names().filter(|(_, name)| {
@@ -287,7 +288,7 @@ impl Request<'_> {
             .ok_or_else(unavailable)
     }
 
-    /// A member of an older release would stop at a job record.
+    /// A member that runs an older release would stop when it reads a job record.
     fn check_revision(&self) -> Result<(), Box<Reply>> {
         match self.master.store.common_revision() >= JOBS_REVISION {
             true => Ok(()),

@@ -29,7 +29,7 @@ const RECONCILE_INTERVAL: Duration = Duration::from_secs(60);
 const AGENT_INTERVAL: Duration = Duration::from_secs(1);
 /// The delay after a failed subscription.
 const SUBSCRIBE_PAUSE: Duration = Duration::from_secs(5);
-/// The registry revision from which members know schema 2 of the job records.
+/// The first registry revision at which members understand schema 2 of the job records.
 const SCHEMA_2_REVISION: u32 = 5;
 
 const DISABLED: &str = "the job runner is disabled, so jobs can only be listed and cancelled: \
@@ -177,7 +177,8 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    /// Whether there is work, or a framework that would otherwise count as disconnected.
+    /// Whether the runner needs a subscription: it has work, or its framework would otherwise count
+    /// as disconnected.
     fn wants_stream(&self) -> bool {
         if self.mode != Mode::Enabled {
             return false;

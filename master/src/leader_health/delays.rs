@@ -1,14 +1,16 @@
-//! Separates the event loop's delays into those of a stalled member and those of a busy one.
+//! Distinguishes event loop delays caused by a stall from those caused by this member's own load.
 //!
-//! Only the leader works for agents and frameworks, so under load its loop is always later than
-//! the followers'. A successor would have the same work, and would also have to reattach every
-//! agent. Only a delay during which the process hardly ran is a reason to transfer leadership.
+//! Only the leader serves agents and frameworks, so under load its event loop always has more delay
+//! than those of the followers. A successor would have the same load, and would also have to
+//! reattach every agent. Leadership is therefore transferred only for delays during which the
+//! process got almost no CPU time.
 
 use std::time::Duration;
 
 use caprock_raft_store::Latencies;
 
-/// CPU time explains this multiple of delay, so a process that gets a quarter of a CPU is busy.
+/// A delay of up to this multiple of the CPU time used is attributed to load. A process that gets a
+/// quarter of a CPU therefore counts as busy, not as stalled.
 const DELAY_PER_CPU_TIME: u32 = 4;
 /// A probe that takes this long counts in full, because the event loop may be spinning.
 const HUNG: Duration = Duration::from_secs(30);

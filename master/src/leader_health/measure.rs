@@ -76,7 +76,8 @@ impl Health {
         self.transfers.load(Ordering::Relaxed)
     }
 
-    /// How often it was too slow but stayed the leader, because no other member was much faster.
+    /// How often this member was too slow but stayed the leader, because no other member was much
+    /// faster.
     pub fn stays(&self) -> u64 {
         self.stays.load(Ordering::Relaxed)
     }

@@ -12,8 +12,8 @@ use super::MesosAgents;
 use super::transport::{self, Route};
 use super::upstream::Upstream;
 
-/// How long an agent may be silent. One that wants to register retries at least once a minute, so a
-/// silent one has moved to another master.
+/// How long an agent may be silent. An agent that wants to register retries at least once a minute,
+/// so a silent agent has moved to another master.
 const SILENCE_MAX: Duration = Duration::from_secs(150);
 const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long to wait for the last messages of an exiting agent, which arrive on a different

@@ -36,8 +36,9 @@ pub(super) struct Route {
 }
 
 impl Route {
-    /// Returns the route back to a sender. Where TLS is required the connector always decides,
-    /// because the sender's PID may name an address outside `--plaintext-mesos-agents`.
+    /// Returns the route back to a sender. If TLS is required, the connector always decides whether
+    /// plaintext is allowed, because the sender's PID may name an address outside
+    /// `--plaintext-mesos-agents`.
     pub fn back_to(peer: &Peer, master_pid: String, connector: &Connector) -> Self {
         let tries_tls = peer.is_encrypted || peer.mode == Mode::Require;
         Self {

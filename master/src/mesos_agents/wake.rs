@@ -21,7 +21,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// first.
 const DELAY: Duration = Duration::from_secs(2);
 const RETRY: Duration = Duration::from_secs(10);
-/// This leaves time for plaintext after a TLS handshake has timed out.
+/// The timeout leaves time to retry in plaintext after a TLS handshake has timed out.
 const PING_TIMEOUT: Duration = Duration::from_secs(4);
 const CONCURRENT_PINGS: usize = 128;
 

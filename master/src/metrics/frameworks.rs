@@ -62,8 +62,8 @@ type Counts = BTreeMap<(&'static str, &'static str), u64>;
 pub struct Traffic(Mutex<BTreeMap<FrameworkId, Counts>>);
 
 impl Traffic {
-    /// Counts a call of a framework. SUBSCRIBE is counted with its answer, since a new framework
-    /// has no id before.
+    /// Counts a call of a framework. SUBSCRIBE is counted when it is answered, because a new
+    /// framework has no ID until then.
     pub fn count_call(&self, call: &Call) {
         let Some(id) = &call.framework_id else { return };
         if call.subscribe.is_some() {
@@ -168,7 +168,7 @@ pub fn task_ends(snapshot: &Snapshot, values: &mut Values) {
 }
 
 fn states() -> impl Iterator<Item = TaskState> {
-    // The numbers of the states have no gaps.
+    // The numeric values of the task states are consecutive.
     (0..).map_while(|number| TaskState::try_from(number).ok())
 }
 

@@ -30,8 +30,8 @@ use crate::context::Master;
 pub(super) struct ReservedNames {
     listed: BTreeSet<String>,
     credentials: Credentials,
-    /// Whether the ACLs could not be read again, as with a pipe. Every name then counts as
-    /// reserved.
+    /// Whether the ACLs could not be read a second time, for example from a pipe. Every name then
+    /// counts as reserved.
     is_incomplete: bool,
 }
 
@@ -168,7 +168,8 @@ fn by_token(
     let id = id_for(token, role, &request.id)?;
     let identities = registry.identities();
     let records: Vec<_> = identities.certificates_of(token.role(), &id).collect();
-    // The registry lets a process repeat its join without a use, in case the answer was lost.
+    // The registry lets a process repeat its join without consuming a use of the token, in case the
+    // response was lost.
     if token.uses == 0
         && records
             .iter()
@@ -230,8 +231,9 @@ fn is_trusted(registry: &Registry, record: &CertificateRecord) -> bool {
     authorities.any(|it| record.authority == sha256(&it.certificate)[..])
 }
 
-/// The registry refuses a join while the id has a certificate for another key. Those from a retired
-/// CA, and those that the joining process has itself replaced by a renewal, must not block it.
+/// The registry rejects a join while the ID has a certificate for another key. Certificates from a
+/// retired CA, and those that the joining process has itself replaced by a renewal, must not block
+/// the join.
 fn superseded(registry: &Registry, role: IdentityRole, id: &str, key: &[u8]) -> Vec<Bytes> {
     let now = clock::wall().0;
     let all = registry.identities().certificates_of(role, id);
@@ -245,8 +247,9 @@ fn superseded(registry: &Registry, role: IdentityRole, id: &str, key: &[u8]) -> 
         .collect()
 }
 
-/// The id for an agent that has a certificate but no id in its checkpoints. It may be a copy of
-/// another agent's `tls` directory, so it gets a new id only if that agent has unregistered.
+/// Returns the ID for an agent that has a certificate but no ID in its checkpoints. Its `tls`
+/// directory may be a copy of another agent's, so it gets a new ID only if that agent has
+/// unregistered.
 pub(crate) fn successor_of(registry: &Registry, id: &str) -> Result<String, Status> {
     let agent = AgentId::from(id);
     match (registry.agent(&agent), registry.removed_agent(&agent)) {

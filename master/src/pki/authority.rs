@@ -174,8 +174,8 @@ impl Identities {
     }
 }
 
-/// Whether every member, and every other holder of a valid certificate, has one from the signing
-/// CA. Unreachable agents count: they are the reason for `--keep-old`.
+/// Whether every member, and every other holder of a valid certificate, has a certificate from the
+/// signing CA. Unreachable agents are included, because `--keep-old` exists for them.
 fn all_use_signing_ca(registry: &Registry, members: &[String], now: Millis) -> bool {
     let identities = registry.identities();
     let Some(signs) = identities.authorities().last() else {

@@ -70,8 +70,8 @@ pub async fn keep(master: Arc<Master>) {
 
 impl Identities {
     async fn reconcile(&self, master: &Master, removals: &mut Removals) -> anyhow::Result<()> {
-        // A new member replays the log from its beginning. If it applied the CAs of that time, it
-        // would reject the leader and never learn of the current ones.
+        // A new member replays the log from the beginning. If it applied the old CAs from those
+        // entries, it would reject the leader and never learn of the current CAs.
         if !master.store.has_applied_its_admission() {
             return Ok(());
         }
@@ -129,8 +129,9 @@ impl Identities {
         }
     }
 
-    /// Signs a certificate locally if peers would reject the current one. This needs no leader:
-    /// after a long outage none can be elected until a majority has done so.
+    /// Signs a certificate locally if peers would reject the current one. This needs no leader,
+    /// because after a long outage no leader can be elected until a majority of the members has
+    /// reissued its certificates.
     async fn reissue_if_unusable(&self, master: &Master) -> anyhow::Result<()> {
         let is_usable = |own: &LocalCertificate| {
             own.is_valid(SystemTime::now()) && own.authorities.iter().any(|ca| own.is_signed_by(ca))
@@ -188,7 +189,8 @@ impl Identities {
         }
         self.install(master, own, true)?;
         tracing::info!("this master has a new certificate");
-        // A follower applies the log a moment later, and would request another one meanwhile.
+        // A follower applies the log entry a moment later, and would request another certificate in
+        // the meantime.
         let mut logged = master.published.identities();
         let confirmed = logged.wait_for(|logged| self.is_confirmed(logged, signing));
         drop(tokio::time::timeout(RETRY, confirmed).await);

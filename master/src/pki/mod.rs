@@ -41,8 +41,8 @@ pub use keep::keep;
 
 /// How long a single-member cluster may take to create its CA.
 const FORMING: Duration = Duration::from_secs(60 * 60);
-/// How long a master that already has a certificate tries an unused join token. The limit is needed
-/// because all masters may be doing so, in which case none responds.
+/// How long a master that already has a certificate tries to join with an unused token. The limit
+/// is needed because all masters may be trying to join at once, in which case none responds.
 const REJOIN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The certificate, keys and PKI settings of this master.
@@ -70,7 +70,8 @@ struct State {
     /// Whether the leader issued `own` to this process. The log then has it, even if this member
     /// has not applied that entry yet.
     is_from_leader: bool,
-    /// When the leader last issued a certificate that does not fit this machine's clock.
+    /// When the leader last issued a certificate whose validity period disagrees with this
+    /// machine's clock.
     skew_seen_at: Option<Instant>,
     /// The unlock keys, newest first.
     unlock: Vec<UnlockKey>,
@@ -124,7 +125,8 @@ impl Identities {
             self.state().own = Some(own);
             return Ok(());
         }
-        // `keep` replaces it as soon as the local log, which holds the CA, has been read.
+        // `keep` replaces the certificate as soon as the local log, which holds the CA, has been
+        // read.
         tracing::warn!("the stored certificate is expired or not valid yet; reissuing it");
         if self.tls.mode() == Mode::Require {
             self.tls.replace(Material {

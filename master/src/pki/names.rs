@@ -59,7 +59,7 @@ pub(crate) async fn granted(
 /// pass for a master on another machine.
 async fn of_agent(master: &Master, wanted: &[String], from: IpAddr) -> Vec<String> {
     let mut names = BTreeSet::from([from.to_string()]);
-    // Older masters accept a certificate for every agent whose host name it contains.
+    // Older masters accept a certificate as proof for any agent whose host name it contains.
     if master.store.common_revision() >= CERTIFIED_NAMES_REVISION {
         let mut reserved = member_hosts(master).await;
         if from.is_loopback() || reserved.contains(&from.to_string()) {

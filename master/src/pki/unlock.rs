@@ -27,8 +27,8 @@ impl Identities {
         }
     }
 
-    /// The key that opens this sealed CA key, for a backup. `Ok(None)` if it is that of
-    /// `--unlock-key-file`, which never leaves this process.
+    /// Returns the key that decrypts this sealed CA key, for a backup. Returns `Ok(None)` if that
+    /// is the key from `--unlock-key-file`, which never leaves this process.
     pub(crate) fn key_for_backup(&self, sealed: &[u8]) -> Result<Option<UnlockKey>, IdentityError> {
         let key = self
             .unlock_keys()?
@@ -38,8 +38,9 @@ impl Identities {
         Ok((self.outside.as_ref() != Some(&key)).then_some(key))
     }
 
-    /// The key for a new CA. It differs from the previous one, which may have been stolen. It is
-    /// stored before it is used, beside the previous one in case the rotation fails.
+    /// Returns the unlock key for a new CA. It differs from the previous key, which may have been
+    /// stolen. It is stored before it is used, and the previous key is kept in case the rotation
+    /// fails.
     pub(super) fn next_unlock_key(&self) -> Result<UnlockKey, IdentityError> {
         if let Some(key) = &self.outside {
             return Ok(key.clone());

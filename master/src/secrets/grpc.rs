@@ -40,8 +40,9 @@ fn granted(registry: &Registry, request: &ResolveRequest) -> Option<BTreeSet<Str
     names.reduce(|all, more| &all | &more)
 }
 
-/// Clears the references of reported tasks that the log does not have. The leader adopts such
-/// tasks without an ACL check, so an agent could otherwise obtain any secret by inventing one.
+/// Clears the secret references of reported tasks that are not in the log. The leader adopts such
+/// tasks without an ACL check, so an agent could otherwise obtain any secret by reporting an
+/// invented task.
 pub(crate) fn disown_references(registry: &Registry, attach: &mut Attach) {
     for reported in &mut attach.tasks {
         let Some(info) = &mut reported.info else {

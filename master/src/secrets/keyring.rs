@@ -42,7 +42,7 @@ pub struct Keyring {
     path: PathBuf,
     pub(super) external: Option<UnlockKey>,
     stored: Mutex<Vec<UnlockKey>>,
-    /// The leader holds this from choosing a key until its write is applied.
+    /// The leader holds this lock from when it chooses a key until its write is applied.
     pub(super) writing: tokio::sync::Mutex<()>,
 }
 

@@ -15,7 +15,8 @@ use tonic::{Response, Status};
 use super::{SecretError, key_id};
 use crate::context::Master;
 
-/// The timeout for fetching a key. Asking a member to hold one may take twice as long.
+/// The timeout for fetching a key. A request that asks a member to store a key may take twice as
+/// long.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(3);
 
 async fn ask<T, F: Future<Output = Result<Response<T>, Status>>>(
@@ -130,8 +131,8 @@ pub(super) async fn current_key(master: &Master) -> Result<UnlockKey, SecretErro
     Ok(key)
 }
 
-/// The generated keys among these. Those that no master has are left out, so that a lost key does
-/// not prevent backups.
+/// Returns those of the given keys that the masters generated. Keys that no master has are omitted,
+/// so that a lost key does not prevent backups.
 pub(crate) async fn keys_for_backup<'a>(
     master: &Master,
     ids: impl IntoIterator<Item = &'a Bytes>,

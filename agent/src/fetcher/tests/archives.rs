@@ -14,7 +14,7 @@ fn tar_with(entries: &[(&str, &str)]) -> Vec<u8> {
     let mut builder = tar::Builder::new(Vec::new());
     for (name, content) in entries {
         let mut header = tar::Header::new_gnu();
-        // set_path refuses what an attacker would write.
+        // The name is written directly, because `set_path` rejects malicious paths.
         header.as_old_mut().name[..name.len()].copy_from_slice(name.as_bytes());
         header.set_size(content.len() as u64);
         header.set_mode(0o644);
@@ -91,7 +91,8 @@ fn tar_is_detected_by_content_for_every_compression() {
         for name in names {
             let (sandbox, source) = sandbox_and_source();
             let archive = source.path().join(name);
-            // The first name must not be taken for the mark of a zip archive.
+            // The first file name starts with "PK", which must not be mistaken for the zip magic
+            // number.
             let tar = tar_with(&[("PKG-INFO", "1"), ("dir/x", "2")]);
             fs::write(&archive, packing(&tar)).unwrap();
             fetch_into(sandbox.path(), &[item(archive.display().to_string())]).unwrap();

@@ -73,7 +73,7 @@ impl Retries {
         }
     }
 
-    /// Waits before the next attempt, or returns the error if there is none.
+    /// Waits before the next attempt, or returns the error if the request is not retried.
     pub async fn again(&mut self, failure: Failure) -> Result<(), RegistryError> {
         let (error, delay) = match failure {
             Failure::Temporary(error) if self.left > 0 => (error, self.delay),

@@ -14,7 +14,8 @@ use caprock_networks::namespace;
 use own_host::{on_own_host, run};
 use support::{Fixture, docker, inside};
 
-/// Also serves as the child process of the other tests, which pass the file as the last argument.
+/// This test also serves as the child process of the other tests, which pass the namespace file as
+/// the last argument.
 #[test]
 fn namespaces_are_files() {
     let last = std::env::args().next_back().unwrap();

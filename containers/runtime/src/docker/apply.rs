@@ -262,7 +262,7 @@ fn log_option(text: &str, log: &mut LogOptions) -> Result<(), ValueError> {
 fn gpus(text: &str, container: &mut Container) -> Result<(), ValueError> {
     const CAPABILITIES: &str = "NVIDIA_DRIVER_CAPABILITIES";
     let (mut devices, mut capabilities) = (Vec::new(), Vec::new());
-    // A field without a name continues the list that this variable names.
+    // A field without a name continues the previous list, whose name is kept in `list`.
     let mut list = "";
     for field in text.trim_matches('\'').split(',').map(str::trim) {
         let bare = field.trim_matches('"');

@@ -1,4 +1,4 @@
-//! Containers of a small image, run with each runtime of this machine as the launcher does it.
+//! Runs containers from a small image with each installed runtime, in the same way as the launcher.
 
 use std::fs;
 use std::os::fd::OwnedFd;

@@ -124,7 +124,7 @@ async fn run(
     }
 }
 
-/// Sends the first event; returns the index that it shows.
+/// Sends the first event, and returns the log index of the state in it.
 async fn subscribed(master: &Arc<Master>, to_reader: &ToReader) -> Option<u64> {
     let master = Arc::clone(master);
     let (media, viewer) = (to_reader.media, to_reader.viewer.clone());
