@@ -19,7 +19,8 @@ pub trait MesosMessage:
     /// message and its submessages are present, and it repairs strings that are not valid UTF-8.
     fn decode_checked(bytes: impl Into<Bytes>) -> Result<Self, DecodeError> {
         let mut bytes = bytes.into();
-        // Decoding comes first because it bounds the depth of what the check walks.
+        // Decode first, because decoding limits the nesting depth, which the check for required
+        // fields does not.
         let message = match Self::decode(bytes.clone()) {
             Ok(message) => message,
             Err(error) => {

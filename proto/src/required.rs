@@ -109,7 +109,7 @@ impl Seen {
         if item.field.label != Label::Required {
             return;
         }
-        // The last value of a field counts, for prost too.
+        // If a field occurs several times, the last value is used, as in prost.
         if item.is_known {
             self.0 |= 1 << item.index;
         } else {

@@ -1,9 +1,10 @@
 //! Tracks when a majority last acknowledged this leader, which determines its lease.
 //!
-//! openraft computes this time too, but it credits one response to every message that the response
-//! confirms. A leader that resumes from a system suspend finds old responses waiting, and openraft
-//! briefly believes that a majority has just responded. Here each response counts for one message
-//! only, and responses to messages sent before the suspend are ignored.
+//! openraft computes this time too, but it treats one response as an acknowledgement of every
+//! message that the response confirms. A leader that resumes from a system suspend finds old
+//! responses waiting, and openraft briefly assumes that a majority has just responded. Here each
+//! response counts for one message only, and responses to messages sent before the suspend are
+//! ignored.
 
 mod sleep;
 
@@ -27,10 +28,10 @@ struct Known {
     /// The term of the leadership; answers to older terms are ignored.
     term: u64,
     sent_at: Times,
-    /// Until when each member is known not to vote for another.
+    /// For each member, the time until which it is known not to vote for another candidate.
     promised_until: Times,
     sleep: Sleep,
-    /// When a suspension was last noticed; answers to messages from before are ignored.
+    /// When a system suspend was last detected. Responses to messages sent before then are ignored.
     awake_since: Option<Instant>,
 }
 

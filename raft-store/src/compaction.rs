@@ -15,7 +15,8 @@ use crate::simulation;
 use crate::state::blocking;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// The number of marks per budget, which sets the precision of the bound.
+/// The number of samples of the log size (marks) that are recorded per budget. It determines how
+/// precisely the size limit is enforced.
 const MARKS_PER_BUDGET: u64 = 64;
 
 /// The size of the applied commands by log position.

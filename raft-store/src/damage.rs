@@ -50,8 +50,9 @@ impl Synced {
     pub(crate) fn open(directory: &Path) -> Self {
         let mut record = Record::open(directory);
         if record.noted.manifest.is_damaged(directory) {
-            // Record a number that the database does not have, so that `load` detects the damage
-            // from now on. The in-memory copy covers this run if the file cannot be written.
+            // Record a sequence number that the database does not have, so that `load` detects the
+            // damage from now on. If the file cannot be written, the in-memory copy still has this
+            // effect until the process exits.
             let missing = record.noted.number + 1;
             record.note(missing);
             record.noted.number = missing;

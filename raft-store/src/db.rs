@@ -22,7 +22,7 @@ pub(crate) const LOG: &str = "log";
 pub(crate) const META: &str = "meta";
 pub(crate) const SM: &str = "sm";
 const FAMILIES: [&str; 3] = [LOG, META, SM];
-/// RocksDB creates this family in every database; it stays empty.
+/// RocksDB creates this column family in every database. It stays empty.
 const DEFAULT: &str = "default";
 
 /// An open database. The channel that `open` returns closes with the database; only then can this

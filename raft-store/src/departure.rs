@@ -3,8 +3,8 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-/// How a leader left. A later variant explains the earlier ones: a leader that shuts down transfers
-/// leadership, exits and closes its connections.
+/// How a leader left. Later variants take precedence because they explain the earlier ones: a
+/// leader that shuts down transfers leadership, exits and closes its connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Departure {
     /// The leader's connection was closed.
@@ -33,7 +33,8 @@ pub struct LastContact {
 pub(crate) struct Departures(Mutex<Option<LastContact>>);
 
 impl Departures {
-    /// Notes that a leader has opened a stream. If it did so before, it has not left after all.
+    /// Records that a leader has opened a stream. If the leader was recorded as disconnected, that
+    /// record is cleared, because it has not left after all.
     pub(crate) fn arrived(&self, term: u64, leader: crate::MemberId) {
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(known) = last.as_mut().filter(|known| known.term >= term) {

@@ -174,8 +174,8 @@ async fn timeout(node: &Node) {
     }
 }
 
-/// Extends a short timeout if the silent leader's process still answers. Its Raft threads may be
-/// applying a large entry, which no earlier measurement could predict.
+/// Extends a short timeout if the silent leader's process still answers requests. The leader's Raft
+/// threads may be applying a large entry, which no earlier measurement could predict.
 async fn probe(node: &Node, leader: &Leader) -> Infallible {
     let heartbeat = Duration::from_millis(node.options.heartbeat_ms);
     loop {
@@ -235,7 +235,7 @@ async fn ask_for_election(node: &Node, leader: &Leader, rest_of_lease: Duration)
         if !Moment::now(node).calls_for_election_since(before) || node.is_stopped() {
             return;
         }
-        // A stall of this process may have extended the promise.
+        // A stall of this process may have extended its promise not to vote (see `timeouts`).
         match node.timeouts.promise_left().filter(|left| !left.is_zero()) {
             Some(left) => tokio::time::sleep(left).await,
             None => break,

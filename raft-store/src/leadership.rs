@@ -185,7 +185,8 @@ impl Node {
         });
     }
 
-    /// Publishes this member as the leader, if the leadership with this serial number still lasts.
+    /// Publishes this member as the leader, if it still holds the leadership with this serial
+    /// number.
     pub(crate) fn serve(&self, serial: u64) {
         let leader = Leader {
             member_id: self.id(),

@@ -14,7 +14,8 @@ use openraft::raft::{VoteRequest, VoteResponse};
 use crate::MemberId;
 use crate::types::{LogId, TypeConfig};
 
-/// By member: the term of the vote, and the last entry that both logs have.
+/// For each member, the term of its vote and the last entry that its log shares with the
+/// candidate's.
 #[derive(Debug, Default)]
 pub(crate) struct MatchIndexes(Mutex<BTreeMap<MemberId, (u64, LogId)>>);
 
@@ -39,7 +40,8 @@ impl MatchIndexes {
         };
     }
 
-    /// Whether the member has this entry of the leader of this term, and all before it.
+    /// Returns whether the member is known to have this entry and all earlier ones from the log of
+    /// this term's leader.
     pub(crate) fn covers(&self, term: u64, member: MemberId, entry: LogId) -> bool {
         let known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let shared = known.get(&member);

@@ -69,8 +69,8 @@ async fn identify(node: &Node, id: MemberId, address: &str) -> Option<pb::Identi
     Some(answer)
 }
 
-/// Asks the other members regularly for as long as this one runs. Stops this one if it is out of
-/// date, and writes new addresses into the log.
+/// Queries the other members periodically for as long as this member runs. Stops this member if it
+/// is out of date, and writes new addresses into the log.
 pub(crate) async fn run(node: Arc<Node>) {
     let log = Throttle::default();
     let mut leader_seen = Instant::now();
@@ -210,7 +210,8 @@ async fn log_addresses(node: &Node) -> Result<(), MemberError> {
     node.change_members(change).await
 }
 
-/// The members whose address is not the one in the log, with their new address; this one included.
+/// Returns the members, including this one, whose address differs from the one in the log, each
+/// with its new address.
 async fn moved(node: &Node, membership: &StoredMembership) -> BTreeMap<MemberId, String> {
     let mut moved = BTreeMap::new();
     let is_alone = membership.nodes().count() == 1;
@@ -226,9 +227,10 @@ async fn moved(node: &Node, membership: &StoredMembership) -> BTreeMap<MemberId,
     moved
 }
 
-/// Returns this member's address: the configured one, unless only the address in the log reaches
-/// it. In a cluster with other members, the address in the log is kept as long as it reaches this
-/// member, because only the others can verify a new address. The next leader records the new one.
+/// Returns this member's address, which is the configured one unless only the address in the log
+/// reaches this member. In a cluster with other members, the address in the log is kept as long as
+/// it reaches this member, because only the other members can verify a new address. The next leader
+/// records the new address.
 async fn own_address(node: &Node, logged: &str, is_alone: bool) -> String {
     let reported = &node.options.address;
     if reported == logged {

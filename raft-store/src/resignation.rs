@@ -1,9 +1,10 @@
 //! Ends the lease of a leader whose process is known to have exited, so that followers do not wait
-//! for it to expire.
+//! for the lease to expire.
 //!
 //! A resignation is a leadership transfer to the member that was already the leader: followers drop
-//! their promise not to vote, and no member is asked to take over. It names one term, which no
-//! member leads again after a restart, so a late delivery is harmless.
+//! their promise not to vote, and no member is asked to take over. A resignation applies to one
+//! term only, and a restarted member never leads the same term again, so a late delivery is
+//! harmless.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +22,8 @@ use crate::node::Node;
 use crate::simulation::World;
 use crate::types::Vote;
 
-/// The data that a leader leaves with a process that outlives it.
+/// The data that a leader passes to a separate process, which delivers the resignation after the
+/// leader's process has exited.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Resignation {
     cluster_id: String,

@@ -37,8 +37,8 @@ pub(crate) struct Rollback {
 #[derive(Debug, Default)]
 struct Known {
     acknowledged: Acknowledged,
-    /// For each member, the index up to which acknowledgements may come from a disk that it had
-    /// before its ID was bound.
+    /// For each member, the index up to which its acknowledgements may have come from a previous
+    /// disk, before its ID was bound to the current one.
     unbound_until: BTreeMap<MemberId, u64>,
     /// The members that have reported a rollback of their disks.
     reported: BTreeSet<MemberId>,

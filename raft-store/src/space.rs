@@ -89,7 +89,8 @@ pub(crate) async fn run(node: Arc<Node>) {
 
 /// Waits until a member that stopped on a full disk has enough free space to resume.
 pub async fn wait_for_free_space(data_dir: &Path) {
-    // With an exceeded quota the disk always appears to have space, so only a retry can tell.
+    // If a disk quota is exceeded, the disk always appears to have free space, so only a retry
+    // shows whether writes succeed again.
     tokio::time::sleep(RETRY).await;
     let is_short = |room: DiskSpace| room.free < room.needed * RESUME_FACTOR;
     while DiskSpace::on(data_dir).is_ok_and(is_short) {

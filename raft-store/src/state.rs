@@ -35,8 +35,9 @@ type Snapshot = openraft::alias::SnapshotOf<TypeConfig, Arc<Generation>>;
 type Responder = Option<ApplyResponder<TypeConfig>>;
 
 pub(crate) struct StateStore {
-    // The engine requires `Sync`, hence the lock, which is never contended. `None` while another
-    // thread restores a snapshot, and after a restore has failed.
+    // The application's state machine. The lock exists only because openraft requires `Sync`, and
+    // is never contended. The value is `None` while another thread restores a snapshot, and after a
+    // restore has failed.
     machine: Mutex<Option<Box<dyn ErasedMachine>>>,
     applied: Option<LogId>,
     membership: StoredMembership,
@@ -44,7 +45,7 @@ pub(crate) struct StateStore {
     snapshots: Arc<SnapshotStore>,
     identity: Arc<MemberIdentity>,
     sizes: Option<Arc<LogSizes>>,
-    /// Only in a build with injected faults: the state before the last command.
+    /// The state before the last command. It is used only in a build with injected faults.
     stale: Mutex<Option<Box<dyn FrozenState>>>,
 }
 

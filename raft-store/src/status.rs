@@ -264,8 +264,8 @@ impl Node {
             .is_some()
     }
 
-    /// Whether a quorum has acknowledged this leader so recently that its lease, if it has lapsed,
-    /// will probably return. That is enough to accept a proposal, which is safe without a lease.
+    /// Returns whether a quorum has acknowledged this leader so recently that an expired lease will
+    /// probably be renewed. That is enough to accept a proposal, which is safe without a lease.
     pub(crate) fn is_followed(&self) -> bool {
         let now = Instant::now();
         let at = followed_at(&self.raft.metrics().borrow_watched(), &self.acks, now);

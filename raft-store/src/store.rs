@@ -143,8 +143,9 @@ impl<S> Store<S> {
         self.node.resign();
     }
 
-    /// Returns the resignation that spares followers the wait for this leader's lease after its
-    /// process exits. Returns `None` unless this member leads other members.
+    /// Returns a resignation which, if delivered after this leader's process exits, lets the
+    /// followers elect a new leader without waiting for the lease to expire. Returns `None` unless
+    /// this member leads other members.
     pub fn resignation(&self) -> Option<Resignation> {
         self.node.resignation()
     }

@@ -13,8 +13,8 @@ use crate::{MemberId, TransferError};
 
 impl Node {
     /// Transfers leadership before this member stops. A member that has just started does not vote
-    /// until old leases expire. If the others have no quorum without it, this member remains the
-    /// leader until it votes.
+    /// until old leases expire. If the others have no quorum without that new member, this member
+    /// remains the leader until the new member can vote.
     pub(crate) async fn retire(&self) -> Result<MemberId, TransferError> {
         let begun = Instant::now();
         let others = async {
@@ -95,8 +95,8 @@ impl Node {
         let mut metrics = self.raft.metrics();
         let waited = tokio::time::timeout(limit, async {
             loop {
-                // The target refuses as long as it lacks an entry. No new entries are accepted now,
-                // so it can catch up.
+                // The target refuses the transfer as long as it lacks an entry. The leader accepts
+                // no new entries now, so the target can catch up.
                 let _late = tokio::time::timeout(ask_again, self.has_all(target)).await;
                 let ask = self.raft.trigger().transfer_leader(target).await;
                 ask.map_err(|_| TransferError::Stopped)?;

@@ -186,9 +186,10 @@ impl Common {
         }
     }
 
-    /// Decides on an administrative action that no entry matches. Mesos has no such actions, so
-    /// its files do not mention them: their administrators must keep working, while restricted
-    /// principals must not get around their restrictions with a token or a snapshot.
+    /// Decides on an administrative action that no entry matches. Mesos has no such actions, so ACL
+    /// files written for Mesos do not mention them. Administrators in those files must keep their
+    /// access, but restricted principals must not bypass their restrictions with a token or a
+    /// snapshot.
     fn allows_unlisted_administration(&self, action: Action, principal: Option<&str>) -> bool {
         if self.mentions(action) {
             return false;

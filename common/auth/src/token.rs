@@ -45,7 +45,7 @@ impl Key {
         let decode = |part: &str| URL_SAFE_NO_PAD.decode(part.trim_end_matches('=')).ok();
         let header: BTreeMap<String, serde_json::Value> =
             serde_json::from_slice(&decode(header)?).ok()?;
-        // A token must not choose how it is verified.
+        // The algorithm is fixed, so that a token cannot choose how it is verified.
         header.get("alg").filter(|alg| *alg == "HS256")?;
         let mac = self.mac(signed.as_bytes());
         mac.verify_slice(&decode(code)?).ok()?;

@@ -89,7 +89,7 @@ where
     if matches!(start, Some(b'{' | b'[')) {
         let is_large = threads::is_large(buffer.bytes.len());
         let tree = threads::compute(is_large, || footprint::of_json(&buffer.bytes));
-        // The flag still accepts 128, which is one more than serde_json parses.
+        // The flag still accepts a depth of 128, but serde_json parses at most 127 levels.
         let deepest = usize::from(limits.max_json_depth).min(127);
         if tree.depth > deepest && accept::content_type(headers) != Some(accept::PROTOBUF) {
             let text =
@@ -129,8 +129,8 @@ where
     let declared = body.size_hint().lower();
     let mut body = std::pin::pin!(body);
     loop {
-        // Declaring a length costs the sender nothing, so memory is reserved only after a part of
-        // the body has arrived.
+        // A client can declare a large length without sending anything, so memory for that length
+        // is reserved only after a part of the body has arrived.
         let received = buffer.bytes.len() as u64;
         if received >= declared / 64 || declared > buffer.limit as u64 {
             buffer.reserve(declared.saturating_sub(received))?;

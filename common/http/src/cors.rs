@@ -23,7 +23,8 @@ const EXPOSED: &str = "Mesos-Stream-Id, Message-Content-Type, Location, Allow, R
 
 const SEC_FETCH_SITE: &str = "sec-fetch-site";
 
-/// Marks a request from a page that only `*` allows. Its row in the access table must be a read.
+/// Marks a request from a page whose origin is allowed only by the wildcard `*`. Such a request may
+/// use only the routes that the access table declares as reads.
 #[derive(Debug, Clone, Copy)]
 pub struct ReadOnlyOrigin;
 

@@ -108,7 +108,7 @@ fn groups(metrics: &[(Kind, Values)]) -> BTreeMap<String, Group<'_>> {
         named.map(move |(name, value)| (*kind, name, metric_name(name), *value))
     });
     let named: Vec<_> = named.collect();
-    // A counter also occupies its name without the suffix.
+    // A counter reserves two names: one with the `_total` suffix and one without it.
     let mut taken: BTreeMap<String, usize> = BTreeMap::new();
     let labelled = groups.iter().map(|(name, group)| (group.kind, name));
     let all = named.iter().map(|(kind, _, name, _)| (*kind, name));

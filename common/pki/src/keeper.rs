@@ -96,7 +96,8 @@ impl Start {
             Some(AnyToken::Join(token)) => Some(token),
             Some(AnyToken::New(_)) | None => None,
         };
-        // An unused token asks the process to join again, for example after a revocation.
+        // A token that has not been used yet means that the process should join again, for example
+        // after a revocation.
         if let Some(unused) = token.take_if(|it| self.directory.joined_with() != Some(it.id())) {
             match self.join(unused, stored.as_ref()).await {
                 Err(IdentityError::Refused(reason)) => refusal = Some(reason),
@@ -158,13 +159,14 @@ impl Start {
             };
             match self.until_answered(reissue).await {
                 Ok(reissued) => own = reissued,
-                // If it is the local clock that is wrong, the masters accept the certificate.
+                // If only the local clock is wrong, the masters still accept the certificate.
                 Err(error) => tracing::warn!(%error, "the certificate is not valid yet"),
             }
             self.directory.store(&own)?;
         }
         if self.applicant.role == Role::Agent && self.applicant.id.is_none() {
-            // Without checkpoints, this process must not be mistaken for a registered agent.
+            // An agent without checkpoints has no ID. It requests a certificate as a new agent, so
+            // that it is not mistaken for an agent that is already registered.
             tls.replace(own.material()).map_err(unusable)?;
             let wanted = &RenewRequest {
                 names: names.clone(),
@@ -243,8 +245,9 @@ pub struct Keeper {
     own: LocalCertificate,
     names: Vec<String>,
     trust: TrustBundle,
-    /// A renewal is due regardless of the dates: the host names have changed, or the masters have
-    /// not seen the first certificate of a new CA in use and keep the old CA until they do.
+    /// Whether a renewal is due regardless of the validity period. This is the case if the host
+    /// names have changed, or if the masters have not yet seen the first certificate of a new CA in
+    /// use; they keep the old CA until they do.
     renewal_requested: bool,
     next_attempt: Instant,
 }

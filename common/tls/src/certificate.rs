@@ -70,7 +70,8 @@ impl Certificate {
             match name {
                 GeneralName::URI(uri) if Identity::is_claimed_by(uri) => {
                     let named: Identity = uri.parse().map_err(|_| bad())?;
-                    // Two identities would let each reader choose a different one.
+                    // A certificate with two identities is rejected, because different verifiers
+                    // could choose different ones.
                     if identity.replace(named).is_some() {
                         return Err(bad());
                     }

@@ -1,17 +1,18 @@
-//! Tracks the agents that a cycle could grant something on, so that the periodic allocation of an
-//! idle cluster visits none.
+//! Tracks the agents on which a cycle could grant resources, so that the periodic allocation of an
+//! idle cluster visits no agents.
 //!
 //! Shares and weights only order the frameworks. Whether any framework takes an agent depends on
-//! the agent, the demand, the restrictions and quota. An agent that every framework has refused
-//! therefore sleeps until one of these changes. Less quota cannot wake it: a framework that refuses
-//! some resources also refuses every part of them.
+//! the agent, the demand, the restrictions and quota. An agent that every framework has refused is
+//! therefore skipped (it "sleeps") until one of these changes (it "wakes"). A smaller quota
+//! allowance cannot wake an agent, because a framework that refuses some resources also refuses
+//! every subset of them.
 
 use std::collections::BTreeSet;
 
 use caprock_model::faults::{self, Fault};
 use caprock_model::{AgentId, Resources};
 
-/// What a cycle has found out about the next visit to an agent.
+/// The result of visiting an agent, which determines whether the next cycle must visit it again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Prospect {
     /// Every framework refused the agent's free resources.
@@ -25,7 +26,7 @@ pub(crate) enum Prospect {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Awake {
     agents: BTreeSet<AgentId>,
-    /// The agents that sleep only until quota accounts change.
+    /// The agents that cycles skip only until a quota account changes.
     cut_by_quota: BTreeSet<AgentId>,
     everything: bool,
 }
@@ -57,7 +58,7 @@ impl Awake {
         }
     }
 
-    /// Returns those of `all` agents that are awake.
+    /// Returns the agents among `all` that a cycle must visit.
     pub(crate) fn among<'a>(
         &mut self,
         all: impl Iterator<Item = &'a AgentId>,
@@ -73,8 +74,8 @@ impl Awake {
     }
 }
 
-/// Returns whether several entries compete for one allowance. Another cycle may then offer other
-/// entries, although nothing has changed.
+/// Returns whether several resource entries compete for one quota allowance. The choice among them
+/// is random, so another cycle may offer different entries although nothing has changed.
 fn is_cut_at_random(free: &Resources) -> bool {
     let mut names = BTreeSet::new();
     let mut charged = free.iter().filter(|entry| entry.counts_against_quota());

@@ -90,7 +90,8 @@ impl Quotas {
         std::mem::take(&mut self.is_changed)
     }
 
-    /// Notes a change to this role's account. Guarantees tie all roles together.
+    /// Records a change to this role's account. If any role has a guarantee, the change can affect
+    /// the allowances of all roles.
     fn touch(&mut self, top: u32) {
         self.is_changed |= self.has_guarantees() || self.limited.contains(&top);
     }

@@ -108,7 +108,7 @@ pub struct Quota {
     pub role: String,
     /// A resource without an entry is unlimited.
     pub limits: BTreeMap<Name, Scalar>,
-    /// What other frameworks consume of the quota.
+    /// The part of the quota that other frameworks consume.
     pub foreign: Quantities,
 }
 

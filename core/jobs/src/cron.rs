@@ -152,7 +152,7 @@ mod tests {
             let found = starts(pattern, "Europe/Berlin", "2026-03-29T00:30:00Z", 2);
             assert_eq!(found, expected, "{pattern}");
         }
-        // In Santiago the change skips midnight.
+        // In Santiago, the daylight saving change skips midnight.
         let found = starts("@daily", "America/Santiago", "2026-09-05T12:00:00Z", 2);
         assert_eq!(found, "04:00 03:00");
     }

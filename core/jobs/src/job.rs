@@ -87,7 +87,8 @@ pub struct ScheduleLog {
     pub failure: String,
 }
 
-/// The progress of a service towards having all instances healthy. Each leader measures it again.
+/// The progress of a service towards having all instances healthy. Each new leader measures it from
+/// the start.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
     /// When `ready` last grew; none while all instances are ready.
@@ -130,7 +131,8 @@ pub struct Job {
     pub pending: Option<Arc<Spec>>,
     /// Why the last update failed; empty otherwise.
     pub update_failed: String,
-    /// The highest task number of any removed run. New runs count from here to keep IDs unique.
+    /// The highest task number of any removed run. The task numbers of new runs start above it, so
+    /// that task IDs stay unique.
     pub number_floor: u32,
     /// With `every_agent`: the agent of each run. An empty string marks an unused run.
     pub pins: Vec<String>,
@@ -275,7 +277,7 @@ pub enum Outcome {
 /// One element of an array job or one instance of a service, across all its attempts.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Run {
-    /// The highest number of a task that is recorded as terminal.
+    /// The highest task number among this run's tasks that are recorded as terminal.
     pub ended: u32,
     pub failures: u32,
     /// The earliest time for the next attempt.
@@ -386,7 +388,8 @@ pub struct Live {
     pub killed: Option<Killed>,
     /// The version of the service that it runs.
     pub version: u32,
-    /// Whether this leader launched the task, so that one clock has measured its whole duration.
+    /// Whether this leader launched the task, in which case its whole duration was measured with
+    /// one clock.
     pub seen_whole: bool,
 }
 

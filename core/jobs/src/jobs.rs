@@ -71,7 +71,8 @@ pub(crate) struct Common {
     pub rules: Rules,
     /// The highest job ID that was assigned.
     pub last_id: JobId,
-    /// How often an operator has torn the framework down. A removed ID cannot be used again.
+    /// The number of times that an operator has torn the framework down. The ID of a removed
+    /// framework cannot be used again.
     pub removed_frameworks: u32,
 }
 
@@ -96,7 +97,7 @@ pub struct Jobs {
     hosts: BTreeMap<String, Host>,
     /// False until the caller has described the agents.
     hosts_known: bool,
-    /// The state of an agent or the reachability of a task changed since the last tick.
+    /// Whether the state of an agent or the reachability of a task changed since the last tick.
     hosts_changed: bool,
     /// The quotas, by role.
     quotas: BTreeMap<String, Quota>,
@@ -121,7 +122,8 @@ pub struct Jobs {
     ready: BTreeSet<(JobId, Index)>,
     /// The batch jobs with runs in `ready`, by priority.
     ready_batch: BTreeSet<(Reverse<i32>, JobId)>,
-    /// A lower bound of what the runs in `ready` need; none if it has to be computed again.
+    /// A lower bound of the resources that any run in `ready` needs, or `None` if it must be
+    /// recomputed.
     smallest: Option<Quantities>,
     /// Runs that wait for the end of a backoff.
     delayed: BTreeSet<(Millis, JobId, Index)>,
@@ -129,7 +131,7 @@ pub struct Jobs {
     live: BTreeSet<(JobId, Index)>,
     /// The next start of each schedule.
     starts: BTreeSet<(Millis, JobId)>,
-    /// The wall clock, which `starts` refers to, minus the steady clock.
+    /// The wall-clock time minus the steady-clock time. The times in `starts` are wall-clock times.
     wall_offset: Option<DurationMs>,
     /// When each service has to be evaluated again.
     rollouts: BTreeSet<(Millis, JobId)>,
@@ -139,11 +141,12 @@ pub struct Jobs {
     /// Records that changed since the last [`Effects`].
     changed: BTreeSet<Key>,
     calls: Vec<Call>,
-    /// A run became ready, so declined offers are needed again.
+    /// Whether a run became ready, so that previously declined offers are needed again.
     revive: bool,
     /// Why the runner receives no offers; empty if it does.
     trouble: String,
-    /// Set by [`Jobs::restore_disabled`]: the jobs whose records cannot be read, with those keys.
+    /// The jobs whose records cannot be read, each with the keys of those records. Only
+    /// [`Jobs::restore_disabled`] sets this field.
     disabled: Option<BTreeMap<JobId, Vec<Key>>>,
     /// Whether any master supports only schema 1 of the job records.
     older_masters: bool,

@@ -68,7 +68,7 @@ pub struct Node {
     pub withheld: Quantities,
     pub offered: bool,
     pub total: Quantities,
-    /// What will be free when all batch tasks have finished.
+    /// The resources that will be free when all batch tasks have finished.
     pub attainable: Quantities,
     /// When resources are expected to become free.
     pub ends: Vec<(Millis, Quantities)>,
@@ -85,7 +85,7 @@ pub struct Penalty {
     pub same_agent: u32,
 }
 
-/// When a run fits into the quota.
+/// Whether a run fits into the quota now, later or never.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum QuotaFit {
     Now,
@@ -101,7 +101,8 @@ pub trait Placement {
         true
     }
 
-    /// The node with the lowest penalty is chosen.
+    /// Returns the penalty for placing the run on this node. The node with the lowest penalty is
+    /// chosen.
     fn penalty(&self, _item: &Item, _node: usize) -> Penalty {
         Penalty::default()
     }
@@ -111,7 +112,7 @@ pub trait Placement {
         false
     }
 
-    /// When the run fits into the quota.
+    /// Returns whether the run fits into the quota now, later or never.
     fn quota(&self, _item: &Item) -> QuotaFit {
         QuotaFit::Now
     }
@@ -172,8 +173,8 @@ impl Node {
     }
 }
 
-/// Sorts runs into the order in which they are placed. `typical` stands in for unknown durations.
-/// Job IDs decide which run came first, because the clocks of leaders differ.
+/// Sorts runs into the order in which they are placed. `typical` is used for runs whose duration is
+/// unknown. Submission order is determined by job ID, because the clocks of leaders differ.
 pub fn sort(order: Order, typical: DurationMs, items: &mut [Item]) {
     items.sort_by_cached_key(|item| {
         let length = match order {
@@ -236,9 +237,9 @@ impl Reservation {
 /// The result of [`plan`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Planned {
-    /// The positions of the item and the node of each launch.
+    /// The launches, each as an index into the items and an index into the nodes.
     pub starts: Vec<(usize, usize)>,
-    /// No batch run behind the items could start on any node.
+    /// Whether no batch run that is queued after these items could start on any node.
     pub is_blocked: bool,
 }
 
@@ -315,15 +316,16 @@ pub fn plan(
     Planned { starts, is_blocked }
 }
 
-/// Whether `item` cannot start wherever the unconstrained run `other` could not.
+/// Returns whether `item` is certain not to fit on any node where the unconstrained run `other` did
+/// not fit.
 fn is_harder(item: &Item, other: &Item) -> bool {
     let duration = |item: &Item| item.expected.unwrap_or(DurationMs(i64::MAX));
     item.demand.contains(&other.demand)
         && (other.service || (!item.service && duration(item) >= duration(other)))
 }
 
-/// The nodes on which a run will fit once batch tasks have finished. Empty if that is not what
-/// the run waits for, in which case holding back other runs would not help it.
+/// Returns the nodes on which a run will fit once batch tasks have finished. The list is empty if
+/// the run is waiting for something else, in which case holding back other runs would not help it.
 fn awaited_nodes(item: &Item, nodes: &[Node], placement: &impl Placement) -> Vec<usize> {
     let range = item.only.map_or(0..nodes.len(), |node| node..node + 1);
     let awaited = range.filter(|node| nodes[*node].attainable.contains(&item.demand));

@@ -82,7 +82,7 @@ pub fn tasks_of(registry: &Registry, framework: &FrameworkId) -> Vec<KnownTask> 
     live.chain(unreachable).chain(completed).collect()
 }
 
-/// Remembers what the runner was told about each agent, so that only changes are described again.
+/// Tracks the agent data that was last passed to the runner, so that only changes are passed again.
 #[derive(Debug, Default)]
 pub struct AgentTracker {
     known: BTreeMap<AgentId, (Arc<Agent>, Option<Millis>)>,
@@ -140,7 +140,7 @@ impl AgentTracker {
 
 /// When contact with an agent was lost, or `now` if the leader does not know the time.
 fn silent_since(agent: &Agent, view: &LeaderView, now: Millis) -> Option<Millis> {
-    // When many agents are missing, the fault is probably the network's. The leader then marks
+    // When many agents are missing, the cause is probably a network failure. The leader then marks
     // none of them unreachable, and their tasks must not be replaced either.
     if view.mass_loss.is_some() && agent.is_reachable() {
         return None;

@@ -23,7 +23,7 @@ pub(crate) enum Form {
     List(&'static Form),
     /// A map from names to values of this form.
     Named(&'static Form),
-    /// A map with the fields of this definition.
+    /// A map with the fields of the named schema definition.
     Fields(&'static str),
     Either(&'static Form, &'static Form),
 }

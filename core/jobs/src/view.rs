@@ -120,7 +120,7 @@ pub struct VolumeSummary {
     pub size_mb: Option<f64>,
 }
 
-/// How far a service is from running its latest submission.
+/// The progress of a service towards running its latest submission.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rollout {
     pub state: RolloutState,
@@ -148,7 +148,8 @@ pub enum RolloutState {
 pub struct VersionSummary {
     pub version: u32,
     pub created_at: Millis,
-    /// `current`, `deployed`, `rolled back`, or `superseded` before it was complete.
+    /// One of `current`, `deployed`, `rolled back` and `superseded`. The last means that another
+    /// version replaced this one before its rollout was complete.
     pub state: String,
     /// The names of the fields that differ from the version before.
     pub changes: Vec<String>,

@@ -92,7 +92,7 @@ impl LeaderState {
     }
 
     /// Returns the time from which an agent is expected to attach to this leader. For an imported
-    /// agent, that is when the first agent switched.
+    /// agent, this is the time at which the first agent switched from Mesos to Caprock.
     pub(crate) fn expected_since(&self, cx: &StepContext<'_>, agent: &AgentId) -> Millis {
         let is_imported = cx.registry.agent(agent).is_some_and(|it| it.is_imported());
         match cx.registry.migration().phase() {

@@ -37,7 +37,8 @@ pub(crate) struct LeaderState {
     /// The master's info. Its ID is the prefix of all IDs generated in this term.
     pub master: Arc<MasterInfo>,
     pub sessions: Sessions,
-    /// Parts of the views of resumed streams that wait for their agents.
+    /// For each resumed stream, the tasks and executors in the scheduler's view that cannot be
+    /// reported until their agents attach.
     pub unresolved: BTreeMap<SessionId, Unresolved>,
     pub offers: Offers,
     pub rescinded: RescindedOffers,

@@ -89,7 +89,8 @@ faults! {
     MissReleases,
     /// Released resources do not become free.
     ForgetReleases,
-    /// An agent that quota held back is not visited again when quota allows more.
+    /// An agent that was not offered because of a quota is not visited again when the quota allows
+    /// more.
     SleepThroughQuota,
     /// An agent that every framework refused is not visited again for a new framework.
     SleepThroughDemand,

@@ -1,9 +1,10 @@
-//! What a scheduler believes about its tasks, operations, executors and agents.
+//! A scheduler's view of its tasks, operations, executors and agents.
 //!
-//! A component that hides reconnects (a gateway, a follower, a libmesos session, the Java library)
-//! keeps a [`TrackedView`] and sends it with every SUBSCRIBE. The leader compares it with the
-//! registry, sends the events that are missing, and ends with a *baseline*: the state that events
-//! do not convey, such as the tasks that existed before the first subscription.
+//! A component that hides reconnects from a scheduler (a gateway, a follower, a libmesos session,
+//! the Java library) keeps a [`TrackedView`] and sends it with every SUBSCRIBE. The leader compares
+//! the view with the registry and sends the events that the scheduler has missed. It then sends a
+//! *baseline*: the state that events do not convey, such as the tasks that existed before the first
+//! subscription.
 
 use caprock_proto::caprock::gateway::{KnownAgent, KnownOperation, KnownTask, SchedulerView};
 use caprock_proto::mesos::v1::offer::operation;
@@ -108,8 +109,8 @@ impl TrackedView {
         &self.0
     }
 
-    /// Records an ACCEPT before it is sent. An ID that is in use keeps its entry, because the
-    /// leader rejects the duplicate.
+    /// Records an ACCEPT before it is sent. If an ID is already in use, its existing entry is kept,
+    /// because the leader rejects the duplicate.
     pub fn begin(&mut self, launches: &SchedulerView) {
         for (id, task) in &launches.tasks {
             let entry = self.0.tasks.entry(id.clone());

@@ -28,7 +28,7 @@ pub use task::{limits, task, task_executor};
 /// The result of a validation.
 pub type Validity = Result<(), String>;
 
-/// Puts a context in front of an error.
+/// Adds a prefix with context to an error message.
 trait Prefixed {
     fn prefixed(self, prefix: &str) -> Validity;
 }

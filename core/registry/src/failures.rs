@@ -18,7 +18,8 @@ use crate::{Registry, Task};
 /// evicts only other failures.
 pub const FAILURES_KIND: &str = "event/task";
 
-/// Frameworks choose names and messages, and every member keeps thousands of records.
+/// The maximum size of a recorded value. It is limited because frameworks choose the names and
+/// messages, and every member keeps thousands of records.
 const VALUE_BYTES_MAX: usize = 256;
 
 fn is_failure(status: &TaskStatus) -> bool {

@@ -8,7 +8,7 @@ use caprock_proto::caprock::registry::{IdempotentOutcome, RejectedTask};
 use crate::outcome::Outcome;
 use crate::{LogIndex, Map};
 
-/// The outcome of an entry, as far as a retry needs it.
+/// The parts of an entry's outcome that are needed to answer a retry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Remembered {
     pub key: Arc<str>,

@@ -110,7 +110,7 @@ pub const IDENTITY_REVISION: u32 = 3;
 /// by a host name in a certificate of the cluster's own CA.
 pub const CERTIFIED_NAMES_REVISION: u32 = 5;
 
-/// The first revision whose members know secrets. None may be written before.
+/// The first revision that supports secrets. They must not be written earlier.
 pub const SECRETS_REVISION: u32 = 5;
 
 /// The first revision in which an audit record has its own timestamp.
@@ -119,7 +119,7 @@ pub const AUDIT_TIME_REVISION: u32 = 5;
 /// The first revision whose members keep the details of events, and record task failures.
 pub const EVENTS_REVISION: u32 = 5;
 
-/// The first revision whose members know Mesos agents, imports and the state of a migration.
+/// The first revision that supports Mesos agents, imports and the state of a migration.
 pub const MIGRATION_REVISION: u32 = 5;
 
 /// Persistent ordered map: its clone costs O(1).

@@ -23,7 +23,8 @@ impl OperationUuid {
         let mut bytes = [0; 16];
         bytes[..8].copy_from_slice(&at.to_be_bytes());
         bytes[8..10].copy_from_slice(&step.to_be_bytes());
-        // The timestamp distinguishes equal indexes in a log that was started over.
+        // The timestamp keeps UUIDs unique if the log is restarted from scratch and reuses an
+        // index.
         bytes[10..].copy_from_slice(&now.0.to_be_bytes()[2..]);
         Self(bytes)
     }

@@ -96,8 +96,8 @@ impl Task {
         self.statuses.push(PackedStatus::new(status));
     }
 
-    /// Records a status from the agent. A terminal state never changes; a second terminal status
-    /// only replaces the UUID so that its acknowledgement counts.
+    /// Records a status from the agent. A terminal state never changes. A second terminal status
+    /// only replaces the UUID, so that the acknowledgement of that status is accepted.
     pub(crate) fn record(
         &mut self,
         status: &TaskStatus,
@@ -154,8 +154,8 @@ impl Task {
         if let (Some(report), Some(latest_state), false) = (report, latest_state, self.has_ended())
         {
             self.latest_state = latest_state;
-            // The scheduler now receives the latest state, which an earlier status's UUID must not
-            // acknowledge.
+            // The scheduler now receives the latest state. An acknowledgement with the UUID of an
+            // earlier status must not count for that state.
             if report.state == report.latest_state {
                 self.status_uuid = copy(&report.status_uuid);
             }
@@ -229,7 +229,7 @@ mod tests {
 
     use super::*;
 
-    /// A large cluster has half a million tasks on every master.
+    /// Size matters because every master of a large cluster stores half a million tasks.
     #[test]
     fn task_records_are_small() {
         assert!(size_of::<Task>() <= 256, "{}", size_of::<Task>());

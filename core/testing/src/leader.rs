@@ -142,7 +142,8 @@ impl LeaderRig {
 
     /// Runs one step, and all steps that follow from applying its proposals.
     pub fn step(&mut self, input: Input) {
-        // Pongs make up most steps of a long wait. The next other step checks their effects.
+        // Replies to pings make up most steps of a long wait, so their effects are checked only at
+        // the next step of another kind.
         let is_pong = matches!(
             input,
             Input::AgentMessage {

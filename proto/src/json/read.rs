@@ -178,9 +178,11 @@ fn put_map(
         let mut body = Vec::new();
         put_string(key_field, key, &mut body)?;
         match (value, value_field.kind) {
-            // As in Mesos, the pair is created, and its value lacks its required fields.
+            // As in Mesos, a null value still creates the map entry, with an empty message that
+            // lacks its required fields.
             (Value::Null, Kind::Message(_)) => put_delimited(value_field, &[], &mut body),
-            // The pair is one more level of nesting than the JSON shows.
+            // A map entry is a message on the wire, so it adds a level of nesting that the JSON
+            // does not show.
             _ => {
                 let (field, out, depth) = (value_field, &mut body, depth + 1);
                 let read = FieldValue { field, out, depth }.deserialize(value);

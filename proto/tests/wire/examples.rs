@@ -19,7 +19,8 @@ fn check<T: MesosMessage>(file: &str) {
             let mut body = Vec::new();
             encode(media, &message, &mut body);
             let again: T = decode(media, body).expect("what was encoded can be decoded");
-            // Compared as text: a default that was printed is set when it is read again.
+            // Compare the text, because a printed default becomes a set field when it is read
+            // again.
             assert_eq!(again.to_json(), message.to_json(), "{media}");
         }
     }

@@ -9,12 +9,12 @@ use rustix::time::{ClockId, clock_gettime};
 /// How long the machine has been suspended since it was booted.
 #[derive(Debug)]
 pub(crate) struct Sleep {
-    /// The lowest upper bound that was measured since the last suspension.
+    /// The lowest upper bound of the suspended time that was measured since the last suspend.
     most: Duration,
 }
 
-/// Lower and upper bound of that time. The two clocks cannot be read at the same moment, so the
-/// exact time is unknown.
+/// A lower and an upper bound of the time for which the machine has been suspended. The two clocks
+/// cannot be read at the same moment, so the exact time is unknown.
 #[derive(Debug, Clone, Copy)]
 struct Reading {
     least: Duration,

@@ -24,8 +24,8 @@ use crate::types::{Entry, LogId, TypeConfig, Vote};
 
 /// The maximum size of a batch, which bounds how long its first caller waits.
 const BATCH_BYTES: usize = 4 * 1024 * 1024;
-/// How long a commit index waits after a write to be batched with entries. Any other operation
-/// unparks the thread.
+/// How long the write of a commit index is delayed after the previous write, so that it can be
+/// batched with entries. Any other operation unparks the thread.
 const COMMITTED_WAIT: Duration = Duration::from_millis(10);
 
 pub(super) enum Operation {

@@ -32,8 +32,8 @@ const HOLD: Duration = Duration::from_millis(20);
 /// A message of this size is sent without further delay.
 const FULL_BYTES: usize = 256 << 10;
 
-/// Whether the members before this follower form a majority with the leader. They campaign first,
-/// so they should have the longest logs.
+/// Returns whether this follower is a spare, meaning that the members before it form a majority
+/// with the leader. Those members start elections first, so they should have the longest logs.
 pub(super) fn is_spare<'a>(
     follower: MemberId,
     leader: MemberId,
@@ -54,7 +54,8 @@ struct State {
     answered: u64,
     matched: Option<LogId>,
     committed: Option<LogId>,
-    /// Whether the other followers were too slow without this one, and have not overtaken it since.
+    /// Whether this follower is needed for commits, because the other followers were too slow
+    /// without it and have not overtaken it since.
     is_needed: bool,
 }
 

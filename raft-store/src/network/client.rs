@@ -210,7 +210,8 @@ impl NetVote<TypeConfig> for Peer {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, Error> {
-        // A candidate counts its own vote, so it must not win while its promise lasts.
+        // A candidate counts its own vote, so it must not win an election while its promise not to
+        // vote (see `timeouts`) is still in effect.
         let term = request.vote.leader_id.term;
         if !request.leadership_transfer && !self.network.timeouts.may_vote(term) {
             return Err(too_early());

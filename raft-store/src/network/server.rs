@@ -198,7 +198,8 @@ impl Service {
         Ok(engine)
     }
 
-    /// The response to a candidate while this member's promise to the leader lasts.
+    /// Builds the response that rejects a candidate while this member's promise to the leader not
+    /// to vote is still in effect.
     fn not_granted(&self) -> Response<pb::VoteResponse> {
         let vote = self.raft.metrics().borrow_watched().vote;
         Response::new(vote_message(&VoteResponse::new(vote, None, false)))
@@ -320,7 +321,8 @@ impl pb::raft_server::Raft for Service {
         let ended = self.timeouts.end_engine_lease(&self.raft).await;
         ended.map_err(stopped)?;
         let mut response = self.raft.vote(request).await.map_err(stopped)?;
-        // A heartbeat may have overtaken the request and been acknowledged. None can be after it.
+        // Check the promise again, because a heartbeat may have overtaken this request and been
+        // acknowledged. No such heartbeat can be acknowledged after the vote.
         response.vote_granted &= is_transfer || self.timeouts.may_vote(term);
         Ok(Response::new(vote_message(&response)))
     }

@@ -29,8 +29,9 @@ pub(super) struct Content {
     pub last: pb::LogId,
 }
 
-/// Term and index of the snapshot, given those of the state. A second recovery from the same state,
-/// in a later epoch, gets a higher index than any that the first recovered cluster has reached.
+/// Returns the term and index of the new snapshot, given those of the recovered state. A second
+/// recovery from the same state, in a later epoch, gets a higher index than any that the first
+/// recovered cluster has reached.
 pub(super) fn gap(term: u64, index: LogIndex, epoch: u64) -> pb::LogId {
     pb::LogId {
         term: term + TERM_GAP,
@@ -38,8 +39,8 @@ pub(super) fn gap(term: u64, index: LogIndex, epoch: u64) -> pb::LogId {
     }
 }
 
-/// Writes the chunks, then replaces everything else in one write. If the process dies before, the
-/// directory is unchanged.
+/// Writes the chunks, then replaces everything else in one write. If the process dies before that
+/// write, the directory is unchanged.
 pub(super) fn install(
     db: &Arc<Db>,
     snapshots: &SnapshotStore,

@@ -24,8 +24,8 @@ use crate::identity::MemberIdentity;
 use crate::log::LogStore;
 use crate::snapshot::SnapshotStore;
 
-/// The epoch after `previous`. It is the time in seconds since 1970, so that two independent
-/// recoveries get different epochs, and the later one the higher.
+/// Returns the epoch that follows `previous`. It is the time in seconds since 1970, so that two
+/// independent recoveries get different epochs, and the later recovery gets the higher one.
 pub fn next_epoch(previous: u64, now_s: u64) -> u64 {
     now_s.max(previous + 1)
 }

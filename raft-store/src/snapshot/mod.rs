@@ -1,5 +1,6 @@
-//! Snapshots in the column family `sm`. Each has a generation number and is stored in chunks; one
-//! record names the current generation. It is changed when all chunks of a new one are written.
+//! Snapshots in the column family `sm`. Each has a generation number and is stored in chunks. One
+//! record names the current generation, and is updated when all chunks of a new snapshot are
+//! written.
 
 mod generation;
 mod store;

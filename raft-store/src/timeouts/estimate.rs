@@ -14,7 +14,7 @@ const MIN: Duration = Duration::from_millis(180);
 pub(super) const MAX: Duration = Duration::from_secs(1);
 /// The shortest timeout while a leader has too few samples.
 pub(super) const INITIAL: Duration = Duration::from_millis(400);
-/// How long a new leader has too few samples.
+/// The time after an election during which a leader is considered to have too few samples.
 const WARM_UP: Duration = Duration::from_millis(1_500);
 /// The ratio of the timeout to the largest sample.
 const FACTOR: u32 = 3;
@@ -35,7 +35,8 @@ impl Estimate {
             self.peaks.pop_back();
         }
         self.peaks.push_back((tenure, sample));
-        // The first half of a short tenure is ignored, because a takeover is unusually busy.
+        // If this member has led only for a short time, the first half of that time is ignored,
+        // because a new leader is unusually busy.
         let oldest = tenure - MEMORY.min(tenure / 2);
         while self.peaks.front().is_some_and(|(at, _)| *at < oldest) {
             self.peaks.pop_front();

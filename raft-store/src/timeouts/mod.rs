@@ -35,8 +35,8 @@ use promise::Promise;
 const TICK: Duration = Duration::from_millis(20);
 /// A timer that is later than this shows that the process was stalled.
 const STALL: Duration = Duration::from_millis(5);
-/// How long a request for a vote may wait for the end of a promise. The leader's last message
-/// reaches the followers at slightly different times.
+/// How long a vote request may wait for this member's promise not to vote to expire. The wait is
+/// needed because the leader's last message reaches the followers at slightly different times.
 const VOTE_WAIT: Duration = Duration::from_millis(40);
 /// How long a member does not campaign after another candidate's pre-vote.
 const DEFERENCE: Duration = Duration::from_millis(60);
@@ -99,9 +99,9 @@ impl Timeouts {
         }
     }
 
-    /// Returns the lease that one response gives a leader. An older release guarantees nothing, and
-    /// is assumed to have this member's `--election-timeout-max`. The lease expires a tenth early,
-    /// because the members' clocks may run at different speeds.
+    /// Returns the lease that one response gives a leader. A follower of an older release reports
+    /// no guarantee, and is assumed to have this member's `--election-timeout-max`. The lease is
+    /// shortened by a tenth, because the members' clocks may run at different speeds.
     pub(crate) fn lease_from(&self, stated_ms: u64, guaranteed_ms: u64) -> Duration {
         let limits = [stated_ms, guaranteed_ms].into_iter();
         let limits = limits.filter(|ms| *ms != 0 && guaranteed_ms != 0 && !self.is_old_release);
@@ -117,7 +117,8 @@ impl Timeouts {
     /// Records a leader's message. Call it before openraft can acknowledge the message.
     pub(crate) fn heard(&self, term: u64, leader: MemberId, stated_ms: u64) {
         let is_stated = self.is_adaptive && stated_ms != 0;
-        // The limit covers the guarantee, and keeps a faulty leader from blocking elections.
+        // The limit is at least as long as the lease that this member guarantees, and keeps a
+        // faulty leader from blocking elections.
         let limit = self.lease.max(estimate::MAX);
         let timeout = is_stated.then(|| Duration::from_millis(stated_ms).min(limit));
         self.promise().renew(term, leader, timeout, Instant::now());
@@ -128,27 +129,29 @@ impl Timeouts {
         self.promise().release(term);
     }
 
-    /// Records that the leader's connection has closed. Only the guarantee remains.
+    /// Records that the leader's connection has closed. From then on, the promise not to vote lasts
+    /// only as long as the guaranteed lease.
     pub(crate) fn disconnected(&self) {
         if let Some(given) = &mut self.promise().given {
             given.until = given.until.min(given.heard + self.lease);
         }
     }
 
-    /// Whether the promise expires sooner than a fixed timeout would.
+    /// Returns whether the promise not to vote expires sooner than a fixed timeout would.
     pub(crate) fn is_short(&self) -> bool {
         let given = self.promise().given;
         given.is_some_and(|given| given.until < given.heard + self.fixed)
     }
 
-    /// Records that the silent leader's process still runs. It gets as long as with fixed timers.
+    /// Records that the silent leader's process is still running. The leader then gets as much time
+    /// as it would with fixed timers.
     pub(crate) fn leader_is_alive(&self) {
         if let Some(given) = &mut self.promise().given {
             given.until = given.until.max(given.heard + self.fixed);
         }
     }
 
-    /// Returns the remaining time of the promise, or `None` if fixed timers apply.
+    /// Returns the remaining time of the promise not to vote, or `None` if fixed timers apply.
     pub(crate) fn promise_left(&self) -> Option<Duration> {
         let given = self.promise().given?;
         Some(given.until.duration_since(Instant::now()))
@@ -181,8 +184,8 @@ impl Timeouts {
         self.may_vote(term)
     }
 
-    /// Lets another candidate finish its election. Without its lease, openraft would campaign on
-    /// its next tick and split the vote.
+    /// Lets another candidate finish its election. Otherwise openraft, whose lease has ended, would
+    /// start an election on its next tick and split the vote.
     pub(crate) fn defer_to_candidate(&self) {
         if self.promise_left().is_some() {
             *self.deferred_until() = Instant::now() + DEFERENCE;
@@ -194,8 +197,9 @@ impl Timeouts {
         self.may_vote(term) && *self.deferred_until() <= Instant::now()
     }
 
-    /// Ends openraft's lease if the promise has expired, in the same way as a `resignation`. For
-    /// the rest of the term only promises protect the leader.
+    /// Ends openraft's lease if the promise not to vote has expired, in the same way as a
+    /// `resignation`. For the rest of the term, only the followers' promises prevent an election
+    /// while the leader is alive.
     pub(crate) async fn end_engine_lease(&self, raft: &Raft) -> Result<(), Fatal<TypeConfig>> {
         let given = self.promise().given;
         let Some(given) = given.filter(|given| given.until <= Instant::now()) else {

@@ -57,8 +57,8 @@ impl Promise {
         self.given.take_if(|given| given.term <= term);
     }
 
-    /// Extends the promise by a time in which this process did not run. The leader's messages may
-    /// be waiting in a socket, or the leader may share the stalled machine.
+    /// Extends the promise by a period in which this process was stalled. The leader's messages may
+    /// be waiting in a socket, or the leader may run on the same stalled machine.
     pub(super) fn excuse_stall(&mut self, from: Instant, to: Instant) {
         if let Some(given) = self.given.as_mut().filter(|given| given.until > from) {
             let extended = given.until + to.duration_since(from);

@@ -13,7 +13,7 @@ pub(super) enum Grant {
     OwnUsers,
     /// Allowed to `submitter` for objects of its own principal.
     OwnPrincipal,
-    /// Allowed to `submitter` for names that start with its principal and a slash.
+    /// Rejects a binding that appears to restrict more than it actually does.
     OwnPrefix,
     /// Allowed to `submitter` for every object.
     Submitter,

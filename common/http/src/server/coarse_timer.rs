@@ -10,7 +10,7 @@ use hyper_util::rt::TokioTimer;
 
 const STEP: Duration = Duration::from_millis(100);
 
-/// All connections count their steps from this time.
+/// The common reference time from which the deadlines of all connections are rounded up.
 static ORIGIN: LazyLock<Instant> = LazyLock::new(Instant::now);
 
 #[derive(Debug, Default)]

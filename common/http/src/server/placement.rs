@@ -23,7 +23,7 @@ struct Shared {
 }
 
 impl Placement {
-    /// Only the first decision counts.
+    /// Chooses the runtime for the connection. Only the first call has an effect.
     pub fn decide(&self, runtime: impl FnOnce() -> Option<Handle>) {
         if self.0.decided.get().is_none() && self.0.decided.get_or_init(runtime).is_some() {
             self.0.moved.notify_one();

@@ -160,7 +160,7 @@ impl Agent {
             launch_index,
             status,
         } = launch;
-        // The record may be of an earlier task with the same id.
+        // The record may belong to an earlier task with the same ID.
         let owner = self.frameworks.get(&framework);
         if owner.is_none_or(|found| found.task(&task).is_none()) {
             self.remember_finished(&framework, &task, launch_index, status);
@@ -349,7 +349,7 @@ impl Agent {
             (process.started_at.is_some(), process.kill)
         });
         if !started {
-            // The process was started just as the agent went down, or was about to be killed.
+            // Either the process started just as the agent went down, or it was about to be killed.
             if self
                 .task_in(container)
                 .is_none_or(|task| task.is_terminal())

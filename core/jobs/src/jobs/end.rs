@@ -13,13 +13,14 @@ const BACKOFF_MAX: DurationMs = DurationMs::from_secs(3600);
 /// The corresponding delay for a service.
 const SERVICE_BACKOFF: DurationMs = DurationMs::from_secs(1);
 const SERVICE_BACKOFF_MAX: DurationMs = DurationMs::from_secs(5 * 60);
-/// The delay after a task was lost through no fault of its own.
+/// The retry delay for a task that was lost without having failed itself.
 const PAUSE: DurationMs = DurationMs::from_secs(1);
 /// The failure count of an instance is reset after it has run this long.
 const STEADY: DurationMs = DurationMs::from_secs(60);
 /// The window of the moving average of durations.
 const RUNS_LEARNT: u32 = 10;
-/// How many attempts before the last one, and how many agents of failed attempts, a run keeps.
+/// The number of earlier attempts that a run remembers, and also the number of agents on which its
+/// attempts failed.
 const ATTEMPTS_KEPT: usize = 5;
 
 /// How a task ended.
@@ -152,7 +153,8 @@ impl Jobs {
         }
     }
 
-    /// The expected duration of a run: the declared one, else the measured one, else its limit.
+    /// Returns the expected duration of a run: the declared duration if there is one, otherwise the
+    /// measured duration, otherwise the time limit.
     pub(crate) fn expected(&self, id: JobId) -> Option<DurationMs> {
         let spec = &self.jobs.get(&id)?.spec;
         let learnt = self.learnt.get(&spec.name).map(|learnt| learnt.mean);

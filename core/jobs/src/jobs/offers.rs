@@ -18,7 +18,8 @@ use crate::task::{self, Place, volumes};
 const REFUSED_SECONDS: f64 = 1.0;
 /// Maximum number of runs of one job that are matched against one set of offers.
 const BATCH_MAX: usize = 2_000;
-/// How many runs from the head of the queue are tried first, and the factor for each further try.
+/// The number of runs from the head of the queue that are tried first. The next constant is the
+/// factor by which this number grows with each further attempt.
 const HEAD_RUNS: usize = 64;
 const HEAD_GROWTH: usize = 16;
 
@@ -92,7 +93,8 @@ impl Jobs {
         self.decline(unused.into_iter().map(|room| room.offer.id).collect());
     }
 
-    /// Has the same result as placing the whole queue, but stops once no later run can start.
+    /// Chooses the runs to launch. The result is the same as for placing the whole queue, but the
+    /// search stops once no later run can start.
     fn choose_runs(&mut self, now: Millis, role: &str, rooms: &[Room]) -> Vec<Start> {
         let smallest = self.smallest_demand();
         let fits = |free: &Quantities| free.contains(&smallest);
@@ -109,7 +111,8 @@ impl Jobs {
             }
             let (starts, left) = self.place(now, role, &runs, rooms);
             if !is_partial {
-                // The bound may be too low by now, and renewing it costs no more than this pass.
+                // The cached lower bound of the demand may be too low by now. Recomputing it costs
+                // no more than this pass over the whole queue.
                 self.smallest = None;
             }
             if !is_partial || !left.iter().any(fits) {
@@ -119,8 +122,9 @@ impl Jobs {
         }
     }
 
-    /// An offer can arrive after its agent was removed. Taking it as proof that the agent exists
-    /// would make the agent's volumes look destroyed, and release their instances.
+    /// Returns whether an agent that held volumes was removed. An offer can arrive after its agent
+    /// was removed. If the offer counted as proof that the agent exists, the agent's volumes would
+    /// appear destroyed, and their instances would lose their claims.
     fn is_removed_with_volumes(&self, agent: &str) -> bool {
         self.hosts_known
             && !self.hosts.contains_key(agent)
@@ -144,7 +148,8 @@ impl Jobs {
     /// How many more tasks of a job may start now.
     pub(super) fn free_slots(&self, job: &Job) -> usize {
         match job.spec.max_running as usize {
-            // Pinned runs are not interchangeable, so none of them may be left out.
+            // Runs that are tied to a specific agent are not interchangeable, so all of them must
+            // be considered.
             0 if job.spec.every_agent || job.spec.is_stateful() => usize::MAX,
             0 => BATCH_MAX,
             limit => limit.saturating_sub(self.live.range(runs_of(job.id)).count()),

@@ -25,7 +25,7 @@ pub(super) type Start = (JobId, Index, usize);
 #[derive(Clone, Debug, Default)]
 pub(super) struct Used {
     pub all: Quantities,
-    /// The part of `all` that services use, which waiting does not free.
+    /// The part of `all` that services use. Services do not finish, so waiting does not free it.
     pub services: Quantities,
 }
 
@@ -109,7 +109,8 @@ struct JobRules<'a> {
     fixed_ports: Ranges,
     /// Agents with any task of the job, including tasks that are being replaced.
     occupied: BTreeSet<&'a str>,
-    /// Agents to which an instance without a task will return for its volumes.
+    /// The agents that hold the volumes of an instance that has no task at present. The instance
+    /// will start there again.
     awaited: BTreeSet<&'a str>,
     /// The number of remaining tasks on each agent. The next field counts them by `spread` value.
     by_agent: BTreeMap<&'a str, u32>,
@@ -256,7 +257,8 @@ impl Placement for Round<'_> {
 }
 
 impl Jobs {
-    /// Chooses offers for runs. Also returns what the offers leave to later batch runs.
+    /// Chooses offers for runs. Also returns the offered resources that remain for later batch
+    /// runs.
     pub(super) fn place(
         &self,
         now: Millis,

@@ -15,7 +15,8 @@ use crate::plan::{AgentTasks, Plan, PlannedAction, diff};
 use crate::spec::Spec;
 use crate::task;
 
-/// Limits the steps of a rollout that are simulated, times the number of agents and tasks.
+/// Limits the cost of a plan, measured as the number of simulated rollout steps multiplied by the
+/// number of agents and tasks.
 const WORK_MAX: usize = 500_000;
 const STEPS_MIN: usize = 4;
 
@@ -94,7 +95,8 @@ impl Jobs {
         }
     }
 
-    /// Assumes that a job's dependencies succeed and that its canaries are promoted, and says so.
+    /// Assumes that a job's dependencies succeed and that its canaries are promoted, and notes
+    /// these assumptions in the plan.
     fn skip_waiting(&mut self, now: Millis, id: JobId) -> Vec<String> {
         let mut notes = Vec::new();
         self.unlink_dependencies(id);

@@ -1,5 +1,6 @@
-//! The runs that can start now, and the indexes that spare most offers a pass over all of them.
-//! Other frameworks wait for offered resources until the runner has answered.
+//! The runs that can start now, and the indexes that let the runner answer most offers without
+//! scanning all of these runs. Speed matters because other frameworks cannot use the offered
+//! resources until the runner has answered.
 
 use std::cmp::Reverse;
 

@@ -60,7 +60,7 @@ impl Jobs {
             .into_iter()
             .filter_map(|task| Some((task::place(&task.info.task_id.value)?, task)))
             .collect();
-        // The newest task of a run is its live one, and an older one is being replaced.
+        // The newest task of a run is its live task. Any older task is one that is being replaced.
         placed.sort_by_key(|(place, _)| (place.job, place.index, u32::MAX - place.number));
         for (place, task) in placed {
             self.reserve_number(&place);
@@ -90,8 +90,8 @@ impl Jobs {
         self.review_agents(now);
     }
 
-    /// Keeps a later scale-up from reusing the task ID of an instance that was removed before the
-    /// runner knew its task.
+    /// Reserves the number of a task whose instance was removed before the runner learned of the
+    /// task, so that a later scale-up does not reuse the task ID.
     fn reserve_number(&mut self, place: &Place) {
         if let Some(job) = self.jobs.get_mut(&place.job)
             && place.index as usize >= job.runs.len()

@@ -118,7 +118,8 @@ impl Jobs {
         Ok(())
     }
 
-    /// An older leader deletes a job without the records that it does not know.
+    /// Deletes an orphaned record. When a leader of an older release deletes a job, it leaves
+    /// behind the kinds of records that it does not know.
     fn delete_orphan(&mut self, key: &Key) {
         self.changed.insert(key.clone());
     }

@@ -22,7 +22,7 @@ pub(super) struct Roles {
     allowed: Option<BTreeSet<String>>,
     /// The user of the framework.
     user: String,
-    /// Includes every role that an unfinished job names.
+    /// A set that includes at least every role that an unfinished job names.
     named: BTreeSet<String>,
     /// The roles of the framework.
     held: BTreeSet<String>,
@@ -137,7 +137,8 @@ impl Jobs {
         allowed.map(str::to_owned).collect()
     }
 
-    /// Adds the calls after which exactly the roles with waiting runs receive offers.
+    /// Adds the calls that make the runner receive offers for exactly those roles that have waiting
+    /// runs.
     pub(super) fn request_offers(&mut self) {
         let revive = std::mem::take(&mut self.revive);
         if !(std::mem::take(&mut self.roles.launched) || revive || self.ready.is_empty()) {

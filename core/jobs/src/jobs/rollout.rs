@@ -36,7 +36,8 @@ impl Jobs {
         }
     }
 
-    /// Evaluates the services that are due. One that wakes itself again waits for the next tick.
+    /// Evaluates the services that are due. A service that becomes due again during its evaluation
+    /// is evaluated at the next tick.
     pub(super) fn advance_rollouts(&mut self, now: Millis) {
         let due = self.rollouts.range(..=(now, JobId::MAX));
         let due: Vec<JobId> = due.map(|(_, id)| *id).collect();
@@ -111,8 +112,8 @@ impl Jobs {
         } else if live.is_some_and(|live| live.stable) && !keeps_previous {
             self.stop_previous(id, index);
         } else if let Some(live) = live.filter(|live| is_obsolete(live)) {
-            // After a failover the health of a running task may be unknown. It is still better than
-            // an instance that never started.
+            // After a failover, the health of a running task may be unknown. Keeping that task is
+            // still better than keeping an instance that never started.
             let is_only_one = live.running_since.is_some() && previous.running_since.is_none();
             if (live.is_healthy() || is_only_one) && !previous.is_healthy() {
                 self.stop_previous(id, index);
@@ -154,8 +155,10 @@ impl Jobs {
             let stop_first = service.stop_first
                 || (cannot_overlap && !live.draining)
                 || (live.has_volumes && job.target(index).0.is_stateful());
-            // These replacements do not reduce availability, and a drain has a deadline. However,
-            // an instance whose agent has not reconnected after a failover may still be serving.
+            // Replacing an instance that is down, or starting a replacement before a draining
+            // instance stops, does not reduce availability and so needs no slot. A drain also has a
+            // deadline. However, an instance whose agent has not reconnected after a failover may
+            // still be serving.
             let may_return = stop_first && live.lost_since().is_some();
             let is_down = !live.is_healthy() && !may_return;
             let is_free = is_down || (live.draining && !stop_first);

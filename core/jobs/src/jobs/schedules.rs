@@ -24,7 +24,7 @@ impl Jobs {
         }
     }
 
-    /// Starts the schedules that are due. Several missed times lead to one run.
+    /// Starts the schedules that are due. If several start times were missed, only one run starts.
     pub(super) fn start_scheduled(&mut self, now: Millis) {
         let wall = self.wall_time(now);
         while let Some((at, id)) = self.starts.first().copied()

@@ -337,9 +337,10 @@ fn description(agent: &AgentId, attach: &Attach) -> AgentDescription {
     }
 }
 
-/// Why an agent cannot reregister now. Its address may change, but not while it is connected from
-/// the previous one: the second process may run on a copy of the work directory. The agent retries,
-/// and is accepted once the previous connection has closed.
+/// Returns the reason why an agent cannot reregister now, if there is one. An agent's address may
+/// change, but not while it is still connected from the previous address, because the new
+/// connection may come from a second process that runs on a copy of the work directory. The agent
+/// retries, and is accepted once the previous connection has closed.
 fn conflict(known: &Agent, attach: &Attach, has_other_session: bool) -> Option<String> {
     if known.is_mesos() != is_mesos(attach) {
         return Some(format!(
@@ -457,7 +458,8 @@ fn unknown_frameworks(
 /// Returns the reported active tasks that are missing from the log, recorded as unreachable, or
 /// only imported.
 fn unknown_tasks(registry: &Registry, agent: &AgentId, attach: &Attach) -> Vec<TaskRecord> {
-    // The log cannot have seen an acknowledgement for an agent that comes from a Mesos master.
+    // If the agent is switching over from a Mesos master, none of its updates can have been
+    // acknowledged through this log.
     let is_switching = is_mesos(attach) && registry.agent(agent).is_none_or(|it| it.is_imported());
     let is_unknown = |reported: &&ReportedTask| {
         let Some(info) = &reported.info else {

@@ -120,7 +120,8 @@ pub(crate) struct Agents {
     touched: BTreeSet<AgentId>,
     /// The number of peers that have not attached in this term.
     unconfirmed: usize,
-    /// The peers that were not known to be reachable in the registry at `swept`.
+    /// The peers that were not known to be reachable in the registry at the journal position
+    /// `swept`.
     doubtful: BTreeSet<AgentId>,
     swept: JournalMark,
 }

@@ -12,10 +12,10 @@ use crate::orders;
 use crate::state::LeaderState;
 
 const MICROS_PER_SECOND: i64 = 1_000_000;
-/// Turns that fall within this interval are granted in one batch.
+/// Agents whose turns to attach fall within this interval are asked in one batch.
 const SLICE: DurationMs = DurationMs(10);
-/// How long unused turns accumulate. A leader that is running late skips older turns, because
-/// catching up would delay it further.
+/// How long unused attachment turns accumulate. A leader that is running late skips older turns,
+/// because catching up would delay it further.
 const KEPT: DurationMs = DurationMs(2 * SLICE.0);
 
 /// Spreads agent attachments over time.

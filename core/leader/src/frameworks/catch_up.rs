@@ -28,8 +28,9 @@ use crate::state::LeaderState;
 use crate::tasks::executors::{Exits, UNKNOWN_STATUS};
 use crate::tasks::status::MasterStatus;
 
-/// The tasks and executors of a scheduler's view that are not in the registry. After a restore from
-/// a snapshot they may still be running, so they are reported only once their agent has attached.
+/// The tasks and executors that a scheduler's view contains but the registry does not. After a
+/// restore from a snapshot they may still be running, so they are reported only once their agent
+/// has attached.
 #[derive(Debug, Default)]
 pub(crate) struct Unresolved {
     tasks: Vec<(TaskId, KnownTask)>,
@@ -44,13 +45,14 @@ struct Comparison<'a> {
     launching: &'a Launching,
     exits: &'a Exits,
     now: Millis,
-    /// Agents that the registry does not have may still attach.
+    /// Whether agents that are missing from the registry may still attach.
     awaits_agents: bool,
     events: Vec<Arc<Event>>,
 }
 
 impl LeaderState {
-    /// Sends the events that the view lacks, then the new baseline.
+    /// Sends the events that the scheduler has missed according to its view, and then the new
+    /// baseline.
     pub(crate) fn send_missed_events(
         &mut self,
         cx: &mut StepContext<'_>,
@@ -192,8 +194,8 @@ impl<'a> Comparison<'a> {
                     self.replay(task, known.state());
                 }
             } else if recorded.is_none() {
-                // If the task is new in the view, an acknowledged task is an earlier one with the
-                // same ID.
+                // If the view has this task as newly launched, an acknowledged task with the same
+                // ID is an earlier task.
                 recorded = completed.get(id.as_str()).copied().filter(|task| {
                     let is_same = !is_staging || (!known.in_flight && task.status_uuid.is_empty());
                     task.agent_id == *known.agent_id && (is_same || self.is_removed(&task.agent_id))
@@ -271,8 +273,9 @@ impl<'a> Comparison<'a> {
         let cursor = view.last_removal.clone().unwrap_or_default();
         let since = Millis(cursor.removed_ms);
         let removed = registry.removed_agent(&AgentId::from(&cursor.agent_id));
-        // Positions are exact. Times come from several clocks, and are only used if the agent at
-        // the cursor has returned or was forgotten.
+        // Positions in the history of removed agents are exact, so they are preferred. Timestamps
+        // come from several clocks, and are used only if the agent at the cursor has returned or
+        // was evicted from the history.
         let has_position = removed.is_some_and(|removed| removed.at == since);
         let newer = registry.removed_agents().rev();
         let newer = newer.take_while(|(id, removed)| match has_position {
@@ -288,7 +291,8 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    /// Compares the tasks on reachable agents, which may have been unreachable in between.
+    /// Compares the tasks on reachable agents. These agents may have been unreachable for a time
+    /// while the scheduler was disconnected.
     fn compare_active_tasks(&mut self, view: &SchedulerView) {
         let framework = self.framework;
         let mut interrupted = BTreeSet::new();
@@ -331,7 +335,8 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    /// Reports what can be decided now, and keeps the rest.
+    /// Reports the tasks and executors whose state is known by now, and leaves the others in
+    /// `unresolved`.
     fn resolve(&mut self, unresolved: &mut Unresolved) {
         let Unresolved { tasks, executors } = unresolved;
         tasks.retain(|(id, known)| !self.resolve_task(id, known));
@@ -344,7 +349,7 @@ impl<'a> Comparison<'a> {
             || framework.unreachable_tasks.contains_key(id)
             || self.launching.agent_of(&framework.id, id).is_some()
         {
-            // It was adopted or launched again, and its updates use the open stream.
+            // The task was adopted or launched again, so its updates are sent on the open stream.
             return true;
         }
         let agent = AgentId::from(&known.agent_id);
@@ -443,7 +448,8 @@ impl<'a> Comparison<'a> {
         true
     }
 
-    /// Builds the baseline, which is the state that a stream's events do not convey.
+    /// Builds the baseline, which is the part of the state that a scheduler cannot learn from the
+    /// events on its stream.
     fn baseline(&self, view: &SchedulerView, unresolved: &Unresolved) -> SchedulerView {
         let (registry, framework) = (self.registry, self.framework);
         let last = registry.removed_agents().next_back();

@@ -32,8 +32,9 @@ pub(crate) struct Session {
 /// The prefix of the subscription keys that [`driver_key`] creates.
 const DRIVER: &str = "driver-";
 
-/// The key for a subscription of a libmesos driver. A driver leaves a member without notice, and
-/// that member keeps resuming its stream. The keys tell the leader which stream is newer.
+/// Creates the key for a subscription of a libmesos driver. A driver switches to another member
+/// without notifying the previous one, which keeps resuming the driver's stream. The leader
+/// compares the keys to find out which stream is newer.
 pub fn driver_key(driver: &str, now: Millis) -> String {
     format!("{DRIVER}{driver}~{:020}", now.0)
 }

@@ -173,8 +173,9 @@ impl LeaderState {
         }
     }
 
-    /// Returns why a stream cannot be resumed while the framework has another one. If the newer
-    /// scheduler is not connected, the registry rejects the older one instead.
+    /// Returns the reason why this session cannot resume its stream because the framework has a
+    /// newer one. If the newer scheduler is not connected, the registry rejects the older scheduler
+    /// instead.
     fn displacement(&self, framework: &FrameworkId, session: &Session) -> Option<&'static str> {
         let current = self.sessions.of(framework).filter(|_| session.resumes)?;
         match current.has_driver_of(session) {
@@ -213,7 +214,8 @@ impl LeaderState {
         cx.event(stream, event);
         cx.event(stream, event::heartbeat());
         cx.wake(cx.now + interval, TimerKey::Heartbeat(stream));
-        // Scripts wait for this line by the framework's name, so its text stays as released.
+        // Scripts wait for this log line and match it by the framework's name, so its text must
+        // stay the same as in earlier releases.
         let message = format!("Framework {id} ({}) subscribed", framework.info.name);
         cx.log(LogLine::info(message).framework(id));
         self.send_framework_info(cx, framework);

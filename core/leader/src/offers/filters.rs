@@ -87,7 +87,7 @@ impl Filters {
         self.by_agent.get(agent)
     }
 
-    /// Returns how often all filters of a framework in a role were removed.
+    /// Returns the number of times that all filters of a framework in a role were removed.
     pub fn revivals(&self) -> u64 {
         self.revivals
     }

@@ -63,9 +63,9 @@ impl OfferHandler<'_> {
         self.rescind(cx, id);
     }
 
-    /// Frees the offers of a stream that has ended. If a gateway resumes the stream, it rescinds
-    /// them itself, and its scheduler may have accepted them already. A subscription that does not
-    /// resume the stream ends the grace period.
+    /// Frees the offers of a stream that has ended, but keeps them valid for a grace period. A
+    /// gateway that resumes the stream rescinds these offers itself, and its scheduler may have
+    /// accepted them already. A subscription that does not resume the stream ends the grace period.
     pub(crate) fn discard_of_framework_with_grace(
         &mut self,
         cx: &mut StepContext<'_>,

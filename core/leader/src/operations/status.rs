@@ -77,7 +77,8 @@ impl OperationHandler<'_> {
         status.agent_id.get_or_insert_with(|| agent.to_proto());
         let known = cx.registry.agent(agent);
         let Some(operation) = known.and_then(|known| known.operations.get(&uuid)) else {
-            // The status was already acknowledged, but the agent has not received that.
+            // The status was already acknowledged, but the agent has not received the
+            // acknowledgement.
             return self.order_acknowledged(cx, agent, None, uuid, &status);
         };
         let listener = operation.framework_id.clone().filter(|framework| {

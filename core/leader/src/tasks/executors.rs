@@ -49,7 +49,7 @@ pub(crate) struct PendingExit {
     key: Key,
     /// The raw wait(2) status for the FAILURE event, or `None` if no event is sent.
     wait_status: Option<i32>,
-    /// An earlier attempt may have been applied.
+    /// Whether an earlier attempt to commit this exit may have been applied.
     in_doubt: bool,
 }
 

@@ -1,8 +1,9 @@
 //! Forwards status updates to schedulers, except those that would make a task look alive again.
 //!
-//! The leader reports the end of a task only if the log has it as active. Any other task would
-//! remain running in its scheduler's view forever if the agent failed before its terminal update.
-//! Mesos forwards all updates (Master::statusUpdate), and relies on reconciliation.
+//! The leader reports that a task has terminated only if the task is active in the log. If it
+//! forwarded a non-terminal update for any other task, and the agent failed before sending the
+//! terminal update, the scheduler would consider the task running forever. Mesos forwards all
+//! updates (Master::statusUpdate), and relies on reconciliation.
 
 use caprock_model::task::is_terminal;
 use caprock_model::{AgentId, FrameworkId, TaskId};

@@ -96,8 +96,8 @@ impl TaskHandler<'_> {
             ..
         } = update;
         let framework_id = FrameworkId::from(framework_id);
-        // Removed frameworks get no updates. An unknown one would have been reported when the agent
-        // attached, so the order to shut it down was lost.
+        // Updates are not sent to removed frameworks. If the framework is unknown, the agent would
+        // have reported it when it attached, so the order to shut it down must have been lost.
         let Some(framework) = cx.registry.framework(&framework_id) else {
             cx.metrics.count(metrics::INVALID_UPDATES);
             return orders::shut_down_framework(cx, self.agents, agent, &framework_id);
@@ -166,7 +166,8 @@ impl TaskHandler<'_> {
                         .detail(rejection),
                 );
             }
-            // Recording an update is idempotent, so the batch is retried in both cases.
+            // Recording an update is idempotent, so the batch is retried whether it was not
+            // committed or its outcome is unknown.
             Verdict::NotCommitted | Verdict::Unknown if faults::is(Fault::GiveUpUpdates) => {
                 self.updates.backing_off = true;
             }

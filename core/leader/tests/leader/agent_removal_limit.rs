@@ -21,7 +21,7 @@ fn after_election(config: Config, count: usize, away: usize) -> Harness {
     let agents: Vec<AgentSessionId> = (0..count)
         .map(|number| harness.agent_as(&name(number), "", AGENT))
         .collect();
-    // Their absence under the previous leader does not count.
+    // The time for which these agents were absent under the previous leader does not count.
     for agent in &agents[..away] {
         harness.step(Input::AgentDisconnected(*agent));
     }

@@ -16,7 +16,8 @@ use crate::harness::{AGENT, Harness, Scheduler, framework_info, launch, resource
 
 const NOTHING: [&str; 0] = [];
 
-/// A leader with one agent, and a scheduler behind a component that hides reconnects.
+/// A leader with one agent, and a scheduler behind a component, such as a gateway, that hides
+/// reconnects from it.
 struct Rig {
     harness: Harness,
     agent: AgentSessionId,

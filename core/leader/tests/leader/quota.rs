@@ -289,7 +289,8 @@ fn weight_change_redistributes_all_offers() {
     assert_eq!(rescinded.iter().sum::<usize>(), 3, "all offers");
     harness.take();
     harness.pass(5);
-    // Role a goes first by name, and then b has the smaller weighted share twice.
+    // Role `a` gets the first offer because of its name. Role `b` gets the next two, because its
+    // weighted share is smaller.
     assert_eq!(harness.offers(a.session).len(), 1);
     assert_eq!(harness.offers(b.session).len(), 2);
     let refused = text(harness.operate(None, update_weights("b", 0.0)));

@@ -109,8 +109,8 @@ fn check_not_revoked(registry: &Registry, record: &CertificateRecord) -> Result<
     }
 }
 
-/// Returns the token with one use fewer, or `None` if this process already joined with it and lost
-/// the response.
+/// Returns the token with its remaining uses decremented, or `None` if this process already joined
+/// with the token and is retrying because it lost the response.
 fn use_token(
     registry: &Registry,
     now: Millis,

@@ -13,7 +13,8 @@ use super::attach;
 use crate::outcome::{Outcome, Rejection};
 use crate::{Agent, Framework, IMPORTED_REGISTRATION, Registry};
 
-/// Applies one batch of an import. It replaces only what earlier imports have written.
+/// Applies one batch of an import. The batch can overwrite only data that earlier imports have
+/// written.
 pub(super) fn import(
     registry: &mut Registry,
     now: Millis,
@@ -134,9 +135,10 @@ pub(super) fn note_switch(registry: &mut Registry) {
     }
 }
 
-/// Drops the imported tasks and executors of an agent that attaches for the first time, because
-/// its report is newer. A task that finished since the import must not be reported as lost. Tasks
-/// with a requested kill stay, so that the kill is carried out or answered.
+/// Drops the imported tasks and executors of an agent that attaches for the first time, because the
+/// agent's report is newer than the import. A task that finished since the import must not be
+/// reported as lost. Tasks with a requested kill are kept, so that the kill is either executed or
+/// answered with a status update.
 pub(super) fn drop_imported_state(registry: &mut Registry, id: &AgentId) {
     for (framework, task) in &registry.task_ids_of(id) {
         let known = registry.task(framework, task);

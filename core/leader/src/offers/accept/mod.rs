@@ -119,8 +119,8 @@ impl OfferHandler<'_> {
     }
 
     /// Returns whether tasks may be launched on the agent. New offers require an attached agent,
-    /// but a previous leader's offer may be used earlier; the agent then receives its orders when
-    /// it attaches.
+    /// but a previous leader's offer may be used before the agent has attached. The agent then
+    /// receives its orders when it attaches.
     fn may_launch_on(&self, agent: &Agent, basis: &Basis) -> bool {
         let id = &agent.id;
         if agent.deactivated {

@@ -111,7 +111,8 @@ fn repeated_outcome(
             let state = TaskState::TaskError;
             return Some(rejection(cx.now, task, state, invalid, text));
         }
-        // A task that the registry neither has nor rejected was rejected before it was proposed.
+        // If the registry has no record of the task and did not reject it, a leader rejected it
+        // before proposing the launch.
         let text = "Task was rejected by a previous leader";
         let state = TaskState::TaskError;
         (!is_known(cx.registry, framework, &id))

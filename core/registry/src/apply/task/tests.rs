@@ -107,8 +107,8 @@ fn terminal_state_never_changes() {
     );
     assert_eq!(cluster.task("t1").unwrap().status_uuid, "u2");
 
-    // A second terminal update does not change the state, but its acknowledgement must count or the
-    // task would stay forever.
+    // A second terminal update does not change the state, but its acknowledgement must be accepted,
+    // or the task would never be removed.
     cluster.update("t1", FAILED, "u4", FAILED);
     let task = cluster.task("t1").unwrap();
     assert_eq!((task.state, task.latest_state), (FINISHED, FINISHED));
