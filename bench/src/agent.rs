@@ -174,7 +174,7 @@ impl Simulated {
         match message {
             Message::Input(input) => {
                 if let Input::Master { link, message } = input.as_ref() {
-                    self.receive(*link, message);
+                    self.handle_message(*link, message);
                 }
                 self.step(*input);
             }
