@@ -324,7 +324,7 @@ impl World {
         match event {
             E::DiskDone { agent, life } => self.disk_done(agent, life),
             E::CheckCertificateRenewal { agent, life } => {
-                self.check_certificate_renewal(agent, life)
+                self.check_certificate_renewal(agent, life);
             }
             E::Container {
                 agent,

@@ -109,11 +109,9 @@ async fn join_flags(cluster: &Cluster, security: Security, role: &str) -> Result
     Ok(vec!["--tls=require".to_owned(), file])
 }
 
-async fn material(cluster: &Cluster, directory: &str) -> Material {
-    let directory = CertificateDir::new(cluster.dir.path().join(directory));
-    let own = eventually(directory, async || {
-        directory.load()?.context("no certificate")
-    });
+async fn material(cluster: &Cluster, name: &str) -> Material {
+    let directory = CertificateDir::new(cluster.dir.path().join(name));
+    let own = eventually(name, async || directory.load()?.context("no certificate"));
     own.await.material()
 }
 
