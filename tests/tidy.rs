@@ -176,8 +176,8 @@ fn only_the_raft_store_uses_openraft() {
     );
 }
 
-/// The rows of the two tables of docs/reference/specification.md: the promises, and how each was
-/// seen to fail.
+/// Returns the rows of the two tables in docs/reference/specification.md: the guarantees, and the
+/// deliberate faults that were shown to violate each.
 fn specification() -> (Vec<String>, Vec<String>) {
     let path = root().join("docs/reference/specification.md");
     let text = std::fs::read_to_string(path).expect("the specification");
@@ -194,7 +194,7 @@ fn specification() -> (Vec<String>, Vec<String>) {
     (rows(promises), rows(failures))
 }
 
-/// `script/broken-promises` runs what this table says.
+/// `script/broken-promises` runs the deliberate faults that the second table lists.
 #[test]
 fn every_promise_can_be_broken_on_purpose() {
     let (promises, failures) = specification();

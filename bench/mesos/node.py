@@ -1,9 +1,9 @@
-"""One process of a Mesos 1.11.0 cluster, for Python 2.7, with the library that `fetch` has brought.
+"""One process of a Mesos 1.11.0 cluster, for Python 2.7, using the library that `fetch` installs.
 
     node.py master DIR [zk://HOST:PORT/PATH]
     node.py agent DIR MASTER_HOST:PORT | zk://HOST:PORT/PATH
 
-Flags are variables, as mesos-master and mesos-agent read them (MESOS_..., LIBPROCESS_PORT)."""
+Flags are set through the environment, as for Mesos' own binaries (MESOS_..., LIBPROCESS_PORT)."""
 import ctypes
 import glob
 import os
@@ -22,7 +22,7 @@ import mesos.scheduler
 from mesos.interface import mesos_pb2
 from mesos.scheduler import _scheduler
 
-# Executors must not inherit what only this process needs.
+# Remove the variables that only this process needs, so that executors do not inherit them.
 for name in 'LD_LIBRARY_PATH', 'PYTHONPATH':
     os.environ.pop(name, None)
 library = ctypes.CDLL(_scheduler.__file__)
@@ -53,7 +53,7 @@ def pid(text):
 
 
 def redirect(function, target, register, value):
-    """Makes a function continue in another one, with a new value for one argument."""
+    """Patches a function to jump to `target`, with a new value for one argument."""
     function, target = [
         ctypes.cast(getattr(library, name), ctypes.c_void_p).value for name in (function, target)]
     # mov register, value; mov rax, target; jmp rax

@@ -43,12 +43,12 @@ struct Simulated {
     messages: mpsc::Receiver<Message>,
     world: Arc<World>,
     now: Millis,
-    /// Inputs that follow from effects.
+    /// The inputs that earlier effects produced and that have not been processed yet.
     pending: VecDeque<Input>,
     effects: Effects,
-    /// The task of each container that pretends to run.
+    /// The task of each simulated running container.
     containers: BTreeMap<ContainerId, String>,
-    /// When a task ends by itself.
+    /// The times at which containers exit by themselves.
     ends: BTreeSet<(Millis, ContainerId)>,
     /// The links on which a message has arrived.
     sessions: BTreeSet<LinkId>,
@@ -164,7 +164,7 @@ impl Simulated {
         let received = self.messages.recv_many(batch, BATCH_MAX);
         match wait_ms.and_then(|ms| u64::try_from(ms).ok()) {
             None => drop(received.await),
-            // The timeout is the normal case.
+            // The wait usually ends with the timeout, which is not an error.
             Some(ms) => drop(tokio::time::timeout(Duration::from_millis(ms), received).await),
         }
         self.now = self.now.max(clock());

@@ -1,6 +1,6 @@
 //! Counts the elections that a busy machine or a slow network causes in a working cluster.
 //!
-//! The cluster first runs undisturbed, so that its election timeout is as short as it gets. The
+//! The cluster first runs undisturbed, so its election timeout reaches its minimum. The
 //! stress then starts without warning.
 
 use std::path::Path;

@@ -28,7 +28,7 @@ const OFFERS_HELD: usize = 100;
 /// The filter duration for unwanted offers.
 const REFUSAL: Duration = Duration::from_secs(10);
 const IDLE_REFUSAL: Duration = Duration::from_secs(3_600);
-/// Steady tasks per ACCEPT, so that they spread over the agents.
+/// The maximum number of long-running tasks per ACCEPT, so that they spread over the agents.
 const BATCH_MAX: usize = 10;
 const TICK: Duration = Duration::from_millis(100);
 /// A stream without a heartbeat for this long counts as broken.
@@ -69,7 +69,7 @@ pub struct Plan {
     pub timeout: Duration,
 }
 
-/// A handle to a framework that runs.
+/// A handle to a running framework.
 #[derive(Debug)]
 pub struct Handle {
     pub orders: mpsc::UnboundedSender<Order>,
@@ -89,7 +89,7 @@ struct Task {
     steady: bool,
     /// The time at which it was launched.
     sent: Instant,
-    /// Its launch was answered 202.
+    /// Whether the master responded to its launch with 202.
     accepted: bool,
     state: TaskState,
 }
@@ -107,7 +107,7 @@ struct Framework {
     calm: bool,
     /// Whether the framework has declined offers with long filters since it last revived.
     has_refused: bool,
-    /// Short tasks that are due.
+    /// The number of short tasks that are due to be launched.
     due: f64,
     probe: Option<Probe>,
     audit: Option<Audit>,
@@ -348,7 +348,7 @@ impl Framework {
         id
     }
 
-    /// The answer to an ACCEPT.
+    /// Handles the response to an ACCEPT.
     fn outcome(&mut self, outcome: Outcome) {
         for id in outcome.tasks {
             // A task that has already finished was also accepted.

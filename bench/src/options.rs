@@ -19,7 +19,7 @@ pub struct Options {
     pub agents: usize,
     /// The number of agents that share a connection to each master. Real agents have their own.
     pub agents_per_connection: usize,
-    /// Tasks that run all the time, over all frameworks.
+    /// The total number of long-running tasks of all frameworks.
     pub tasks: usize,
     pub frameworks: usize,
     /// Gateway processes that the frameworks share.
@@ -28,7 +28,7 @@ pub struct Options {
     pub kills: usize,
     /// The kinds of fault, used in rotation.
     pub faults: Vec<Fault>,
-    /// Short tasks that are launched per second, over all frameworks.
+    /// The total number of short tasks that all frameworks launch per second.
     pub launches_per_second: f64,
     /// Whether frameworks decline unneeded offers with long filters instead of short ones.
     pub rests: bool,

@@ -107,7 +107,7 @@ fn head(out: &mut String, report: &Report) {
     text(out, 16.0, 48.0, "start", &words);
 }
 
-/// A row per phase: a dot for each round, and bars for median and p99.
+/// Draws one row per phase, with a dot for each round and bars for the median and p99.
 fn spread(out: &mut String, report: &Report, scale: &Scale) {
     let bottom = TOP + ROW * PHASES.len() as f64;
     let x = |ms: f64| LEFT + ms / scale.max * (WIDTH - LEFT - RIGHT);
@@ -144,7 +144,7 @@ fn spread(out: &mut String, report: &Report, scale: &Scale) {
     }
 }
 
-/// A line per phase over the rounds; below it, marks for what was done to the leader.
+/// Draws one line per phase across the rounds, and marks each round's fault below it.
 fn series(out: &mut String, report: &Report, scale: &Scale, top: f64) {
     let bottom = top + SERIES;
     let last = report.rounds.len().max(2) - 1;

@@ -53,7 +53,7 @@ pub struct Counts {
     pub calls_failed: u64,
     /// Rounds in which a measured event timed out.
     pub rounds_incomplete: u64,
-    /// Launches answered with TASK_DROPPED because their offer had died with its leader.
+    /// Launches that received TASK_DROPPED because their offer came from a leader that had failed.
     pub launches_refused: u64,
     /// Answers to RECONCILE that were stale, such as STAGING for a running task.
     pub stale_answers: u64,
@@ -76,7 +76,7 @@ pub struct Round {
     pub steps_ms: [Option<f64>; STEPS.len()],
 }
 
-/// The measured times of a round, in milliseconds; None for what was not seen.
+/// The measured times of a round in milliseconds, with `None` for events that did not occur.
 #[derive(Debug, Clone, Copy, Default, Serialize)]
 pub struct Times {
     pub leader_ms: Option<f64>,
@@ -87,7 +87,7 @@ pub struct Times {
     pub attached_ms: Option<f64>,
 }
 
-/// How to get a phase from a round.
+/// A function that reads the time of one phase from a round.
 pub type Get = fn(&Times) -> Option<f64>;
 
 /// The name of each phase, and its accessor in a round.
@@ -128,7 +128,7 @@ impl Round {
         }
     }
 
-    /// The round in one line.
+    /// Formats the round as one line.
     pub(crate) fn line(&self, of: usize, not_started: usize) -> String {
         let ms = |time: Option<f64>| time.map_or_else(|| "-".to_owned(), |ms| format!("{ms:.0}"));
         let t = &self.times;

@@ -81,7 +81,8 @@ pub async fn run(options: Options) -> Result<Report> {
     bench.finish().await
 }
 
-/// Each agent has a session with each master; the masters inherit the limit.
+/// Raises the open file limit, because each agent has a session with each master. The masters
+/// inherit the limit.
 fn allow_open_files(options: &Options) -> Result<()> {
     let connections = options.agents.div_ceil(options.agents_per_connection);
     let wanted = (connections * options.masters) as u64 + FILES_SPARE;
@@ -195,7 +196,7 @@ impl Bench {
             .await
     }
 
-    /// A guarantee for the first role and a limit for the last, as operators set them.
+    /// Sets a guarantee for the first role and a limit for the last, as an operator would.
     async fn set_quotas(&self) -> Result<()> {
         let all = CPUS_PER_AGENT * self.options.agents as f64;
         self.cluster
@@ -254,7 +255,8 @@ impl Bench {
     async fn wait_until_idle(&self) -> Result<()> {
         let declined = || self.world.counts.declined.load(Ordering::Relaxed);
         let began = Instant::now();
-        // Each framework declines each agent, and a quota limit lets it do so only in batches.
+        // Each framework must decline an offer from every agent, and under a quota limit it
+        // receives those offers only in batches.
         let timeout = self.options.timeout * (2 + self.options.agents / 10_000) as u32;
         loop {
             self.say("waiting for offers to settle");

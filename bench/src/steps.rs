@@ -20,7 +20,7 @@ pub const STEPS: [(&str, &str); 5] = [
 /// The times since the kill in the order of [`STEPS`], with `None` for steps that were not logged.
 pub type Steps = [Option<Duration>; STEPS.len()];
 
-/// The first time of each step after the kill.
+/// Finds the first time after the kill at which each step was logged.
 pub fn read(logs: &[String], kill: SystemTime) -> Steps {
     STEPS.map(|(_, words)| {
         let lines = logs.iter().flat_map(|log| log.lines());

@@ -25,7 +25,7 @@ pub fn run_time(command: &CommandInfo) -> Option<DurationMs> {
     i64::try_from(span.as_millis()).ok().map(DurationMs)
 }
 
-/// A task on the agent of an offer.
+/// Builds a task for the agent that an offer belongs to.
 pub fn task(id: &str, command: String, offer: &Offer) -> TaskInfo {
     let role = offer.allocation_info.as_ref().and_then(|a| a.role.clone());
     let resource = |name: &str, value: f64| Resource {
@@ -54,7 +54,7 @@ pub fn room(offer: &Offer) -> usize {
         let scalars = offer.resources.iter().filter(|r| r.name == name);
         scalars.filter_map(|r| r.scalar).map(|s| s.value).sum()
     };
-    // Scalars have three decimals; their sum as floating point may have more.
+    // Scalars have three decimal places, but their floating-point sum may have more.
     let fits = |have: f64, each: f64| ((have * 1000.0).round() / (each * 1000.0)).floor();
     let tasks = fits(sum("cpus"), CPUS).min(fits(sum("mem"), MEM));
     // The cast is safe, because the value is not negative and far below the maximum of `usize`.

@@ -17,7 +17,7 @@ struct State {
     term: u64,
     /// The term in which each agent is attached; 0 for none.
     attached: Vec<u64>,
-    /// How many of them are attached in the highest term.
+    /// The number of agents that are attached in the highest term.
     attached_now: usize,
     /// The number of sessions on which a message has arrived.
     sessions: usize,
@@ -42,9 +42,9 @@ struct Round {
 pub struct Marks {
     /// An agent learns of a leader with a higher term.
     pub leader: Option<Duration>,
-    /// A framework gets an offer of that leader.
+    /// A framework receives an offer from the new leader.
     pub offer: Option<Duration>,
-    /// Every framework has received an offer from that leader.
+    /// Every framework has received an offer from the new leader.
     pub every_offer: Option<Duration>,
     /// A task whose launch was sent after the fault is TASK_RUNNING.
     pub launch: Option<Duration>,
@@ -116,7 +116,7 @@ impl Watch {
         if let Some(round) = state.round.as_mut().filter(|r| term > r.term_before) {
             let at = round.began.elapsed();
             round.marks.leader.get_or_insert(at);
-            // Agents attached to an earlier winner must attach again.
+            // Agents that attached to the winner of an earlier election must attach again.
             round.marks.attached = None;
         }
     }

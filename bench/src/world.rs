@@ -27,7 +27,7 @@ pub struct World {
 pub struct Counts {
     /// Launches that were answered 202.
     pub accepted: AtomicU64,
-    /// Tasks that have ended as they should.
+    /// Tasks that have finished as expected.
     pub finished: AtomicU64,
     /// Launches that were answered with TASK_DROPPED because their offer was gone.
     pub refused: AtomicU64,

@@ -61,7 +61,8 @@ pub fn parse_with_file(arguments: impl Iterator<Item = OsString>) -> Result<Cli,
 /// Binds every flag of every command to an environment variable: `--data-dir` is
 /// `CAPROCK_DATA_DIR`.
 fn with_environment(command: clap::Command) -> clap::Command {
-    // An environment variable must not be stored in a context unnoticed.
+    // `caprock context` ignores environment variables, so that their values are not stored in a
+    // context without the user noticing.
     if command.get_name() == "context" {
         return command;
     }
@@ -74,8 +75,8 @@ fn with_environment(command: clap::Command) -> clap::Command {
             None | Some("port") => argument,
             // An inherited variable would make scripts hang.
             Some("watch") => argument,
-            // For `dev` these are a count and a switch. The variables are meant for the other
-            // commands.
+            // For `dev`, `--masters` is a count and `--tls` is a switch. Their environment
+            // variables are meant for the other commands.
             Some("masters" | "tls") if is_dev => argument,
             Some("masters") if is_benchmark => argument,
             Some(name) => {

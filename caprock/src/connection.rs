@@ -48,9 +48,10 @@ pub struct Connection {
     /// The name of the context in use.
     pub context: Option<String>,
     pub login: Login,
-    /// A master is given as `https://`, so all others that it names must use TLS, too.
+    /// Whether a master was given as `https://`. If so, all masters that it refers to must use TLS
+    /// too.
     pub requires_tls: bool,
-    /// Repeat the command.
+    /// Whether `--watch` was given, which repeats the command.
     pub watch: bool,
 }
 

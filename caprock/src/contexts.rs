@@ -23,8 +23,8 @@ pub struct Login {
 }
 
 impl Login {
-    /// These settings, with `defaults` where they have none. A password or a key is inherited only
-    /// together with the principal or certificate that it belongs to.
+    /// Fills unset settings from `defaults`. A password or a key is inherited only together with
+    /// the principal or certificate that it belongs to.
     pub fn or(self, defaults: Self) -> Self {
         let same_principal = self.principal.is_none() || self.principal == defaults.principal;
         let same_certificate = self.client_cert.is_none();
@@ -55,7 +55,7 @@ pub struct Context {
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Contexts {
-    /// The context of commands that name none.
+    /// The context that is used when a command does not specify one.
     pub current: Option<String>,
     pub contexts: BTreeMap<String, Context>,
 }
@@ -76,7 +76,7 @@ pub fn default_identity(name: &str) -> Option<PathBuf> {
 }
 
 impl Contexts {
-    /// Reads the file. Without one there are no contexts.
+    /// Reads the file. If it does not exist, there are no contexts.
     pub fn load() -> anyhow::Result<Self> {
         // After `su`, HOME may be the directory of another user.
         let path = directory().map(|directory| directory.join(FILE));

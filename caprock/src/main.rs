@@ -70,7 +70,7 @@ fn watch() -> ExitCode {
         if std::io::stdout().is_terminal() {
             print!("{CLEAR_SCREEN}");
         }
-        // Also flushes the line above, which has to precede errors.
+        // The empty write flushes the `print!` above, whose output must appear before any error.
         let result = output::write_out(b"").and_then(|()| run(cli));
         if let Err(error) = result {
             failure(&connection::explain(error));

@@ -63,7 +63,7 @@ fn of_login() -> anyhow::Result<Option<LocalCertificate>> {
     Ok(own.filter(|_| valid))
 }
 
-/// The certificate for calls about tokens and certificates.
+/// Returns the certificate with which token and certificate commands authenticate.
 fn own() -> anyhow::Result<Option<LocalCertificate>> {
     if let Some(own) = of_login()? {
         return Ok(Some(own));
@@ -104,7 +104,8 @@ fn tls(own: Option<&LocalCertificate>) -> anyhow::Result<Tls> {
     };
     let tls = Tls::new(mode)?;
     let mut stored = own.map(LocalCertificate::material).unwrap_or_default();
-    // Otherwise a wrong password would silently fall back to the certificate.
+    // If a principal is given, do not send the certificate. Otherwise a wrong password would go
+    // unnoticed, because the certificate would authenticate the user.
     if login.principal.is_some() {
         stored.own = None;
     }
@@ -137,8 +138,9 @@ pub fn share() -> anyhow::Result<()> {
     shared.map_err(|_| anyhow::anyhow!("the clients have certificates already"))
 }
 
-/// Follows new logins of the same user. Masters close a connection when its certificate expires or
-/// its CA is retired, and a command such as `caprock run` has to reconnect then.
+/// Reloads the certificate whenever the same user logs in again. Masters close a connection when
+/// its certificate expires or its CA is retired, and a command such as `caprock run` then has to
+/// reconnect.
 fn reload(directory: &CertificateDir, tls: &Tls, mut current: LocalCertificate) {
     loop {
         std::thread::sleep(RELOAD_INTERVAL);

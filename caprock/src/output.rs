@@ -27,7 +27,7 @@ pub trait Row: Serialize {
     fn cells(&self) -> Vec<String>;
 }
 
-/// Prints the rows. An empty table says so on stderr, so that a pipe gets nothing.
+/// Prints the rows. If there are none, a notice goes to stderr, so that a pipe receives nothing.
 pub fn print<R: Row>(format: Format, rows: &[R], what: &str) -> anyhow::Result<()> {
     match format {
         Format::Json => print_one(&rows),
@@ -138,7 +138,7 @@ pub fn number(value: f64) -> String {
     rounded.to_string()
 }
 
-/// How long ago a time in nanoseconds since 1970 was, in the largest unit that fits.
+/// Formats the age of a timestamp (in nanoseconds since 1970) in the largest unit that fits.
 pub fn ago(nanoseconds: i64, now_ms: i64) -> String {
     let seconds = (now_ms - nanoseconds / 1_000_000).max(0) / 1000;
     match seconds {

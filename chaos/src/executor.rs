@@ -28,7 +28,7 @@ const RECOVERY: Duration = Duration::from_secs(300);
 pub const ENDS: &str = "ends";
 pub const STAYS: &str = "stays";
 
-/// One line of the file of starts.
+/// One line of the file in which task starts are recorded.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Start {
     pub task: String,
@@ -84,7 +84,7 @@ pub async fn run(starts: &Path) -> Result<()> {
 }
 
 impl Executor {
-    /// Subscribes and serves until the stream ends; true after SHUTDOWN.
+    /// Subscribes and handles events until the stream ends. Returns true after SHUTDOWN.
     async fn serve(&self) -> Result<bool> {
         let subscribe = {
             let open = self.lock();
@@ -140,7 +140,7 @@ impl Executor {
         Ok(())
     }
 
-    /// Reports a state after those that were reported before.
+    /// Queues a status update, which is sent after all earlier ones.
     fn report(&self, task: &str, state: &str) {
         let status = json!({
             "task_id": {"value": task},

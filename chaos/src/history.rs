@@ -56,7 +56,7 @@ pub enum What {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         read: Option<Registers>,
     },
-    /// A scheduler has a stream (again).
+    /// A scheduler has opened or reopened its stream.
     Opened {
         stream: u64,
         address: String,
@@ -103,7 +103,7 @@ pub enum What {
     },
 }
 
-/// Values of keys; a key that is not there has never been written.
+/// The value of each key. A missing key has never been written.
 pub type Registers = std::collections::BTreeMap<String, u64>;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -133,7 +133,7 @@ pub enum Op {
         key: String,
         value: u64,
     },
-    /// Reads all weights or all quotas; the keys begin with the family.
+    /// Reads all weights or all quotas. `family` selects which, and is the prefix of their keys.
     Read {
         family: String,
     },
@@ -186,7 +186,8 @@ pub enum TaskKind {
 pub struct Update {
     pub task: String,
     pub state: String,
-    /// Base64; none for answers to reconciliation and updates that the master made.
+    /// The UUID in Base64, or `None` for reconciliation responses and updates that the master
+    /// generated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub uuid: Option<String>,
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -216,7 +217,8 @@ pub enum Fact {
     },
     /// The tasks that a scheduler believes to be running at its final reconciliation.
     Believed { tasks: Vec<String> },
-    /// What is active according to a scheduler that did not reconcile, and in the registry.
+    /// The active objects as seen by a scheduler that did not reconcile, and as recorded in the
+    /// registry.
     View {
         believed: BTreeSet<String>,
         recorded: BTreeSet<String>,

@@ -158,7 +158,8 @@ fn answer(status: u16, body: &Bytes) -> Answer {
     Answer { end, body }
 }
 
-/// A stream of RecordIO: each record is its length in decimal digits, a newline, the bytes.
+/// A RecordIO stream. Each record consists of its length in decimal digits, a newline, and its
+/// bytes.
 #[derive(Debug)]
 pub struct Stream {
     pub id: String,
@@ -167,7 +168,7 @@ pub struct Stream {
 }
 
 impl Stream {
-    /// The next event; none at the end. May be cancelled and called again.
+    /// Returns the next event, or `None` at the end. It is safe to cancel this call and repeat it.
     pub async fn next(&mut self) -> Result<Option<Value>> {
         loop {
             if let Some(record) = take_record(&mut self.unread)? {

@@ -111,7 +111,7 @@ impl Kind {
         }
     }
 
-    /// Why it cannot be injected here.
+    /// Returns why this fault cannot be injected in this run, if it cannot.
     pub fn missing(self, world: &World) -> Option<&'static str> {
         match self {
             Kind::SlowDisk | Kind::FullDisk if !world.has_disks => {
@@ -267,7 +267,7 @@ fn any_master(world: &World, random: &mut StdRng) -> String {
     slot.map(|s| s.name.clone()).unwrap_or_default()
 }
 
-/// Picks the leader half of the time, because it has the most to break.
+/// Picks a master. Half of the time it picks the leader, where a fault has the greatest effect.
 fn some_master(world: &World, random: &mut StdRng) -> String {
     if random.random_bool(0.5) {
         leader_or_any(world, random)

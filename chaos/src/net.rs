@@ -14,12 +14,12 @@ pub use kernel::Kernel;
 #[derive(Debug, Clone, Default)]
 pub struct Net {
     links: caprock_local_cluster::Net,
-    /// Namespaces instead of proxies.
+    /// Set if the run uses network namespaces instead of proxies.
     kernel: Option<Kernel>,
 }
 
 impl Net {
-    /// Links made of namespaces and packet filters instead of proxies.
+    /// Creates a network that uses namespaces and packet filters instead of proxies.
     pub fn of_kernel(kernel: Kernel) -> Self {
         let links = caprock_local_cluster::Net::default();
         let kernel = Some(kernel);

@@ -113,7 +113,7 @@ impl Nodes {
         let Some(mut process) = process else { return };
         let pid = process.pid().unwrap_or_default();
         self.net.forget(pid);
-        // It may have just exited.
+        // The process may have just exited.
         drop(process.signal(Signal::KILL));
         self.process_event(name, "killed", pid, "");
         let started = Instant::now();
@@ -166,7 +166,7 @@ impl Nodes {
     pub fn signal(&self, name: &str, signal: Signal) {
         let nodes = self.lock();
         if let Some(process) = nodes.get(name).and_then(|node| node.process.as_ref()) {
-            // It may have just exited.
+            // The process may have just exited.
             drop(process.signal(signal));
         }
     }

@@ -172,7 +172,7 @@ async fn note_digests(world: &World) {
     }
 }
 
-/// Notes what executors, tasks and logs have left behind.
+/// Records what executors and tasks have written to their files, and what the logs contain.
 fn note_files(world: &World) -> Result<()> {
     let dir = &world.settings.dir;
     let starts = dir.join("starts");
@@ -208,8 +208,8 @@ fn note_files(world: &World) -> Result<()> {
 
 fn note_starts(world: &World, text: &str) {
     for line in text.lines() {
-        // The last line of an executor that was killed may be cut off; then the task is
-        // missing among the starts, which is noticed.
+        // The last line of a killed executor may be truncated. Its task then has no recorded start,
+        // which the checker detects.
         if let Ok(Start { task, pid, at }) = serde_json::from_str(line) {
             world
                 .history

@@ -17,7 +17,7 @@ pub struct Settings {
     pub agents: usize,
     /// Launches per second of each scheduler.
     pub rate: f64,
-    /// Operations on registers per second, of all operators together.
+    /// The total number of register operations per second of all operators.
     pub register_rate: f64,
     pub nemeses: Vec<Kind>,
     pub tls: TlsMode,
@@ -27,7 +27,7 @@ pub struct Settings {
     pub caprock: PathBuf,
     /// The binary that replaces it, if the run is an upgrade.
     pub upgrade_to: Option<PathBuf>,
-    /// A Python with pymesos.
+    /// A Python interpreter that has pymesos installed.
     pub python: Option<PathBuf>,
     /// Each master has a file system of its own, where root allows it.
     pub own_disks: bool,

@@ -117,7 +117,8 @@ impl Work {
         Ok(())
     }
 
-    /// Waits for the cluster to become idle, and returns what did not.
+    /// Waits for the cluster to become idle, and returns descriptions of the work that did not
+    /// finish.
     async fn settle(&self, world: &World, started: Instant) -> Vec<String> {
         let mut problems = Vec::new();
         if let Err(error) = world.is_whole(SETTLE).await {
@@ -139,7 +140,7 @@ impl Work {
     pub async fn last_questions(&self, history: &History) {
         let started = Instant::now();
         let mut waits = true;
-        // Repeat the call, as Mesos requires, because it may be lost with its leader.
+        // Repeat the call, as Mesos requires, because it may be lost if the leader fails.
         while waits && started.elapsed() < SETTLE {
             self.tell(&Command::LastReconciliation);
             tokio::time::sleep(ANSWERS).await;

@@ -155,7 +155,7 @@ impl World {
         Ok(())
     }
 
-    /// All members as `--quorum` takes them.
+    /// Formats all members as the value of `--quorum`.
     pub fn quorum(&self, slots: &[Slot]) -> String {
         let members = slots.iter().map(|s| format!("{}={}", s.member, s.front));
         members.collect::<Vec<_>>().join(",")
@@ -346,7 +346,8 @@ impl World {
         self.lock_view().clone()
     }
 
-    /// The slot of the member that serves, as it was seen last; the highest term wins.
+    /// Returns the slot of the member that was last seen serving as leader. If there are several,
+    /// the one with the highest term is chosen.
     pub fn leader(&self) -> Option<String> {
         let view = self.lock_view();
         let serving = view.iter().filter_map(|(name, said)| {

@@ -37,7 +37,7 @@ fn round(dir: &Path) -> Result<Child> {
 fn give_up(child: &Child) {
     let pid = i32::try_from(child.id()).ok().and_then(Pid::from_raw);
     if let Some(pid) = pid {
-        // It may have just exited.
+        // The process may have just exited.
         kill_process(pid, Signal::TERM).unwrap_or_default();
     }
 }

@@ -14,8 +14,8 @@ use crate::sandbox::LogChunk;
 use crate::session::Session;
 use crate::{ClientError, Masters, sandbox};
 
-/// Set on errors of the proxy itself. A 404 without it comes from a master or an agent that
-/// predates the proxy.
+/// The header that marks errors of the proxy itself. A 404 without it comes from a master or an
+/// agent that predates the proxy.
 const PROXY_ERROR: &str = "caprock-proxy-error";
 /// This is longer than the proxy's own timeout, so that the client receives the proxy's error.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -39,8 +39,8 @@ pub struct Download {
 }
 
 impl Agent {
-    /// A client of the agent with this id. Its own `host:port` is used only if the masters or the
-    /// agent are too old for the proxy.
+    /// Creates a client for the agent with this ID. The agent's own `host:port`, `direct`, is used
+    /// only if the masters or the agent are too old for the proxy.
     pub fn new(http: Http, masters: Masters, id: &str, direct: Option<&str>) -> Self {
         Self {
             http,

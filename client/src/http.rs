@@ -28,7 +28,8 @@ pub(crate) fn new_key() -> HeaderValue {
     HeaderValue::from_str(&key).expect("a UUID is visible ASCII")
 }
 
-/// A master redirects at most to the leader, and the leader may change meanwhile.
+/// The maximum number of redirects. A master redirects only to the leader, but the leader may
+/// change meanwhile.
 const MAX_REDIRECTS: usize = 5;
 
 /// The timeout for a master's response headers, needed because a machine that loses power closes no

@@ -5,7 +5,8 @@ use std::str::FromStr;
 use crate::ClientError;
 use crate::tls::HTTPS;
 
-/// A list of `host:port` or `https://host:port`, tried in order from the one that answered last.
+/// A list of `host:port` or `https://host:port` addresses. They are tried in order, starting with
+/// the one that responded last.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Masters {
     addresses: Vec<String>,

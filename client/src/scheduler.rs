@@ -139,7 +139,8 @@ impl Scheduler {
         resumes: bool,
     ) -> Result<EventStream<Event>, ClientError> {
         self.resumptions += u64::from(resumes);
-        // This form tells the leader which of two streams of the same scheduler is newer.
+        // The format of this key tells the leader which of two streams of the same scheduler is
+        // newer.
         let id = String::from_utf8_lossy(self.first_key.as_bytes());
         let key = format!("driver-{id}~{:020}", self.resumptions);
         let key = HeaderValue::from_str(&key).expect("a key is visible ASCII");

@@ -126,7 +126,8 @@ impl Session {
             let client = Client::builder(TokioExecutor::new()).build(tls::connector());
             let (agent, rejections) = (self.agent.clone(), self.rejections.0.clone());
             tokio::spawn(async move {
-                // Other failures also occur when the command has exited without reading its input.
+                // Report only access denials. Other failures can simply mean that the command has
+                // exited without reading its input.
                 let response = client.request(request).await.ok()?;
                 let failure = expect_status(&agent, response, &[StatusCode::OK]).await;
                 let rejection = failure.err().filter(|it| it.access_problem().is_some())?;

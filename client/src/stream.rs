@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use crate::ClientError;
 use crate::http::{next_piece, silent};
 
-/// A larger record means that the stream is not RecordIO.
+/// The maximum size of a record. A larger one means that the stream is not RecordIO.
 const MAX_RECORD_BYTES: usize = 64 * 1024 * 1024;
 
 /// Masters send a heartbeat every 15 s. After four missed heartbeats the connection counts as dead,

@@ -24,7 +24,7 @@ import { submitPage } from "./pages/submit.js";
 import { taskPage } from "./pages/task.js";
 import { tasksPage } from "./pages/tasks.js";
 
-/** Ages and staleness change without new data. */
+/** The redraw interval. Displayed ages and staleness change even without new data. */
 const TICK_MS = 1000;
 
 /** @type {Map<string, (route: Route) => View>} */

@@ -38,7 +38,7 @@ def _join_namespace() -> bool:
 
 
 class _Finder:
-    """Handles a site directory that is added later. It is asked after all other finders."""
+    """Handles a site directory that is added later. It runs after all other import finders."""
 
     @staticmethod
     def find_spec(name: str, path: object = None, target: object = None) -> ModuleSpec | None:

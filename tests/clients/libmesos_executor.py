@@ -1,6 +1,6 @@
-"""Speaks to its agent as MesosExecutorDriver does, which no package has any more.
+"""Talks to its agent like MesosExecutorDriver, which is no longer available in any package.
 
-Its task runs until it is killed; messages come back with "echo " before them. It knows the fields
+Its task runs until it is killed. It returns messages with the prefix "echo ". It identifies fields
 by their numbers, and shares no definition with Caprock.
 """
 

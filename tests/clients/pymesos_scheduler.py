@@ -1,4 +1,4 @@
-"""A scheduler on pymesos: runs so many tasks on its own executor, then stops.
+"""A scheduler on pymesos: runs TASKS tasks on its own executor, then stops.
 
     pymesos_scheduler.py HOST:PORT TASKS [--strict]
 

@@ -1,8 +1,8 @@
-"""A cluster of one worker, as a program on tfmesos2 asks for it.
+"""Requests a cluster with one worker, as a program that uses tfmesos2 would.
 
     MESOS_MASTER=HOST:PORT DOCKER_IMAGE=IMAGE tfmesos_cluster.py PORT
 
-Prints the task's address and port when the worker has told them, and ends the framework.
+Prints the task's address and port once the worker has reported them, and stops the framework.
 """
 import sys
 import time
@@ -20,6 +20,6 @@ deadline = time.monotonic() + 60
 while not scheduler.cluster_def and time.monotonic() < deadline:
     time.sleep(0.1)
 print("cluster:", scheduler.cluster_def, flush=True)
-# The next event ends its loop.
+# The client's loop exits when it receives the next event.
 scheduler.client.stop = True
 sys.exit(0 if scheduler.cluster_def else 1)

@@ -181,8 +181,9 @@ async fn unprotected_processes_warn_at_startup() -> Result<()> {
 fn job_runs_as_the_submitter_without_user_variables() -> Result<()> {
     use std::os::unix::process::CommandExt;
 
-    // As root, the test could not tell the submitter from a fallback to root. Another user may not
-    // reach the build directory, so the binary is started through an open file.
+    // If the command ran as root, the test could not distinguish the submitting user from a
+    // fallback to root, so it runs as another user. That user may have no access to the build
+    // directory, so the binary is started through an open file descriptor.
     let file = std::fs::File::open(binary())?;
     let mut command = std::process::Command::new("/proc/self/fd/0");
     command.stdin(file).env_clear().current_dir("/");

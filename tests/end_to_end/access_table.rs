@@ -70,7 +70,7 @@ fn expected(
         if to == Role::Gateway || !has_role || is_refused {
             return Outcome::Denied;
         }
-        // Without a list of its own, `register_agents` admits every agent.
+        // If the ACLs have no `register_agents` list, every agent is admitted.
         if caller.certificate == Some(Role::Master) || row.acl.ends_with("register_agents") {
             return Outcome::Allowed;
         }

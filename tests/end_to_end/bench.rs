@@ -38,7 +38,8 @@ fn small_failover_bench_reports_no_losses_or_duplicates() -> Result<()> {
             assert!(round[what].as_f64() > Some(0.0), "{what}: {round}");
         }
     }
-    // Whether the watchdog is quicker than the lease depends on the machine.
+    // Skip the step "death reported", because it depends on the machine whether the watchdog
+    // reports before the lease expires.
     let steps = report["steps"].as_array().context("no steps")?;
     let sure = steps.iter().filter(|step| step["name"] != "death reported");
     let seen: Vec<&Value> = sure.map(|step| &step["rounds"]).collect();

@@ -150,7 +150,7 @@ async fn a_copy_of_an_agents_certificate_does_not_become_a_new_agent() -> Result
     site.start_agent(2, 1).await?;
     site.logs("a2", "does not have that agent's checkpoints")
         .await;
-    // With a token of its own it is a new agent.
+    // With its own join token, the agent joins as a new agent.
     site.agent_token(2).await?;
     site.start_agent(2, 1).await?;
     assert_ne!(site.active_agents(1, 1).await[0]["id"], original[0]["id"]);

@@ -178,7 +178,7 @@ async fn each_message_type_requires_a_valid_certificate_with_its_role() -> Resul
     for role in Role::ALL {
         invalid.push((role, "expired", join(&cluster, role, "9").await?.material()));
     }
-    // Certificates count whole seconds.
+    // Certificate validity has a resolution of one second.
     let over = SystemTime::now() + Duration::from_secs(2);
     eventually("their end", async || over.elapsed()).await;
 
@@ -287,7 +287,7 @@ async fn a_released_cluster_moves_to_tls_while_a_task_runs() -> Result<()> {
         .len();
     let credentials = r#"--credentials={"credentials":[{"principal":"alice","secret":"a"}]}"#;
     let mut cluster = Cluster::start_masters(dir, &free_ports(members)?, &[credentials])?;
-    // Use more memory than the release's agents have, because they are not running.
+    // Give this agent more memory than the fixture's agents have, because those are not running.
     cluster.start_agent(&[])?;
     restart(&mut cluster.agents[0], "--resources=cpus:64;mem:999999")?;
     let gate = cluster.dir.path().join("gate");

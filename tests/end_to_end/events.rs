@@ -138,7 +138,7 @@ async fn a_dead_member_is_replaced_and_a_bundle_needs_no_leader() -> Result<()> 
         .await?;
     let script = "caprock quorum replace 3 --with ${MASTERS%%,*} --yes";
     cluster.fails(script, "already has a vote").await?;
-    // This is where an interrupted replacement leaves the cluster.
+    // An interrupted replacement leaves the cluster in this state.
     cluster
         .output("caprock quorum add 4=$SPARE --learner")
         .await?;

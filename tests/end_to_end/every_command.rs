@@ -9,7 +9,8 @@ use crate::command::output;
 use crate::secure_cluster::SecureCluster;
 use Case::{Fails, Prints, StartSpareMaster, Until};
 
-/// A shell script, and text that it prints. [`SecureCluster`] lists the variables.
+/// A shell script and the text that it must print. [`SecureCluster`] lists the variables that it
+/// can use.
 enum Case {
     Prints(&'static str, &'static str),
     /// Repeated until it succeeds and prints the text.
@@ -95,7 +96,8 @@ const CASES: &[Case] = &[
     Prints("caprock job run yearly --wait", ""),
     Prints("caprock job submit --name slow --user $ME --command 'echo 1; sleep 2; echo 2'", ""),
     Until("caprock task logs slow -f", "1\n2\n"),
-    // A redirection of the function call would keep the shell's copies of the test's pipes open.
+    // Redirect with `exec`. Redirecting only the `caprock` shell function would leave the shell's
+    // copies of the test's pipes open.
     Prints("exec > /dev/null 2>&1; caprock run --name doomed --user $ME --command 'sleep 99' &",
            ""),
     Until("caprock tasks | grep doomed", "TASK_RUNNING"),
@@ -160,7 +162,8 @@ async fn run_all(host: &'static str) -> Result<()> {
         let result = match case {
             Prints(script, expected) => cluster.prints(script, expected).await,
             Fails(script, expected) => cluster.fails(script, expected).await,
-            // Later cases depend on a wait, so an earlier failure would only make them time out.
+            // After a failure, stop at the next case that waits, because it would probably just
+            // time out.
             Until(..) if !failures.is_empty() => break,
             Until(script, expected) => {
                 cluster.until(script, expected).await;

@@ -61,7 +61,7 @@ async fn cluster_of_a_released_version_resumes_after_an_upgrade() -> Result<()> 
     Ok(())
 }
 
-/// Removes from a release's report what did not come from the stored directory.
+/// Removes the parts of a release's report that did not come from the stored directory.
 fn keep_stored_parts(report: &mut Value, member: &Value) -> Result<()> {
     let audit = report["audit"].as_array_mut().context("no audit trail")?;
     audit.retain(|record| record["index"].as_u64() <= member["last_index"].as_u64());
@@ -78,7 +78,7 @@ fn keep_stored_parts(report: &mut Value, member: &Value) -> Result<()> {
 
 #[tokio::test]
 async fn jobs_certificates_and_audit_trail_of_a_release_survive_an_upgrade() -> Result<()> {
-    // The first release had none of them.
+    // The first release had no jobs, certificates or audit trail.
     let first = fixtures::release("a58e68a");
     for release in fixtures::releases()?
         .iter()

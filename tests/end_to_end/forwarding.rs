@@ -15,7 +15,7 @@ const CREDENTIALS: &str = r#"--credentials={"credentials":[
 /// Each principal with its `Authorization` header.
 const USERS: [(&str, &str); 2] = [("alice", "Basic YWxpY2U6YQ=="), ("bob", "Basic Ym9iOmI=")];
 const WRITERS: usize = 24;
-/// The writers stay below the number of audit records that are kept.
+/// This limit keeps the total number of writes below the number of audit records that are retained.
 const WRITES_MAX: usize = 200;
 
 async fn weigh(address: &str, authorization: &str, role: &str, weight: usize) -> Result<Answer> {

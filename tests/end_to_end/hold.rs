@@ -73,8 +73,8 @@ async fn without_a_leader_streams_get_heartbeats_and_calls_time_out() -> Result<
     let mut cluster = Cluster::start(3, 1).await?;
     let gateway = cluster.start_gateway(&["--hold=500ms"]).await?;
     let info = framework::info("patient");
-    // The gateway holds SUBSCRIBE only as long as other calls, and may not have found the leader
-    // yet.
+    // The gateway may not have found the leader yet, and it queues a SUBSCRIBE no longer than other
+    // calls, so retry.
     let mut scheduler = eventually("a gateway that has found the leader", async || {
         WireScheduler::subscribe(&gateway.address(), MediaType::Json, info.clone()).await
     })
@@ -227,7 +227,7 @@ async fn read_out(mut slow: WireScheduler) -> Result<usize> {
 async fn slow_and_quick(address: &str, cluster: &Cluster, cutting: &Process) -> Result<()> {
     let file = cluster.dir.path().join("quick");
     let quick = Steady::start(address, "quick", file).await?;
-    // It has no role and gets no offers, so the other framework gets them all.
+    // This framework has no role and gets no offers, so the other framework gets them all.
     let info = FrameworkInfo {
         roles: Vec::new(),
         ..framework::info("slow")

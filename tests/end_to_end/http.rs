@@ -56,7 +56,8 @@ fn subscribe(labels: &str) -> String {
     )
 }
 
-/// The length of the record that a chunk begins with, and what is left of the chunk.
+/// Returns the declared length of the first record in a chunk, and the length of the chunk's
+/// remainder.
 fn record(chunk: &[u8]) -> Result<(usize, usize)> {
     let end = chunk.iter().position(|byte| *byte == b'\n');
     let (length, rest) = chunk.split_at(end.context("no RecordIO")? + 1);

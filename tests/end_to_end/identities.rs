@@ -96,7 +96,7 @@ impl Cluster {
         Ok(file)
     }
 
-    /// Id and state of each agent.
+    /// Waits until this many agents are active, and returns their sorted IDs.
     async fn wait_for_agents(&self, count: usize) -> Vec<String> {
         eventually("the agents", async || {
             let agents = self.list(&["agents"]).await.map_err(|e| format!("{e:#}"))?;

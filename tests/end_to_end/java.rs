@@ -1,4 +1,4 @@
-//! Java frameworks on `libcaprock_mesos.so`, in the place of libmesos.
+//! Tests Java frameworks that use `libcaprock_mesos.so` instead of libmesos.
 
 use std::fs;
 use std::io::Write;
@@ -75,7 +75,7 @@ async fn driver_catches_up_after_a_reconnect_and_never_evicts_its_successor() ->
     assert_eq!(callback(&first, "TASK_LOST").await, agent);
     assert_eq!(callback(&first, "agent lost").await, agent);
 
-    // The fence also holds while the successor is disconnected.
+    // A replaced scheduler stays locked out even while its successor is disconnected.
     gateway.kill();
     let info = FrameworkInfo {
         id: Some(id.into()),
@@ -253,7 +253,7 @@ async fn framework_updates_and_suppressed_roles_survive_a_reconnect() -> Result<
     Ok(())
 }
 
-/// `script/test-spark` runs it.
+/// This test is run by `script/test-spark`.
 #[tokio::test]
 async fn a_spark_job_outlives_the_leader() -> Result<()> {
     let Some(python) = given("CAPROCK_TEST_SPARK") else {

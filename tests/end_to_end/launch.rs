@@ -23,7 +23,7 @@ async fn command_runs_and_its_resources_are_offered_again() -> Result<()> {
             TaskState::TaskFinished
         ]
     );
-    // What the task used is offered again, so that the pieces add up to the whole.
+    // The task's resources are offered again, so all offers add up to the agent's total.
     assert_eq!(framework.offered(8.0).await?, 8.0);
     Ok(())
 }

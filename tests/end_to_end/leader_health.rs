@@ -48,7 +48,8 @@ async fn follower_returning_from_a_long_pause_causes_no_election() -> Result<()>
     cluster.wait_until_caught_up(follower).await;
     steady.goes_on(5).await;
     assert_eq!(standings(&cluster).await, before, "term and leader");
-    // Its stream comes from the leader itself, and would have closed with a leader change.
+    // This framework's stream comes directly from the leader, so a leader change would have closed
+    // it.
     steady.stop().await?;
     Ok(())
 }
@@ -149,7 +150,7 @@ impl Drop for Stutter {
 
 #[tokio::test]
 async fn cpu_starved_leader_transfers_leadership() -> Result<()> {
-    // Members that are only busy are within the limit, and so can take over.
+    // The limit is high enough that members on a busy machine stay below it and can take over.
     let flags = [
         "--leader-max-loop-delay=400ms",
         // An fsync during which the process was stopped looks slow, too.

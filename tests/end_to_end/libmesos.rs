@@ -112,7 +112,8 @@ async fn driver_survives_ten_leaders_and_a_gateway_restart_and_can_fail_over() -
     }
     gateway.kill();
     gateway.start_again()?;
-    // The response arrives after the event that rescinds its offers.
+    // The response to this reconciliation arrives after the event that rescinds the driver's
+    // offers.
     first
         .insist("reconcile", "reconciled long TASK_RUNNING")
         .await;

@@ -127,7 +127,8 @@ async fn framework_streams_and_calls_are_limited() -> Result<()> {
     )
 }
 
-/// Unbounded, the unfinished bodies would take 1 GB and the empty operations more.
+/// Without a limit, the incomplete request bodies would take 1 GB, and decoding the empty
+/// operations would take even more.
 #[tokio::test]
 async fn large_requests_stay_within_their_memory() -> Result<()> {
     let cluster = Cluster::start_with(1, 0, &["--max-request-memory=64MB"]).await?;

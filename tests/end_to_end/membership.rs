@@ -230,7 +230,7 @@ async fn a_change_that_would_lose_the_quorum_is_refused() -> Result<()> {
     Ok(())
 }
 
-/// Every member gets a new port, and two of them one that another member had.
+/// Every member gets a new port. Two of them get a port that another member used before.
 #[tokio::test]
 async fn cluster_survives_a_change_of_all_addresses() -> Result<()> {
     let mut cluster = Cluster::start(3, 0).await?;

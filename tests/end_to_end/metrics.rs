@@ -86,7 +86,7 @@ async fn active_offer_filters_are_counted() -> Result<()> {
     Ok(())
 }
 
-/// The names of all series with their labels, and the value of one.
+/// Returns the value of each series, keyed by its name and labels.
 fn series(text: &str) -> BTreeMap<&str, &str> {
     let series = text.lines().filter(|line| !line.starts_with('#'));
     let pairs = series.filter_map(|line| line.rsplit_once(' '));
@@ -113,7 +113,7 @@ async fn prometheus_distinguishes_roles_with_similar_names() -> Result<()> {
         let share = format!("caprock_allocator_role_dominant_share{{role=\"{role}\"}}");
         assert!(series.contains_key(share.as_str()), "{text}");
     }
-    // Only ambiguous names have been removed from those that dashboards use.
+    // Of the old metric names that dashboards use, only the ambiguous ones have been removed.
     let old = |role: &str| format!("caprock_allocator_mesos_roles_{role}_shares_dominant");
     assert!(!series.contains_key(old("a_b").as_str()), "{text}");
     assert!(series.contains_key(old("c").as_str()), "{text}");
@@ -127,7 +127,7 @@ async fn prometheus_distinguishes_roles_with_similar_names() -> Result<()> {
         let name = format!("allocator/mesos/roles/{role}/shares/dominant");
         assert!(values.contains_key(&name), "{name}");
     }
-    // Everything else has a series of its own.
+    // Every other metric has its own Prometheus series.
     let twice = values.keys().filter(|name| {
         let of_role = name.contains("/a/b/") || name.contains("/a-b/");
         let own = name.strip_prefix("caprock/").unwrap_or(name);

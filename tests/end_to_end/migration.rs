@@ -1,4 +1,5 @@
-//! Caprock masters replace the master of a real Mesos cluster, and give it back.
+//! Tests that Caprock masters can replace the master of a real Mesos cluster, and that the cluster
+//! can switch back.
 
 mod mesos;
 
@@ -400,7 +401,8 @@ async fn mesos_agents_authenticate_obey_drains_and_stay_when_tls_is_required() -
     start(&mut web, &agent, "task", &sleeper(mesos.dir.path(), "task")).await?;
     operate(&cluster, &["agent", "drain", "right", "--yes"]).await;
     web.wait_for("task", TaskState::TaskKilled).await?;
-    // The framework cannot acknowledge again once TLS is required.
+    // Wait until the acknowledgement has reached the agent, because the framework cannot repeat it
+    // once TLS is required.
     let is_drained = async || right.log().find("Agent finished draining").ok_or(());
     eventually("the acknowledgement to reach the agent", is_drained).await;
 

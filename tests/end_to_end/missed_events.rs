@@ -41,7 +41,8 @@ async fn take_over(
         ..framework::info("missed")
     };
     let mut scheduler = WireScheduler::subscribe(address, media, info).await?;
-    // Offers follow the baseline, so the gateway knows the task by then.
+    // The leader sends offers after the baseline view, so the gateway knows the task once an offer
+    // arrives.
     while scheduler
         .next()
         .await?

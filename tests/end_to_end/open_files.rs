@@ -69,7 +69,8 @@ async fn soft_open_file_limit_is_raised_at_startup() -> Result<()> {
         }
         drop(idle);
     }
-    // Tasks may be programs that use `select`: they have the limit that the agent was given.
+    // Tasks keep the agent's original limit, because they may use `select`, which cannot handle
+    // high file descriptors.
     let mut framework = Framework::subscribe(cluster.target(), "limits").await?;
     framework.launch("t", "test $(ulimit -S -n) = 256").await?;
     framework.wait_for("t", TaskState::TaskFinished).await?;

@@ -31,7 +31,7 @@ async fn task_output_is_returned_unchanged() -> Result<()> {
     let (written, shown) = lines();
     let file = cluster.dir.path().join("lines");
     std::fs::write(&file, &written)?;
-    // Programs write in blocks, which end anywhere.
+    // Programs write their output in blocks, which can end in the middle of a line or a character.
     let command = format!(
         "--command=head -c 100003 {0}; sleep 2; tail -c +100004 {0}",
         file.display()

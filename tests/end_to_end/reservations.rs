@@ -94,7 +94,7 @@ async fn volume_data_survives_all_failures_and_is_deleted_on_destroy() -> Result
     })
     .await;
 
-    // Kill every process that could have forgotten it.
+    // Kill every process that could lose the volume's record.
     let killed = cluster.kill_leader().await;
     cluster.agents[0].kill();
     cluster.agents[0].start_again()?;
@@ -124,7 +124,7 @@ async fn everything_is_undone(cluster: &Cluster, of: Resource) -> Result<()> {
     let agent = agent_of(cluster).await?;
     let agent_id = agent.agent_info.id.context("no id")?;
     let operator = cluster.operator();
-    // The volume is in an offer to the framework, which is rescinded.
+    // The volume is part of an offer to the framework, so that offer is rescinded.
     let call = by_operator(&agent_id, master::call::Type::DestroyVolumes, vec![of]);
     operator.call(call).await?;
     let unreserved = reserved("disk:128");

@@ -91,8 +91,8 @@ impl Site {
         text
     }
 
-    /// Runs a line. A master or agent replaces the machine's previous process; any other command
-    /// is repeated until it succeeds.
+    /// Runs a command line. A master or agent replaces the machine's previous process. Any other
+    /// command is retried until it succeeds.
     pub async fn run(&mut self, line: &str) -> Result<String> {
         let (machine, command) = line.split_once("$ ").context("no prompt")?;
         let extra: &[&str] = match command.split_whitespace().nth(1) {

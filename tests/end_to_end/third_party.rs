@@ -9,7 +9,7 @@ use caprock_tests::{Cluster, eventually};
 
 use crate::gateway::kills;
 
-/// A Python with pymesos; `script/test` makes one and names it.
+/// Returns a Python interpreter that has pymesos. `script/test` installs one and passes its path.
 fn python() -> Option<String> {
     let python = std::env::var("CAPROCK_TEST_PYTHON").ok();
     if python.is_none() {
@@ -79,7 +79,7 @@ async fn pymesos_runs_tasks_through_each_of_three_masters() -> Result<()> {
     Ok(())
 }
 
-/// Kills leaders while an unmodified scheduler launches all the while.
+/// Kills leaders while an unmodified scheduler launches tasks continuously.
 async fn outlives_leaders(
     mut cluster: Cluster,
     home: Option<usize>,

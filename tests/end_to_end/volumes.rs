@@ -39,7 +39,7 @@ async fn shrink(cluster: &Cluster, of: Resource, by: f64) -> Result<()> {
     Ok(())
 }
 
-/// Makes a volume with a file in it, of a larger reservation.
+/// Reserves disk space, creates a volume from part of it, and writes a file to the volume.
 async fn written(framework: &mut Framework, of: &Resource) -> Result<()> {
     let offer = framework.offer(0.1).await?;
     let operations = vec![
@@ -76,8 +76,8 @@ async fn run(framework: &mut Framework, task: &str, command: &str, of: &Resource
     Ok(())
 }
 
-/// Waits until master and agent have the volume in this size, and the rest of what is reserved
-/// as plain disk.
+/// Waits until the master and the agent both report the volume with this size, and the rest of the
+/// reservation as plain disk.
 async fn wait_for_size(cluster: &Cluster, size: i64) {
     eventually(&format!("a volume of {size} MB"), async || {
         let text = |error: anyhow::Error| error.to_string();
@@ -188,7 +188,8 @@ fn read_only(mut of: Resource) -> Resource {
 #[tokio::test]
 async fn read_only_volume_cannot_be_written() -> Result<()> {
     if !rustix::process::geteuid().is_root() {
-        // In that case volumes are symlinks, as with Mesos' filesystem/posix isolator.
+        // Without root, volumes are symlinks, as with Mesos' filesystem/posix isolator, and cannot
+        // be read-only.
         return Ok(());
     }
     let cluster = Cluster::start(1, 1).await?;

@@ -87,7 +87,8 @@ async fn a_paused_leader_is_not_reported() -> Result<()> {
     Ok(())
 }
 
-/// Whether a watchdog of the leader with this pid calls a follower when its pipe is closed.
+/// Starts a watchdog for the leader with this PID and closes its pipe. Returns whether the watchdog
+/// then connects to a follower.
 async fn calls_a_follower(leader: u32) -> Result<bool> {
     let follower = std::net::TcpListener::bind("127.0.0.1:0")?;
     follower.set_nonblocking(true)?;

@@ -222,7 +222,8 @@ impl Cluster {
             if home != Some(leader) {
                 return Ok(leader);
             }
-            // An election may come first or re-elect it, which the next iteration detects.
+            // An election may happen before the transfer, or may re-elect this member. The next
+            // iteration detects that.
             match self.admin().transfer_leader(None).await {
                 Ok(_) => Err("it has handed over".to_owned()),
                 Err(error) => Err(error.to_string()),
@@ -299,7 +300,7 @@ impl Cluster {
         Ok(gateway)
     }
 
-    /// Waits until a member that was started again has what the leader has now.
+    /// Waits until a restarted member has caught up with the leader's current state.
     pub async fn wait_until_caught_up(&self, place: usize) {
         let admin = self.admin();
         let leader = self.masters[self.leader().await].address();

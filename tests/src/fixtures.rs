@@ -5,7 +5,7 @@
 //! | `masters.tar.gz` | the data directories of three members, which died after some elections |
 //! | `agent.tar.gz` | the work directory of an agent, which died while its tasks ran |
 //! | `snapshot` | a snapshot file |
-//! | `expected.json` | what the version itself reads there, and answered |
+//! | `expected.json` | what that release read from these files, and its API responses |
 //!
 //! `script/make-fixtures` makes them; `end_to_end/fixtures.rs` opens them with today's program.
 //! Releases that have jobs and certificates also have the files of [`secure`].

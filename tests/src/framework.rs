@@ -25,7 +25,7 @@ pub struct Framework {
     pub offers: Vec<Offer>,
     /// All statuses of each task, in order.
     pub statuses: BTreeMap<String, Vec<TaskStatus>>,
-    /// Tasks that were launched a second time, as the answer to the first call was lost.
+    /// Tasks that were launched a second time because the response to the first call was lost.
     sent_again: BTreeSet<String>,
 }
 
@@ -90,7 +90,7 @@ impl Framework {
         self.stream = None;
     }
 
-    /// The next event; subscribes again when the stream broke.
+    /// Returns the next event, and resubscribes if the stream has broken.
     pub async fn next(&mut self) -> Result<Event> {
         let deadline = tokio::time::Instant::now() + WAIT_TIMEOUT;
         loop {
@@ -171,7 +171,7 @@ impl Framework {
                 .iter()
                 .map(|o| scalar(&o.resources, "cpus"))
                 .sum();
-            // Scalars have three decimals; their sum as floating point may have more.
+            // Scalars have three decimal places, but their floating-point sum may have more.
             let sum = (sum * 1000.0).round() / 1000.0;
             if sum >= cpus {
                 return Ok(sum);
@@ -182,8 +182,8 @@ impl Framework {
         }
     }
 
-    /// Launches a shell command on the next good offer. Survives a change of leader in the
-    /// middle: it then takes the next offer, under the same task id.
+    /// Launches a shell command on the next suitable offer. If the leader changes during the
+    /// launch, it retries on the next offer with the same task ID.
     pub async fn launch(&mut self, task_id: &str, command: &str) -> Result<TaskInfo> {
         let make = |offer: &Offer| command_task(task_id, command, offer);
         self.launch_made(make).await

@@ -49,7 +49,7 @@ pub fn volume(size: u32, id: &str) -> Resource {
     disk
 }
 
-/// An operation without its payload; an empty id means none.
+/// Builds an operation without its payload. If `id` is empty, the operation has no ID.
 pub fn of_kind(kind: operation::Type, id: &str) -> offer::Operation {
     offer::Operation {
         r#type: Some(kind as i32),
@@ -78,7 +78,7 @@ pub fn create(of: Resource, id: &str) -> offer::Operation {
     }
 }
 
-/// A command task that sees the volume.
+/// Builds the launch of a command task that has the volume mounted.
 pub fn launch(task: &str, command: &str, offer: &Offer, of: Resource) -> offer::Operation {
     let mut task = command_task(task, command, offer);
     task.resources.push(of);

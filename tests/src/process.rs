@@ -15,11 +15,12 @@ pub use caprock_local_cluster::{Signal, signal_process};
 
 /// How long an agent may take to kill its tasks at the end of a test.
 const RETIREMENT: Duration = Duration::from_secs(10);
-/// How long followers and gateways hold calls while there is no leader: an election of a busy
-/// machine may take longer than the 5 seconds of the default.
+/// How long followers and gateways queue calls while there is no leader. On a busy machine, an
+/// election may take longer than the default of 5 seconds.
 const HOLD: &str = "30secs";
 
-/// The program under test: `CAPROCK`, or what cargo built beside this test.
+/// Returns the binary under test: `CAPROCK` if it is set, or else the one that cargo built with
+/// this test.
 ///
 /// # Panics
 /// Panics if there is no binary.

@@ -17,13 +17,13 @@ const SCHEDULER: &str = "/api/v1/scheduler";
 #[derive(Debug)]
 pub struct Answer {
     pub status: u16,
-    /// Names and values as they are spelled.
+    /// The header names and values, exactly as they were received.
     pub headers: Vec<(String, String)>,
     pub body: Vec<u8>,
 }
 
 impl Answer {
-    /// The value of a header, however its name is spelled.
+    /// Returns the value of a header. The name is case-insensitive.
     pub fn header(&self, name: &str) -> Option<&str> {
         let is_it = |(key, _): &&(String, String)| key.eq_ignore_ascii_case(name);
         let found = self.headers.iter().find(is_it);
@@ -191,7 +191,7 @@ impl WireScheduler {
         Ok(Some(caprock_proto::decode(self.media, record.to_vec())?))
     }
 
-    /// The next event of this type; others are given to `other`.
+    /// Returns the next event of this type, and passes all earlier events to `other`.
     ///
     /// # Errors
     /// Fails if the stream ends first.

@@ -110,11 +110,11 @@ impl Bench {
         };
         let by_cpus = (amount("cpus") - overhead) / TASK_CPUS;
         let by_mem = (amount("mem") - TASK_MEM_MB) / TASK_MEM_MB;
-        // Half a task of tolerance for the rounding of the division.
+        // Rounding to the nearest task absorbs floating-point errors in the division.
         by_cpus.min(by_mem).max(0.0).round() as usize
     }
 
-    /// New tasks for an offer.
+    /// Builds `count` new tasks for an offer.
     pub fn tasks(&mut self, offer: &Offer, count: usize) -> Vec<TaskInfo> {
         (0..count).map(|_| self.task(offer)).collect()
     }
@@ -145,7 +145,7 @@ impl Bench {
         }
     }
 
-    /// ACCEPT with these tasks; returns when the master has answered.
+    /// Sends an ACCEPT with these tasks, and returns when the master has responded.
     pub async fn launch(&self, offer: &Offer, tasks: Vec<TaskInfo>) -> Result<()> {
         Ok(self.scheduler.call(accept(offer, tasks)).await?)
     }

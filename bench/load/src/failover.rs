@@ -54,7 +54,7 @@ async fn run_one(bench: &mut Bench) -> Result<String> {
     Ok(leadership(&offers[0]))
 }
 
-/// The master id that an offer's id begins with; each leadership has its own.
+/// Returns the master ID at the start of an offer's ID. It changes with every election.
 fn leadership(offer: &Offer) -> String {
     let id = &offer.id.value;
     id.rsplit_once("-O")

@@ -12,7 +12,7 @@ use crate::bench::{Bench, Kind};
 use crate::figures::Figures;
 use crate::throughput::Load;
 
-/// What a browser polls that shows the console's overview in one tab and its tasks in another.
+/// The paths that a browser polls with the console's overview in one tab and its tasks in another.
 const POLLED: [&str; 4] = [
     "/events?limit=10",
     "/console/members?probe=1",
@@ -40,7 +40,7 @@ pub async fn measure(
     let leader = load.bench.cluster.leader().await;
     let address = load.bench.cluster.masters[leader].address();
     let mut totals = [Total::default(); 2];
-    // In the order ABBA, a steady drift of the rate cancels out.
+    // Alternate the phases as off, on, on, off, so that a steady drift of the rate cancels out.
     for is_observed in [false, true, true, false]
         .into_iter()
         .cycle()

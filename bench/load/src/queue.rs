@@ -28,7 +28,8 @@ const OPERATIONS: [&str; 7] = [
     "offer that fits no job",
 ];
 
-/// Measures queues of `jobs` and of a quarter as many. Linear cost has a ratio of 4.
+/// Measures a queue of `jobs` jobs and one a quarter as long. If the cost is linear, the ratio of
+/// their times is 4.
 pub async fn measure(jobs: usize, tasks: usize) -> Result<Figures> {
     let mut figures = Figures::default();
     let sizes = [jobs / 4, jobs];

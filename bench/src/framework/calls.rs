@@ -52,7 +52,7 @@ impl Caller {
         }
     }
 
-    /// Later calls belong to another stream.
+    /// Sends all later calls with this scheduler's stream ID.
     pub fn use_stream_of(&mut self, scheduler: &Scheduler) {
         self.scheduler = Arc::new(scheduler.clone());
     }
@@ -60,7 +60,7 @@ impl Caller {
     /// Whether launches must pause. Each causes many status updates, and if their acknowledgements
     /// are late, the agents send them again and the queue grows further.
     pub fn is_behind(&self) -> bool {
-        // Each call holds a reference to one of the two limits until it is answered.
+        // Each call holds a reference to one of the two semaphores until it is answered.
         Arc::strong_count(&self.calls) > CALLS_MAX || Arc::strong_count(&self.answers) > WAITING_MAX
     }
 

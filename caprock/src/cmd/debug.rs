@@ -49,7 +49,7 @@ struct Manifest {
 struct Bundle {
     archive: tar::Builder<GzEncoder<File>>,
     manifest: Manifest,
-    /// How many files come from members, apart from those that need no login.
+    /// The number of files collected from members, excluding those that need no authentication.
     collected: usize,
     last_error: Option<ClientError>,
 }
@@ -108,7 +108,8 @@ pub fn run(flags: &DebugFlags) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// The given masters and the other members that they name, each with its status or the error.
+/// Returns the given masters and the other members that they report, each with its status or an
+/// error.
 pub async fn members(
     masters: &Masters,
 ) -> Vec<(String, Result<QuorumStatusResponse, ClientError>)> {

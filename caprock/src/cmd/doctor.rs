@@ -65,7 +65,7 @@ pub fn run(flags: &DoctorFlags) -> anyhow::Result<ExitCode> {
             runs(Purpose::Master),
         )))?);
     }
-    // A check that could not run must neither pass nor hide a critical one.
+    // A check that could not run must not count as passed, and must not hide a critical result.
     let rank = |status: &Health| (*status == Health::Critical, *status);
     let status = checks.iter().map(|check| check.status).max_by_key(rank);
     let status = status.unwrap_or(Health::Unknown);

@@ -112,7 +112,7 @@ fn path(flags: &EventsFlags, mut parameters: Vec<String>) -> String {
     format!("/events?{}", parameters.join("&"))
 }
 
-/// All requested events up to now, as one page.
+/// Fetches all requested events up to now, and returns them as one page.
 async fn history(flags: &EventsFlags) -> anyhow::Result<Page> {
     let target = &flags.query.target;
     if flags.since.is_none() && flags.after.is_none() {
@@ -137,7 +137,8 @@ async fn history(flags: &EventsFlags) -> anyhow::Result<Page> {
     Ok(whole)
 }
 
-/// Reads a page from a master that has a leader, or else from the one that knows the most.
+/// Reads a page from a master that has a leader. If none has one, returns the page with the highest
+/// log index.
 async fn read(target: &Target, path: &str) -> anyhow::Result<Page> {
     let (started, http) = (Instant::now(), Http::default());
     loop {
@@ -182,7 +183,8 @@ fn parse(address: &str, body: &[u8]) -> anyhow::Result<Page> {
     serde_json::from_slice(body).with_context(|| format!("cannot parse the events of {address}"))
 }
 
-/// Whether another master may do better. During an upgrade, older ones respond with 404.
+/// Whether the request may succeed at another master. During an upgrade, older masters respond with
+/// 404.
 fn is_passing(error: &ClientError) -> bool {
     let is_older = matches!(error, ClientError::Status { status: 404, .. });
     is_older || error.is_retryable() && error.access_problem().is_none()

@@ -66,7 +66,7 @@ async fn exec(flags: &ExecFlags) -> anyhow::Result<u8> {
     Ok(u8::try_from(status.code().unwrap_or(SIGNALLED + signal))?)
 }
 
-/// The agent of the task, and its container.
+/// Finds the task's agent and container.
 async fn find(flags: &ExecFlags) -> anyhow::Result<(Agent, ContainerId)> {
     let state = State::fetch(&lookup::operator(&flags.target)).await?;
     let is_running = |task: &Task| task.state() == TaskState::TaskRunning;

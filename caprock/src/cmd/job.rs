@@ -137,7 +137,8 @@ impl Client {
     }
 }
 
-/// Drops the address and the status from a rejection, whose text already says what to do.
+/// Removes the address and the HTTP status from a rejection, because its text already says what to
+/// do.
 fn plain(error: ClientError) -> anyhow::Error {
     match error {
         _ if error.access_problem().is_some() => error.into(),

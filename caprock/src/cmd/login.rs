@@ -47,7 +47,8 @@ async fn log_in(flags: &LoginFlags) -> anyhow::Result<LocalCertificate> {
     match flags.join.token().context("the join token")? {
         Some(AnyToken::Join(token)) => {
             let proof = Proof::Token(&token);
-            // A token that is bound to a name supplies it. A refusal does not use up the token.
+            // If the token is bound to a name, that name is used. A rejected attempt does not use
+            // up the token.
             let joined = join(flags, addresses, flags.name.clone(), proof).await;
             let is_refused = matches!(
                 joined

@@ -15,7 +15,7 @@ const LISTED: usize = 5;
 pub type AgentState = get_agents::Agent;
 pub type FrameworkState = get_frameworks::Framework;
 
-/// Why a word does not identify one object.
+/// The reason why an argument does not identify exactly one object.
 #[derive(Debug)]
 pub enum NoMatch {
     Unknown { kind: &'static str, word: String },
@@ -85,7 +85,8 @@ impl Named for Task {
     }
 }
 
-/// The objects with this id, or else with this name, or else with this prefix of the id.
+/// Returns the objects that match `word`: by exact ID if there are any, otherwise by name, and
+/// otherwise by ID prefix.
 fn matching<'a, T: Named>(word: &str, all: impl Iterator<Item = &'a T>) -> Vec<&'a T> {
     let rank = |item: &T| {
         let is_prefix = !word.is_empty() && item.id().starts_with(word);
@@ -110,7 +111,7 @@ fn only<'a, T: Named>(kind: &'static str, word: &str, found: &[&'a T]) -> Result
     }
 }
 
-/// The one object that a word names.
+/// Returns the single object that `word` identifies.
 pub fn find<'a, T: Named>(kind: &'static str, word: &str, all: &'a [T]) -> Result<&'a T, NoMatch> {
     only(kind, word, &matching(word, all.iter()))
 }
@@ -170,7 +171,8 @@ impl State {
         self.tasks.iter().filter(|task| !is_terminal(task.state()))
     }
 
-    /// The task that a word names. Among several, a live task wins over terminal ones.
+    /// Returns the task that `word` identifies. If several match, a live task is preferred over
+    /// terminal ones.
     pub fn task(
         &self,
         kind: &'static str,
@@ -189,7 +191,7 @@ impl State {
         if found.iter().any(|task| !is_terminal(task.state())) {
             found.retain(|task| !is_terminal(task.state()));
         }
-        // A framework may reuse an id. Its last task with that id comes last.
+        // A framework may reuse a task ID. The newest task with that ID is last in the list.
         found.reverse();
         let mut seen = std::collections::BTreeSet::new();
         found.retain(|task| seen.insert(task.describe()));

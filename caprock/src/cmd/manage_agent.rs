@@ -35,7 +35,7 @@ pub fn run(command: &AgentCommand) -> anyhow::Result<ExitCode> {
     }
 }
 
-/// The agent that the flags name, and a client of its cluster.
+/// Returns the agent that the flags identify, and a client for its cluster.
 pub async fn find(flags: &OneAgent) -> anyhow::Result<(Operator, AgentState)> {
     let operator = lookup::operator(&flags.query.target);
     let agents = lookup::agents(&operator).await?;
@@ -65,7 +65,8 @@ async fn gone(flags: &OneAgent, yes: bool) -> anyhow::Result<ExitCode> {
     let agents = lookup::agents(&operator).await?;
     let (id, name) = match lookup::find("agent", &flags.agent, &agents) {
         Ok(agent) => (agent.id(), agent.name()),
-        // Masters do not list unreachable agents, but they know their ids.
+        // Masters do not list unreachable agents but still know their IDs, so treat the argument as
+        // an ID.
         Err(NoMatch::Unknown { .. }) => (flags.agent.as_str(), flags.agent.as_str()),
         Err(ambiguous) => return Err(ambiguous.into()),
     };
@@ -123,7 +124,7 @@ async fn drain(flags: &DrainFlags) -> anyhow::Result<ExitCode> {
     Ok(result.map_or(ExitCode::from(TIMED_OUT), |_| success))
 }
 
-/// The final state of the agent; none if the deadline passes.
+/// Waits for the drain, and returns the agent's final state, or `None` if the deadline passes.
 async fn wait_until_drained(
     operator: &Operator,
     agent: &AgentState,

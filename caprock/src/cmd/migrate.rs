@@ -82,7 +82,8 @@ async fn import(from: &str, query: &QueryFlags) -> anyhow::Result<ExitCode> {
     let tasks = agents.clone().filter_map(|agent| agent.report.as_ref());
     let tasks: usize = tasks.map(|report| report.unknown_tasks.len()).sum();
     let agents = agents.count();
-    // The leader rejects the first batch after the switch, before any setting is overwritten.
+    // If the cluster has already switched, the leader rejects the first batch, so no setting is
+    // overwritten.
     let bar = ProgressBar::new(agents as u64);
     for batch in &plan.batches {
         let sent = operator.post_protobuf("/migration-import", batch).await;

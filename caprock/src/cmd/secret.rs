@@ -15,9 +15,10 @@ use crate::block_on;
 use crate::cli::{QueryFlags, SecretCommand, SecretFlags};
 use crate::output::{self, Format, Row};
 
-/// The masters' limit. Checking it here keeps a mistaken `--file` from being read to its end.
+/// The maximum size that masters accept. Checking it here avoids reading the whole of a large file
+/// that was passed to `--file` by mistake.
 const VALUE_BYTES_MAX: u64 = 64 * 1024;
-/// A terminal silently drops the rest of a longer line.
+/// The maximum length of a typed line. A terminal silently drops the rest of a longer one.
 const LINE_BYTES_MAX: usize = 4095;
 const CTRL_C: u8 = 3;
 

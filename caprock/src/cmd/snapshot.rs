@@ -301,7 +301,8 @@ fn keys(flags: &RestoreFlags) -> anyhow::Result<Keys> {
             );
             UnlockKey::load(path).context("--key-file")?
         }
-        // The key file may be damaged. If it is not, it is still needed for the secrets.
+        // With `--new-ca`, tolerate a damaged key file. An intact one is still needed to decrypt
+        // the secrets.
         None if flags.new_ca => {
             UnlockKey::load(&restore::key_file_of(&flags.file)).unwrap_or_default()
         }
@@ -316,7 +317,7 @@ fn keys(flags: &RestoreFlags) -> anyhow::Result<Keys> {
     })
 }
 
-/// The value for JSON, and the line for users.
+/// Returns the value for JSON output and the line for text output.
 fn describe_ca(ca: Ca) -> (&'static str, &'static str) {
     match ca {
         Ca::Absent => ("absent", "the snapshot has no CA"),

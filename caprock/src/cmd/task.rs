@@ -23,7 +23,7 @@ use crate::cli::{QueryFlags, Target};
 use crate::output::{self, Fact, Format, Row};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// A kill that takes longer reports that it is waiting.
+/// If a kill takes longer than this, the command reports that it is waiting.
 const QUIET: Duration = Duration::from_secs(2);
 const DEADLINE_PASSED: u8 = 124;
 
@@ -85,7 +85,7 @@ impl Found {
         let task = &self.task;
         let framework = &task.framework_id.value;
         let executor = task.executor_id.as_ref().map_or(task.id(), |id| &id.value);
-        // The latest run may be another one if the framework has reused the executor's id.
+        // If the framework has reused the executor's ID, the latest run may belong to another task.
         let run = match container_of(task) {
             Some(own) => match &own.parent {
                 Some(pod) => format!("{}/containers/{}", pod.value, own.value),

@@ -16,7 +16,7 @@ use crate::output::{self, Format, Row};
 struct TokenRow {
     id: String,
     role: &'static str,
-    /// The only id that may join with it.
+    /// The only ID that may join with this token.
     name: Option<String>,
     uses: u32,
     created_ms: i64,

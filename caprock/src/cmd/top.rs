@@ -138,8 +138,8 @@ async fn sample(mut agent: Agent) -> Result<[Vec<Container>; 2], ClientError> {
 /// CPUs by framework id and task id.
 type TaskCpus<'a> = BTreeMap<(&'a str, &'a str), f64>;
 
-/// The container of a command task also counts an allowance for its executor, as in Mesos, which is
-/// not allocated.
+/// Returns the CPUs allocated to each command task. As in Mesos, its container's limit also
+/// includes an allowance for the executor, which is not part of the allocation.
 fn command_task_cpus(cluster: &State) -> TaskCpus<'_> {
     let mut all = TaskCpus::new();
     for task in cluster.live_tasks().filter(|it| it.executor_id.is_none()) {

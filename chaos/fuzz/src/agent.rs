@@ -25,7 +25,7 @@ const TIME: u8 = 4;
 const RESTART: u8 = 5;
 const LINK: u8 = 6;
 const KINDS: u8 = 7;
-/// A flag that sends the message with the highest epoch and term so far.
+/// A flag that makes the message carry the highest epoch and term seen so far.
 const TRUE_TERM: u8 = 0x80;
 
 /// Runs each piece as one input to the agent.
@@ -165,7 +165,7 @@ impl Harness {
         self.look_at(&effects);
     }
 
-    /// The process and all its containers die; the disk stays.
+    /// Restarts the agent. Its process and all its containers die, but its disk is kept.
     fn restart(&mut self) {
         self.containers.clear();
         let effects = self.rig.restart(|stored| ContainerProbe {

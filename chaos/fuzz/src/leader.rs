@@ -261,7 +261,7 @@ impl Harness {
     }
 }
 
-/// A subscription followed by each of the example calls, and mixtures of all.
+/// Returns seeds that consist of a subscription followed by one example call, or by a mix of them.
 pub fn seeds() -> Vec<Vec<u8>> {
     let subscribe = Call {
         r#type: Some(call::Type::Subscribe.into()),

@@ -8,8 +8,8 @@ use caprock_raft_store::{MemberId, Role};
 use crate::event::{Event, View, What};
 use crate::rng::Rng;
 
-/// The trigger of a targeted fault. Something was just sent or decided that may not be on every
-/// disk yet.
+/// The trigger of a targeted fault. At each of these moments, a member has just sent or decided
+/// something that may not be on every disk yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Moment {
     /// A member becomes a candidate.

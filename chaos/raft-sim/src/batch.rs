@@ -108,9 +108,8 @@ impl Batch {
 }
 
 impl Running {
-    /// Returns the line that the process printed or its failure, or `None` while it runs. Its
-    /// output is too short to fill the pipe. A hung process kills itself; see
-    /// `limit_processor_time`.
+    /// Returns the process's output line or its failure, or `None` while it is running. The output
+    /// is too short to fill the pipe. A hung process kills itself; see `limit_processor_time`.
     fn poll(&mut self) -> std::io::Result<Option<Result<String, String>>> {
         let status = match self.child.try_wait()? {
             Some(status) => status,
@@ -136,8 +135,8 @@ impl Running {
     }
 }
 
-/// Kills this process after this much CPU time, which means that it hangs at one instant of virtual
-/// time. Wall-clock time is meaningless on a busy machine.
+/// Kills this process after this much CPU time, because it is then stuck at one instant of virtual
+/// time. A wall-clock limit would be unreliable on a busy machine.
 pub fn limit_processor_time(limit_s: u64) -> std::io::Result<()> {
     let limit = Rlimit {
         current: Some(limit_s),

@@ -1,5 +1,5 @@
-//! A simulated scheduler: one operation after another, each repeated under its key until its
-//! outcome is known.
+//! A simulated scheduler. It runs one operation at a time, and retries each with the same
+//! idempotency key until its outcome is known.
 
 use std::io;
 use std::time::Duration;

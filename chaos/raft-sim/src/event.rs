@@ -42,14 +42,14 @@ pub struct View {
 /// The kinds of events.
 #[derive(Clone, Debug)]
 pub enum What {
-    /// A member's process started; `life` counts its starts.
+    /// A member's process started. `life` is the number of times that it has started.
     Started { member: MemberId, life: u64 },
     /// The member opened its disk and found this log, given as the index and term of each entry.
     Opened {
         member: MemberId,
         log: Vec<(u64, u64)>,
     },
-    /// The process ended by a fault.
+    /// A fault killed the member's process.
     Crashed { member: MemberId, disk: String },
     /// The store refused to start, or stopped by itself.
     Stopped { member: MemberId, reason: String },
@@ -94,7 +94,7 @@ pub struct Applied {
     pub first: Option<u64>,
     /// Why it was rejected.
     pub rejection: Option<String>,
-    /// The registry after it; a cheap clone.
+    /// The registry after the command was applied. Cloning it is cheap.
     pub registry: Registry,
 }
 
@@ -107,7 +107,7 @@ pub enum Answer {
         first: Option<u64>,
         rejection: Option<String>,
     },
-    /// A read saw the registry as of `applied`, in which the role's weight was this.
+    /// A read saw the registry at index `applied`, where the role had this weight.
     Read { applied: u64, weight: Option<f64> },
 }
 

@@ -11,7 +11,7 @@
 //!                      │      clients: launches, updates, weights, reads ──────┤
 //!                      │                                                       ▼
 //!                      │      member: Store<Registry> on turmoil ◄──► other members
-//!                      │         │ disks: a directory for each life
+//!                      │         │ disks: a directory per incarnation
 //!                      ▼         ▼
 //!                   oracles ◄── events ──► trace
 //! ```

@@ -165,7 +165,7 @@ fn tell(report: &Report) -> ExitCode {
     }
 }
 
-/// Switches a deliberate fault on in this process.
+/// Enables a deliberate fault in this process.
 #[cfg(feature = "fault-injection")]
 fn inject(fault: Option<&str>) -> anyhow::Result<()> {
     use caprock_model::faults::{self, Fault};

@@ -193,7 +193,7 @@ async fn read(store: &Store<Machine>, registry: &Shared, role: &str) -> Response
     }
 }
 
-/// The weight of a role as a read answers it.
+/// Returns the weight of a role, as a read reports it.
 pub fn weight_of(registry: &caprock_registry::Registry, role: &str) -> Option<f64> {
     registry
         .applied()

@@ -64,7 +64,7 @@ pub struct Nemesis {
     next_fault_ms: u64,
     next_wipe_ms: Option<u64>,
     next_rollback_ms: Option<u64>,
-    /// The member whose disk has an image.
+    /// The member whose disk was copied for a later rollback.
     imaged: Option<MemberId>,
     leader: Option<MemberId>,
     aim: Aim,

@@ -70,8 +70,9 @@ impl Network {
         }
     }
 
-    /// Delivers everything that the member has sent. Call it one step before a crash, or no peer
-    /// would ever receive a vote or an acknowledgement that the crash undoes.
+    /// Delivers everything that the member has sent. Call it one step before a crash. Otherwise no
+    /// peer would ever receive a vote or an acknowledgement that the member then forgets in the
+    /// crash.
     pub fn let_arrive(sim: &Sim<'_>, id: MemberId) {
         let from = sim.lookup(host(id));
         sim.links(|links| {

@@ -40,7 +40,7 @@ pub struct Plan {
     pub aim_at_leader: u64,
     /// If set, a member loses its disk after this time, as soon as no other fault is active.
     pub wipe_from_ms: Option<u64>,
-    /// The operator changes the quorum.
+    /// Whether the operator changes the membership of the quorum.
     pub changes_members: bool,
     /// The number of bytes between snapshots; see `caprock_raft_store::Options`.
     pub snapshot_every_bytes: u64,

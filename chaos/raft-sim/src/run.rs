@@ -23,7 +23,7 @@ pub struct Report {
     pub failure: Option<String>,
     /// FNV-1a over the lines of the trace.
     pub trace_hash: u64,
-    /// Operations that ended.
+    /// The number of completed operations.
     pub answered: u64,
     /// Terms that had a leader.
     pub terms: u64,

@@ -28,7 +28,8 @@ pub enum MemberTimers {
     Adaptive,
     /// `--election-timeout-max` has this value.
     Fixed(u64),
-    /// The same, in a release that neither sends nor reads timeouts.
+    /// Like `Fixed`, but in an older release that neither sends timeouts to its peers nor reads
+    /// theirs.
     Old(u64),
 }
 

@@ -58,7 +58,7 @@ impl Workload {
         }
     }
 
-    /// The next operation, asked for at this virtual time.
+    /// Returns the next operation, which starts at this virtual time.
     pub fn next(&mut self, now_ms: u64) -> Operation {
         self.count += 1;
         let key = format!("c{}-{}", self.client, self.count);
@@ -191,7 +191,7 @@ impl Workload {
 
     fn weigh(&mut self) -> (String, Command) {
         let role = self.role();
-        // A value that no other operation writes.
+        // Use a value that no other operation writes.
         let weight = (self.count * 10 + self.client) as f64;
         let info = v1::WeightInfo {
             weight,

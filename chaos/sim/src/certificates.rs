@@ -70,8 +70,8 @@ impl World {
         let (renews, gone) = (valid.is_some(), is_gone(registry, &id));
         let revoked = valid.is_some_and(|own| is_revoked(registry, own));
         if gone && !renews {
-            // No member accepts its connection to tell it that it is gone, so an operator wipes the
-            // machine.
+            // Members reject the agent's connections, so it never learns that it was marked gone.
+            // An operator wipes the machine instead.
             self.wipe_agent(agent);
             return self.end_agent(agent, "it was given up");
         }
@@ -137,7 +137,7 @@ impl World {
     }
 }
 
-/// An operator makes a token for one agent.
+/// Builds the command with which an operator creates a join token for one agent.
 fn create_token(id: &str, ends_ms: i64) -> Command {
     let token = Some(JoinTokenRecord {
         id: id.to_owned(),

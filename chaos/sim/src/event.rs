@@ -10,7 +10,7 @@ use crate::node::Node;
 /// One event. Large contents are boxed, because each event is moved several times.
 #[derive(Debug)]
 pub enum Event {
-    /// A member has written the log up to here, in this term.
+    /// A member has written its log to disk up to this position, in this term.
     Stored {
         member: usize,
         life: u32,
@@ -113,7 +113,7 @@ pub enum Event {
     },
     /// The user of the job runner sends or repeats a request.
     UserActs,
-    /// An operation of the plan, at its nth attempt.
+    /// An operator makes the nth attempt at a planned operation.
     Operate {
         number: usize,
         attempt: u32,

@@ -40,7 +40,8 @@ pub struct Member {
     /// The term in which it believes itself to be the leader.
     pub office: Option<Term>,
     pub known_term: Term,
-    /// Its unapplied proposals, by the log length that includes each.
+    /// The member's unapplied proposals, keyed by the length that the log has once each is
+    /// appended.
     pub waiting: BTreeMap<usize, ProposalId>,
     /// The arrival time of the last proposal result, which keeps the results in order.
     answered_at: i64,
@@ -106,7 +107,7 @@ fn master_info(member: usize, term: Term) -> MasterInfo {
 }
 
 impl World {
-    /// Applies the log up to here.
+    /// Applies the member's log up to position `upto`.
     pub fn catch_up(&mut self, member: usize, upto: usize) {
         while self.members[member].applied < upto {
             let at = self.members[member].applied;
@@ -275,7 +276,8 @@ impl World {
         }
     }
 
-    /// Steps a member's leader and carries out what it asks for, as its shell would.
+    /// Runs one step of a member's leader state machine and executes its effects, as the real shell
+    /// would.
     pub fn step_member(&mut self, member: usize, input: Input) {
         self.note(|| format!("member {member} <- {input:?}"));
         let mut out = Effects::new();

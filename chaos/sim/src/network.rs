@@ -41,7 +41,7 @@ impl End {
 pub enum Payload {
     ToMember(from_agent::Message),
     ToAgent(FromMaster),
-    /// The answer to SUBSCRIBE: the stream begins.
+    /// The response to SUBSCRIBE, which starts the stream.
     Accepted(RequestId, SessionId),
     Event(Arc<scheduler::Event>),
     /// The other end has closed it.
@@ -165,7 +165,8 @@ impl World {
         );
     }
 
-    /// One end closes the pipe; the other learns it after what was sent before.
+    /// Closes one end of the pipe. The other end is notified after it has received all earlier
+    /// messages.
     pub fn close_pipe(&mut self, id: PipeId, end: End) {
         self.note_end(id);
         self.send(id, end.other(), Payload::End);

@@ -48,7 +48,7 @@ pub struct Process {
 
 impl Process {
     /// Requests a wakeup at this world time, unless an earlier one is pending. Returns whether a
-    /// new one must be scheduled. An early wakeup requests the next one.
+    /// new wakeup must be scheduled. A process that wakes up too early requests another one.
     pub fn arm(&mut self, at: i64) -> bool {
         let news = self.armed.is_none_or(|armed| at < armed);
         if news {

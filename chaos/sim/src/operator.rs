@@ -38,7 +38,7 @@ pub enum Operation {
 const ROLES: [&str; 3] = ["a", "b", "*"];
 /// The maximum number of attempts per action.
 const ATTEMPTS: u32 = 5;
-/// Reactivates agents and lifts quotas after the last fault.
+/// Operation numbers from this one on reactivate agents and lift quotas after the last fault.
 const CALM: usize = usize::MAX / 2;
 
 pub fn plan(case: &Case, rng: &mut Rng) -> Vec<Planned<Operation>> {
@@ -182,7 +182,7 @@ impl World {
         }
     }
 
-    /// Calls about agents and machines.
+    /// Returns the call for an operation on an agent or a machine.
     fn agent_call(&self, operation: Operation) -> Option<Call> {
         use Operation as O;
 

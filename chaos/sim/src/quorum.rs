@@ -1,5 +1,6 @@
-//! A model of a replicated log. Entries that a majority has written are committed; of the others,
-//! an election keeps those that the winner has. Each member applies entries at its own pace.
+//! A model of a replicated log. Entries that a majority has written are committed. An election
+//! keeps only those uncommitted entries that the winner has. Each member applies entries at its own
+//! pace.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -44,7 +45,7 @@ impl World {
             || up(one) && up(other) && self.network.talk(Node::Member(one), Node::Member(other))
     }
 
-    /// The voters that a member can count on, itself included.
+    /// Returns the voters whose support a member can get, including itself.
     fn followers_of(&self, member: usize) -> Vec<usize> {
         let voters = self.quorum.voters.iter().copied();
         voters
@@ -101,7 +102,8 @@ impl World {
         }
     }
 
-    /// Returns the members that could win, because a majority has no longer log.
+    /// Returns the members that could win an election, because their log is at least as long as
+    /// those of a majority.
     pub fn candidates(&self) -> Vec<usize> {
         let eligible = |member: &usize| {
             let stored = self.members[*member].stored;
@@ -147,8 +149,8 @@ impl World {
         );
     }
 
-    /// Makes a member the leader. Of its predecessors' uncommitted entries, those that it has are
-    /// kept.
+    /// Makes a member the leader. Uncommitted entries of earlier leaders are kept only if this
+    /// member has them.
     pub fn elect(&mut self, winner: usize) {
         self.lose_leader();
         self.quorum.term += 1;
@@ -157,7 +159,8 @@ impl World {
         for member in &mut self.members {
             member.stored = member.stored.min(length);
         }
-        // Committing an entry of its own term commits the rest.
+        // Append a blank entry, because committing an entry of the new term also commits all
+        // earlier ones.
         self.quorum.log.push(None);
         self.quorum.leader = Some(winner);
         self.quorum.takes_office = Some(self.quorum.log.len());
@@ -226,7 +229,7 @@ impl World {
             known.caught_up = true;
             self.promote(member);
         }
-        // The response must also get through.
+        // The member's response must also reach the leader.
         if self.members_talk(leader, member) {
             self.advance();
             self.notify_committed(member);
@@ -384,7 +387,7 @@ impl World {
         self.quorum.takes_office.is_none() && up_to_date.count() > voters.len() / 2
     }
 
-    /// Whether the voters can lose the disk of one more and still elect a leader.
+    /// Whether the voters could still elect a leader if one more of them lost its disk.
     pub fn can_spare_disk(&self) -> bool {
         let voters = self.quorum.voters.iter();
         let whole = voters.filter(|voter| self.members[**voter].caught_up);

@@ -119,7 +119,8 @@ impl World {
         });
         self.observe_reply(member, request, &reply);
         let Some(from) = from else { return };
-        // The answer to SUBSCRIBE is the stream itself and keeps its order.
+        // The response to SUBSCRIBE is sent on the stream itself, so that it stays in order with
+        // the events.
         if let Some(session) = reply.session() {
             self.send(session.0, End::Client, Payload::Accepted(request, session));
             return;

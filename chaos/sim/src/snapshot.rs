@@ -146,7 +146,7 @@ impl World {
         }
     }
 
-    /// Whether a client's end of a pipe leads to this member.
+    /// Whether a client's pipe is connected to this member.
     pub fn leads_to(&self, pipe: u64, member: usize) -> bool {
         let known = self.network.pipes.get(&pipe);
         known.is_some_and(|pipe| pipe.node(End::Server) == Node::Member(member))

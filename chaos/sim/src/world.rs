@@ -300,7 +300,8 @@ impl World {
             E::Arrive { pipe, to, payload } => self.arrive(pipe, to, *payload),
             E::Suspect { pipe, end } => {
                 if self.is_stalled(pipe) {
-                    // The other end finds out as soon as anything gets through.
+                    // The other end learns of the close as soon as the network delivers messages
+                    // again.
                     self.send(pipe, end.other(), Payload::End);
                     self.arrive(pipe, end, Payload::End);
                 }

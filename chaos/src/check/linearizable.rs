@@ -25,7 +25,7 @@ pub struct Call {
     pub act: Act,
 }
 
-/// All calls of one value.
+/// A summary of all calls that write or read one value.
 #[derive(Debug, Clone, Copy)]
 struct Life {
     value: Option<u64>,
@@ -74,7 +74,8 @@ pub fn check(calls: &[Call]) -> Result<(), (u64, String)> {
             return Err((b.first_end, text));
         }
     }
-    // The held intervals do not overlap, so only the last one that starts earlier can conflict.
+    // The intervals in `held` do not overlap, so only the last one that starts before this value's
+    // latest call can conflict with it.
     for life in short {
         let place = held.partition_point(|h| h.first_end < life.last_begin);
         let around = place.checked_sub(1).map(|p| held[p]);
@@ -162,7 +163,7 @@ mod tests {
 
     #[test]
     fn overwritten_value_that_reappears_is_detected() {
-        // Both writes overlap, but reads one after the other see both orders.
+        // The two writes overlap, but consecutive reads see them in both orders.
         let calls = [
             write(1, 100, 1),
             write(1, 100, 2),

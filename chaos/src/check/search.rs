@@ -19,7 +19,7 @@ struct Entry {
 
 const HEAD: usize = 0;
 
-/// The list without the calls that are already put into an order.
+/// The list of calls that have not been placed in the order yet.
 struct List(Vec<Entry>);
 
 impl List {
@@ -29,7 +29,7 @@ impl List {
             times.push((call.begin, false, place));
             times.push((call.end, true, place));
         }
-        // At equal times the begin comes first: the calls may overlap.
+        // At equal times, starts sort before ends, so that such calls count as overlapping.
         times.sort_unstable();
         let entry = |call, is_end, place: usize| Entry {
             call,
@@ -50,7 +50,7 @@ impl List {
                 begins[call] = place;
             }
         }
-        // The tail, which ends every walk.
+        // Add a tail entry, at which every traversal of the list stops.
         let place = entries.len();
         entries.push(entry(usize::MAX, true, place));
         List(entries)
@@ -84,7 +84,8 @@ impl List {
 pub fn is_linearizable(calls: &[Call]) -> bool {
     let mut list = List::new(calls);
     let mut seen: HashSet<(u128, Option<u64>)> = HashSet::new();
-    // The sum of the ordered calls' marks identifies their set.
+    // Each call has a pseudo-random mark. The sum of the marks identifies the set of calls that
+    // have been ordered so far.
     let mut marks = 0u128;
     let mut state = None;
     let mut order: Vec<(usize, Option<u64>)> = Vec::new();

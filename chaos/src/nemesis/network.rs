@@ -23,7 +23,7 @@ fn links(world: &World) -> Vec<(String, String)> {
     links
 }
 
-/// All connections are reset, several times.
+/// Resets all connections several times.
 pub async fn reset(world: &World, span: Duration) -> Result<()> {
     const KIND: &str = "reset";
     const TIMES: u32 = 3;
@@ -38,7 +38,7 @@ pub async fn reset(world: &World, span: Duration) -> Result<()> {
     Ok(())
 }
 
-/// Delay and jitter everywhere, and sometimes little bandwidth.
+/// Adds delay and jitter to all links, and sometimes limits their bandwidth.
 pub async fn slow(world: &World, random: &mut StdRng, span: Duration) -> Result<()> {
     const KIND: &str = "slow-network";
     let delay = Duration::from_millis(random.random_range(1..80));

@@ -79,7 +79,7 @@ fn masters(world: &World) -> Vec<String> {
     world.slots().into_iter().map(|s| s.name).collect()
 }
 
-/// Agents and gateways.
+/// Returns the names of all agents and gateways.
 fn others(world: &World) -> Vec<String> {
     let mut names = world.nodes.names("agent");
     names.extend(world.nodes.names("gateway"));
@@ -101,7 +101,8 @@ pub async fn leader(world: &World, random: &mut StdRng, span: Duration) -> Resul
     for peer in masters(world).iter().filter(|m| **m != leader) {
         cut.apart(&leader, peer, style);
     }
-    // Half of the time, agents and gateways can still reach it, which must do no harm.
+    // Half of the time, agents and gateways can still reach the isolated master, which must do no
+    // harm.
     let with_others = random.random_bool(0.5);
     if with_others {
         for other in others(world) {
@@ -128,7 +129,7 @@ pub async fn minority(world: &World, random: &mut StdRng, span: Duration) -> Res
             cut.apart(a, b, style);
         }
     }
-    // Agents and gateways are on one of the sides.
+    // Put each agent and gateway on one side of the partition.
     let others = others(world);
     for other in &others {
         let lost = if random.random_bool(0.3) {
@@ -200,7 +201,7 @@ pub async fn gateway(world: &World, random: &mut StdRng, span: Duration) -> Resu
     lost_masters(world, random, span, "gateway").await
 }
 
-/// Selects the masters that a process loses: the leader, a random master, or all of them.
+/// Selects the masters that a process is cut off from: the leader, a random master, or all of them.
 async fn lost_masters(
     world: &World,
     random: &mut StdRng,

@@ -23,7 +23,7 @@ pub async fn one(world: &World, random: &mut StdRng, span: Duration) -> Result<(
     Ok(())
 }
 
-/// An upgrade of all masters, the leader last.
+/// Restarts all masters one at a time, as in an upgrade, with the leader last.
 pub async fn rolling(world: &World) -> Result<()> {
     const KIND: &str = "rolling-restart";
     let fault = world.begin(KIND, "all masters, one after the other");

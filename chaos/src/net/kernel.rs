@@ -87,7 +87,7 @@ impl Kernel {
         Ok(address)
     }
 
-    /// The command that runs another one in the namespace.
+    /// Returns the command prefix that runs a program in this process's namespace.
     pub fn prefix(&self, name: &str) -> Vec<String> {
         let words = ["ip", "netns", "exec", &self.space(name)];
         words.map(str::to_owned).to_vec()
@@ -111,7 +111,7 @@ impl Kernel {
             };
         }
         drop(wanted);
-        // The worker lives as long as this does.
+        // The worker thread lives as long as `self`, so the send cannot fail.
         self.wake.send(()).unwrap_or_default();
     }
 

@@ -40,7 +40,7 @@ pub struct Book {
 }
 
 impl Book {
-    /// Asks for a launch; false if too many wait already.
+    /// Queues a launch. Returns false if too many are already waiting.
     pub fn want(&mut self, id: String, kind: TaskKind) -> bool {
         if self.waiting.len() >= WAITING_MAX {
             self.shed += 1;

@@ -30,14 +30,14 @@ pub fn subscribe(name: &str, framework: Option<&str>) -> Value {
     call
 }
 
-/// A call that has a framework id.
+/// Builds a call that carries a framework ID.
 pub fn call(framework: &str, kind: &str, field: &str, value: Value) -> Value {
     let mut call = json!({"type": kind, "framework_id": {"value": framework}});
     call[field] = value;
     call
 }
 
-/// ACCEPT of one offer with some tasks.
+/// Builds an ACCEPT that launches these tasks on one offer.
 pub fn accept(framework: &str, offer: &str, tasks: &[Value]) -> Value {
     let operation = json!({"type": "LAUNCH", "launch": {"task_infos": tasks}});
     let accept = json!({
@@ -48,7 +48,7 @@ pub fn accept(framework: &str, offer: &str, tasks: &[Value]) -> Value {
     call(framework, "ACCEPT", "accept", accept)
 }
 
-/// DECLINE of one offer.
+/// Builds a DECLINE for one offer.
 pub fn decline(framework: &str, offer: &str) -> Value {
     let decline = json!({
         "offer_ids": [{"value": offer}],
@@ -57,7 +57,7 @@ pub fn decline(framework: &str, offer: &str) -> Value {
     call(framework, "DECLINE", "decline", decline)
 }
 
-/// ACKNOWLEDGE of an update with a uuid.
+/// Builds an ACKNOWLEDGE for an update that has a UUID.
 pub fn acknowledge(framework: &str, status: &Value) -> Value {
     let acknowledge = json!({
         "agent_id": status["agent_id"],
@@ -79,7 +79,7 @@ pub struct Tasks {
 }
 
 impl Tasks {
-    /// A task on an agent.
+    /// Builds a task for this agent.
     pub fn task(&self, id: &str, kind: TaskKind, agent: &str) -> Value {
         let mut task = json!({
             "name": id,

@@ -71,7 +71,7 @@ pub async fn run(world: Arc<World>, stop: Arc<AtomicBool>) {
         workload.poll().await;
         tokio::time::sleep(PERIOD).await;
     }
-    // The caller waits for SETTLE, and the facts must be recorded before that.
+    // The caller waits for at most SETTLE, and the results must be recorded before then.
     let deadline = Instant::now() + SETTLE / 3 * 2;
     while !workload.is_idle() && Instant::now() < deadline {
         tokio::time::sleep(RETRY).await;
@@ -144,7 +144,7 @@ impl Workload {
             let call = history.invoke(NAME, Op::Submit { job });
             let answer = self.http.call_once(&address, "/jobs", key, spec).await;
             history.complete(NAME, call, &answer.end, None);
-            // 409: a new leader does not know yet that all members support jobs.
+            // A new leader responds with 409 until it knows that all members support jobs.
             if answer.end.outcome == Outcome::Unknown || answer.end.status == Some(409) {
                 tokio::time::sleep(RETRY).await;
                 continue;
@@ -181,7 +181,8 @@ impl Workload {
             && self.service_facts().all(has_converged)
     }
 
-    /// The lines that tasks wrote, in order: the name of the job, and the rest.
+    /// Returns the lines that tasks wrote, in order, each split into the job's name and the
+    /// remainder.
     fn starts(&self) -> Vec<(String, String)> {
         // The file does not exist if no task has started, which the checker reports.
         let text = std::fs::read_to_string(self.file()).unwrap_or_default();

@@ -12,7 +12,7 @@ use crate::world::World;
 
 pub const NAME: &str = "pymesos";
 const SCRIPT: &str = include_str!("../../clients/pymesos_chaos.py");
-/// Slightly longer than the client waits for its open tasks.
+/// This is slightly longer than the time that the client waits for its unfinished tasks.
 const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The running client.

@@ -162,7 +162,7 @@ pub fn start(world: &World, name: &str, home: Home, random: StdRng) -> Handle {
     }
 }
 
-/// Launches become due at their times, whether the cluster keeps up or not.
+/// Requests launches at their scheduled times, whether or not the cluster keeps up.
 async fn ask_for_launches(shared: Arc<Shared>, rate: f64, mut random: StdRng) {
     let period = Duration::from_secs_f64(1.0 / rate.max(0.001));
     let mut ticks = tokio::time::interval(period);
@@ -205,7 +205,7 @@ pub(super) struct Scheduler {
     kill_all: bool,
 }
 
-/// A stream and where it comes from.
+/// An event stream and the address that serves it.
 pub(super) struct Connected {
     pub address: String,
     pub number: u64,

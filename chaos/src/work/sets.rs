@@ -172,7 +172,7 @@ async fn post(
     http.call(address, PATH, None, &call).await
 }
 
-/// Volumes need reserved disk; done once, before anything is checked.
+/// Reserves the disk space that volumes need. It runs once, before any checked operation.
 async fn reserve_disk(world: &World, http: &Http, agent: &str, stop: &AtomicBool) {
     let disk = reserved(json!({
         "name": "disk", "type": "SCALAR", "scalar": {"value": DISK_MB},
@@ -206,7 +206,7 @@ async fn get_agents(world: &World, http: &Http) -> Vec<Value> {
 
 async fn agents(world: &World, http: &Http) -> Vec<String> {
     let agents = get_agents(world, http).await;
-    // Skip the spare agent of a fault, which is temporary and has only reserved resources.
+    // Skip the spare agent that a fault starts, which is temporary and has only reserved resources.
     let infos = agents.iter().map(|agent| &agent["agent_info"]);
     let infos = infos.filter(|info| info["resources"][0]["reservations"].is_null());
     let ids = infos.map(|info| &info["id"]["value"]);

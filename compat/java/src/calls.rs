@@ -92,8 +92,8 @@ async fn send(shared: &Shared, call: Call, link: &mut watch::Receiver<Link>) {
             continue;
         };
         let Err(error) = scheduler.call_once(call.clone(), &key).await else {
-            // The rejection of a task may have been lost with the stream. The leader repeats it
-            // when it receives the call again.
+            // If the stream has closed, an update that rejects a task may have been lost with it.
+            // Resend the ACCEPT, so that the leader repeats that update.
             let latest = link.borrow();
             let is_stream_open = latest.scheduler.is_some() && latest.number == current.number;
             if is_stream_open || call.accept.is_none() {
@@ -111,7 +111,7 @@ async fn send(shared: &Shared, call: Call, link: &mut watch::Receiver<Link>) {
             // either.
             return shared.fail(format!("updateFramework was refused: {error}"));
         } else {
-            // A message may be lost, but must not be duplicated.
+            // MESSAGE calls are not retried, because they may be lost but must not be duplicated.
             tracing::warn!(call = call.r#type().as_str_name(), %error, "a call failed");
             return;
         }

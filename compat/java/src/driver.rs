@@ -318,7 +318,7 @@ impl Shared {
     }
 
     fn request(&self, request: Request) {
-        // After an error nothing reads the requests, and they can be dropped.
+        // After an error the receiver is gone, and the request can be discarded.
         drop(self.requests.send(request));
     }
 

@@ -140,7 +140,7 @@ impl ExecutorDriver {
     }
 
     fn request(&self, request: Request) {
-        // After an error nothing reads the requests, and they can be dropped.
+        // After an error the receiver is gone, and the request can be discarded.
         drop(self.requests.send(request));
     }
 }
@@ -208,8 +208,8 @@ impl Session {
         }
     }
 
-    /// Returns `None` if the agent does not return. Without checkpointing, a restarted agent has
-    /// forgotten its executors.
+    /// Connects to the agent, or returns `None` if it does not come back. Without checkpointing, a
+    /// restarted agent has forgotten its executors.
     async fn connect(&self, is_first: bool) -> Option<EventStream<Event>> {
         let waits = is_first || std::env::var("MESOS_CHECKPOINT").is_ok_and(|flag| flag == "1");
         let deadline = Instant::now() + RECOVERY;
@@ -227,7 +227,8 @@ impl Session {
         }
     }
 
-    /// Returns `Some` when the executor must exit, or `None` if the connection closed.
+    /// Handles one connection. Returns `Some` if the executor must exit, or `None` if the
+    /// connection closed.
     async fn converse(
         &mut self,
         mut stream: EventStream<Event>,

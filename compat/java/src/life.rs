@@ -24,8 +24,10 @@ pub struct Failed;
 
 /// The receiver of callbacks of type `C`.
 pub trait Listener<C>: Send + 'static {
+    /// Delivers a callback.
+    ///
     /// # Errors
-    /// Delivers a callback. If the framework fails, the driver is aborted.
+    /// Fails if the framework fails in the callback. The driver is then aborted.
     fn tell(&self, callback: C) -> Result<(), Failed>;
 }
 
@@ -84,7 +86,7 @@ impl<C> Life<C> {
     /// Queues a callback for the framework.
     pub fn tell(&self, callback: C) {
         if let Some(callbacks) = &self.lock().callbacks {
-            // The other end is gone only if the framework has failed.
+            // The receiver is gone only if the framework has failed.
             drop(callbacks.send(callback));
         }
     }
@@ -114,7 +116,7 @@ impl<C> Life<C> {
         last();
         self.changed.notify_all();
         self.wait_for_end(state);
-        // As in libmesos, the caller learns that it was aborted before.
+        // As in libmesos, return `Aborted` if the driver had been aborted before it was stopped.
         match before {
             Status::Aborted => Status::Aborted,
             _ => Status::Stopped,

@@ -86,7 +86,7 @@ impl Session {
         }
     }
 
-    /// Reads one stream after the other.
+    /// Reads event streams, and opens a new one whenever the current one ends.
     async fn follow(&mut self) {
         loop {
             let Some(stream) = self.connect().await else {
@@ -169,7 +169,8 @@ impl Session {
                 Ok(Some(event)) => {
                     if let Some(error) = &event.error {
                         if error.message == MOVED {
-                            // An abandoned attempt of this driver has reached the leader late.
+                            // An earlier SUBSCRIBE that this driver abandoned has reached the
+                            // leader late.
                             return Some(error.message.clone());
                         }
                         self.shared.fail(error.message.clone());
@@ -322,7 +323,7 @@ fn failed(failure: event::Failure) -> Option<Callback> {
     })
 }
 
-/// The roles that a framework is in; `role` counts only without `roles`.
+/// Returns a framework's roles. The `role` field is used only if `roles` is empty.
 pub fn roles(framework: &FrameworkInfo) -> BTreeSet<String> {
     if framework.roles.is_empty() {
         BTreeSet::from([framework.role().to_owned()])

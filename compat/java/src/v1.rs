@@ -38,7 +38,8 @@ pub enum Request {
 pub struct Connection {
     address: Address,
     credential: Option<Credential>,
-    /// `V0Mesos` subscribes as the framework of its constructor, whatever SUBSCRIBE contains.
+    /// The `FrameworkInfo` passed to the constructor of `V0Mesos`, which subscribes with it
+    /// regardless of what SUBSCRIBE contains.
     framework: Option<FrameworkInfo>,
     requests: UnboundedReceiver<Request>,
 }
@@ -209,7 +210,7 @@ async fn receive_all(stream: &mut EventStream<Event>, callbacks: &mpsc::Sender<C
     }
 }
 
-/// Returns the end of the connection if the framework no longer takes callbacks.
+/// Queues an event for the framework. Returns `End::Stopped` if it no longer accepts callbacks.
 fn deliver(callbacks: &mpsc::Sender<Callback>, event: Event) -> Option<End> {
     let sent = callbacks.send(Callback::Received(Box::new(event)));
     sent.is_err().then_some(End::Stopped)

@@ -1,5 +1,5 @@
 //! A directory with one file per driver. A driver does not notice when its master or agent
-//! restarts, so they have to remember it.
+//! restarts, so the master or agent has to remember the driver.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};

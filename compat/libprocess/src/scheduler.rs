@@ -13,8 +13,8 @@ use crate::{Message, Pid};
 pub enum FromScheduler {
     Subscribe {
         call: Box<Call>,
-        /// Whether the driver was already registered and has found a new master, as opposed to
-        /// replacing another scheduler.
+        /// True if the driver was already registered and has found a new master. False if it
+        /// replaces another scheduler.
         returns: bool,
     },
     Call(Box<Call>),
@@ -136,8 +136,8 @@ pub fn write(event: Event, framework_id: FrameworkId, master: &str) -> Option<Me
 
 fn update(status: TaskStatus, framework_id: FrameworkId, master: &str) -> Message {
     let uuid = status.uuid.clone().filter(|uuid| !uuid.is_empty());
-    // Set both or neither. With only a UUID the update cannot be acknowledged explicitly, and with
-    // only a PID it would be acknowledged needlessly.
+    // Set both the UUID and the PID, or neither. With only a UUID the update cannot be acknowledged
+    // explicitly, and with only a PID it would be acknowledged needlessly.
     let pid = uuid.is_some().then(|| master.to_owned());
     let update = v0::StatusUpdate {
         framework_id,

@@ -263,7 +263,7 @@ fn lifecycle(app: &mut Source<'_>, job: &mut Job) {
     }
 }
 
-/// Notes what was copied, but behaves differently without Marathon.
+/// Adds notes for settings that were copied but behave differently without Marathon.
 fn warn(app: &Source<'_>, job: &Job) {
     if job.contains_key("image") && !job.contains_key("user") {
         let text = "not set, so the job runs as the user who submits it: add 'user: root' if the \

@@ -8,7 +8,8 @@ use crate::ports::Ports;
 use crate::source::Source;
 use crate::variables::Variables;
 
-/// The failure count that represents Marathon's 0, with which an unhealthy task is never killed.
+/// The failure count that replaces Marathon's value 0, which means that an unhealthy task is never
+/// killed.
 const NEVER: u32 = 1_000_000_000;
 /// Marathon's default, in seconds. It is half the default `progress_deadline`.
 const GRACE: f64 = 300.0;
@@ -23,7 +24,7 @@ pub(crate) struct Check {
     grace: f64,
 }
 
-/// Reads the first check that a job can have.
+/// Reads the first of the app's health checks that a job can support.
 pub(crate) fn read(app: &mut Source<'_>, ports: &mut Ports) -> Option<Check> {
     let mut found = None;
     for mut source in app.objects("healthChecks") {

@@ -12,7 +12,7 @@ const SERVICE_PORT: &str = "jobs have no service ports; clients find the port th
 /// One port of an app.
 #[derive(Debug, Default)]
 pub(crate) struct Port {
-    /// Its own name, or `port` and its index.
+    /// The port's name, or `port` followed by its index if it has none.
     pub name: String,
     pub is_named: bool,
     /// The port on the agent, if it is fixed.
@@ -96,7 +96,7 @@ pub(crate) fn read(
     }
 }
 
-/// The name of the network; none for the host's.
+/// Returns the name of the network, or `None` for the host's network.
 fn network(
     app: &mut Source<'_>,
     docker: &mut Source<'_>,
@@ -196,7 +196,7 @@ impl Ports {
         Some(index)
     }
 
-    /// Sets the job's ports, and returns whether they have names there.
+    /// Sets the job's ports, and returns whether they were written as named ports.
     pub fn write(&self, needs_names: bool, job: &mut Job) -> bool {
         let is_plain = |port: &Port| !port.is_named && port.host.or(port.container).is_none();
         if !needs_names && self.all.iter().all(is_plain) {

@@ -1,4 +1,4 @@
-//! Takes fields out of a JSON object, and reports those that nothing has taken.
+//! Removes fields from a JSON object as they are converted, and reports those that remain.
 
 use std::cell::RefCell;
 

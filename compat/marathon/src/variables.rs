@@ -6,7 +6,7 @@ use crate::Job;
 use crate::ports::Ports;
 use crate::source::Source;
 
-/// The variables of Marathon that a job lacks, or that have another value there.
+/// The variables that Marathon sets and that are unset or have a different value in a job.
 #[derive(Debug)]
 pub(crate) struct Variables {
     /// The shell expression for each name.
@@ -30,7 +30,8 @@ impl Variables {
         for (index, port) in ports.all.iter().enumerate() {
             let by_index = format!("PORT{index}");
             let by_name = format!("PORT_{}", port.name.to_ascii_uppercase().replace('-', "_"));
-            // Marathon's variables always hold the port on the agent.
+            // Marathon's variables always hold the port number on the agent, not the one in the
+            // container.
             let number = match (has_port_names, port.container) {
                 (false, _) => format!("${by_index}"),
                 (true, None) => format!("${by_name}"),
@@ -43,7 +44,8 @@ impl Variables {
             } else if ports.all.iter().filter(|it| it.name < port.name).count() != index
                 && has_port_names
             {
-                // A job numbers its named ports in alphabetical order.
+                // A job numbers its named ports in alphabetical order, so `PORT<index>` may differ
+                // from Marathon's.
                 implicit.insert(by_index.clone());
                 names.push(by_index);
             }

@@ -49,7 +49,7 @@ impl Directory {
         }
     }
 
-    /// The answers to a request, in order.
+    /// Builds the responses to a request, in order.
     pub fn answer(&self, request: &Request) -> Vec<Vec<u8>> {
         let header = |error: i32| {
             let last_change = i64::from(self.number);

@@ -179,8 +179,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Sends a message and reads the response. Servers send nothing else to a client without
-    /// watches.
+    /// Sends a message and reads the response. This client sets no watches, so servers send it
+    /// nothing else.
     async fn exchange(&mut self, message: Writer) -> Result<Vec<u8>, Failure> {
         let exchange = async {
             self.stream.write_all(&message.framed()).await?;

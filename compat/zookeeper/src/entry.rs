@@ -33,7 +33,7 @@ impl Entry {
             "hostname": self.hostname,
             "version": self.version,
             "address": {"hostname": self.hostname, "ip": ip.to_string(), "port": port},
-            // An agent whose resources or attributes have changed exits without this.
+            // Without this capability, an agent whose resources or attributes have changed exits.
             "capabilities": [{"type": "AGENT_UPDATE"}],
         })
         .to_string()

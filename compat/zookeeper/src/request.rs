@@ -33,7 +33,7 @@ impl Connect {
     }
 }
 
-/// A request with the number that its answer carries.
+/// A request, with the number that its response must carry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Request {
     pub number: i32,

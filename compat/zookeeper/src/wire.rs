@@ -101,7 +101,7 @@ impl Writer {
         self
     }
 
-    /// The message with its length before it, as it goes over the wire.
+    /// Returns the message with its length prefix, ready to be sent.
     pub fn framed(self) -> Vec<u8> {
         Writer::default().buffer(&self.0).0
     }

@@ -82,7 +82,7 @@ export function capacityBar(name, { total, allocated, used }) {
 
 /** @param {string} name @param {number[]} values @param {number} limit @param {string} limitName */
 function lineChart(name, values, limit, limitName) {
-  // Use that is far below the limit would be a flat line on the limit's scale.
+  // If usage is far below the limit, use a smaller scale so that the line is not flat.
   const peak = Math.max(name === "cpus" ? 0.05 : 1, ...values);
   const scale = peak * 4 < limit ? peak * 2 : Math.max(limit, peak);
   const top = scale * 1.04;

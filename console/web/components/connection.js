@@ -8,7 +8,7 @@ import { continueOn, session } from "../lib/session.js";
 import { button, notice } from "./basics.js";
 
 const OPTIONS = { isGlobal: true, intervalMs: 2000 };
-/** Longer than a gateway waits for a leader, so that its own error arrives. */
+/** This is longer than a gateway waits for a leader, so that the gateway's own error arrives. */
 const TIMEOUT_MS = 7000;
 
 /** @typedef {import("../lib/live.js").Live<Quorum>} LiveQuorum */
@@ -44,7 +44,7 @@ function problemOf({ data, error }) {
 
 /** @param {LiveQuorum} quorum */
 function otherMembers({ data, error }) {
-  // `caprock ui` switches by itself. Behind a gateway, every member is another one.
+  // `caprock ui` switches members by itself. If a gateway served the page, all members are listed.
   if (!data || session.info?.is_relayed) return null;
   const others = data.members.filter(({ id, address }) =>
     error ? address !== location.host : id !== data.member,
@@ -61,7 +61,7 @@ function otherMembers({ data, error }) {
 }
 
 /**
- * Call it after the page has asked for its data.
+ * Returns whether the page is live, and a banner if not. Call it after the page requests its data.
  * @param {LiveQuorum} quorum
  */
 export function connectionState(quorum) {

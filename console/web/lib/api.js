@@ -20,7 +20,7 @@ export class ApiError extends Error {
     this.status = status;
   }
 
-  /** Whether the cluster failed to answer, rather than refused. */
+  /** Whether the cluster failed to respond, as opposed to rejecting the request. */
   get isOutage() {
     return this.status === 0 || this.status === 429 || this.status >= 500;
   }

@@ -81,7 +81,7 @@ function setProp(element, name, value) {
   } else if (name === "value") {
     if (Reflect.get(element, name) !== value) Reflect.set(element, name, value ?? "");
   } else if (name === "style") {
-    // The Content-Security-Policy forbids style attributes, but not this interface.
+    // The Content-Security-Policy forbids style attributes, but allows setting `element.style`.
     element.style.cssText = "";
     for (const [key, text] of Object.entries(value ?? {})) element.style.setProperty(key, text);
   } else if (value === undefined || value === null || value === false) {

@@ -82,7 +82,7 @@ async function update(slot, load) {
     const data = await load(loading.signal);
     if (loading.signal.aborted) return;
     Object.assign(slot, { data, error: undefined, updatedAt: Date.now() });
-    // One slow response may have been held during an election, so the faster of two counts.
+    // A single response may be slow because of an election, so use the faster of the last two.
     const tookMs = Date.now() - startedAt;
     const costMs = Math.min(tookMs, slot.tookMs ?? 0);
     slot.tookMs = tookMs;

@@ -17,7 +17,7 @@ const ESCAPE_SEQUENCE = /\x1b\[[0-?]*[ -/]*[@-~]/g;
 /** @typedef {{agentId: string, path: string, isRotated?: boolean}} Source */
 
 /**
- * Without data, `start` is the size of the file.
+ * Reads part of a file. If no data is returned, `start` is the size of the file.
  * @param {Source} source
  * @param {number} offset
  * @param {AbortSignal} [signal]
@@ -104,7 +104,7 @@ export async function download({ agentId, path }) {
   }
   const url = onAgent(agentId, withQuery("files/download", { path }));
   const response = await request(url, { timeoutMs: DOWNLOAD_TIMEOUT_MS });
-  // With its own type, an HTML file could be opened with the console's origin.
+  // Use a generic type, because otherwise an HTML file could be opened with the console's origin.
   const blob = new Blob([await response.blob()], { type: "application/octet-stream" });
   const link = document.createElement("a");
   Object.assign(link, { href: URL.createObjectURL(blob), download: path.split("/").at(-1) });

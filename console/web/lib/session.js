@@ -18,7 +18,7 @@ export const session = {
 
 let isChecking = false;
 
-/** Asks the member who the caller is, until it answers. */
+/** Asks the member for the current user's identity, and retries until it responds. */
 export async function checkSession() {
   if (isChecking) return;
   isChecking = true;
@@ -58,7 +58,7 @@ export function logOut() {
   return checkSession();
 }
 
-/** Takes the code of `caprock ui`, or the session from another member, out of the URL. */
+/** Takes a `caprock ui` login code or another member's session token out of the URL. */
 export async function adoptLink() {
   const { code, session: token } = currentRoute().query;
   if (!code && !token) return false;

@@ -91,7 +91,7 @@ class EventStream(_Closing, Iterator[Message]):
     def __next__(self) -> Message:
         event = self._events.get()
         if event is None:
-            self._events.put(None)  # for whoever asks again
+            self._events.put(None)  # so that later calls also see the end of the stream
             raise self._error or StopIteration
         return event
 
@@ -145,7 +145,7 @@ class EventStream(_Closing, Iterator[Message]):
 def _hang_up(response: httpx.Response) -> None:
     """Closes the connection, even while another thread is reading from it."""
     connection = response.extensions["network_stream"].get_extra_info("socket")
-    with contextlib.suppress(OSError):  # it has ended already
+    with contextlib.suppress(OSError):  # the connection is already closed
         connection.shutdown(socket.SHUT_RDWR)
 
 

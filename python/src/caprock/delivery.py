@@ -13,7 +13,7 @@ from .errors import CaprockError, Refused, Unreachable
 from .masters import Masters, redirect_target
 from .steps import Answer, Lost, Message, Open, Pause, Request, Send, Steps
 
-# A master redirects at most to the leader, and the leader may change meanwhile.
+# A master redirects only to the leader, but the leader may change meanwhile.
 REDIRECTS_MAX = 5
 RETRY_SECONDS = 0.1
 
@@ -43,7 +43,7 @@ class Call:
     # If False, the call is not idempotent, and is retried only if no server has received it.
     repeatable: bool = True
     method: str = "POST"
-    # If it is set, it is sent instead of the message.
+    # If set, these bytes are sent instead of the message.
     body: bytes | None = None
 
     def request(self, url: str, headers: Mapping[str, str]) -> Request:

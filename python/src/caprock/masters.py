@@ -35,7 +35,7 @@ def _base_url(address: str, scheme: str) -> str:
     try:
         parts = urlsplit(url)
         sound = parts.scheme in ("http", "https") and parts.hostname and parts.port
-    except ValueError:  # a port that is no number, or too large
+    except ValueError:  # the port is not a number, or is too large
         sound = False
     if not sound or parts.path.strip("/") or parts.query or parts.fragment or parts.username:
         raise BadAddress(f"{address!r} is not the address of a master, such as 10.0.0.1:5050")

@@ -85,7 +85,7 @@ class AsyncEventStream(_Closing, AsyncIterator[Message]):
     async def __anext__(self) -> Message:
         event = await self._events.get()
         if event is None:
-            self._events.put_nowait(None)  # for whoever asks again
+            self._events.put_nowait(None)  # so that later calls also see the end
             raise self._error or StopAsyncIteration
         return event
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from .errors import BadAnswer
 
-# A longer record means that the stream is not RecordIO.
+# The maximum size of a record. A longer one means that the stream is not RecordIO.
 RECORD_BYTES_MAX = 64 * 1024 * 1024
 _LENGTH_DIGITS_MAX = len(str(RECORD_BYTES_MAX))
 

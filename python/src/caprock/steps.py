@@ -61,7 +61,7 @@ class Lost:
     """The response was lost or incomplete."""
 
     reason: str
-    sent: bool  # False: certainly nobody has seen the request
+    sent: bool  # False means that no server can have received the request
 
 
 Step = Union[Send, Open, Read, Emit, Pause]

@@ -123,7 +123,8 @@ class Subscription:
                     )
                 if event.get("type") != "HEARTBEAT":
                     self._note(event)
-                    # Set this only now, because the first event has the id that calls must carry.
+                    # Set the endpoint only after the first event, which has the ID that calls must
+                    # carry.
                     self._endpoint = endpoint
                     yield Emit(event)
                     if self.final:

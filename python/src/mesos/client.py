@@ -25,7 +25,7 @@ class _Task:
     task_id: str
     name: str
     command: str
-    # In thousandths, as masters count them: 0.1 + 0.2 has to fit into 0.3.
+    # Amounts are in thousandths, as masters count them, so that 0.1 + 0.2 fits into 0.3.
     resources: dict[str, int]
     state: str = TaskState.TASK_STAGING.value
     agent_id: str | None = None
@@ -75,7 +75,7 @@ class MesosClient:
         self._scheduler: Scheduler | None = None
         self._tasks: dict[str, _Task] = {}
         self._error: Exception | None = None
-        # Guards the fields above; notified of every change.
+        # Guards the fields above, and is notified whenever one of them changes.
         self._changed = threading.Condition()
         self._changes = 0
         self._changes_seen = 0

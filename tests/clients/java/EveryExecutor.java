@@ -3,8 +3,8 @@ import org.apache.mesos.*;
 import org.apache.mesos.Protos.*;
 
 /**
- * An executor that uses every native method of MesosExecutorDriver: it answers messages in capitals,
- * and ends when its task is killed.
+ * An executor that uses every native method of MesosExecutorDriver: it echoes messages in capitals,
+ * and exits when its task is killed.
  */
 public class EveryExecutor implements Executor {
   public static void main(String[] arguments) {

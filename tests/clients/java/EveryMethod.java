@@ -6,12 +6,12 @@ import org.apache.mesos.*;
 import org.apache.mesos.Protos.*;
 
 /**
- * Calls every native method of MesosSchedulerDriver, as frameworks do, and checks what comes of it.
+ * Calls every native method of MesosSchedulerDriver, as frameworks do, and checks the results.
  *
  *     java -cp mesos.jar:. EveryMethod MASTER [PRINCIPAL SECRET]
  *
- * Prints the framework's id, waits for a line on stdin before it leaves, and exits with 0 if all is
- * well.
+ * Prints the framework's id, waits for a line on stdin before it stops, and exits with 0 on
+ * success.
  */
 public class EveryMethod implements Scheduler {
   static final int SECONDS = 60;
@@ -34,7 +34,7 @@ public class EveryMethod implements Scheduler {
         .setUser("").setName("every method").setFailoverTimeout(60).build();
     String id = first.useAll(driver(first, info, master, false, credential));
 
-    // Another process takes the framework over; here it is another driver.
+    // A second driver takes the framework over, as another process would.
     EveryMethod second = new EveryMethod();
     FrameworkInfo again = info.toBuilder().setId(FrameworkID.newBuilder().setValue(id)).build();
     second.comeBack(driver(second, again, master, true, credential), id);
@@ -50,7 +50,7 @@ public class EveryMethod implements Scheduler {
         : new MesosSchedulerDriver(scheduler, info, master, implicit, credential);
   }
 
-  /** Explicit acknowledgements; leaves a task running. */
+  /** Uses explicit acknowledgements, and leaves a task running. */
   String useAll(MesosSchedulerDriver driver) throws Exception {
     check(driver.stop() == DRIVER_NOT_STARTED, "stop before start");
     check(driver.reviveOffers() == DRIVER_NOT_STARTED, "revive before start");
@@ -121,7 +121,7 @@ public class EveryMethod implements Scheduler {
     await(driver, "four", TaskState.TASK_KILLED);
   }
 
-  /** Finds the task that runs, and ends the framework with it. Implicit acknowledgements. */
+  /** Finds the running task and tears the framework down. Uses implicit acknowledgements. */
   void comeBack(MesosSchedulerDriver driver, String id) throws Exception {
     driver.start();
     check(next(events, "registered").equals("registered " + id), "the same framework");

@@ -70,8 +70,8 @@ impl Reference {
         named.any(|flag| flags.contains(&flag))
     }
 
-    /// Whether a built-in role has every action of a row. `owns` says whether the request names an
-    /// object of the caller.
+    /// Whether a built-in role grants every action that a row requires. `owns` is true if the
+    /// request refers to an object that the caller owns.
     pub fn grants(&self, row: &Row, role: Option<&str>, owns: bool) -> bool {
         let checked = row.acl.strip_prefix("requires ");
         let Some(actions) = checked.or_else(|| row.acl.strip_prefix("per object ")) else {

@@ -1,4 +1,5 @@
-//! A master, a gateway and an agent in one security mode, and the callers that try them.
+//! A master, a gateway and an agent in one security mode, and the callers that send requests to
+//! them.
 
 use std::collections::VecDeque;
 use std::path::PathBuf;

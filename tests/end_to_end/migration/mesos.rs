@@ -98,14 +98,14 @@ impl Mesos {
 
 impl Drop for Mesos {
     fn drop(&mut self) {
-        // Executors and tasks have their own sessions, but their sandbox shows whose they are.
+        // Executors and tasks run in their own sessions, so identify them by their sandbox path.
         let mark = format!("MESOS_SANDBOX={}/", self.dir.path().display());
         for entry in std::fs::read_dir("/proc").into_iter().flatten().flatten() {
             let environment = std::fs::read(entry.path().join("environ")).unwrap_or_default();
             if String::from_utf8_lossy(&environment).contains(&mark)
                 && let Ok(pid) = entry.file_name().to_string_lossy().parse()
             {
-                // It may have exited in the meantime.
+                // The process may have exited in the meantime.
                 drop(signal_process(pid, Signal::KILL));
             }
         }

@@ -26,7 +26,7 @@ const GRACE_NS: i64 = 360_000_000_000_000;
 /// A failover timeout long enough for fixtures to be opened years later.
 const FAILOVER_S: f64 = 3e9;
 
-/// The frameworks that are left.
+/// The frameworks that remain in the cluster when the fixture is saved.
 pub struct Frameworks {
     /// The framework that is connected when the masters die.
     present: Framework,

@@ -9,7 +9,7 @@
 //! | Agent | What becomes of it |
 //! |---|---|
 //! | worker | dies while it runs tasks of every kind; its work directory is kept |
-//! | silent | is paused: what it was sent last is in the log only |
+//! | silent | is paused, so its last orders exist only in the log |
 //! | lost | is unreachable |
 //! | gone | was marked gone |
 //! | draining | is drained, and waits for a task |

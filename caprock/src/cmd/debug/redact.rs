@@ -16,7 +16,7 @@ const SENSITIVE: [&str; 8] = [
     "secret",
 ];
 
-/// Redacts a JSON document, or else a text.
+/// Redacts a file as JSON, or as plain text if it is not valid JSON.
 pub fn file(content: &[u8]) -> Vec<u8> {
     match serde_json::from_slice(content) {
         Ok(mut document) => {

@@ -11,12 +11,12 @@ use super::{Check, Health, grade};
 
 const SYNCS: usize = 200;
 const SYNC_TIME_MAX: Duration = Duration::from_secs(3);
-/// The fsync latencies above which the check is a warning, and critical. Every launch waits for a
-/// sync, and at the second limit a leader steps down by default.
+/// The fsync latencies above which the check reports a warning and a critical result. Every launch
+/// waits for a sync, and by default a leader steps down at the second limit.
 const SYNC_LIMITS: [Duration; 2] = [Duration::from_millis(25), Duration::from_millis(500)];
-/// Free space in MB below which the check is a warning, and critical.
+/// The free space in MB below which the check reports a warning and a critical result.
 const SPACE_LIMITS_MB: [u64; 2] = [10_000, 1_000];
-/// Hard limits of open files below which the check is a warning, and critical.
+/// The hard open file limits below which the check reports a warning and a critical result.
 const FILE_LIMITS: [u64; 2] = [16_384, 1_025];
 /// The `f_type` of tmpfs and of ramfs.
 const IN_MEMORY: [u32; 2] = [0x0102_1994, 0x8584_58f6];

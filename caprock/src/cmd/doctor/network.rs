@@ -68,7 +68,7 @@ async fn measure(address: &str) -> anyhow::Result<Vec<Sample>> {
         });
         tokio::time::sleep(SAMPLE_INTERVAL).await;
     }
-    // The first request includes the handshakes.
+    // Discard the first sample, because its time includes the connection handshakes.
     Ok(samples.split_off(1))
 }
 
@@ -103,8 +103,8 @@ fn judge(address: &str, samples: anyhow::Result<Vec<Sample>>, limits: [Duration;
     checks
 }
 
-/// How far the other clock is ahead. Each sample bounds that to a second plus its round trip, and
-/// the bounds of all samples together leave about one interval.
+/// Estimates how far the master's clock is ahead. One sample is accurate to a second plus its round
+/// trip. Intersecting all samples narrows that to about one sampling interval.
 fn skew_ms(samples: &[Sample]) -> Option<i64> {
     let (mut least, mut most) = (i64::MIN, i64::MAX);
     for sample in samples {

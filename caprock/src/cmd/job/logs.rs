@@ -38,7 +38,8 @@ async fn follow(flags: &LogsFlags) -> anyhow::Result<ExitCode> {
         let detail = client.detail(&job).await?;
         job = detail.summary.id.to_string();
         let tasks = selected(&detail, flags)?;
-        // An attempt may have been replaced since the last poll, with its last lines unread.
+        // A task may have been replaced by a new attempt since the last poll. Print its remaining
+        // output.
         for (id, log) in &mut logs {
             if !log.is_done && !tasks.iter().any(|task| task.id.as_ref() == Some(id)) {
                 log.print(id, true, false).await?;

@@ -57,7 +57,7 @@ pub fn until_finished(
     })
 }
 
-/// Whether the job succeeded, and the word for its result; none while there is no result.
+/// Returns whether the job succeeded and a word for its result, or `None` if it has no result yet.
 fn result(detail: &Detail) -> anyhow::Result<Option<(bool, &'static str)>> {
     let Summary {
         id, name, state, ..

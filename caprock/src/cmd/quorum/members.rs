@@ -11,7 +11,7 @@ use crate::cli::Target;
 use crate::cmd::retry::{PAUSE, with_retries};
 use crate::output::{self, Format};
 
-/// An unchanged reason to wait is printed again after this time.
+/// If the reason for waiting has not changed, it is printed again after this time.
 const REPEAT: Duration = Duration::from_secs(10);
 
 /// Prints all members, as they are after a change.
@@ -108,7 +108,7 @@ fn is_passing(error: &ClientError) -> bool {
     error.is_retryable() || matches!(error, ClientError::Status { status: 412, .. })
 }
 
-/// The leader's answer without its address.
+/// Returns the leader's error message without its address.
 fn text(error: &ClientError) -> String {
     match error {
         ClientError::Status { text, .. } => text.clone(),

@@ -38,7 +38,8 @@ pub async fn run(flags: &ReplaceFlags) -> anyhow::Result<Vec<Member>> {
     let has_vote = voters.clone().any(|member| member.member_id == id);
     if let Some(old) = old {
         let (old, at) = (old.member_id, &old.address);
-        // An interrupted replacement leaves one more voter than the usual odd number.
+        // The new member may already be a voter only if an earlier replacement was interrupted. In
+        // that case the number of voters is even instead of odd.
         ensure!(
             !has_vote || voters.count().is_multiple_of(2),
             "member {id} at {address} already has a vote, so this would only shrink the quorum. \
@@ -73,7 +74,7 @@ pub async fn run(flags: &ReplaceFlags) -> anyhow::Result<Vec<Member>> {
     removed.context("the old member is not removed yet; run this again to resume")
 }
 
-/// The member to remove, or none if an earlier run has removed it.
+/// Returns the member to remove, or `None` if an earlier run has removed it.
 fn find_old<'a>(members: &'a [Member], word: &str, new: u64) -> anyhow::Result<Option<&'a Member>> {
     ensure!(
         word != new.to_string(),

@@ -23,7 +23,7 @@ use crate::output::first_paragraph;
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// The interval at which a running instance's output is polled.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// The time after which the framework is removed if this command is killed, in seconds.
+/// The number of seconds after which the framework is removed if this command is killed.
 const FAILOVER_TIMEOUT_SECONDS: f64 = 60.0;
 
 /// The overall result of the run.
@@ -51,7 +51,7 @@ pub struct Framework {
     instances: BTreeMap<String, Instance>,
     progress: Progress,
     http: Http,
-    /// Kept open until the end: only a subscribed framework can be torn down.
+    /// The stream stays open until the end, because only a subscribed framework can be torn down.
     stream: Option<EventStream<Event>>,
     outputs: BTreeMap<String, Output>,
     /// Some output could not be read or written.
@@ -149,7 +149,7 @@ impl Framework {
             .all(|i| i.state.is_some_and(is_terminal))
     }
 
-    /// One subscription, from SUBSCRIBED to the end of the stream.
+    /// Handles one subscription, from SUBSCRIBED to the end of the stream.
     async fn follow(&mut self) -> Result<(), ClientError> {
         self.stream = Some(self.scheduler.subscribe().await?);
         let result = self.follow_stream().await;

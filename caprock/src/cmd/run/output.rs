@@ -13,8 +13,8 @@ struct Tail {
     /// How many of its bytes were read.
     offset: u64,
     to_stderr: bool,
-    /// The beginning of a line whose end has not been read. Lines of several instances must not
-    /// run into each other.
+    /// The start of an incomplete line. It is buffered so that the lines of different instances are
+    /// not mixed.
     started_line: Vec<u8>,
 }
 
@@ -112,7 +112,7 @@ pub fn is_not_found(error: &ClientError) -> bool {
 }
 
 impl Tail {
-    /// The lines that end in this data, each with a prefix.
+    /// Returns the lines that this data completes, each with the prefix.
     fn whole_lines(&mut self, prefix: &str, data: &[u8]) -> Bytes {
         let Some(end) = data.iter().rposition(|byte| *byte == b'\n') else {
             self.started_line.extend_from_slice(data);

@@ -53,13 +53,13 @@ impl Progress {
         progress
     }
 
-    /// A line that is always written, above the bar if there is one.
+    /// Prints a line even in quiet mode, above the progress bar if there is one.
     pub fn say(&self, line: &str) {
         // If stderr is closed, drop the line.
         let _ = self.suspend(|| writeln!(io::stderr(), "{}", visible(line)));
     }
 
-    /// Runs something that writes to stdout or stderr, without the bar in between.
+    /// Hides the progress bar while `write` writes to stdout or stderr.
     pub fn suspend<T>(&self, write: impl FnOnce() -> T) -> T {
         self.bar.suspend(write)
     }

@@ -51,8 +51,8 @@ impl Upstream {
         Err(ClientError::Unreachable { tried, last })
     }
 
-    /// Moves away from a master that hangs or is cut off from the others. Without a quorum, any
-    /// master that responds can still describe the situation.
+    /// Switches to another master if the current one hangs or is cut off from the others. Without a
+    /// quorum, any master that responds can still report the cluster's status.
     pub async fn follow_ready_master(self: Arc<Self>) {
         loop {
             for path in ["/ready", "/health"] {

@@ -1,4 +1,4 @@
-//! A write that is repeated under its key takes effect once.
+//! A write that is retried with the same idempotency key takes effect only once.
 
 use std::collections::BTreeMap;
 

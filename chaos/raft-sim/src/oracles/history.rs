@@ -10,7 +10,7 @@ use crate::event::{Applied, Event, What};
 #[derive(Default)]
 pub(super) struct History {
     entries: BTreeMap<u64, Applied>,
-    /// The last command that each member's registry has.
+    /// The index of the last command that each member has applied to its registry.
     positions: BTreeMap<MemberId, u64>,
     empty: Option<Registry>,
 }
@@ -41,7 +41,7 @@ impl History {
         self.entries.get(&index)
     }
 
-    /// The registry after the command at an index; the empty one for 0.
+    /// Returns the registry after the command at an index, or the empty registry for index 0.
     pub(super) fn registry(&self, index: u64) -> Option<&Registry> {
         match index {
             0 => self.empty.as_ref(),
@@ -49,18 +49,18 @@ impl History {
         }
     }
 
-    /// The last command before an index.
+    /// Returns the index of the last command before `index`.
     pub(super) fn before(&self, index: u64) -> u64 {
         let before = self.entries.range(..index).next_back();
         before.map_or(0, |(index, _)| *index)
     }
 
-    /// The last command of all.
+    /// Returns the index of the last command in the history.
     pub(super) fn last(&self) -> u64 {
         self.entries.keys().next_back().copied().unwrap_or(0)
     }
 
-    /// The last command that a member's registry has.
+    /// Returns the index of the last command that a member has applied to its registry.
     pub(super) fn position(&self, member: MemberId) -> u64 {
         self.positions.get(&member).copied().unwrap_or(0)
     }

@@ -1,4 +1,5 @@
-//! A member stops by itself only if it lost its disk or is being removed, and then it must.
+//! A member may stop by itself only if it lost its disk or is being removed. In those cases it is
+//! expected to stop.
 
 use std::collections::BTreeSet;
 

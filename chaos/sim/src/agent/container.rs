@@ -25,7 +25,7 @@ pub struct Container {
 pub enum State {
     Starting,
     Running,
-    /// It has exited with this raw wait status.
+    /// The process has exited with this raw wait status.
     Ended(i32),
     Unknown,
 }
@@ -170,7 +170,7 @@ impl World {
             Some(State::Starting | State::Running) => {
                 self.change_container(agent, id, delay, Change::Ends(status));
             }
-            // Its exit has been or will be reported.
+            // The container's exit has already been reported, or will be.
             Some(_) => {}
             None => {
                 let input = Input::ContainerExited {

@@ -1,5 +1,5 @@
-//! An agent's disk: a log of batches, each with its length and a checksum, as bytes. A crash
-//! tears what was not synced; what was synced can be damaged.
+//! An agent's disk, modelled as a byte log of batches, each with its length and a checksum. A crash
+//! can leave unsynced data partially written, and synced data can be corrupted.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::rng::Rng;
 /// The records of an agent.
 #[derive(Debug, Default)]
 pub struct Disk {
-    /// Synced batches, merged: what a compaction would leave.
+    /// The merged contents of all synced batches, as they would be after a compaction.
     records: BTreeMap<Bytes, Bytes>,
     /// Batches that are written and not synced yet.
     tail: Vec<u8>,
@@ -99,7 +99,7 @@ impl Disk {
         let (key, value) = self.records.iter_mut().nth(at)?;
         let mut bytes = value.to_vec();
         bytes.truncate(rng.index(bytes.len()));
-        // Append an unknown tag with the length of a body that is missing.
+        // Append a field tag and a length, but not the body that they announce.
         bytes.extend_from_slice(&[0x0a, 0x7f]);
         *value = bytes.into();
         Key::decode(key)

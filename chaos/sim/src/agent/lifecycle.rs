@@ -17,7 +17,7 @@ impl World {
         }
         self.note(|| format!("agent {agent} starts"));
         let records = self.agents[agent].disk.records();
-        // A crash may have torn the write that discarded the ID.
+        // A crash may have lost the write that discarded the ID, so take the ID from the disk.
         if let Some(id) = records.iter().find_map(|(_, value)| super::id_in(value)) {
             self.agents[agent].id = id;
         }
@@ -62,7 +62,7 @@ impl World {
         self.after(1, Event::CheckCertificateRenewal { agent, life });
     }
 
-    /// Containers that the records do not name are killed.
+    /// Kills the containers that do not appear in the agent's records.
     fn destroy_unknown(&mut self, agent: usize, known: &std::collections::BTreeSet<ContainerId>) {
         let containers = self.agents[agent].containers.iter();
         let strays = containers.filter(|(id, found)| found.is_alive() && !known.contains(*id));

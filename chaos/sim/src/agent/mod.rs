@@ -32,7 +32,7 @@ pub struct AgentHost {
     pub core: Agent,
     pub config: Config,
     pub disk: Disk,
-    /// The id under which it was admitted, as its disk has it.
+    /// The ID under which the agent was admitted, as stored on its disk.
     pub id: String,
     pub certificate: Option<Certificate>,
     /// The open connections, by member.
@@ -47,7 +47,7 @@ pub struct AgentHost {
     pending: Effects,
     /// The number of consecutive failed starts.
     pub failed_starts: u32,
-    /// The machine was booted since the process ran last.
+    /// Whether the machine has rebooted since the process last ran.
     pub rebooted: bool,
     /// The arrival time of the last container event, which keeps these events in order.
     pub reported_at: i64,
@@ -340,7 +340,7 @@ impl World {
     }
 }
 
-/// The agent's id, if this is the record of its identity.
+/// Returns the agent's ID if this is its identity record.
 fn id_in(record: &bytes::Bytes) -> Option<String> {
     match decode(record) {
         Ok(Record::Identity(identity)) => Some(identity.agent_id),

@@ -34,11 +34,11 @@ pub struct Known {
 pub struct Framework {
     pub process: Process,
     pub profile: Profile,
-    /// Set if a component hides reconnects from it.
+    /// Set if a component such as a gateway hides reconnects from this scheduler.
     pub transparent: Option<Transparent>,
     pub info: FrameworkInfo,
     pub id: Option<String>,
-    /// Ids that it had before it was removed.
+    /// The framework's previous IDs, each of which was removed.
     pub previous: Vec<String>,
     pub stream: Option<u64>,
     /// The stream that the leader opened last, until it starts to close.

@@ -1,5 +1,6 @@
-//! Schedulers behind a component that hides reconnects. The component sends its view with every
-//! SUBSCRIBE, and the scheduler reconciles only launches whose ACCEPT was not confirmed.
+//! Schedulers behind a component, such as a gateway, that hides reconnects. With every SUBSCRIBE
+//! the component sends its view of what the scheduler knows. The scheduler reconciles only launches
+//! whose ACCEPT was not confirmed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,7 +24,8 @@ pub struct Transparent {
 }
 
 impl Transparent {
-    /// The view for a SUBSCRIBE. Calls are not sent again here, so unanswered ones fail.
+    /// Returns the view to send with a SUBSCRIBE. The simulation does not resend calls, so the
+    /// launches of unanswered calls are withdrawn from the view.
     pub fn resume(&mut self) -> Arc<SchedulerView> {
         for launches in std::mem::take(&mut self.in_flight).values() {
             self.view.withdraw(launches);

@@ -32,7 +32,7 @@ pub struct Runner {
     write: Option<Write>,
     /// The calls that the leader has not answered yet, with the offers that they accept.
     calls: BTreeMap<RequestId, Vec<OfferId>>,
-    /// When to subscribe or to reconcile next, in the time of the world.
+    /// The world time at which the runner next subscribes or reconciles.
     due_at: i64,
     wake_at: Option<i64>,
 }
@@ -87,7 +87,7 @@ impl World {
         }
     }
 
-    /// Passes the runner its share of the effects of a leader's step.
+    /// Passes the runner those effects of a leader's step that concern it.
     pub fn runner_receives(&mut self, member: usize, effects: &[Effect]) {
         let Some(runner) = &mut self.members[member].runner else {
             return;

@@ -16,7 +16,7 @@ use crate::world::{START, World};
 const PERCENT_WITH_JOBS: u64 = 50;
 /// The names of the services. The second has a persistent volume.
 const SERVICES: [&str; 2] = ["web", "db"];
-/// The command of a version with a canary starts with this and ends with the number of its request.
+/// The command prefix of a service version that has a canary. The number of its request follows.
 pub const CANARY: &str = "serve canary ";
 
 /// What the user asks for.
@@ -111,7 +111,8 @@ fn graph(case: &Case, rng: &mut Rng, names: &mut Vec<String>) -> Vec<Spec> {
     specs.collect()
 }
 
-/// Generates a version of a service. It may differ from the previous one in its count alone.
+/// Generates a version of a service. It may differ from the previous one only in its instance
+/// count.
 fn service(case: &Case, rng: &mut Rng, request: usize) -> Spec {
     let is_stateful = rng.chance(40);
     let name = SERVICES[usize::from(is_stateful)];

@@ -12,7 +12,8 @@ use crate::world::World;
 const SLACK_MS: i64 = 100;
 
 impl World {
-    /// Records that a framework is disconnected from now on, whatever its stream still delivers.
+    /// Records that a framework counts as disconnected from now on, even if its stream still
+    /// delivers events.
     fn note_left(&mut self, number: usize) {
         let framework = &mut self.frameworks[number];
         framework.left_at = self.now;

@@ -40,8 +40,8 @@ impl World {
             let text = format!("unanswered: {open:#?}");
             return self.fail(LIVENESS, text);
         }
-        // These checks come first, because their reports are more specific than those of unfinished
-        // work.
+        // Run these checks first, because their reports are more specific than a report of
+        // unfinished work.
         self.judge_launches();
         self.check_received();
         self.judge_views(leader);

@@ -60,7 +60,7 @@ impl World {
         }
     }
 
-    /// Whether some member and this agent do not reach each other now.
+    /// Whether this agent is currently cut off from at least one member.
     pub fn is_cut_off(&self, agent: usize) -> bool {
         let here = Node::Agent(agent);
         let mut members = (0..self.members.len()).map(Node::Member);

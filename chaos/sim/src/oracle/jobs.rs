@@ -38,7 +38,8 @@ pub struct JobHistory {
     killed: BTreeSet<String>,
     /// The machine on which each instance with a volume first started, by job name and index.
     homes: BTreeMap<(String, u32), usize>,
-    /// The serving tasks with a volume that the runner has killed, until a successor starts.
+    /// The service tasks with a volume that the runner has killed and whose replacement has not
+    /// started.
     stopped: BTreeMap<Slot, String>,
 }
 
@@ -51,7 +52,8 @@ fn parse(task: &str) -> Option<(&str, Slot)> {
 }
 
 impl JobHistory {
-    /// Records that a task was sent a signal: its agent may report it as killed however it exits.
+    /// Records that a task was sent a signal. Its agent may then report it as killed, whatever its
+    /// exit status.
     pub fn note_signal(&mut self, task: &str) {
         self.signalled.insert(task.to_owned());
         // A paused agent may send the signal before it learns that the process has exited.
@@ -120,7 +122,8 @@ impl World {
             .planned_job(name)
             .into_iter()
             .flat_map(|job| &job.after);
-        // A name with the suffix `:any` matches no job: it does not have to succeed.
+        // A dependency with the suffix `:any` matches no job here. That is intended, because it
+        // does not have to succeed.
         let mut required = dependencies.filter_map(|name| self.planned_job(name));
         if let Some(open) = required.find(|job| !history.has_succeeded(job)) {
             let text = format!("{task} starts although {} has not succeeded", open.name);
@@ -136,7 +139,7 @@ impl World {
         }
     }
 
-    /// Judges a call of the runner: it may kill the last running task of an instance only if the
+    /// Checks a call of the runner. It may kill the last running task of an instance only if the
     /// service was cancelled or scaled down.
     pub fn observe_job_call(&mut self, member: usize, call: &Call) {
         self.judge_launched_versions(call);
@@ -164,8 +167,8 @@ impl World {
                 && one.is_alive()
                 && one.program() == Some(Program::Serves)
         });
-        // The runner cannot know that a replacement has died before it receives the update, and a
-        // task that was given up as unreachable is killed when it returns.
+        // The runner cannot know that a replacement has died before it receives the update. Also, a
+        // task that was replaced while it was unreachable is killed when it returns.
         let all = framework
             .tasks
             .values()
@@ -282,7 +285,8 @@ impl World {
         });
         let mut instances: Vec<(u32, &str)> = instances.collect();
         instances.sort_unstable();
-        // An instance waits for its agent indefinitely, and may hold up an update meanwhile.
+        // An instance with a volume waits indefinitely for its agent, and may block an update
+        // meanwhile.
         let reason = &job.summary.reason;
         if job.spec.is_stateful() && reason.contains("has its volumes on") {
             return Ok(());

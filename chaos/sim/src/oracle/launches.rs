@@ -64,7 +64,8 @@ impl World {
                 let checkpoint = framework.info.checkpoint();
                 let harmed = self.oracles.harm.may_lose(&state.agent, checkpoint);
                 let excused = !state.accepted || state.rejected || harmed;
-                // Its agent may have reported that it could not start, or was killed first.
+                // The agent may have reported that the task could not start, or that it was killed
+                // before starting.
                 let answered = || self.oracles.updates.has_received(&id, task);
                 !excused && !self.was_started(&id, task) && !answered()
             });

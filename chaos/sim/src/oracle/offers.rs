@@ -26,7 +26,8 @@ impl World {
             }
         }
         if let Some(text) = found {
-            // The sum of all offers also exceeds the total, but this report is more specific.
+            // Replace the violation that the offers exceed the agent's total, because this report
+            // is more specific.
             self.violation = None;
             self.fail(OFFERS, text);
         }

@@ -7,7 +7,7 @@ use crate::world::World;
 
 #[derive(Debug, Default)]
 pub struct Once {
-    /// Framework and task, and the agent that started it.
+    /// The agent that started each task, by framework ID and task ID.
     started: BTreeMap<(String, String), usize>,
 }
 

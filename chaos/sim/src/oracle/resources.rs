@@ -55,7 +55,8 @@ impl World {
         let mut found = None;
         for (id, offers) in &by_agent {
             let Some(agent) = registry.agent(id) else {
-                // Earlier offers are rescinded only when the leader sees its own entry applied.
+                // Earlier offers are rescinded only once the leader has applied its own entry, so
+                // check only new offers.
                 if fresh
                     .iter()
                     .any(|offer| offer.agent_id.value == id.as_str())

@@ -79,8 +79,8 @@ impl Beliefs {
 
     fn check(&self, registry: &Registry, framework: &Framework) -> Result<(), String> {
         for (id, believed) in &self.tasks {
-            // As in Mesos, reconciling any task ID on an unreachable agent gives this state, even
-            // if the launch never reached a leader.
+            // As in Mesos, reconciling any task ID on an unreachable agent returns
+            // TASK_UNREACHABLE, even if the launch never reached a leader.
             let may_not_exist = !self.confirmed.contains(id) && !self.started.contains(id);
             if may_not_exist && *believed == TaskState::TaskUnreachable {
                 continue;

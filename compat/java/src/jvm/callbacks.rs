@@ -72,7 +72,7 @@ pub fn tell(call: impl FnOnce(&mut Env<'_>) -> Result<()>) -> std::result::Resul
     })
 }
 
-/// The signature of a callback: the driver, and these classes.
+/// Builds the JNI signature of a callback that takes the driver, followed by these arguments.
 macro_rules! reported {
     ($($argument:tt)*) => {
         jni_sig!((driver: org.apache.mesos.SchedulerDriver, $($argument)*) -> void)

@@ -95,7 +95,7 @@ impl Listener<Callback> for JavaExecutor {
     }
 }
 
-/// The signature of a callback: the driver, and these classes.
+/// Builds the JNI signature of a callback that takes the driver, followed by these arguments.
 macro_rules! reported {
     ($($argument:tt)*) => {
         jni_sig!((driver: org.apache.mesos.ExecutorDriver, $($argument)*) -> void)

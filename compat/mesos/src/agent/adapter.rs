@@ -95,7 +95,8 @@ pub struct Adapter {
     operations: Operations,
     /// Whether the current report may predate an order that the agent has received.
     is_report_stale: bool,
-    /// Messages since the report that the agent would not repeat promptly.
+    /// Messages received since the report. They are kept because the agent would not resend them
+    /// promptly.
     deferred: VecDeque<Box<ToLeader>>,
     unmanaged: (usize, bool),
     effects: Vec<Effect>,
@@ -192,14 +193,16 @@ impl Adapter {
                 let task = update.status.as_ref().map(|it| it.task_id.value.clone());
                 let key = (update.framework_id.clone(), task.unwrap_or_default());
                 self.launches.remove(&key);
-                // Otherwise the agent resends it when the leader updates its framework.
+                // If the agent is not attached, drop the update. The agent resends it when the
+                // leader updates its framework.
                 if self.is_attached() {
                     self.report(ToLeader::Update(*update));
                 }
             }
             FromMesos::OperationUpdate(update) => {
                 self.operations.note_status(&update.operation_uuid);
-                // An acknowledgement would make a resource provider discard the status.
+                // Do not forward the status of a resource provider's operation, because an
+                // acknowledgement would make the provider discard it.
                 let status = update.status.as_ref();
                 if status.is_some_and(|status| status.resource_provider_id.is_none()) {
                     self.report_or_defer(ToLeader::OperationUpdate(*update));
@@ -246,7 +249,8 @@ impl Adapter {
             self.launches.remove(&key);
         }
         self.is_report_stale = !self.launches.is_empty() || self.operations.has_any_in_flight();
-        // The report covers earlier exits, and the executors may be launched again.
+        // Drop deferred executor exits. The report already covers them, and those executors may be
+        // launched again.
         self.deferred
             .retain(|message| matches!(**message, ToLeader::ExecutorMessage(_)));
         self.agent_id.clone_from(&attach.agent_id);

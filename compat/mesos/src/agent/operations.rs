@@ -20,8 +20,9 @@ pub(super) fn is_mesos_uuid(bytes: &[u8]) -> bool {
     bytes.len() == 16 && (1..=5).contains(&(bytes[VERSION_AT] >> 4))
 }
 
-/// Gives an operation's UUID a version. It starts with a log index, so its first byte is zero. The
-/// mapping is a bijection, which lets the UUIDs of Mesos masters pass through unchanged.
+/// Converts an operation's UUID to one with a valid version. A Caprock UUID starts with a log
+/// index, so its first byte is zero. The mapping is a bijection, so UUIDs that Mesos masters
+/// created survive a round trip unchanged.
 pub(super) fn to_mesos_uuid(uuid: &[u8]) -> Option<Uuid> {
     let mut bytes: [u8; 16] = uuid.try_into().ok()?;
     bytes.swap(0, VERSION_AT);

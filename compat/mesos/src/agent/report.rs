@@ -138,8 +138,9 @@ fn parse(resources: &[Resource]) -> Result<Resources, BadReport> {
     Resources::from_protos(resources).map_err(|error| BadReport::Resources(error.to_string()))
 }
 
-/// Replaces part of an agent's resources with the reservations and volumes that were made of it
-/// (Mesos: applyCheckpointedResources in src/common/resources_utils.cpp).
+/// Applies checkpointed reservations and volumes to an agent's resources, replacing the resources
+/// that they were created from (Mesos: applyCheckpointedResources in
+/// src/common/resources_utils.cpp).
 fn with_checkpointed(
     described: &Resources,
     checkpointed: &[Resource],

@@ -25,7 +25,7 @@ pub struct Plan {
     pub skipped: Vec<(String, BadReport)>,
 }
 
-/// Plans an import into a cluster that has the `previous` ones.
+/// Plans an import. `previous` describes what earlier imports have added to the cluster.
 pub fn plan(source: &Source, previous: &Progress) -> Plan {
     let mut tasks: BTreeMap<&str, Vec<Task>> = BTreeMap::new();
     for task in &source.tasks.tasks {

@@ -86,7 +86,7 @@ fn import_drops_what_the_mesos_master_no_longer_has() {
     import(&mut rig, &Source::default(), &previous);
     let registry = &rig.leader.registry;
     assert_eq!(registry.agents().count() + registry.frameworks().count(), 0);
-    // Both may still come back.
+    // The dropped agent and framework can still reregister.
     rig.reregister(&reregistration(&[running("a")], &[]), &[]);
     assert_eq!(rig.tasks(), ["a"]);
 }

@@ -95,7 +95,7 @@ export function membersCard(source) {
 /** @param {ClusterEvent} election */
 const colourOf = (election) => `series-${Number(election.attributes.member) % COLOURS}`;
 
-/** Who led for how long. @param {ClusterEvent[]} elections */
+/** Shows each leader and how long it led. @param {ClusterEvent[]} elections */
 function timeline(elections) {
   const terms = elections.map((election, index) => {
     const lengthMs = (elections[index + 1]?.time_ms ?? now()) - election.time_ms;

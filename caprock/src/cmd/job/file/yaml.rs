@@ -60,7 +60,7 @@ struct Untyped {
 /// Puts quotes around the values that YAML would read as booleans or numbers, so that the command
 /// `yes` does not become `true`. Line numbers do not change.
 fn quote_literals(text: &str) -> String {
-    // The typed pass reports a file that cannot be parsed.
+    // Ignore parse errors here, because the later pass that parses typed jobs reports them.
     let jobs = documents::<Untyped>(text).unwrap_or_default();
     let values = jobs
         .iter()
@@ -90,7 +90,7 @@ fn explain(text: &str, error: &Error) -> Mistake {
     let error = error.original_error();
     let message = error.to_string();
     let message = message.lines().next().unwrap_or_default();
-    // The parser repeats the location.
+    // Remove the location that the parser appends, because it is reported separately.
     let message = message.split(" at line ").next().unwrap_or(message);
     let reason = match error {
         Error::SerdeMissingField { field, .. } => {

@@ -1,5 +1,6 @@
-//! Promises about canaries and persistent volumes: an unpromoted version runs only as a canary, an
-//! instance never starts away from its data, and at most `parallel` instances are stopped at once.
+//! Properties of canaries and persistent volumes: an unpromoted version runs only as a canary, an
+//! instance starts only on the machine that has its data, and at most `parallel` instances are
+//! stopped at once.
 
 use caprock_jobs::Spec;
 use caprock_model::FrameworkId;
@@ -60,7 +61,7 @@ impl World {
         }
     }
 
-    /// An instance with a volume is stopped before its replacement starts.
+    /// Checks the stop of an instance with a volume, which happens before its replacement starts.
     pub(super) fn judge_stop_in_place(
         &mut self,
         member: usize,
@@ -74,7 +75,8 @@ impl World {
         else {
             return;
         };
-        // A kill that was lost with its leader has stopped nothing.
+        // A kill request that was lost in a leader failure did not stop its task, so it does not
+        // count.
         let was_killed = |id: &str| {
             let mut tasks = framework
                 .tasks
