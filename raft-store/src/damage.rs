@@ -216,7 +216,8 @@ impl Record {
             Ok(bytes) => SyncedState::decode(&bytes).unwrap_or_default(),
             Err(error) if error.kind() == io::ErrorKind::NotFound => SyncedState::default(),
             Err(error) => {
-                tracing::warn!(directory = %directory.display(), %error, "cannot read the SYNCED file");
+                let directory = directory.display();
+                tracing::warn!(%directory, %error, "cannot read the SYNCED file");
                 SyncedState::default()
             }
         };
