@@ -92,6 +92,11 @@ fn job_runner_declines_the_offer_of_a_failed_accept() {
 }
 
 #[test]
+fn brief_contact_with_an_agent_restarts_lost_after() {
+    run(4_000_001_700);
+}
+
+#[test]
 fn job_runner_repeats_a_failed_revive() {
     run(1_798_263_000_000_000_564);
 }

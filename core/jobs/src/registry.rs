@@ -111,8 +111,9 @@ impl AgentTracker {
                 continue;
             };
             let known = self.known.get(&id);
-            let silent_since = silent_since(agent, view, now)
-                .map(|since| known.and_then(|(_, known)| *known).unwrap_or(since));
+            let earlier = known.and_then(|(_, since)| *since);
+            let earlier = earlier.filter(|_| !self.had_contact(agent, view));
+            let silent_since = silent_since(agent, view, now).map(|since| earlier.unwrap_or(since));
             if known.is_some_and(|(old, since)| Arc::ptr_eq(old, agent) && *since == silent_since) {
                 continue;
             }
@@ -127,10 +128,26 @@ impl AgentTracker {
         jobs.set_quotas(quotas);
     }
 
+    /// Returns whether the agent has attached, or answered an overdue ping, since the last refresh.
+    /// That restarts `lost_after`, even if the contact has been lost again.
+    fn had_contact(&self, agent: &Agent, view: &LeaderView) -> bool {
+        let Some((_, before)) = &self.seen else {
+            return false;
+        };
+        let id = &agent.id;
+        let attached_at = view.attached_at.get(id);
+        let has_attached = attached_at.is_some() && attached_at != before.attached_at.get(id);
+        let missed_at = before.silent_agents.get(id);
+        let has_answered = missed_at.is_some() && missed_at != view.silent_agents.get(id);
+        // The leader also drops the missed pings of an agent that it marks unreachable.
+        has_attached || has_answered && agent.is_reachable()
+    }
+
     /// Returns the agents that have changed since the last refresh, or `None` if any may have.
     fn changed(&self, registry: &Registry, view: &LeaderView) -> Option<Vec<AgentId>> {
         let (earlier, before) = self.seen.as_ref()?;
         let has_same_contacts = view.connected_agents.ptr_eq(&before.connected_agents)
+            && view.attached_at.ptr_eq(&before.attached_at)
             && view.silent_agents == before.silent_agents
             && view.mass_loss == before.mass_loss;
         let changed = registry.agent_changes_since(earlier)?;

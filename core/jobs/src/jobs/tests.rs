@@ -1,6 +1,7 @@
 //! Tests of the job runner on an in-memory cluster whose leader can die at any moment.
 
 mod canaries;
+mod contacts;
 mod lifecycle;
 mod limits;
 mod long_queues;
