@@ -97,6 +97,11 @@ fn brief_contact_with_an_agent_restarts_lost_after() {
 }
 
 #[test]
+fn result_is_replayed_when_its_agent_is_lost_after_a_reconnect() {
+    run(4_000_003_841);
+}
+
+#[test]
 fn job_runner_repeats_a_failed_revive() {
     run(1_798_263_000_000_000_564);
 }

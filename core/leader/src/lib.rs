@@ -216,6 +216,7 @@ impl LeaderState {
                     key: caller.idempotency_key.clone(),
                     through_gateway: caller.through_gateway,
                     resumes: caller.resumes,
+                    catches_up: caller.view.as_ref().is_some_and(|view| view.has_baseline),
                 };
                 self.subscribe(cx, request, &caller, stream, framework_id, subscribe);
             }

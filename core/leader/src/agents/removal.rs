@@ -225,6 +225,7 @@ impl LeaderState {
         self.report_lost_operations(cx, pending);
         if let Outcome::Ended { tasks } = outcome {
             for task in tasks {
+                self.repeat_terminal_status(cx, task);
                 self.report_removal(cx, pending, task);
             }
         }

@@ -2,7 +2,7 @@
 //! with the registry. See [`caprock_model::scheduler_view`] for the other side.
 //!
 //! Agents resend their own updates until those are acknowledged, so this module covers only the
-//! events that a master sends once.
+//! events that a master sends once, and the updates of agents that are lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -80,6 +80,19 @@ impl LeaderState {
         }
         cx.event(session, Arc::new(baseline_event(&baseline)));
         self.unresolved.insert(session, unresolved);
+    }
+
+    /// Repeats the unacknowledged terminal status of a task whose agent can no longer resend it.
+    /// The status may have been lost with the previous stream.
+    pub(crate) fn repeat_terminal_status(&self, cx: &mut StepContext<'_>, task: &Task) {
+        let session = self.sessions.of(&task.framework_id);
+        if let Some(session) = session.filter(|session| session.catches_up)
+            && task.end_was_reported()
+            && let Some(last) = task.statuses.last().filter(|it| it.state() == task.state)
+            && let Some(status) = Some(last.whole()).filter(|it| it.uuid.is_some())
+        {
+            cx.event(session.id, replayed(task, status));
+        }
     }
 
     /// Reports the unresolved tasks and executors whose agents have attached by now.
@@ -245,14 +258,9 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    /// Sends a recorded status. Without a UUID the scheduler does not acknowledge it.
+    /// Sends a recorded status.
     fn resend(&mut self, task: &Task, status: TaskStatus) {
-        self.events.push(event::update(TaskStatus {
-            uuid: None,
-            agent_id: Some(task.agent_id.to_proto()),
-            executor_id: Some(task.executor_id.to_proto()),
-            ..status
-        }));
+        self.events.push(replayed(task, status));
     }
 
     fn report(&mut self, task: &Task, state: TaskState, reason: Reason, message: &str) {
@@ -527,6 +535,16 @@ impl<'a> Comparison<'a> {
 /// Mesos' message for a task whose agent has returned, in Mesos' spelling.
 pub(crate) const RETURNED: &str = "Unreachable agent re-reregistered";
 const LATEST_STATE: &str = "Reconciliation: Latest task state";
+
+/// Builds the event for a recorded status. Without a UUID the scheduler does not acknowledge it.
+fn replayed(task: &Task, status: TaskStatus) -> Arc<Event> {
+    event::update(TaskStatus {
+        uuid: None,
+        agent_id: Some(task.agent_id.to_proto()),
+        executor_id: Some(task.executor_id.to_proto()),
+        ..status
+    })
+}
 
 /// When the agent of a task last became unreachable, and the status that reported it.
 fn last_outage(task: &Task) -> Option<(i64, TaskStatus)> {

@@ -27,6 +27,8 @@ pub(crate) struct Session {
     pub through_gateway: bool,
     /// Whether a gateway is resuming the stream that an earlier SUBSCRIBE with this key opened.
     pub resumes: bool,
+    /// Whether the stream continues an earlier one, whose missed events the leader has to send.
+    pub catches_up: bool,
 }
 
 /// The prefix of the subscription keys that [`driver_key`] creates.

@@ -226,6 +226,34 @@ fn result_is_not_lost_when_the_agent_is_removed_before_it_is_delivered() {
 }
 
 #[test]
+fn result_is_not_lost_when_the_agent_is_lost_after_the_reconnect() {
+    for (is_gone, loss) in [(true, "t TaskGoneByOperator"), (false, "t TaskUnreachable")] {
+        let mut rig = Rig::running(true);
+        let whose = (rig.scheduler.id.as_str(), "t");
+        rig.harness
+            .update(rig.agent, whose, TaskState::TaskFinished, "u2");
+        rig.harness.elect();
+        assert_eq!(rig.resume(), NOTHING);
+        match is_gone {
+            true => rig.mark_gone(),
+            false => rig.harness.pass(700_000),
+        }
+        assert_eq!(rig.deliver(), ["t TaskFinished", loss, "agent failure"]);
+    }
+}
+
+#[test]
+fn result_is_not_repeated_on_an_unbroken_stream() {
+    let mut rig = Rig::running(true);
+    let whose = (rig.scheduler.id.as_str(), "t");
+    rig.harness
+        .update(rig.agent, whose, TaskState::TaskFinished, "u2");
+    assert_eq!(rig.deliver(), ["t TaskFinished"]);
+    rig.mark_gone();
+    assert_eq!(rig.deliver(), ["t TaskGoneByOperator", "agent failure"]);
+}
+
+#[test]
 fn tasks_of_a_previous_scheduler_are_tracked_and_old_failures_are_not_repeated() {
     let mut rig = Rig::running(true);
     let other = rig.harness.agent_as("r2", "", AGENT);
