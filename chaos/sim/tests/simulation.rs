@@ -102,6 +102,11 @@ fn result_is_replayed_when_its_agent_is_lost_after_a_reconnect() {
 }
 
 #[test]
+fn kill_by_a_deposed_job_runner_is_not_a_violation() {
+    run(4_000_004_107);
+}
+
+#[test]
 fn job_runner_repeats_a_failed_revive() {
     run(1_798_263_000_000_000_564);
 }

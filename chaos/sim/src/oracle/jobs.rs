@@ -143,6 +143,10 @@ impl World {
     /// service was cancelled or scaled down.
     pub fn observe_job_call(&mut self, member: usize, call: &Call) {
         self.judge_launched_versions(call);
+        // A deposed leader cannot commit a kill, and its runner no longer receives updates.
+        if !self.is_in_office(member) {
+            return;
+        }
         let state = &self.members[member];
         let (Some(kill), Some(runner)) = (&call.kill, &state.runner) else {
             return;
