@@ -20,6 +20,13 @@ const PAUSE: Timespec = Timespec {
     tv_nsec: 20_000_000,
 };
 
+/// In v2, the kernel delays events and discards them if the cgroup is removed meanwhile, so the
+/// event files are also read at this interval.
+const RECHECK: Timespec = Timespec {
+    tv_sec: 5,
+    tv_nsec: 0,
+};
+
 impl Cgroup {
     /// The number of OOM-killed processes. In v1, call this before the runtime removes its cgroup.
     pub fn oom_kills(&self) -> io::Result<u64> {
@@ -152,7 +159,7 @@ fn wait_2(dir: &Path, stop: BorrowedFd<'_>) -> io::Result<bool> {
             PollFd::new(&group.file, PollFlags::PRI),
             readable(stop),
         ];
-        poll(&mut polled, None)?;
+        poll(&mut polled, Some(&RECHECK))?;
         if has_fired(&polled[2]) {
             return Ok(false);
         }
