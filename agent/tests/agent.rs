@@ -801,7 +801,7 @@ async fn a_session_ends_with_its_client() {
     let pid = fs::read_to_string(&file).unwrap();
     assert!(Path::new("/proc").join(pid.trim()).exists());
     drop(session);
-    until("the session is over", || has_exited(pid.trim()));
+    until("the session has exited", || has_exited(pid.trim()));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -816,5 +816,5 @@ async fn sessions_do_not_survive_the_agent() {
     let port = world.agent.port;
     world.agent = AgentProcess::start_on(world.master.address, world.work.path(), port);
     assert_eq!(world.master.receive_attach().await.tasks.len(), 1);
-    until("the session is over", || has_exited(&pid));
+    until("the session has exited", || has_exited(&pid));
 }

@@ -164,7 +164,7 @@ async fn nested_containers_survive_a_restart_and_end_with_their_parent() {
         .master
         .receive_state("t1", TaskState::TaskFailed)
         .await;
-    until("what was below it is over", || has_exited(&pid_below));
+    until("its nested container has exited", || has_exited(&pid_below));
     assert!(!has_exited(&pid_alone));
     let of_alone = json!({"container_id": alone, "signal": 15});
     assert_eq!(call(&world.agent, "KILL_CONTAINER", &of_alone).0, 200);

@@ -416,7 +416,7 @@ pub(super) fn equal(options: &Options, steps: Vec<Step>) -> TestCaseResult {
 }
 
 #[test]
-fn agents_that_are_refused_or_beyond_a_limit_sleep() {
+fn agents_that_are_refused_or_beyond_a_limit_are_skipped() {
     let mut world = World::new(3, "cpus:4", &[("a", "f")]);
     world.quota("a", "", &[("cpus", 0)]);
     world.framework("b", "g");
