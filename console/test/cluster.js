@@ -28,9 +28,10 @@ const ACLS = {
  * Repeats a check until it succeeds.
  * @template T
  * @param {() => Promise<T>} check
+ * @param {number} [timeoutMs]
  */
-export async function eventually(check) {
-  const deadline = Date.now() + DEADLINE_MS;
+export async function eventually(check, timeoutMs = DEADLINE_MS) {
+  const deadline = Date.now() + timeoutMs;
   for (;;) {
     try {
       return await check();

@@ -10,6 +10,7 @@ import { launch, open } from "./browser.js";
 import { BINARY, eventually } from "./cluster.js";
 
 const [AGENTS, TASKS, LOADS] = [5000, 50_000, 3];
+const STARTUP_MS = 300_000;
 const ROW = "main tbody tr a";
 /** Each route, with an element that appears only when the data has arrived. */
 const PAGES = {
@@ -45,8 +46,8 @@ async function measure(url) {
       for (let load = 0; load < LOADS; load += 1) {
         const page = await open(browser, "about:blank", problems);
         await page.goto(`${url}#/${route}`, { waitUntil: "commit" });
-        const shownAt = `document.querySelector("${selector}") && performance.now()`;
-        times.push(Math.round(Number(await (await page.waitForFunction(shownAt)).jsonValue())));
+        await page.locator(selector).first().waitFor();
+        times.push(Math.round(await page.evaluate(() => performance.now())));
         await page.close();
       }
       times.sort((a, b) => a - b);
@@ -72,5 +73,5 @@ process.once("exit", () => {
   process.kill(-pid, "SIGKILL");
   rmSync(directory, { recursive: true, force: true, maxRetries: 5 });
 });
-await measure(await eventually(() => runningMaster(pid)));
+await measure(await eventually(() => runningMaster(pid), STARTUP_MS));
 process.exit();
