@@ -380,6 +380,11 @@ impl World {
         }
         match (node, payload) {
             (Node::Member(member), Payload::ToMember(message)) => {
+                if let Node::Agent(machine) = client
+                    && self.is_in_office(member)
+                {
+                    self.observe_agent_contact(machine);
+                }
                 self.deliver_to_member(member, id, message);
             }
             (Node::Member(member), Payload::End) => self.member_pipe_ended(member, id, client),

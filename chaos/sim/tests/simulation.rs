@@ -102,6 +102,11 @@ fn result_is_replayed_when_its_agent_is_lost_after_a_reconnect() {
 }
 
 #[test]
+fn late_success_of_a_lost_task_is_not_repeated() {
+    run(4_000_019_401);
+}
+
+#[test]
 fn kill_by_a_deposed_job_runner_is_not_a_violation() {
     run(4_000_004_107);
 }

@@ -5,4 +5,4 @@ mod runner;
 mod user;
 
 pub use runner::Runner;
-pub use user::{CANARY, Program, Request, User, plan};
+pub use user::{CANARY, LOST_AFTER_TICKS, Program, Request, User, plan};

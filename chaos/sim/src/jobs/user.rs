@@ -84,12 +84,15 @@ pub fn plan(case: &Case, rng: &mut Rng) -> Vec<Planned<Request>> {
     requests.collect()
 }
 
+/// The `lost_after` of every job.
+pub const LOST_AFTER_TICKS: i64 = 40;
+
 fn small_job(case: &Case, name: &str, command: &str) -> Spec {
     let ticks = |count: i64| Some(Span(DurationMs(count * case.pace.tick())));
     let mut spec = Spec::new(name, command);
     spec.user = "user".to_owned();
     (spec.cpus, spec.mem) = (0.01, Megabytes(1.0));
-    (spec.backoff, spec.lost_after) = (ticks(2), ticks(40));
+    (spec.backoff, spec.lost_after) = (ticks(2), ticks(LOST_AFTER_TICKS));
     spec
 }
 

@@ -15,7 +15,7 @@ use caprock_proto::mesos::v1::scheduler::Call;
 
 use super::property::JOBS;
 use crate::case::Planned;
-use crate::jobs::{Program, Request};
+use crate::jobs::{LOST_AFTER_TICKS, Program, Request};
 use crate::world::World;
 
 /// One task of an array or one instance of a service: the job and the index.
@@ -41,6 +41,10 @@ pub struct JobHistory {
     /// The service tasks with a volume that the runner has killed and whose replacement has not
     /// started.
     stopped: BTreeMap<Slot, String>,
+    /// When a leader last received a message from each machine.
+    last_contact: BTreeMap<usize, i64>,
+    /// The agents that have had no contact with a leader for `lost_after`.
+    overdue: BTreeSet<String>,
 }
 
 /// Splits a task ID of the form `NAME.JOB.INDEX.ATTEMPT`.
@@ -109,12 +113,29 @@ impl World {
         }
     }
 
+    /// Records that a leader received a message from the agent on a machine.
+    pub fn observe_agent_contact(&mut self, machine: usize) {
+        self.note_overdue_agents();
+        self.oracles.jobs.last_contact.insert(machine, self.now);
+    }
+
+    /// Records the agents whose tasks the runner may replace without knowing their results.
+    fn note_overdue_agents(&mut self) {
+        let history = &mut self.oracles.jobs;
+        for (machine, at) in &history.last_contact {
+            if self.now - at >= LOST_AFTER_TICKS * self.case.pace.tick() {
+                history.overdue.insert(self.agents[*machine].id.clone());
+            }
+        }
+    }
+
     /// Judges the start of a job's task.
     pub fn judge_job_start(&mut self, task: &str, machine: usize, agent: &str) {
         let Some((name, slot)) = parse(task) else {
             return;
         };
         self.judge_return_to_volume(task, name, slot, machine);
+        self.note_overdue_agents();
         let agents = &mut self.oracles.jobs.agents;
         agents.insert(task.to_owned(), agent.to_owned());
         let history = &self.oracles.jobs;
@@ -131,6 +152,7 @@ impl World {
         }
         if let Some(agent) = history.undisturbed.get(&slot)
             && !self.oracles.harm.may_lose(agent, true)
+            && !history.overdue.contains(agent)
         {
             self.fail(
                 JOBS,

@@ -6,6 +6,7 @@ use caprock_proto::mesos::v1::TaskState;
 use super::{Jobs, LEARNT_MAX, Learnt};
 use crate::job::{Ended, Index, JobId, Killed, Live, Outcome, Phase};
 use crate::record::Key;
+use crate::task::Place;
 
 /// The default and the maximum delay before a batch task is retried.
 const BACKOFF: DurationMs = DurationMs::from_secs(10);
@@ -111,6 +112,29 @@ impl Jobs {
             (false, None | Some(Killed::Cancelled)) => PAUSE,
         };
         self.wait_until(id, index, now + pause, now);
+    }
+
+    /// Accepts the success of a batch task that was considered lost, so that its work is not
+    /// repeated. It is too late once the next attempt has been launched.
+    pub(super) fn accept_late_success(&mut self, now: Millis, place: &Place, end: &End) {
+        let (id, index) = (place.job, place.index);
+        let is_batch = self.jobs.get(&id).is_some_and(|job| !job.is_service());
+        let is_waiting = self.run(id, index).is_some_and(|run| {
+            run.ended == place.number && run.live.is_none() && run.outcome.is_none()
+        });
+        if !(is_batch && is_waiting && end.state == TaskState::TaskFinished) {
+            return;
+        }
+        self.dequeue(id, index);
+        if let Some(run) = self.run_mut(id, index) {
+            (run.outcome, run.not_before) = (Some(Outcome::Succeeded), None);
+            if let Some(last) = &mut run.last {
+                last.state = end.state.as_str_name().to_owned();
+                (last.message, last.ended_at) = (end.message.clone(), now);
+            }
+        }
+        self.changed.insert(Key::Run(id, index));
+        self.settle(now, id);
     }
 
     /// Queues a run for a launch at the given time.

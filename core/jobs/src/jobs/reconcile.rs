@@ -178,7 +178,7 @@ impl Jobs {
             return;
         };
         if place.number <= run.ended || run.outcome.is_some() {
-            return;
+            return self.accept_late_success(now, place, &task.end());
         }
         if run.live.is_some() {
             // Record the task number so that it is not reused.

@@ -40,7 +40,10 @@ impl Jobs {
         let run = self.run_mut(job, index);
         let Some(live) = run.and_then(|run| run.tasks_mut().find(|task| task.task == id)) else {
             // The task was replaced while its agent was unreachable, or its job was deleted.
-            if !has_ended && state != TaskState::TaskUnreachable {
+            if has_ended {
+                let message = message(status);
+                self.accept_late_success(now, &place, &End { state, message });
+            } else if state != TaskState::TaskUnreachable {
                 let agent = status.agent_id.as_ref();
                 self.kill(id, agent.map_or("", |agent| agent.value.as_str()));
             }

@@ -141,3 +141,25 @@ fn disabled_runner_cancels_jobs_and_removes_corrupt_ones() {
     assert_eq!(world.state(dependent), State::Failed);
     assert_eq!(world.lives(), ["good.4.0.1"]);
 }
+
+#[test]
+fn late_success_of_a_lost_task_is_accepted_before_the_next_attempt() {
+    for fails_over in [false, true] {
+        let mut world = World::new(&[1]);
+        let id = world.submit("work", "ok 2000", |_| {});
+        let next = world.submit("next", "ok 1", |spec| spec.after = vec!["work".to_owned()]);
+        world.run(5);
+        world.lose("a1");
+        world.run(610);
+        assert_eq!(world.state(id), State::Queued);
+        if fails_over {
+            world.elect();
+        }
+        world.finish("work.1.0.1");
+        world.lost.clear();
+        world.run_until_over(next);
+        assert_eq!(world.state(id), State::Succeeded);
+        assert_eq!(world.state(next), State::Succeeded);
+        assert_eq!(world.starts("work"), 1);
+    }
+}

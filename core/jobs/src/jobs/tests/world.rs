@@ -282,6 +282,11 @@ impl World {
         self.tasks.get_mut(task).unwrap().ends = Some((self.now, TaskState::TaskFailed));
     }
 
+    /// Makes a task succeed, even if it has been asked to stop.
+    pub fn finish(&mut self, task: &str) {
+        self.tasks.get_mut(task).unwrap().ends = Some((self.now, TaskState::TaskFinished));
+    }
+
     fn run_tasks(&mut self) {
         let mut news = Vec::new();
         for (id, task) in &mut self.tasks {
