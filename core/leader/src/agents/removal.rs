@@ -1,5 +1,7 @@
 //! Removal of agents that are unreachable, unregistered, replaced or shut down.
 
+use std::sync::Arc;
+
 use caprock_model::AgentId;
 use caprock_model::task::{is_terminal, state_for};
 use caprock_proto::caprock::registry::remove_agent::Removal;
@@ -30,6 +32,8 @@ pub(crate) struct PendingAgentRemoval {
     pub reason: RemovalReason,
     /// Whether frameworks still consider the agent reachable.
     was_reachable: bool,
+    /// The agent's tasks whose terminal status has not been acknowledged.
+    unacknowledged: Vec<Arc<Task>>,
     /// The call that requested the removal.
     pub request: Option<RequestId>,
 }
@@ -38,7 +42,11 @@ impl PendingAgentRemoval {
     pub fn new(cx: &StepContext<'_>, agent: &AgentId, reason: RemovalReason) -> Self {
         let known = cx.registry.agent(agent);
         let hostname = known.map(|known| known.info.hostname.clone());
+        let ids = known.into_iter().flat_map(|known| &known.tasks);
+        let tasks = ids.filter_map(|(owner, id)| cx.registry.framework(owner)?.tasks.get(id));
+        let unacknowledged = tasks.filter(|task| task.end_was_reported());
         Self {
+            unacknowledged: unacknowledged.cloned().collect(),
             agent: agent.clone(),
             hostname: hostname.unwrap_or_default(),
             reason,
@@ -320,6 +328,13 @@ impl LeaderState {
                 task.agent_id == pending.agent && is_unreported
             });
             tasks.extend(lost.cloned());
+        }
+        for task in &pending.unacknowledged {
+            let is_same =
+                |other: &Arc<Task>| other.id == task.id && other.framework_id == task.framework_id;
+            if !tasks.iter().any(is_same) {
+                self.repeat_terminal_status(cx, task);
+            }
         }
         self.agent_removed(cx, pending, &Outcome::Ended { tasks });
     }

@@ -243,6 +243,19 @@ fn result_is_not_lost_when_the_agent_is_lost_after_the_reconnect() {
 }
 
 #[test]
+fn result_is_not_lost_when_the_outcome_of_the_removal_is_unknown() {
+    let mut rig = Rig::running(true);
+    let whose = (rig.scheduler.id.as_str(), "t");
+    rig.harness
+        .update(rig.agent, whose, TaskState::TaskFinished, "u2");
+    rig.harness.elect();
+    assert_eq!(rig.resume(), NOTHING);
+    rig.harness.answers_are_lost = true;
+    rig.mark_gone();
+    assert_eq!(rig.deliver(), ["t TaskFinished", "agent failure"]);
+}
+
+#[test]
 fn result_is_not_repeated_on_an_unbroken_stream() {
     let mut rig = Rig::running(true);
     let whose = (rig.scheduler.id.as_str(), "t");
