@@ -10,6 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use caprock_master_api::batch::{self, BATCH_BYTES_MAX, CALLS_MAX, QUEUED};
+use caprock_process::open_files::{self, Rank};
 use caprock_proto::caprock::gateway::forwarding_client::ForwardingClient;
 use caprock_proto::caprock::gateway::{CallBatch, CallResponse, ForwardedCall};
 use caprock_tls::Connector;
@@ -155,6 +156,10 @@ impl Batcher {
         calls: Vec<ForwardedCall>,
         waiters: &mut BTreeMap<u32, Waiter>,
     ) -> Result<(), Failure> {
+        // The batch may need a new connection, and the last descriptors are for the Raft log.
+        if !open_files::has_room_for(Rank::Client) {
+            return Err(Failure::Unreachable);
+        }
         let origin = Uri::try_from(format!("http://{to}")).map_err(|_| Failure::Unreachable)?;
         let mut client = ForwardingClient::with_origin(self.client.clone(), origin);
         let mut responses = tokio::select! {

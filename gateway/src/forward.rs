@@ -112,10 +112,6 @@ impl Forwarder {
         body: Bytes,
         queued: Option<oneshot::Sender<()>>,
     ) -> Attempt {
-        // The last file descriptors are reserved for the Raft log.
-        if !open_files::has_room_for(Rank::Client) {
-            return Attempt::NotProcessed;
-        }
         let headers = self.headers(parts);
         let attempt = match for_batch(parts, &headers, &body) {
             Some(call) => match self.batcher.send(to, call, queued).await {
@@ -139,6 +135,10 @@ impl Forwarder {
         headers: HeaderMap,
         body: Bytes,
     ) -> Attempt {
+        // The last file descriptors are reserved for the Raft log.
+        if !open_files::has_room_for(Rank::Client) {
+            return Attempt::NotProcessed;
+        }
         let path = path_of(parts);
         let mut request = Request::new(Full::new(body));
         *request.method_mut() = parts.method.clone();

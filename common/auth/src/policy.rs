@@ -128,6 +128,9 @@ pub fn find<'t, E>(routes: &'t [Route<E>], path: &str) -> Option<&'t Route<E>> {
 }
 
 fn matches_pattern(pattern: &str, path: &str) -> bool {
+    if !pattern.contains('{') {
+        return pattern == path;
+    }
     let mut segments = path.split('/');
     let matches = |expected: &str| {
         let segment = segments.next();
