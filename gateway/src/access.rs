@@ -20,7 +20,8 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 /// Rejects a request that a gateway neither answers nor forwards.
 ///
 /// # Errors
-/// The response for gRPC, for undeclared paths, and for changes by a page that may only read.
+/// Returns an error response for gRPC, for undeclared paths, and for changes by a page that may
+/// only read.
 pub fn admit<B>(request: &Request<B>) -> Result<(), Box<Reply>> {
     if accept::is_grpc(request.headers()) {
         let text = "a gateway serves no gRPC: connect to a master";

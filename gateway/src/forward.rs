@@ -154,7 +154,7 @@ impl Forwarder {
         }
     }
 
-    /// The headers that the leader receives.
+    /// Returns the headers that the leader receives.
     fn headers(&self, parts: &Parts) -> HeaderMap {
         let mut headers = parts.headers.clone();
         remove_hop_by_hop(&mut headers);
@@ -249,7 +249,7 @@ pub async fn send_with_retries(
     }
 }
 
-/// Whether the member has lost leadership or cannot commit at the moment.
+/// Returns whether the member has lost leadership or cannot commit at the moment.
 pub fn is_unavailable(status: StatusCode) -> bool {
     status == StatusCode::SERVICE_UNAVAILABLE
 }

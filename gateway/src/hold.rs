@@ -102,7 +102,7 @@ fn prepare<'a>(
     }
 }
 
-/// Like `deliver`, but runs in the background and returns a future of the response.
+/// Delivers a call like `deliver`, but in the background, and returns a future of the response.
 pub async fn begin(
     gateway: &Gateway,
     session: &Arc<SharedSession>,

@@ -49,7 +49,7 @@ impl Default for InFlight {
 }
 
 impl InFlight {
-    /// Whether the next call may be read before this one is answered.
+    /// Returns whether the next call may be read before this one is answered.
     pub fn takes(call: &Call) -> bool {
         use call::Type::{Accept, Acknowledge, Revive};
         matches!(call.r#type(), Acknowledge | Accept | Revive)

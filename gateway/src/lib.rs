@@ -106,8 +106,8 @@ impl Gateway {
         self.sessions.len()
     }
 
-    /// Whether the request belongs to a stream that this gateway holds. The gateway keeps its
-    /// streams when its own member becomes the leader.
+    /// Returns whether the request belongs to a stream that this gateway holds. The gateway keeps
+    /// its streams when its own member becomes the leader.
     pub fn holds_stream_of(&self, headers: &HeaderMap) -> bool {
         headers::text(headers, &STREAM_ID)
             .is_some_and(|stream_id| self.sessions.contains(stream_id))
@@ -134,8 +134,8 @@ impl Gateway {
         }
     }
 
-    /// Whether the request is an operator call that changes state. Other calls may have large or
-    /// endless responses.
+    /// Returns whether the request is an operator call that changes state. Other calls may have
+    /// large or endless responses.
     fn is_small_operator_change(&self, parts: &Parts, body: &[u8]) -> bool {
         let is_operator_api = matches!(parts.uri.path(), "/api/v1" | "/master/api/v1");
         if !is_operator_api || body.len() > CALL_BYTES_MAX {

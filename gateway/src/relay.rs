@@ -61,7 +61,7 @@ pub enum NoResponse {
 pub struct Relay(Client<Connector, Body>);
 
 impl Relay {
-    /// A relay that connects through `link`.
+    /// Creates a relay that connects through `link`.
     pub fn new(link: Connector) -> Self {
         let client = Client::builder(TokioExecutor::new())
             .pool_max_idle_per_host(IDLE_CONNECTIONS)
@@ -97,7 +97,7 @@ impl Relay {
     }
 }
 
-/// An error response that is marked as coming from the proxy.
+/// Builds an error response that is marked as coming from the proxy.
 pub fn error(status: StatusCode, text: String) -> Box<Reply> {
     let mut reply = reply::text(status, text);
     let marker = HeaderValue::from_static("1");
@@ -112,14 +112,14 @@ fn root_cause(mut error: &dyn std::error::Error) -> String {
     error.to_string()
 }
 
-/// The headers with these names.
+/// Returns the headers with these names.
 pub fn only(headers: &HeaderMap, names: &[HeaderName]) -> HeaderMap {
     let kept = headers.iter().filter(|(name, _)| names.contains(name));
     kept.map(|(name, value)| (name.clone(), value.clone()))
         .collect()
 }
 
-/// An agent's response as the client receives it. Tasks choose the content of their files, so
+/// Converts an agent's response for the client. Tasks choose the content of their files, so
 /// browsers must not run it with the master's origin.
 pub fn from_agent(mut response: Response<Incoming>) -> Reply {
     let mut headers = only(response.headers(), &RETURNED);
@@ -133,7 +133,7 @@ pub fn from_agent(mut response: Response<Incoming>) -> Reply {
     pass_on(response)
 }
 
-/// The next bytes of a request body; none when it ends or its client disconnects.
+/// Returns the next bytes of a request body, or `None` when it ends or its client disconnects.
 pub async fn next_data<B>(body: &mut B) -> Option<Bytes>
 where
     B: http_body::Body<Data = Bytes> + Unpin,

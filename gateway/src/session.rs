@@ -243,7 +243,7 @@ impl Session {
         sent.is_ok()
     }
 
-    /// Subscribes at the current leader. Returns none on a timeout, or if the scheduler left.
+    /// Subscribes at the current leader. Returns `None` on a timeout, or if the scheduler left.
     async fn resubscribe(&mut self) -> Option<Opened> {
         let deadline = Instant::now() + self.gateway.settings.stream_wait;
         let call = self.shared.subscription().resubscribe();

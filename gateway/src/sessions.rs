@@ -52,7 +52,7 @@ pub enum Undelivered {
     TooSlow,
 }
 
-/// What calls and the stream of one session share.
+/// The state that the calls and the stream of one session share.
 #[derive(Debug)]
 pub struct SharedSession {
     subscription: Mutex<Subscription>,
@@ -152,7 +152,7 @@ impl SharedSession {
         self.state.send_replace(State::Ended);
     }
 
-    /// Whether the stream has ended.
+    /// Returns whether the stream has ended.
     pub fn has_ended(&self) -> bool {
         matches!(*self.state.borrow(), State::Ended)
     }
@@ -162,7 +162,7 @@ impl SharedSession {
         self.tearing_down.store(true, Ordering::Relaxed);
     }
 
-    /// Whether a TEARDOWN was sent.
+    /// Returns whether a TEARDOWN was sent.
     pub fn is_tearing_down(&self) -> bool {
         self.tearing_down.load(Ordering::Relaxed)
     }
@@ -221,12 +221,12 @@ impl GatewaySessions {
         self.map().insert(stream_id, session);
     }
 
-    /// The session with this stream id.
+    /// Returns the session with this stream id.
     pub fn find(&self, stream_id: &str) -> Option<Arc<SharedSession>> {
         self.map().get(stream_id).cloned()
     }
 
-    /// Whether there is a session with this stream id.
+    /// Returns whether there is a session with this stream id.
     pub fn contains(&self, stream_id: &str) -> bool {
         self.map().contains_key(stream_id)
     }

@@ -204,7 +204,7 @@ async fn run_until(config: GatewayConfig, shutdown: BoxFuture<'_, ()>) -> anyhow
     Ok(())
 }
 
-/// The settings with which the gateway obtains its certificate.
+/// Returns the settings with which the gateway obtains its certificate.
 fn own_identity(config: &GatewayConfig) -> anyhow::Result<Start> {
     Ok(Start {
         directory: directory_in(&config.data_dir),

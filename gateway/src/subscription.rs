@@ -37,14 +37,14 @@ pub struct Claim {
 }
 
 impl Claim {
-    /// The agent of the offers.
+    /// Returns the agent of the offers.
     pub fn agent(&self) -> Option<&AgentId> {
         self.offers.first().map(|known| &known.offer.agent_id)
     }
 
-    /// The offers that arrived before the leader's stream with this ID began. The term is not
-    /// enough to identify them, because a leader that loses and regains its quorum keeps its term
-    /// but discards its offers.
+    /// Returns the offers that arrived before the leader's stream with this ID began. The term is
+    /// not enough to identify them, because a leader that loses and regains its quorum keeps its
+    /// term but discards its offers.
     pub fn made_before<'a>(&'a self, stream: &'a str) -> impl Iterator<Item = &'a Offer> {
         let is_older = move |known: &&HeldOffer| known.stream.as_deref() != Some(stream);
         self.offers
@@ -87,7 +87,7 @@ pub enum EventKind {
 }
 
 impl Subscription {
-    /// The subscription that this SUBSCRIBE call asks for.
+    /// Creates the subscription that this SUBSCRIBE call requests.
     pub fn new(subscribe: Call) -> Self {
         Self {
             subscribe,
@@ -105,7 +105,7 @@ impl Subscription {
         self.stream = Some(id.into());
     }
 
-    /// Whether the scheduler has received SUBSCRIBED, which must be its first event.
+    /// Returns whether the scheduler has received SUBSCRIBED, which must be its first event.
     pub fn is_subscribed(&self) -> bool {
         self.is_subscribed
     }
@@ -116,7 +116,7 @@ impl Subscription {
         self.subscribe.clone()
     }
 
-    /// The calls that reconcile the view with a leader that does not accept views.
+    /// Returns the calls that reconcile the view with a leader that does not accept views.
     pub fn reconciliation(&self) -> Vec<Call> {
         self.view
             .reconciliation(self.subscribe.framework_id.as_ref())

@@ -36,7 +36,7 @@ pub struct Subscribe {
 /// Decodes a request body.
 ///
 /// # Errors
-/// The response to a body that is malformed or too large.
+/// Returns an error response if the body is malformed or too large.
 pub fn decode(body: &[u8], limits: &Limits) -> Result<Subscribe, Box<Reply>> {
     let invalid = |why: &str| Box::new(reply::bad_request(format!("Invalid subscription: {why}")));
     let mut memory = limits.memory();

@@ -56,7 +56,7 @@ async fn leader(records: &'static [&'static str], asked: mpsc::UnboundedSender<S
     address
 }
 
-/// Regression test: the scheduler never received SUBSCRIBED.
+/// Covers a regression in which the scheduler never received SUBSCRIBED.
 #[tokio::test]
 async fn leader_loss_before_subscribed_is_hidden_from_the_scheduler() {
     let (sender, mut asked) = mpsc::unbounded_channel();

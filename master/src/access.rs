@@ -25,7 +25,7 @@ const BETWEEN_MEMBERS: [http::HeaderName; 5] =
 /// Checks that only masters and gateways forward HTTP requests.
 ///
 /// # Errors
-/// The sender's certificate has another role, or is missing where TLS is required.
+/// Fails if the sender's certificate has another role, or is missing where TLS is required.
 pub fn check_peer<B>(request: &Request<B>) -> Result<(), NotAllowed> {
     let headers = request.headers();
     let mut internal = BETWEEN_MEMBERS.into_iter();
@@ -40,7 +40,7 @@ pub fn check_peer<B>(request: &Request<B>) -> Result<(), NotAllowed> {
 /// Applies the table to a gRPC request, and returns the caller's principal.
 ///
 /// # Errors
-/// The method is not declared, or the caller may not use it.
+/// Fails if the method is not declared, or the caller may not use it.
 pub fn check_grpc(master: &Master, parts: &Parts) -> Result<Option<String>, Status> {
     let path = parts.uri.path();
     let Some(method) = table::GRPC.iter().find(|method| method.path == path) else {
@@ -85,7 +85,7 @@ pub fn check_grpc(master: &Master, parts: &Parts) -> Result<Option<String>, Stat
 /// Applies the table to a call of the operator API, and returns the caller's principal.
 ///
 /// # Errors
-/// The response 401, 403 or 501.
+/// Returns a 401, 403 or 501 response if the call is rejected.
 pub fn check_call(
     master: &Master,
     parts: &Parts,
@@ -101,7 +101,7 @@ pub fn check_call(
 /// Checks that UPDATE_FRAMEWORK adds only roles that the framework could have subscribed with.
 ///
 /// # Errors
-/// The response 403.
+/// Returns a 403 response if the ACLs deny a role.
 pub fn check_framework_update(
     master: &Master,
     call: &scheduler::Call,
@@ -128,7 +128,7 @@ pub fn check_framework_update(
 /// Checks that the ACLs allow an agent to register. Its principal is the ID in its certificate.
 ///
 /// # Errors
-/// The ACLs deny it.
+/// Fails if the ACLs deny the registration.
 pub fn check_registration(master: &Master, peer: Option<&Peer>) -> Result<(), Status> {
     let principal = peer.and_then(Peer::identity).map(Identity::id);
     let refused = if principal.is_none() && master.config.authenticate_agents {
@@ -151,7 +151,7 @@ pub fn check_registration(master: &Master, peer: Option<&Peer>) -> Result<(), St
 /// has not authenticated.
 ///
 /// # Errors
-/// The reason why it may not.
+/// Returns the reason why the agent may not register.
 pub fn check_mesos_agent(master: &Master, proof: &str) -> Result<(), String> {
     let principal = master.authenticator.mesos_agent(proof)?;
     if master.acls.may_register_agent(principal.as_deref()) {
@@ -167,7 +167,7 @@ pub fn check_mesos_agent(master: &Master, proof: &str) -> Result<(), String> {
 /// issued it, the agent's host.
 ///
 /// # Errors
-/// The ID belongs to another agent.
+/// Fails if the ID belongs to another agent.
 pub fn check_agent(master: &Master, peer: Option<&Peer>, id: &str) -> Result<(), Status> {
     let shown = peer.and_then(|peer| Some((peer, peer.certificate.as_ref()?, peer.identity()?)));
     let Some((peer, certificate, identity)) = shown else {

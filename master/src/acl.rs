@@ -24,27 +24,27 @@ impl Acls {
         acl::read(value)
     }
 
-    /// Whether this principal may subscribe a framework in this role.
+    /// Returns whether this principal may subscribe a framework in this role.
     pub fn may_register(&self, principal: Option<&str>, role: &str) -> bool {
         self.allows(Action::RegisterFrameworks, principal, Some(role))
     }
 
-    /// Whether this principal may tear down a framework of the principal `owner`.
+    /// Returns whether this principal may tear down a framework of the principal `owner`.
     pub fn may_teardown(&self, principal: Option<&str>, owner: Option<&str>) -> bool {
         self.allows(Action::TeardownFrameworks, principal, owner)
     }
 
-    /// Whether this principal may set the weight of a role.
+    /// Returns whether this principal may set the weight of a role.
     pub fn may_update_weight(&self, principal: Option<&str>, role: &str) -> bool {
         self.allows(Action::UpdateWeights, principal, Some(role))
     }
 
-    /// Whether this principal may see the quota of a role.
+    /// Returns whether this principal may see the quota of a role.
     pub fn may_get_quota(&self, principal: Option<&str>, role: &str) -> bool {
         self.allows(Action::GetQuotas, principal, Some(role))
     }
 
-    /// Whether this principal may set or remove the quota of a role.
+    /// Returns whether this principal may set or remove the quota of a role.
     pub fn may_update_quota(&self, principal: Option<&str>, role: &str) -> bool {
         self.allows(Action::UpdateQuotas, principal, Some(role))
     }

@@ -56,36 +56,37 @@ impl Authenticator {
         }
     }
 
-    /// Whether this is the secret of the principal.
+    /// Returns whether this is the secret of the principal.
     pub fn knows(&self, principal: &str, secret: &str) -> bool {
         self.credentials.has(principal, secret)
     }
 
-    /// Whether any principal has a password.
+    /// Returns whether any principal has a password.
     pub fn has_passwords(&self) -> bool {
         !self.credentials.is_empty()
     }
 
-    /// The password of a principal.
+    /// Returns the password of a principal.
     pub fn password_of(&self, principal: &str) -> Option<&str> {
         self.credentials.secret(principal)
     }
 
-    /// Whether the requests of a realm need a principal.
+    /// Returns whether the requests of a realm need a principal.
     pub fn requires(&self, realm: Realm) -> bool {
         realm.required_by(&self.enabled).is_some()
     }
 
-    /// The principal that a password or a certificate proves.
+    /// Returns the principal that a password or a certificate proves.
     pub fn identify(&self, parts: &Parts) -> Option<String> {
         let by_password = self.credentials.principal(&parts.headers);
         by_password.or_else(|| certified_principal(parts))
     }
 
-    /// The principal of an HTTP request. As in Mesos, there is none if the realm needs none.
+    /// Returns the principal of an HTTP request. As in Mesos, there is none if the realm needs
+    /// none.
     ///
     /// # Errors
-    /// The response 401 for missing or wrong credentials.
+    /// Returns a 401 response for missing or wrong credentials.
     pub fn authenticate(&self, realm: Realm, parts: &Parts) -> Result<Option<String>, Box<Reply>> {
         if let Some(proof) = parts.headers.get(DRIVER_PROOF)
             && realm == Realm::Scheduler
@@ -99,10 +100,10 @@ impl Authenticator {
         principal.map(Some).ok_or_else(|| unauthorized(flag))
     }
 
-    /// The principal that a Mesos agent's CRAM-MD5 proof establishes.
+    /// Returns the principal that a Mesos agent's CRAM-MD5 proof establishes.
     ///
     /// # Errors
-    /// The proof is wrong, or it is missing although agents must authenticate.
+    /// Fails if the proof is wrong, or it is missing although agents must authenticate.
     pub fn mesos_agent(&self, proof: &str) -> Result<Option<String>, &'static str> {
         let is_optional = !self.authenticates_agents;
         // Without agent authentication, any agent's certificate would be enough to pose as a Mesos
@@ -120,7 +121,8 @@ impl Authenticator {
         }
     }
 
-    /// As in Mesos, a wrong secret is rejected even if none is required.
+    /// Returns the principal of a driver's proof. As in Mesos, a wrong secret is rejected even if
+    /// none is required.
     fn authenticate_driver(&self, proof: &str) -> Result<Option<String>, Box<Reply>> {
         let is_required = self.requires(Realm::Driver);
         match cram_md5::principal(&self.credentials, proof) {
@@ -131,7 +133,7 @@ impl Authenticator {
     }
 }
 
-/// The response 401, with Mesos' name of the realm.
+/// Builds a 401 response with Mesos' name of the realm.
 fn unauthorized(flag: Flag) -> Box<Reply> {
     let name = match flag {
         Flag::ReadOnly => "readonly",

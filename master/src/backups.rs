@@ -85,7 +85,7 @@ impl Series {
         }
     }
 
-    /// The files with their times in seconds, oldest first.
+    /// Returns the files with their times in seconds, oldest first.
     fn list(&self) -> io::Result<Vec<(i64, PathBuf)>> {
         let time_of = |name: &str| {
             let time = name.strip_prefix(&self.prefix)?.strip_suffix(EXTENSION)?;
@@ -107,7 +107,7 @@ impl Series {
         Ok(files)
     }
 
-    /// The time of the newest file. A file from the future, written before the clock was
+    /// Returns the time of the newest file. A file from the future, written before the clock was
     /// corrected, must not postpone the next snapshot.
     fn newest(&self, now_secs: i64) -> io::Result<Option<i64>> {
         let mut times = self.list()?.into_iter().map(|(time, _)| time);

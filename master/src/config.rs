@@ -33,7 +33,7 @@ pub enum FollowerMode {
 }
 
 impl FollowerMode {
-    /// The name used on the command line.
+    /// Returns the name used on the command line.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Gateway => "gateway",

@@ -86,7 +86,7 @@ impl Master {
         self.traffic.count_event(framework, event);
     }
 
-    /// Whether this member may answer for the cluster at this moment.
+    /// Returns whether this member may answer for the cluster at this moment.
     pub fn is_serving(&self) -> bool {
         self.leads() && self.store.has_quorum_lease()
     }

@@ -106,8 +106,9 @@ impl MasterIdentity {
     }
 }
 
-/// The address as Mesos stores it: network byte order read as a native integer of a
-/// little-endian machine (Mesos: src/master/master.cpp, constructor). IPv6 has none.
+/// Returns the address as Mesos stores it: network byte order read as a native integer of a
+/// little-endian machine (Mesos: src/master/master.cpp, constructor). An IPv6 address has no such
+/// number.
 fn ip_number(ip: IpAddr) -> u32 {
     match ip {
         IpAddr::V4(ip) => u32::from_le_bytes(ip.octets()),

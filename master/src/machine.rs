@@ -34,7 +34,7 @@ impl RegistryMachine {
         }
     }
 
-    /// A registry in the form that is written to a snapshot.
+    /// Converts a registry to the form that is written to a snapshot.
     pub(crate) fn frozen(registry: Registry, published: Arc<Published>) -> Box<dyn FrozenState> {
         Box::new(FrozenRegistry {
             registry,

@@ -317,7 +317,7 @@ async fn assemble(
     })
 }
 
-/// The gRPC services, those of the log included.
+/// Returns the gRPC services, including those of the log.
 fn routes(master: &Arc<Master>) -> Routes {
     let agents = AgentSessionServer::new(AgentService::new(Arc::clone(master)))
         .max_decoding_message_size(AGENT_MESSAGE_BYTES_MAX);
@@ -332,7 +332,7 @@ fn routes(master: &Arc<Master>) -> Routes {
     routes.add_service(admin).add_service(identities)
 }
 
-/// Returns why the log of this member stopped, when it does.
+/// Waits until this member's log stops, and returns the reason.
 async fn log_failure(store: &RegistryStore) -> anyhow::Error {
     let mut status = store.watch();
     let failed = status.wait_for(|status| status.failure.is_some()).await;

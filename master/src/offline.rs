@@ -57,12 +57,12 @@ pub struct Contents {
 }
 
 impl Contents {
-    /// Whether it has a CA or secrets.
+    /// Returns whether it has a CA or secrets.
     pub fn needs_keys(&self) -> bool {
         self.sealed_ca_key.is_some() || !self.secret_key_ids.is_empty()
     }
 
-    /// Whether these keys decrypt its CA and all of its secrets.
+    /// Returns whether these keys decrypt its CA and all of its secrets.
     pub fn is_opened_by(&self, keys: &[UnlockKey]) -> bool {
         let opens = |sealed: &Bytes| keys.iter().any(|key| key.open(sealed).is_ok());
         let is_given = |id: &Bytes| keys.iter().any(|key| secrets::key_id(key) == id);
@@ -73,7 +73,7 @@ impl Contents {
 /// Rebuilds the registry from a snapshot file, verifies its digest, and counts its records.
 ///
 /// # Errors
-/// The snapshot has a newer format, is incomplete, or does not match its digest.
+/// Fails if the snapshot has a newer format, is incomplete, or does not match its digest.
 pub fn contents(file: &SnapshotFile) -> anyhow::Result<Contents> {
     let (mut machine, published) = machine();
     machine.restore(&mut file.chunks.iter().map(|chunk| Ok(chunk.clone())))?;
@@ -84,8 +84,8 @@ pub fn contents(file: &SnapshotFile) -> anyhow::Result<Contents> {
 /// Returns the index at which the log continues.
 ///
 /// # Errors
-/// The snapshot or its key is unusable, or the directory is not empty. Both are checked before
-/// anything is written.
+/// Fails if the snapshot or its key is unusable, or the directory is not empty. Both are checked
+/// before anything is written.
 pub fn restore(
     mut file: SnapshotFile,
     target: &RestoreTarget,
@@ -128,7 +128,7 @@ pub fn cluster_view(file: &SnapshotFile) -> anyhow::Result<ClusterView> {
 /// Inspects the data directory of a stopped member, and replays its log.
 ///
 /// # Errors
-/// The directory is in use, does not belong to a member, or is corrupted.
+/// Fails if the directory is in use, does not belong to a member, or is corrupted.
 pub fn examine(data_dir: &Path) -> anyhow::Result<(Survey, Contents)> {
     let (machine, published) = machine();
     let survey = caprock_raft_store::offline::recover_dry(data_dir, machine)?;

@@ -146,10 +146,10 @@ async fn keep_one(program: &Path, store: &RegistryStore, tls: &Tls) -> anyhow::R
     Ok(())
 }
 
-/// The watchdog process: waits for its parent to exit, and resigns on its behalf.
+/// Runs the watchdog process, which waits for its parent to exit and resigns on its behalf.
 ///
 /// # Errors
-/// The input is invalid, or a follower could not be notified.
+/// Fails if the input is invalid, or a follower could not be notified.
 pub fn run() -> anyhow::Result<()> {
     let input = std::io::stdin().lock();
     anyhow::ensure!(!input.is_terminal(), NOT_BY_HAND);

@@ -87,7 +87,8 @@ pub fn read<T: DeserializeOwned + Default>(flag: Option<&str>) -> Result<T, BadA
     Ok(serde_json::from_str(&text)?)
 }
 
-/// The unknown keys of a file. A misspelled action would silently allow what it should deny.
+/// Returns the unknown keys of a file. A misspelled action would silently allow what it should
+/// deny.
 fn unknown(text: &str) -> serde_json::Result<Vec<String>> {
     let file: Map<String, Value> = serde_json::from_str(text)?;
     let is_known = |key: &str| {
@@ -160,8 +161,8 @@ impl Entry {
 }
 
 impl Common {
-    /// Whether a principal may perform an action on an object. `None` is the anonymous principal,
-    /// or an object that only the types `ANY` and `NONE` match.
+    /// Returns whether a principal may perform an action on an object. `None` is the anonymous
+    /// principal, or an object that only the types `ANY` and `NONE` match.
     pub fn allows(&self, action: Action, principal: Option<&str>, object: Option<&str>) -> bool {
         let is_granted = |principal: &str| {
             let mut bindings = self.bindings.iter();
@@ -202,36 +203,37 @@ impl Common {
         is_harmless || self.is_unrestricted(principal)
     }
 
-    /// Whether the principal may run and see tasks as every user, and no list denies it anything.
+    /// Returns whether the principal may run and see tasks as every user, and no list denies it
+    /// anything.
     fn is_unrestricted(&self, principal: Option<&str>) -> bool {
         let listed = self.lists.keys().copied();
         let mut actions = listed.chain([Action::RunTasks, Action::ViewTasks]);
         actions.all(|action| action == Action::RegisterAgents || self.allows_all(action, principal))
     }
 
-    /// Whether the principal may perform the action on every object.
+    /// Returns whether the principal may perform the action on every object.
     pub fn allows_all(&self, action: Action, principal: Option<&str>) -> bool {
         self.objects(action)
             .all(|object| self.allows(action, principal, object))
     }
 
-    /// Whether the action's list lets the principal perform it on at least one object.
+    /// Returns whether the action's list lets the principal perform it on at least one object.
     pub fn allows_some(&self, action: Action, principal: Option<&str>) -> bool {
         self.objects(action)
             .any(|object| self.allows(action, principal, object))
     }
 
-    /// Whether the file has entries for the action.
+    /// Returns whether the file has entries for the action.
     pub fn has_list(&self, action: Action) -> bool {
         self.lists.contains_key(&action)
     }
 
-    /// Whether the file says who may perform the action, by a list or by roles.
+    /// Returns whether the file specifies who may perform the action, by a list or by roles.
     pub fn mentions(&self, action: Action) -> bool {
         self.has_list(action) || !self.bindings.is_empty()
     }
 
-    /// Every object that the action's list names, and `None` for all others.
+    /// Returns every object that the action's list names, and `None` for all others.
     fn objects(&self, action: Action) -> impl Iterator<Item = Option<&str>> {
         let named = self.list(action).iter();
         let named = named.flat_map(|entry| &entry.objects.values);
@@ -246,37 +248,37 @@ impl Common {
         self.permissive.unwrap_or(self.bindings.is_empty())
     }
 
-    /// Whether this principal may see the flags.
+    /// Returns whether this principal may see the flags.
     pub fn may_view_flags(&self, principal: Option<&str>) -> bool {
         self.allows(Action::ViewFlags, principal, None)
     }
 
-    /// Whether this principal may read the log of this process.
+    /// Returns whether this principal may read the log of this process.
     pub fn may_read_log(&self, principal: Option<&str>) -> bool {
         self.allows(Action::AccessMesosLogs, principal, None)
     }
 
-    /// Whether this principal may see a role, its weight and its resources.
+    /// Returns whether this principal may see a role, its weight and its resources.
     pub fn may_view_role(&self, principal: Option<&str>, role: &str) -> bool {
         self.allows(Action::ViewRoles, principal, Some(role))
     }
 
-    /// Whether this principal may see the frameworks of a user.
+    /// Returns whether this principal may see the frameworks of a user.
     pub fn may_view_framework(&self, principal: Option<&str>, user: &str) -> bool {
         self.allows(Action::ViewFrameworks, principal, Some(user))
     }
 
-    /// Whether this principal may see the tasks of a user.
+    /// Returns whether this principal may see the tasks of a user.
     pub fn may_view_task(&self, principal: Option<&str>, user: &str) -> bool {
         self.allows(Action::ViewTasks, principal, Some(user))
     }
 
-    /// Whether this principal may see the executors of a user.
+    /// Returns whether this principal may see the executors of a user.
     pub fn may_view_executor(&self, principal: Option<&str>, user: &str) -> bool {
         self.allows(Action::ViewExecutors, principal, Some(user))
     }
 
-    /// Whether every principal may see all frameworks, tasks and executors.
+    /// Returns whether every principal may see all frameworks, tasks and executors.
     pub fn hides_nothing(&self) -> bool {
         let actions = [
             Action::ViewFrameworks,
@@ -286,7 +288,7 @@ impl Common {
         self.is_permissive() && !actions.into_iter().any(|action| self.has_list(action))
     }
 
-    /// Whether no role, framework or task is hidden from this principal.
+    /// Returns whether no role, framework or task is hidden from this principal.
     pub fn may_view_everything(&self, principal: Option<&str>) -> bool {
         [Action::ViewRoles, Action::ViewFrameworks, Action::ViewTasks]
             .into_iter()

@@ -12,7 +12,7 @@ use http::header::{AUTHORIZATION, HeaderValue, WWW_AUTHENTICATE};
 use http::{HeaderMap, StatusCode};
 use serde::Deserialize;
 
-/// Principals with their secrets.
+/// Renders principals with their secrets.
 #[derive(Default)]
 pub struct Credentials {
     secrets: BTreeMap<String, String>,
@@ -85,7 +85,7 @@ impl Credentials {
         Ok(Self { secrets })
     }
 
-    /// The principal of a request, if its secret is correct.
+    /// Returns the principal of a request, if its secret is correct.
     pub fn principal(&self, headers: &HeaderMap) -> Option<String> {
         let token = token(headers, "basic")?;
         let decoded = String::from_utf8(STANDARD.decode(token).ok()?).ok()?;
@@ -93,7 +93,7 @@ impl Credentials {
         self.has(principal, secret).then(|| principal.to_owned())
     }
 
-    /// Whether the list has no principal.
+    /// Returns whether the list has no principal.
     pub fn is_empty(&self) -> bool {
         self.secrets.is_empty()
     }
@@ -103,7 +103,7 @@ impl Credentials {
         self.secrets.get(principal).map(String::as_str)
     }
 
-    /// Whether this is the secret of the principal.
+    /// Returns whether this is the secret of the principal.
     pub fn has(&self, principal: &str, secret: &str) -> bool {
         let expected = self.secrets.get(principal);
         expected.is_some_and(|expected| same(expected.as_bytes(), secret.as_bytes()))
@@ -145,7 +145,7 @@ pub fn token<'a>(headers: &'a HeaderMap, scheme: &str) -> Option<&'a str> {
     given.eq_ignore_ascii_case(scheme).then(|| token.trim())
 }
 
-/// `401 Unauthorized` with this challenge, such as `Basic realm="mesos-master-readonly"`.
+/// Builds a 401 response with this challenge, such as `Basic realm="mesos-master-readonly"`.
 pub fn unauthorized(challenge: &str) -> Reply {
     let mut reply = reply::status_line(StatusCode::UNAUTHORIZED);
     if let Ok(value) = HeaderValue::from_str(challenge) {

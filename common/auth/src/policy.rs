@@ -58,7 +58,7 @@ pub struct Route<E> {
     pub summary: &'static str,
 }
 
-/// A route that the receiving process answers itself.
+/// Declares a route that the receiving process answers itself.
 pub const fn local<E>(
     methods: &'static [Method],
     path: &'static str,
@@ -77,7 +77,7 @@ pub const fn local<E>(
     }
 }
 
-/// A route that only the leading master answers.
+/// Declares a route that only the leading master answers.
 pub const fn leader<E>(
     methods: &'static [Method],
     path: &'static str,
@@ -119,7 +119,7 @@ pub const fn grpc(path: &'static str, roles: &'static [Role], realm: Realm, acl:
     Grpc { path, roles, rule }
 }
 
-/// The first row of the longest declared path that a normalized request path starts with.
+/// Finds the first row of the longest declared path that a normalized request path starts with.
 pub fn find<'t, E>(routes: &'t [Route<E>], path: &str) -> Option<&'t Route<E>> {
     caprock_http::path::prefixes(path).find_map(|prefix| {
         let mut routes = routes.iter();
@@ -139,10 +139,10 @@ fn matches_pattern(pattern: &str, path: &str) -> bool {
     pattern.split('/').all(matches) && segments.next().is_none()
 }
 
-/// The row of a declared path for this method.
+/// Returns the row of a declared path for this method.
 ///
 /// # Errors
-/// The response 405, which lists the methods of the path.
+/// Returns a 405 response that lists the methods of the path.
 pub fn for_method<'t, E>(
     routes: &'t [Route<E>],
     path: &str,
@@ -161,10 +161,10 @@ pub fn for_method<'t, E>(
     })
 }
 
-/// The rule of a call of the operator API.
+/// Returns the rule of a call of the operator API.
 ///
 /// # Errors
-/// The response 501 for a call that is not declared.
+/// Returns a 501 response for a call that is not declared.
 pub fn rule_of_call(calls: &[Call], name: &str) -> Result<Rule, Box<Reply>> {
     let found = calls.iter().find(|call| call.name == name);
     let undeclared = || Box::new(reply::status_line(StatusCode::NOT_IMPLEMENTED));
@@ -183,7 +183,7 @@ pub struct Denied {
 }
 
 impl Denied {
-    /// The denial of an action to a principal.
+    /// Creates the error that denies an action to a principal.
     pub fn new(principal: Option<&str>, action: Action) -> Self {
         let caller = match principal {
             Some(principal) => format!("principal '{principal}'"),
@@ -204,7 +204,7 @@ impl Rule {
     /// declared path of the row.
     ///
     /// # Errors
-    /// The ACLs deny the action.
+    /// Fails if the ACLs deny the action.
     pub fn authorize(
         self,
         acls: &Common,
@@ -225,7 +225,7 @@ impl Rule {
     /// Rejects a modifying request from a web page whose origin is only allowed to read.
     ///
     /// # Errors
-    /// The response 403.
+    /// Returns a 403 response if the request is rejected.
     pub fn check_origin(self, extensions: &http::Extensions) -> Result<(), Box<Reply>> {
         let is_restricted = extensions
             .get::<caprock_http::cors::ReadOnlyOrigin>()

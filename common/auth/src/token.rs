@@ -63,7 +63,7 @@ mod tests {
 
     #[test]
     fn signature_matches_the_rfc_test_vector() {
-        // RFC 4231, test case 2.
+        // This is test case 2 of RFC 4231.
         let mac = Key::new(b"Jefe").mac(b"what do ya want for nothing?");
         let code = mac.finalize().into_bytes();
         let hex: String = code.iter().map(|byte| format!("{byte:02x}")).collect();

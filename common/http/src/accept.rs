@@ -12,8 +12,8 @@ pub const PROTOBUF: &str = "application/x-protobuf";
 /// The media type of a RecordIO stream.
 pub const RECORDIO: &str = "application/recordio";
 
-/// Whether the request accepts a response of this media type (`type/subtype`). A request without an
-/// `Accept` header accepts every type.
+/// Returns whether the request accepts a response of this media type (`type/subtype`). A request
+/// without an `Accept` header accepts every type.
 pub fn allows(headers: &HeaderMap, media_type: &str) -> bool {
     let mut present = false;
     let mut allowed = false;
@@ -47,7 +47,7 @@ fn is_zero_quality(parameter: &str) -> bool {
         .is_some_and(|quality| quality == 0.0)
 }
 
-/// Whether the client accepts a gzipped body.
+/// Returns whether the client accepts a gzipped body.
 pub fn allows_gzip(headers: &HeaderMap) -> bool {
     headers
         .get_all(ACCEPT_ENCODING)
@@ -62,14 +62,14 @@ pub fn allows_gzip(headers: &HeaderMap) -> bool {
         })
 }
 
-/// The unparsed `Content-Type` header.
+/// Returns the unparsed `Content-Type` header.
 pub fn content_type(headers: &HeaderMap) -> Option<&str> {
     headers
         .get(CONTENT_TYPE)
         .and_then(|value| value.to_str().ok())
 }
 
-/// Whether these are the headers of a gRPC request.
+/// Returns whether these are the headers of a gRPC request.
 pub fn is_grpc(headers: &HeaderMap) -> bool {
     content_type(headers).is_some_and(|value| value.starts_with("application/grpc"))
 }

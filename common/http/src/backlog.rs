@@ -14,7 +14,7 @@ const BURST: usize = 8;
 /// How long a peer that is over its limit may read nothing.
 const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The capacity of a channel whose reader has this limit.
+/// Returns the capacity of a channel whose reader has this limit.
 pub const fn capacity(limit: usize) -> usize {
     limit.saturating_mul(BURST)
 }

@@ -87,7 +87,7 @@ fn decode_here<M: MesosMessage>(
     })
 }
 
-/// The declared media type of the request body.
+/// Returns the declared media type of the request body.
 fn media_type(headers: &HeaderMap) -> Result<MediaType, Box<Reply>> {
     let Some(content_type) = accept::content_type(headers) else {
         return Err(Box::new(reply::bad_request(
@@ -100,7 +100,7 @@ fn media_type(headers: &HeaderMap) -> Result<MediaType, Box<Reply>> {
     })
 }
 
-/// The media type of the response: JSON if the client accepts it, otherwise protobuf.
+/// Returns the media type of the response: JSON if the client accepts it, otherwise protobuf.
 ///
 /// # Errors
 /// Returns 406 if the client accepts neither.

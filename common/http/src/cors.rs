@@ -28,15 +28,15 @@ const SEC_FETCH_SITE: &str = "sec-fetch-site";
 #[derive(Debug, Clone, Copy)]
 pub struct ReadOnlyOrigin;
 
-/// The response to a change that a page of a foreign origin requests.
+/// Builds the response to a change that a page of a foreign origin requests.
 pub fn foreign_origin() -> Reply {
     let text = "Cross-origin request rejected: a web page of another origin may not change \
                 anything. To trust the page, name its origin in --cors-allow-origin";
     reply::text(StatusCode::FORBIDDEN, text)
 }
 
-/// Whether a browser sends the request for a page of another origin. Other clients send neither
-/// header. `Sec-Fetch-Site` takes precedence because reverse proxies often rewrite `Host`.
+/// Returns whether a browser sends the request for a page of another origin. Other clients send
+/// neither header. `Sec-Fetch-Site` takes precedence because reverse proxies often rewrite `Host`.
 fn is_cross_origin<B>(request: &Request<B>) -> bool {
     let headers = request.headers();
     if let Some(site) = headers.get(SEC_FETCH_SITE) {
@@ -79,7 +79,8 @@ impl FromStr for Cors {
     }
 }
 
-/// Whether the text is a scheme, a host and an optional port. `null` is the origin of a local file.
+/// Returns whether the text is a scheme, a host and an optional port. `null` is the origin of a
+/// local file.
 fn is_origin(text: &str) -> bool {
     let has_no_path = |uri: Uri| {
         let written = format!("{}://{}", uri.scheme_str()?, uri.authority()?);
@@ -90,12 +91,12 @@ fn is_origin(text: &str) -> bool {
 }
 
 impl Cors {
-    /// The value of the flag, if it was given.
+    /// Returns the value of the flag, if it was given.
     pub fn flag(&self) -> Option<String> {
         (!self.is_empty()).then(|| self.origins.join(","))
     }
 
-    /// Whether no origin is trusted.
+    /// Returns whether no origin is trusted.
     pub(crate) fn is_empty(&self) -> bool {
         self.origins.is_empty()
     }
@@ -103,7 +104,7 @@ impl Cors {
     /// Rejects a request with an unsafe method from a page of an untrusted origin.
     ///
     /// # Errors
-    /// The response 403.
+    /// Returns a 403 response if the request is rejected.
     pub fn admit<B>(&self, request: &mut Request<B>) -> Result<(), Box<Reply>> {
         if request.method().is_safe() {
             return Ok(());
@@ -171,7 +172,7 @@ impl Cors {
         );
     }
 
-    /// The value of `Access-Control-Allow-Origin` for this request.
+    /// Returns the value of `Access-Control-Allow-Origin` for this request.
     fn allowed(&self, request: &HeaderMap) -> Option<HeaderValue> {
         let origin = request.get(ORIGIN)?;
         let is = |known: &String| known.as_bytes() == origin.as_bytes();

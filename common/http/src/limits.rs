@@ -60,7 +60,7 @@ impl Default for Limits {
 }
 
 impl Limits {
-    /// Names and values for `/flags`.
+    /// Returns names and values for `/flags`.
     pub fn shown(&self) -> [(&'static str, String); 7] {
         let time = |duration: Duration| format!("{}ms", duration.as_millis());
         [

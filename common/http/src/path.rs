@@ -27,7 +27,7 @@ pub fn normalize(path: &str, actor: &str) -> Result<String, BadPath> {
     Ok(format!("/{}", parts.join("/")))
 }
 
-/// Whether the path begins with the actor's name.
+/// Returns whether the path begins with the actor's name.
 pub fn names_actor(path: &str, actor: &str) -> bool {
     let mut parts = path.split('/').filter(|part| !part.is_empty());
     parts.next().is_some_and(|first| is_actor(first, actor))

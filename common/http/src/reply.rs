@@ -19,19 +19,19 @@ pub const TEXT: &str = "text/plain; charset=utf-8";
 /// The media type of a JSONP response.
 pub const JAVASCRIPT: &str = "text/javascript";
 
-/// A body of these bytes.
+/// Creates a body from these bytes.
 pub fn full(bytes: impl Into<Bytes>) -> Body {
     Full::new(bytes.into()).boxed()
 }
 
-/// A response without a body.
+/// Builds a response without a body.
 pub fn empty(status: StatusCode) -> Reply {
     let mut reply = Reply::new(Empty::new().boxed());
     *reply.status_mut() = status;
     reply
 }
 
-/// A response with a plain text message.
+/// Builds a response with a plain text message.
 pub fn text(status: StatusCode, message: impl Into<String>) -> Reply {
     let mut reply = Reply::new(full(message.into()));
     *reply.status_mut() = status;
@@ -41,18 +41,18 @@ pub fn text(status: StatusCode, message: impl Into<String>) -> Reply {
     reply
 }
 
-/// `400 Bad Request` with a text.
+/// Builds a `400 Bad Request` response with a plain text message.
 pub fn bad_request(message: impl Into<String>) -> Reply {
     text(StatusCode::BAD_REQUEST, message)
 }
 
-/// A response whose body is its status line, such as `404 Not Found.`
+/// Builds a response whose body is its status line, such as `404 Not Found.`
 pub fn status_line(status: StatusCode) -> Reply {
     let reason = status.canonical_reason().unwrap_or("Unknown");
     text(status, format!("{} {reason}.", status.as_u16()))
 }
 
-/// `405 Method Not Allowed` with the `Allow` header.
+/// Builds a `405 Method Not Allowed` response with the `Allow` header.
 pub fn method_not_allowed(allowed: &[Method], received: &Method) -> Reply {
     let quoted: Vec<_> = allowed.iter().map(|method| format!("'{method}'")).collect();
     let names: Vec<_> = allowed.iter().map(Method::as_str).collect();
@@ -86,7 +86,7 @@ impl Content {
         }
     }
 
-    /// `200 OK` with this body.
+    /// Builds a `200 OK` response with this body.
     pub fn reply(self, content_type: &'static str) -> Reply {
         let mut reply = Reply::new(full(self.bytes));
         let headers = reply.headers_mut();
@@ -98,12 +98,13 @@ impl Content {
     }
 }
 
-/// `200 OK` with a body of this content type, gzipped if large and the client agrees.
+/// Builds a `200 OK` response of this content type. A large body is gzipped if the client accepts
+/// gzip.
 pub fn ok(request: &HeaderMap, content_type: &'static str, bytes: impl Into<Bytes>) -> Reply {
     Content::new(bytes, accept::allows_gzip(request)).reply(content_type)
 }
 
-/// `200 OK` with JSON text, wrapped in a function call if `jsonp` names one.
+/// Builds a `200 OK` response with JSON text, wrapped in a function call if `jsonp` names one.
 pub fn json(request: &HeaderMap, jsonp: Option<&str>, text: String) -> Reply {
     match jsonp {
         Some(function) => ok(request, JAVASCRIPT, format!("{function}({text})")),

@@ -71,14 +71,15 @@ pub struct Dialled(pub SocketAddr);
 /// Handles the requests of a port. Each request has a [`Peer`] extension that identifies its
 /// sender.
 pub trait Service: Send + Sync + 'static {
-    /// The limits that apply to clients.
+    /// Returns the limits that apply to clients.
     fn limits(&self) -> &Limits;
 
-    /// The priority of a request's sender, which decides who is served when few file descriptors
-    /// are left.
+    /// Returns the priority of a request's sender, which decides who is served when few file
+    /// descriptors are left.
     fn rank(&self, request: &Request<Incoming>) -> Rank;
 
-    /// The runtime for a connection that starts with this request, if it needs a dedicated one.
+    /// Returns the runtime for a connection that starts with this request, if it needs a dedicated
+    /// one.
     fn runtime_for(&self, _request: &Request<Incoming>) -> Option<Handle> {
         None
     }
@@ -95,7 +96,7 @@ pub fn any_body(body: crate::Body) -> AnyBody {
 /// Binds the port; nothing is served yet.
 ///
 /// # Errors
-/// The port is in use, or the address is not local.
+/// Fails if the port is in use, or the address is not local.
 pub fn bind(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = match address {
         SocketAddr::V4(_) => TcpSocket::new_v4()?,
@@ -173,7 +174,7 @@ fn warn_of_rejections(last: &mut Option<Instant>) {
     }
 }
 
-/// A raw HTTP response that closes the connection.
+/// Builds a raw HTTP response that closes the connection.
 fn closing_response(status: StatusCode, text: &str) -> String {
     raw_response(status, "close", text)
 }
@@ -209,7 +210,7 @@ fn protocol(limits: &Limits, placement: Placement) -> auto::Builder<Placement> {
     builder
 }
 
-/// What all connections of a port share.
+/// The state that all connections of a port share.
 struct Connections<S> {
     service: S,
     tls: Tls,

@@ -38,7 +38,7 @@ pub fn frame(record: &[u8]) -> Bytes {
     framed.freeze()
 }
 
-/// The record in one chunk of a stream.
+/// Returns the record in one chunk of a stream.
 pub fn unframe(chunk: &Bytes) -> Bytes {
     let start = chunk.iter().position(|byte| *byte == b'\n');
     chunk.slice(start.map_or(0, |newline| newline + 1)..)

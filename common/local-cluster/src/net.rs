@@ -100,8 +100,8 @@ impl Net {
         self.link(&from, to).subscribe()
     }
 
-    /// While this is set, new connections are relayed immediately and follow no rules. They are
-    /// identified once it is cleared.
+    /// Sets whether the identification of new connections is postponed. While it is, they are
+    /// relayed immediately and follow no rules. They are identified once the setting is cleared.
     pub fn postpone_identification(&self, postponed: bool) {
         self.0.postponed.send_replace(postponed);
     }
@@ -121,12 +121,12 @@ impl Net {
         self.link(from, to).send_modify(change);
     }
 
-    /// The rules of connections that `from` opens to the master `to`.
+    /// Returns the rules of connections that `from` opens to the master `to`.
     pub fn rules(&self, from: &str, to: &str) -> Rules {
         self.link(from, to).borrow().clone()
     }
 
-    /// All pairs whose rules were ever changed or used.
+    /// Returns all pairs whose rules were ever changed or used.
     pub fn pairs(&self) -> Vec<(String, String)> {
         self.links().keys().cloned().collect()
     }

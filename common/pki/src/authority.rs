@@ -116,12 +116,12 @@ impl Authority {
         unlock.seal(&self.issuer.key().serialize_der())
     }
 
-    /// The certificate that others trust.
+    /// Returns the certificate that others trust.
     pub fn certificate(&self) -> &CertificateDer<'static> {
         &self.certificate
     }
 
-    /// The CA's certificate, cross-signed by the previous CA.
+    /// Returns the CA's certificate, cross-signed by the previous CA.
     pub fn cross_certificate(&self) -> Option<&CertificateDer<'static>> {
         self.cross.as_ref()
     }

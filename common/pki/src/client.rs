@@ -159,7 +159,7 @@ impl Masters {
         own(request, issued.await?)
     }
 
-    /// Like `join`, but retries until a master responds.
+    /// Joins like `join`, but retries until a master responds.
     ///
     /// # Errors
     /// Fails if the masters belong to another cluster than the token, or reject the request.
@@ -231,7 +231,7 @@ impl Masters {
     }
 }
 
-/// Whether the error is permanent, so that neither a retry nor another master can help.
+/// Returns whether the error is permanent, so that neither a retry nor another master can help.
 fn is_final(status: &Status) -> bool {
     let codes = [
         Code::InvalidArgument,
@@ -260,7 +260,7 @@ pub fn own(request: &Request, issued: Issued) -> Result<LocalCertificate, Identi
     )
 }
 
-/// TLS without a client certificate that accepts only servers of these CAs.
+/// Creates TLS settings that have no client certificate and accept only servers of these CAs.
 fn trusting(authorities: Vec<CertificateDer<'static>>) -> Result<Tls, IdentityError> {
     let refused = |error: caprock_tls::TlsError| IdentityError::Refused(error.to_string());
     let tls = Tls::new(Mode::Require).map_err(refused)?;

@@ -28,6 +28,8 @@ pub struct LocalCertificate {
 }
 
 impl LocalCertificate {
+    /// Combines a certificate with the CAs that the process trusts.
+    ///
     /// # Errors
     /// Fails if the certificate has no Caprock identity.
     pub fn new(
@@ -51,7 +53,7 @@ impl LocalCertificate {
         })
     }
 
-    /// Whether `now` is within the validity period.
+    /// Returns whether `now` is within the validity period.
     pub fn is_valid(&self, now: SystemTime) -> bool {
         self.begins <= now && now < self.ends
     }
@@ -96,17 +98,17 @@ impl CertificateDir {
         &self.0
     }
 
-    /// The file with the private key and the certificate chain.
+    /// Returns the file with the private key and the certificate chain.
     pub fn identity(&self) -> PathBuf {
         self.0.join("identity.pem")
     }
 
-    /// The file with the trusted CAs, which curl and schedulers can also use.
+    /// Returns the file with the trusted CAs, which curl and schedulers can also use.
     pub fn authorities(&self) -> PathBuf {
         self.0.join("authorities.pem")
     }
 
-    /// The file with the key that decrypts the CAs' private keys. Only masters have it.
+    /// Returns the file with the key that decrypts the CAs' private keys. Only masters have it.
     pub fn unlock_key(&self) -> PathBuf {
         self.0.join("unlock.key")
     }
@@ -199,7 +201,7 @@ fn certificates(blocks: Vec<Pem>) -> Vec<CertificateDer<'static>> {
         .collect()
 }
 
-/// Where a process with this data directory stores its certificate.
+/// Returns the certificate directory of a process with this data directory.
 pub fn directory_in(data_dir: &Path) -> CertificateDir {
     CertificateDir::new(data_dir.join("tls"))
 }

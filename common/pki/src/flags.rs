@@ -40,7 +40,7 @@ impl fmt::Debug for SecretText {
 }
 
 impl JoinFlags {
-    /// The token, if there is one.
+    /// Returns the token, if there is one.
     ///
     /// # Errors
     /// Fails if the token is invalid or its file cannot be read.

@@ -62,7 +62,7 @@ impl MasterList {
         known.truncate(MASTERS_MAX);
     }
 
-    /// The known masters, the current members first.
+    /// Returns the known masters, the current members first.
     pub fn addresses(&self) -> Vec<String> {
         self.lock().clone()
     }
@@ -288,7 +288,7 @@ impl Keeper {
         }))
     }
 
-    /// The identity in the certificate.
+    /// Returns the identity in the certificate.
     pub fn identity(&self) -> &caprock_tls::Identity {
         &self.own.identity
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::net::{IpAddr, ToSocketAddrs};
 
-/// The names at which clients reach the master or gateway with this `host:port`.
+/// Returns the names at which clients reach the master or gateway with this `host:port`.
 pub fn names_of(address: &str, hostname: Option<&str>) -> Vec<String> {
     let machine = caprock_process::hostname::of_this_machine();
     let given = ["localhost", "127.0.0.1", "::1", host_of(address), &machine];
@@ -14,12 +14,13 @@ pub fn names_of(address: &str, hostname: Option<&str>) -> Vec<String> {
     names.into_iter().collect()
 }
 
-/// The host part of `host:port`.
+/// Returns the host part of `host:port`.
 pub fn host_of(address: &str) -> &str {
     address.rsplit_once(':').map_or(address, |(host, _)| host)
 }
 
-/// The name as it reads back from a certificate; `None` if it is not a host name or an address.
+/// Returns the name as it reads back from a certificate, or `None` if it is not a host name or an
+/// address.
 pub fn normalized(name: &str) -> Option<String> {
     let name = name.trim().trim_matches(['[', ']']).trim_end_matches('.');
     if let Ok(ip) = name.parse::<IpAddr>() {

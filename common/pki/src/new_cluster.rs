@@ -54,7 +54,7 @@ impl NewCluster {
         UNIX_EPOCH + Duration::from_secs(u32::from_be_bytes(self.until).into())
     }
 
-    /// The id of the cluster that is formed with it, in the form of a UUID.
+    /// Returns the id of the cluster that is formed with it, in the form of a UUID.
     pub fn cluster(&self) -> String {
         let hash = self.derive("cluster");
         let mut id = [0; 16];
@@ -74,7 +74,7 @@ impl NewCluster {
         Authority::from_shared_secret(&name, key, self.until())
     }
 
-    /// A first certificate for a master.
+    /// Issues a master's first certificate from the temporary CA.
     ///
     /// # Errors
     /// Fails if the token has expired.

@@ -59,7 +59,7 @@ impl Request {
     }
 }
 
-/// The SHA-256 of the public key in a request, as the registry records it.
+/// Returns the SHA-256 of the public key in a request, as the registry records it.
 ///
 /// # Errors
 /// Fails if the request is malformed or not signed by that key.

@@ -62,7 +62,7 @@ impl JoinToken {
         hex::encode(&self.secret)
     }
 
-    /// Whether the token was created for the cluster with this CA.
+    /// Returns whether the token was created for the cluster with this CA.
     pub fn pins(&self, authority: &[u8]) -> bool {
         self.pin == pin(authority)
     }

@@ -8,24 +8,24 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use caprock_model::{DurationMs, Millis};
 use rustix::time::{ClockId, clock_gettime};
 
-/// The steady clock: the system time when the process started, plus the time elapsed since.
+/// Reads the steady clock: the system time when the process started, plus the time elapsed since.
 pub fn now() -> Millis {
     static START: OnceLock<(Millis, Instant)> = OnceLock::new();
     let (started, since) = START.get_or_init(|| (wall(), Instant::now()));
     after(*started, *since)
 }
 
-/// The system clock. It can jump in both directions, so it must not be used for timeouts.
+/// Reads the system clock. It can jump in both directions, so it must not be used for timeouts.
 pub fn wall() -> Millis {
     millis(SystemTime::now())
 }
 
-/// The CPU time that all threads of this process have used.
+/// Returns the CPU time that all threads of this process have used.
 pub fn cpu_time() -> Duration {
     Duration::try_from(clock_gettime(ClockId::ProcessCPUTime)).unwrap_or_default()
 }
 
-/// A system time in milliseconds since 1970.
+/// Converts a system time to milliseconds since 1970.
 pub fn millis(at: SystemTime) -> Millis {
     let since_epoch = at.duration_since(UNIX_EPOCH).unwrap_or_default();
     Millis(i64::try_from(since_epoch.as_millis()).unwrap_or(i64::MAX))
@@ -40,7 +40,8 @@ fn after(started: Millis, since: Instant) -> Millis {
 mod tests {
     use super::*;
 
-    /// Regression test: after the system clock was set back by 223 s, no timer fired for that long.
+    /// Covers a regression: after the system clock was set back by 223 s, no timer fired for that
+    /// long.
     #[test]
     fn steady_clock_advances_after_the_system_clock_is_set_back() {
         let (ahead, since) = (wall() + DurationMs(3_600_000), Instant::now());

@@ -25,7 +25,7 @@ pub fn gauges(values: &mut Values) {
     }
 }
 
-/// The document of `/system/stats.json`.
+/// Returns the document of `/system/stats.json`.
 pub fn stats() -> Value {
     let figures = NAMES.into_iter().zip(figures());
     let fields = figures.filter_map(|((_, name), figure)| Some((name.to_owned(), figure?.into())));
@@ -46,7 +46,7 @@ fn figures() -> [Option<f64>; 6] {
     ]
 }
 
-/// The kernel reports two decimals. Without rounding, 0.1 would become 0.10000000149.
+/// Rounds to the two decimals that the kernel reports. Otherwise 0.1 would become 0.10000000149.
 fn to_hundredths(load: f32) -> f64 {
     (f64::from(load) * 100.0).round() / 100.0
 }

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 const HOSTS_FILE: &str = "/etc/hosts";
 
-/// The name that the hosts file gives this address, else the address itself.
+/// Returns the name that the hosts file gives this address, or else the address itself.
 pub fn of_ip(ip: IpAddr) -> String {
     let hosts = std::fs::read_to_string(HOSTS_FILE).unwrap_or_default();
     name_in(&hosts, ip).unwrap_or_else(|| match ip {
@@ -15,7 +15,7 @@ pub fn of_ip(ip: IpAddr) -> String {
     })
 }
 
-/// `host:port` with a numeric host replaced by its name.
+/// Replaces a numeric host in `host:port` with its name.
 pub fn named_address(address: &str) -> String {
     match address.parse::<std::net::SocketAddr>() {
         Ok(address) => format!("{}:{}", of_ip(address.ip()), address.port()),
@@ -23,7 +23,7 @@ pub fn named_address(address: &str) -> String {
     }
 }
 
-/// The node name of this machine.
+/// Returns the node name of this machine.
 pub fn of_this_machine() -> String {
     let name = rustix::system::uname()
         .nodename()

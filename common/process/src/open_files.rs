@@ -35,7 +35,7 @@ pub enum Rank {
 }
 
 impl Rank {
-    /// The number of descriptors that are reserved for higher ranks.
+    /// Returns the number of descriptors that are reserved for higher ranks.
     fn reserve(self) -> u64 {
         match self {
             Self::Client => 128,
@@ -44,8 +44,8 @@ impl Rank {
         }
     }
 
-    /// The lowest rank that may use this descriptor, or `None` if it is reserved for the process
-    /// itself.
+    /// Returns the lowest rank that may use this descriptor, or `None` if it is reserved for the
+    /// process itself.
     pub fn needed_for(number: RawFd) -> Option<Self> {
         let taken = u64::try_from(number).unwrap_or(0);
         let limit = limit();
@@ -55,7 +55,7 @@ impl Rank {
     }
 }
 
-/// The current limit, which `prlimit` can change while the process runs.
+/// Returns the current limit, which `prlimit` can change while the process runs.
 pub fn limit() -> u64 {
     getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
 }
@@ -67,7 +67,7 @@ static INHERITED: OnceLock<u64> = OnceLock::new();
 /// programs that use `select`, and expect all others to raise it.
 ///
 /// # Errors
-/// The hard limit is too low to run at all.
+/// Fails if the hard limit is too low to run at all.
 pub fn raise() -> io::Result<()> {
     let mut limits = getrlimit(Resource::Nofile);
     INHERITED.get_or_init(|| limits.current.unwrap_or(u64::MAX));
@@ -87,8 +87,8 @@ pub fn raise() -> io::Result<()> {
     Ok(())
 }
 
-/// The soft limit that this process was started with. Child processes get it back, because they may
-/// use `select`.
+/// Returns the soft limit that this process was started with. Child processes get it back, because
+/// they may use `select`.
 pub fn inherited() -> u64 {
     INHERITED.get().copied().unwrap_or_else(limit)
 }
@@ -100,7 +100,8 @@ pub fn restore(soft: u64) -> io::Result<()> {
     Ok(setrlimit(Resource::Nofile, limits)?)
 }
 
-/// Whether a descriptor is available for an outgoing connection on behalf of a peer of this rank.
+/// Returns whether a descriptor is available for an outgoing connection on behalf of a peer of this
+/// rank.
 pub fn has_room_for(rank: Rank) -> bool {
     // The connection would get the same descriptor as this file.
     match File::open("/") {
@@ -113,7 +114,7 @@ pub fn has_room_for(rank: Rank) -> bool {
     }
 }
 
-/// The error text for a rejected client.
+/// Returns the error text for a rejected client.
 pub fn refusal() -> String {
     let limit = limit();
     format!("Too many connections: the limit is {limit} files (ulimit -n); retry later")

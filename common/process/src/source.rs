@@ -14,7 +14,7 @@ pub fn read(value: &str) -> io::Result<String> {
     }
 }
 
-/// Like [`read`], but for binary content such as keys.
+/// Reads a value like [`read`], but for binary content such as keys.
 pub fn read_bytes(value: &str) -> io::Result<Vec<u8>> {
     match file_of(value) {
         Some(path) => bytes_of(path),
@@ -25,7 +25,8 @@ pub fn read_bytes(value: &str) -> io::Result<Vec<u8>> {
 /// Reads a text file that a user wrote.
 ///
 /// # Errors
-/// The error names the file and, for an unsupported encoding, the first invalid line and the fix.
+/// Fails if the file cannot be read or decoded. The error names the file and, for an unsupported
+/// encoding, the first invalid line and the fix.
 pub fn read_file(path: &Path) -> io::Result<String> {
     let bytes = bytes_of(path)?;
     decode(&bytes).map_err(|line| {
@@ -38,7 +39,8 @@ pub fn read_file(path: &Path) -> io::Result<String> {
     })
 }
 
-/// The value to show to operators: a file name, but never inline content, which may be secret.
+/// Returns the value to show to operators: a file name, but never inline content, which may be
+/// secret.
 pub fn shown(value: &str) -> String {
     match file_of(value) {
         Some(_) => value.to_owned(),

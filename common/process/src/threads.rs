@@ -10,7 +10,7 @@ use tokio::runtime::{Builder, Handle, Runtime, RuntimeFlavor};
 /// `TOKIO_WORKER_THREADS` overrides the number.
 ///
 /// # Errors
-/// The system cannot start the threads.
+/// Fails if the system cannot start the threads.
 pub fn runtime() -> io::Result<Runtime> {
     let mut builder = Builder::new_multi_thread();
     if std::env::var_os("TOKIO_WORKER_THREADS").is_none() {
@@ -31,7 +31,7 @@ pub fn compute<T>(may_take_long: bool, work: impl FnOnce() -> T) -> T {
     }
 }
 
-/// Whether decoding this many bytes takes more than a few milliseconds.
+/// Returns whether decoding this many bytes takes more than a few milliseconds.
 pub fn is_large(bytes: usize) -> bool {
     bytes > 256 << 10
 }

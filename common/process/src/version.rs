@@ -9,7 +9,7 @@ pub const MESOS_VERSION: &str = "1.11.0";
 /// Caprock's own version.
 pub const CAPROCK_VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// The response to GET_VERSION.
+/// Returns the response to GET_VERSION.
 pub fn info() -> VersionInfo {
     VersionInfo {
         version: MESOS_VERSION.to_owned(),
@@ -22,7 +22,8 @@ pub fn info() -> VersionInfo {
     }
 }
 
-/// The same information as fields of `/version` and `/state`, with Caprock's own version added.
+/// Returns the same information as fields of `/version` and `/state`, with Caprock's own version
+/// added.
 pub fn fields() -> Map<String, Value> {
     let info = info();
     let fields = [

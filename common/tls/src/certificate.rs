@@ -125,7 +125,7 @@ impl Certificate {
     }
 }
 
-/// Whether the issuer name of a certificate is the subject name of this CA. It verifies no
+/// Returns whether the issuer name of a certificate is the subject name of this CA. It verifies no
 /// signature, so it is only for certificates that this process already trusts, such as its own.
 pub fn names_issuer(certificate: &[u8], authority: &[u8]) -> bool {
     let both = parse(certificate).zip(parse(authority));
@@ -137,7 +137,7 @@ fn parse(der: &[u8]) -> Option<X509Certificate<'_>> {
     rest.is_empty().then_some(parsed)
 }
 
-/// Dates before 1970 become 1970.
+/// Converts a certificate's time. Dates before 1970 become 1970.
 fn time(at: ASN1Time) -> SystemTime {
     UNIX_EPOCH + Duration::from_secs(u64::try_from(at.timestamp()).unwrap_or(0))
 }

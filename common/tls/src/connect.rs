@@ -88,8 +88,8 @@ impl Connector {
         self
     }
 
-    /// Where plaintext is allowed, uses it after every failed handshake. A Mesos agent that lacks
-    /// TLS closes the connection without a response, and one that has it may share no cipher.
+    /// Falls back to plaintext, if it is allowed, after any failed handshake. A Mesos agent that
+    /// lacks TLS closes the connection without a response, and one that has it may share no cipher.
     #[must_use]
     pub fn with_fallback_on_any_error(mut self) -> Self {
         self.falls_back_on_any_error = true;
@@ -192,7 +192,7 @@ impl Connector {
         }
     }
 
-    /// The settings for one server, which hold its sessions.
+    /// Returns the settings for one server, which hold its sessions.
     fn config(
         &self,
         settings: &Arc<Settings>,

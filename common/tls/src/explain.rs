@@ -17,7 +17,7 @@ const PEERS_MAX: usize = 1_000;
 pub(crate) struct Complaints(Mutex<BTreeMap<String, Instant>>);
 
 impl Complaints {
-    /// Whether this message should be logged now.
+    /// Returns whether this message should be logged now.
     pub(crate) fn is_due(&self, text: &str) -> bool {
         let mut reported = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if reported.get(text).is_some_and(|at| at.elapsed() < INTERVAL) {
@@ -36,7 +36,7 @@ pub(crate) fn of_tls(error: &io::Error) -> Option<&Error> {
     error.get_ref()?.downcast_ref()
 }
 
-/// Whether the peer responded with something other than TLS.
+/// Returns whether the peer responded with something other than TLS.
 pub(crate) fn is_plain_text(error: &io::Error) -> bool {
     matches!(
         of_tls(error),

@@ -40,6 +40,8 @@ impl Files {
         *self == Self::default()
     }
 
+    /// Loads the certificates and the key from the files.
+    ///
     /// # Errors
     /// Fails if a file cannot be read or has unexpected contents.
     pub fn read(&self) -> Result<Material, FilesError> {

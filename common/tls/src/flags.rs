@@ -68,7 +68,7 @@ impl Flags {
         Ok(tls)
     }
 
-    /// Name and value of each flag that is set.
+    /// Returns the name and value of each flag that is set.
     pub fn shown(&self) -> impl Iterator<Item = (&'static str, String)> {
         let file = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
         let roles = self.tls_roles.as_ref().map(ToString::to_string);

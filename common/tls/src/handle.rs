@@ -43,7 +43,7 @@ pub enum Mode {
 }
 
 impl Mode {
-    /// The name on the command line.
+    /// Returns the name on the command line.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Off => "off",
@@ -305,7 +305,7 @@ impl Settings {
         self.own.is_some()
     }
 
-    /// The settings for connections to one server.
+    /// Builds the settings for connections to one server.
     pub(crate) fn client(&self, expected: Expected, anybody: bool) -> Result<ClientConfig, Error> {
         let provider = Arc::new(ring::default_provider());
         let trust = match anybody || self.trust.has_authorities() {

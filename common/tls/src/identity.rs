@@ -24,7 +24,7 @@ impl Role {
     /// All roles.
     pub const ALL: [Self; 4] = [Self::Master, Self::Agent, Self::Gateway, Self::Operator];
 
-    /// The name in identities and on the command line.
+    /// Returns the name in identities and on the command line.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Master => "master",
@@ -70,6 +70,8 @@ pub enum BadIdentity {
 }
 
 impl Identity {
+    /// Creates an identity in a cluster.
+    ///
     /// # Errors
     /// Fails if a name contains characters other than letters, digits and `-._~@+`.
     pub fn new(cluster: &str, role: Role, id: &str) -> Result<Self, BadIdentity> {
@@ -105,12 +107,12 @@ impl Identity {
         &self.id
     }
 
-    /// Whether this identity is valid in the given cluster.
+    /// Returns whether this identity is valid in the given cluster.
     pub fn is_of_cluster(&self, cluster: &str) -> bool {
         [self.cluster.as_str(), cluster].contains(&ANY) || self.cluster == cluster
     }
 
-    /// Whether the URI has the scheme of an identity, even if it is malformed.
+    /// Returns whether the URI has the scheme of an identity, even if it is malformed.
     pub(crate) fn is_claimed_by(uri: &str) -> bool {
         let scheme = uri.get(..SCHEME.len());
         scheme.is_some_and(|scheme| scheme.eq_ignore_ascii_case(SCHEME))

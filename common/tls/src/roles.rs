@@ -26,7 +26,7 @@ impl Roles {
     }
 }
 
-/// Whether a name matches a pattern in which `*` stands for any text without a dot.
+/// Returns whether a name matches a pattern in which `*` stands for any text without a dot.
 fn fits(pattern: &str, name: &str) -> bool {
     match pattern.split_once('*') {
         None => pattern == name,

@@ -106,7 +106,7 @@ impl Stream {
         })))
     }
 
-    /// Whether it uses TLS.
+    /// Returns whether it uses TLS.
     pub fn is_encrypted(&self) -> bool {
         matches!(self.0, Kind::Tls(_))
     }
@@ -136,7 +136,7 @@ impl Stream {
 }
 
 impl Encrypted {
-    /// The stream, unless the client must reconnect.
+    /// Returns the stream, or an error if the client must reconnect.
     fn checked(&mut self) -> io::Result<Pin<&mut TlsStream<TcpStream>>> {
         if let Some(guard) = &mut self.guard {
             guard.check()?;

@@ -171,7 +171,7 @@ async fn both_sides_authenticate_each_other() {
     }
 }
 
-/// Each of these certificates would have an identity in the cluster if it were valid.
+/// Tries certificates that would each have an identity in the cluster if they were valid.
 #[tokio::test]
 async fn server_rejects_invalid_client_certificates() {
     let (authority, other) = (Authority::new(), Authority::new());

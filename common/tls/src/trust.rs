@@ -168,7 +168,8 @@ impl Trust {
         Ok(certificate)
     }
 
-    /// A resumed session skips verification, but its certificate may be expired or revoked by now.
+    /// Checks the dates and revocation of a certificate again, because a resumed session skips
+    /// verification.
     pub(crate) fn check_again(&self, certificate: &Certificate) -> Result<(), CertificateError> {
         self.check_dates(certificate, UnixTime::now())?;
         match self.has_revoked(certificate) {
@@ -186,7 +187,7 @@ impl Trust {
     ) -> Result<Certificate, Error> {
         let certificate = self.read(end)?;
         if self.authorities.iter().any(|authority| authority == end) {
-            // A self-signed certificate that is trusted directly.
+            // This is a self-signed certificate that is trusted directly.
             self.check_dates(&certificate, now)?;
         } else {
             self.check_chain(side, end, chain, now)?;

@@ -73,7 +73,7 @@ pub struct Offers {
 }
 
 impl Driver {
-    /// A driver that is not started.
+    /// Creates a driver without starting it.
     pub fn new(config: Config) -> Self {
         let (sender, receiver) = unbounded_channel();
         let offers = Offers {
@@ -257,7 +257,7 @@ impl Driver {
     /// Acknowledges a status update.
     ///
     /// # Errors
-    /// With implicit acknowledgements, the driver sends them itself.
+    /// Fails if acknowledgements are implicit, because the driver then sends them itself.
     pub fn acknowledge(&self, status: &TaskStatus) -> Result<Status, &'static str> {
         if self.config.implicit_acknowledgements {
             return Err(
@@ -274,14 +274,15 @@ impl Driver {
 }
 
 impl Drop for Driver {
-    /// Java has garbage-collected the driver. Its connection closes as if the process had exited.
+    /// Stops the driver after Java has garbage-collected it. Its connection closes as if the
+    /// process had exited.
     fn drop(&mut self) {
         self.shared.stop(false);
     }
 }
 
 impl Shared {
-    /// Aborts the driver, and tells the framework why.
+    /// Aborts the driver, and reports the reason to the framework.
     pub fn fail(&self, message: String) {
         tracing::error!(error = %message, "aborting the scheduler driver");
         self.life.tell(Callback::Error(message));
@@ -293,7 +294,7 @@ impl Shared {
         self.offers.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What the framework believes about its tasks.
+    /// Locks the framework's view of its tasks.
     pub fn view(&self) -> MutexGuard<'_, TrackedView> {
         self.view.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -49,7 +49,7 @@ pub struct ExecutorDriver {
 }
 
 impl ExecutorDriver {
-    /// A driver that is not started.
+    /// Creates a driver without starting it.
     pub fn new() -> Self {
         let (requests, unread) = unbounded_channel();
         ExecutorDriver {
@@ -165,7 +165,7 @@ fn call_executor(
     }
 }
 
-/// The connection, and what the agent has not acknowledged.
+/// The connection, and the data that the agent has not acknowledged.
 struct Session {
     agent: Executor,
     life: Arc<Life<Callback>>,
@@ -262,7 +262,7 @@ impl Session {
         }
     }
 
-    /// An update that does not arrive is sent again with the next subscription.
+    /// Sends a status update. If it does not arrive, it is resent with the next subscription.
     async fn update(&mut self, mut status: TaskStatus) {
         let now = SystemTime::now()
             .duration_since(UNIX_EPOCH)
@@ -275,7 +275,7 @@ impl Session {
         }
     }
 
-    /// Returns `None` after an error, which closes the connection.
+    /// Handles an event. Returns `None` after an error, which closes the connection.
     fn take(&mut self, event: Event, is_first: &mut bool) -> Option<()> {
         let is_shutdown = event.r#type() == event::Type::Shutdown;
         if let Some(subscribed) = event.subscribed {

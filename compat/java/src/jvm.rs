@@ -26,7 +26,7 @@ use self::classes::Classes;
 /// The version reported to the Mesos jars, which is the API level and not Caprock's version.
 const API_VERSION: [i64; 3] = [1, 11, 0];
 
-/// Called by the JVM when the library is loaded, on a thread that can see the framework's classes.
+/// Initializes the library when the JVM loads it, on a thread that can see the framework's classes.
 /// Our own threads cannot, so all classes are looked up here.
 ///
 /// # Safety

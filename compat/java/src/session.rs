@@ -111,8 +111,8 @@ impl Session {
         }
     }
 
-    /// Opens a stream, however long it takes. Returns none if the masters refuse the framework, or
-    /// if the driver is stopped for a failover.
+    /// Opens a stream, however long it takes. Returns `None` if the masters refuse the framework,
+    /// or if the driver is stopped for a failover.
     async fn connect(&mut self) -> Option<EventStream<Event>> {
         let reported_at = Instant::now() + UNNOTICED;
         self.apply_settings();
@@ -299,7 +299,7 @@ pub async fn find(scheduler: &mut Scheduler, address: &Address) -> Result<(), St
     Ok(())
 }
 
-/// Whether another attempt to subscribe would fail in the same way.
+/// Returns whether another attempt to subscribe would fail in the same way.
 pub fn is_refusal(error: &ClientError) -> bool {
     match error {
         ClientError::Status { status, .. } => {

@@ -8,7 +8,7 @@ use md5::Md5;
 
 use crate::Message;
 
-/// The answer to a driver that wants to authenticate.
+/// Builds the response to a driver that wants to authenticate.
 pub fn mechanisms() -> Message {
     let data = "CRAM-MD5".to_owned();
     Message::new(

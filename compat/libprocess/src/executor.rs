@@ -71,7 +71,7 @@ fn call_of(kind: call::Type, framework_id: FrameworkId, executor_id: ExecutorId)
     }
 }
 
-/// Drivers leave it to the agent to fill in the status.
+/// Converts a status update, and fills in the status fields that drivers leave to the agent.
 fn update(old: v0::StatusUpdate) -> call::Update {
     let mut status = old.status;
     status.uuid = old.uuid;

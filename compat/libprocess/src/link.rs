@@ -48,7 +48,7 @@ impl Link {
         Self::over(stream, from, to).await
     }
 
-    /// Like [`Self::open`], on a connection that the caller has made.
+    /// Opens a link like [`Self::open`], on a connection that the caller has made.
     pub async fn over<S>(stream: S, from: &str, to: &Pid) -> io::Result<Self>
     where
         S: AsyncRead + AsyncWrite + Send + Unpin + 'static,

@@ -63,7 +63,7 @@ impl Letter {
     /// Checks a message against an access table.
     ///
     /// # Errors
-    /// The message is not declared, or a web page sent it.
+    /// Fails if the message is not declared, or if a web page sent it.
     pub fn admit(&self, table: &[Call]) -> Result<(), Box<Reply>> {
         if self.parts.extensions.get::<ReadOnlyOrigin>().is_some() {
             return Err(Box::new(foreign_origin()));
@@ -86,7 +86,7 @@ fn sender(headers: &HeaderMap) -> Option<&str> {
     }
 }
 
-/// Whether a request is a message.
+/// Returns whether a request is a message.
 pub fn is_message<B>(request: &Request<B>) -> bool {
     request.method() == Method::POST
         && request.uri().path().contains("/mesos.")

@@ -17,7 +17,7 @@ const RECORD: &str = "driver";
 pub struct Records(pub PathBuf);
 
 impl Records {
-    /// The file of a driver with this extension.
+    /// Returns the path of a driver's file with this extension.
     pub fn path(&self, pid: &Pid, extension: &str) -> PathBuf {
         self.0.join(pid.fingerprint()).with_extension(extension)
     }
@@ -45,8 +45,8 @@ impl Records {
         Ok(records)
     }
 
-    /// Durably replaces a record, readable only by this user. If this fails, the driver is still
-    /// served until this process exits.
+    /// Replaces a record durably, in a file that only this user can read. If this fails, the driver
+    /// is still served until this process exits.
     pub async fn store(&self, pid: &Pid, record: &impl Message) {
         let (directory, path, bytes) = (
             self.0.clone(),

@@ -13,7 +13,7 @@ const NAME_MAX: usize = 58;
 /// Converts an app, a list of apps, a group, or a response of `/v2/apps` or `/v2/groups`.
 ///
 /// # Errors
-/// The text is none of these.
+/// Fails if the text is none of these.
 pub fn convert(json: &str) -> Result<Vec<Converted>, Error> {
     let mut walk = Walk::default();
     walk.visit(serde_json::from_str(json)?, "")?;

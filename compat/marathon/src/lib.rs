@@ -46,7 +46,7 @@ pub struct Note {
 }
 
 impl Note {
-    /// The field and the text in one line.
+    /// Formats the field and the text as one line.
     pub fn line(&self) -> String {
         match self.field.is_empty() {
             true => self.text.clone(),

@@ -136,7 +136,7 @@ fn alternatives(rest: &mut &str, depth: usize) -> Option<Vec<String>> {
     Some(finished)
 }
 
-/// The members of a class such as `1-3a`.
+/// Returns the members of a class such as `1-3a`.
 fn characters(class: &str) -> Option<Vec<String>> {
     let (mut bytes, mut members) = (class.as_bytes(), Vec::new());
     while let [first, tail @ ..] = bytes {

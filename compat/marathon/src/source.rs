@@ -167,7 +167,8 @@ fn is_unset(value: &Value) -> bool {
     }
 }
 
-/// Templates often put quotes around numbers, and omit them around values of `env`.
+/// Converts a scalar to text. Templates often put quotes around numbers, and omit them around
+/// values of `env`.
 pub(crate) fn text_of(value: &Value) -> Option<String> {
     match value {
         Value::String(text) => Some(text.clone()),

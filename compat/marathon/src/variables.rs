@@ -108,7 +108,7 @@ impl Variables {
         }
     }
 
-    /// The variables that a command reads as `$NAME` or `${NAME}`.
+    /// Returns the variables that a command reads as `$NAME` or `${NAME}`.
     fn used_in(&self, command: &str) -> BTreeSet<String> {
         let is_end = |c: char| !c.is_ascii_alphanumeric() && c != '_';
         let starts = command.split('$').skip(1);

@@ -90,7 +90,7 @@ fn string(text: &str) -> String {
     Value::from(text).to_string().chars().map(escape).collect()
 }
 
-/// Characters that YAML forbids, or reads as line breaks.
+/// Returns whether YAML forbids the character or reads it as a line break.
 fn is_special(c: char) -> bool {
     c.is_control()
         || matches!(

@@ -22,7 +22,7 @@ fn all(definition: &Value) -> Vec<Converted> {
     results
 }
 
-/// The job of one app, and the fields that have notes.
+/// Converts one app, and returns its job and the fields that have notes.
 fn one(definition: &Value) -> (Value, Vec<String>) {
     let result = all(definition).remove(0);
     let mut fields: Vec<String> = result.notes.into_iter().map(|it| it.field).collect();

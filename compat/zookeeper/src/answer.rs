@@ -137,16 +137,16 @@ impl Directory {
         let change = i64::from(self.number);
         let length = self.data_of(node).len();
         answer
-            // The transaction IDs and times of creation and modification.
+            // These are the transaction IDs and times of creation and modification.
             .long(change)
             .long(change)
             .long(0)
             .long(0)
-            // The versions of the data, the children and the ACL.
+            // These are the versions of the data, the children and the ACL.
             .int(0)
             .int(0)
             .int(0)
-            // The ephemeral owner's session ID.
+            // This is the ephemeral owner's session ID.
             .long(0)
             .int(i32::try_from(length).expect("an entry is short"))
             .int((node == Node::Directory).into())

@@ -49,7 +49,7 @@ pub enum Failure {
 }
 
 impl Failure {
-    /// Whether a new session may succeed.
+    /// Returns whether a new session may succeed.
     pub(crate) fn is_transient(&self) -> bool {
         match self {
             Self::Connection(_) | Self::Expired => true,

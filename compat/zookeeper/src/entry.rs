@@ -40,7 +40,7 @@ impl Entry {
     }
 }
 
-/// The name of entry `number`.
+/// Returns the name of entry `number`.
 pub fn name(number: u32) -> String {
     format!("{LABEL}{number:010}")
 }

@@ -15,6 +15,8 @@ pub struct Connect {
 }
 
 impl Connect {
+    /// Parses a connect message.
+    ///
     /// # Errors
     /// Fails if the bytes are not a connect message.
     pub fn read(message: &[u8]) -> Result<Self, Malformed> {
@@ -76,6 +78,8 @@ pub enum Operation {
 }
 
 impl Request {
+    /// Parses a request.
+    ///
     /// # Errors
     /// Fails if the bytes are not a request.
     pub fn read(message: &[u8]) -> Result<Self, Malformed> {

@@ -181,7 +181,7 @@ async fn read(link: &mut Connection, path: &str) -> Result<Option<(Variable, i32
 /// Decodes the response that contains a znode into its variable and its version.
 ///
 /// # Errors
-/// The response is malformed, or the znode holds something else.
+/// Fails if the response is malformed, or the znode holds something else.
 pub fn decode_znode(path: &str, body: &[u8]) -> Result<(Variable, i32), StateError> {
     let parse = || -> Result<_, Failure> {
         let mut reader = Reader(body);

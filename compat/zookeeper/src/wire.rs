@@ -39,7 +39,7 @@ impl<'a> Reader<'a> {
         self.array().map(i64::from_be_bytes)
     }
 
-    /// A byte other than 0 is true.
+    /// Reads a boolean. Any byte other than 0 is true.
     pub fn bool(&mut self) -> Result<bool, Malformed> {
         self.array::<1>().map(|[byte]| byte != 0)
     }

@@ -143,7 +143,7 @@ async fn other_protocols_are_disconnected_and_health_checks_are_answered() {
         (&b"ruok"[..], &b"imok"[..]),
         (b"GET / HTTP/1.1\r\n\r\n", b""),
         (&[0xff; 64], b""),
-        // A message that ends within its first field.
+        // This message ends within its first field.
         (&[0, 0, 0, 2, 0, 0], b""),
     ] {
         let mut stream = TcpStream::connect(&address).await.unwrap();

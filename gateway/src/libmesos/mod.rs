@@ -104,7 +104,7 @@ impl Drivers {
     /// Handles a message that has been read.
     ///
     /// # Errors
-    /// The message is rejected.
+    /// Fails if the message is rejected.
     pub async fn take(self: Arc<Self>, letter: Letter) -> Result<(), Box<Reply>> {
         letter.admit(MESSAGES)?;
         let message = scheduler::read(&letter.message, &self.gateway.settings.limits)?;
@@ -167,7 +167,8 @@ impl Drivers {
     }
 }
 
-/// Every change under these locks is one call, so a panic leaves nothing half done.
+/// Locks a mutex and ignores poisoning. Every change under these locks is a single call, so a panic
+/// cannot leave one half done.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -49,7 +49,7 @@ struct Session {
     call: Option<(Box<Call>, HeaderValue)>,
 }
 
-/// What both directions of one subscription share.
+/// The state that both directions of one subscription share.
 struct Stream<'a> {
     link: &'a Link,
     offers: &'a Mutex<HeldOffers>,

@@ -43,8 +43,8 @@ fn request(record: &SchedulerRecord) -> Parts {
     parts
 }
 
-/// Has the leader verify the proof. An empty call suffices, because the leader authenticates a call
-/// before it parses it.
+/// Asks the leader to verify the proof. An empty call suffices, because the leader authenticates a
+/// call before it parses it.
 pub(super) async fn is_authentic(
     gateway: &Gateway,
     record: &SchedulerRecord,
@@ -111,7 +111,7 @@ pub(super) async fn call(
     .await
 }
 
-/// Whether a request that failed with this status may succeed later.
+/// Returns whether a request that failed with this status may succeed later.
 pub(super) fn is_transient(status: StatusCode) -> bool {
     matches!(
         status,

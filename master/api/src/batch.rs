@@ -16,7 +16,7 @@ pub const CALL_BYTES_MAX: usize = 64 << 10;
 /// leader's queue, so that a call which is sent from now on cannot overtake it.
 pub const QUEUED: u32 = 102;
 
-/// The index with which a response names the call at this position of a batch.
+/// Returns the index with which a response names the call at this position of a batch.
 pub fn index(position: usize) -> u32 {
     u32::try_from(position).unwrap_or(u32::MAX)
 }

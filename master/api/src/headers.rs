@@ -40,12 +40,12 @@ const IDEMPOTENCY_KEY_BYTES_MAX: usize = 128;
 /// (`caprock.gateway.VouchedAccept`). Only gateways send it.
 pub const VOUCHED_ACCEPT: &str = "application/x-caprock-vouched-accept";
 
-/// The value of a header, if it is text.
+/// Returns the value of a header, if it is text.
 pub fn text<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a str> {
     headers.get(name).and_then(|value| value.to_str().ok())
 }
 
-/// The term that the headers name.
+/// Returns the term that the headers name.
 pub fn term(headers: &HeaderMap) -> Option<u64> {
     text(headers, &TERM)?.parse().ok()
 }
@@ -89,8 +89,8 @@ pub fn next_key() -> HeaderValue {
     HeaderValue::from_str(&key).expect("the key is visible ASCII")
 }
 
-/// The principal that a certificate proves: that of the sender, or that of the client for which a
-/// master or gateway forwards the request.
+/// Returns the principal that a certificate proves: that of the sender, or that of the client for
+/// which a master or gateway forwards the request.
 pub fn certified_principal(parts: &Parts) -> Option<String> {
     let peer = parts.extensions.get::<Peer>()?;
     let role = peer.identity().map(Identity::role);

@@ -102,7 +102,7 @@ impl From<NoRoute> for Box<Reply> {
     }
 }
 
-/// The request path in the form that the access table uses.
+/// Converts the request path to the form that the access table uses.
 pub fn normalize(request_path: &str) -> Result<String, NoRoute> {
     path::normalize(request_path, ACTOR).map_err(|bad| match bad {
         BadPath::Relative => NoRoute::Relative,
@@ -114,14 +114,14 @@ pub fn normalize(request_path: &str) -> Result<String, NoRoute> {
 pub fn find(request_path: &str) -> Result<&'static Route, NoRoute> {
     let normal = normalize(request_path)?;
     let found = policy::find(ROUTES, &normal);
-    // Mesos: src/master/http.cpp `redirect` refuses what is below /redirect.
+    // Mesos rejects paths below /redirect (Mesos: src/master/http.cpp `redirect`).
     let refused = |route: &&Route| route.endpoint == Endpoint::Redirect && normal != route.path;
     found
         .filter(|route| !refused(route))
         .ok_or(NoRoute::Unknown)
 }
 
-/// The path for a redirect, which starts with the actor's name as in libprocess.
+/// Returns the path for a redirect, which starts with the actor's name as in libprocess.
 pub fn delegated_path(path_and_query: &str) -> String {
     let path = path_and_query.split('?').next().unwrap_or_default();
     if path::names_actor(path, ACTOR) {

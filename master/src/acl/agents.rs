@@ -7,15 +7,15 @@ use caprock_proto::mesos::v1::master::{Call, call};
 use super::Acls;
 
 impl Acls {
-    /// Whether this principal may run an agent. If the ACL file has no list for this action, every
-    /// agent may register, even if `permissive` is false, so that older ACL files do not lock
-    /// agents out.
+    /// Returns whether this principal may run an agent. If the ACL file has no list for this
+    /// action, every agent may register, even if `permissive` is false, so that older ACL files do
+    /// not lock agents out.
     pub fn may_register_agent(&self, principal: Option<&str>) -> bool {
         let action = Action::RegisterAgents;
         !self.common.has_list(action) || self.allows(action, principal, None)
     }
 
-    /// Whether this principal may make a call about agents or machines.
+    /// Returns whether this principal may make a call about agents or machines.
     pub fn may_manage_agents(&self, principal: Option<&str>, call: &Call) -> bool {
         let marks_gone = call.drain_agent.as_ref().is_some_and(|it| it.mark_gone());
         let actions: &[Action] = match call.r#type() {

@@ -7,7 +7,7 @@ use caprock_proto::mesos::v1::offer::operation::Type;
 
 use super::Acls;
 
-/// What one principal may do.
+/// The permissions of one principal.
 #[derive(Debug, Clone, Copy)]
 pub struct Operations<'a> {
     acls: &'a Acls,
@@ -15,14 +15,14 @@ pub struct Operations<'a> {
 }
 
 impl Acls {
-    /// What this principal may do to resources.
+    /// Returns this principal's permissions for operations on resources.
     pub fn operations<'a>(&'a self, principal: Option<&'a str>) -> Operations<'a> {
         let acls = self;
         Operations { acls, principal }
     }
 }
 
-/// The role that a resource is reserved to, in either format.
+/// Returns the role that a resource is reserved to, in either format.
 fn role_of(resource: &Resource) -> &str {
     match resource.reservations.last() {
         Some(last) => last.role(),
@@ -48,31 +48,31 @@ impl Operations<'_> {
         self.acls.allows(action, self.principal, object)
     }
 
-    /// Whether all of these may be reserved for the roles that they name.
+    /// Returns whether all of these resources may be reserved for the roles that they name.
     pub fn may_reserve(&self, resources: &[Resource]) -> bool {
         let mut roles = resources.iter().map(role_of);
         roles.all(|role| self.allows(Action::ReserveResources, Some(role)))
     }
 
-    /// Whether the reservations of all of these may be removed.
+    /// Returns whether the reservations of all of these resources may be removed.
     pub fn may_unreserve(&self, resources: &[Resource]) -> bool {
         let mut reservers = resources.iter().map(reserver_of);
         reservers.all(|reserver| self.allows(Action::UnreserveResources, reserver))
     }
 
-    /// Whether all of these volumes may be created.
+    /// Returns whether all of these volumes may be created.
     pub fn may_create(&self, volumes: &[Resource]) -> bool {
         let mut roles = volumes.iter().map(role_of);
         roles.all(|role| self.allows(Action::CreateVolumes, Some(role)))
     }
 
-    /// Whether all of these volumes may be destroyed.
+    /// Returns whether all of these volumes may be destroyed.
     pub fn may_destroy(&self, volumes: &[Resource]) -> bool {
         let mut creators = volumes.iter().map(creator_of);
         creators.all(|creator| self.allows(Action::DestroyVolumes, creator))
     }
 
-    /// Whether the volume may grow or shrink.
+    /// Returns whether the volume may grow or shrink.
     pub fn may_resize(&self, volume: &Resource) -> bool {
         self.allows(Action::ResizeVolumes, Some(role_of(volume)))
     }

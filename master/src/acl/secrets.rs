@@ -10,17 +10,18 @@ use caprock_proto::mesos::v1::offer::Operation;
 use super::Acls;
 
 impl Acls {
-    /// Whether this principal may pass a secret to a task.
+    /// Returns whether this principal may pass a secret to a task.
     pub fn may_use_secret(&self, principal: Option<&str>, name: &str) -> bool {
         self.allows(Action::UseSecrets, principal, Some(name))
     }
 
-    /// Whether this principal may set and delete a secret.
+    /// Returns whether this principal may set and delete a secret.
     pub fn may_manage_secret(&self, principal: Option<&str>, name: &str) -> bool {
         self.allows(Action::ManageSecrets, principal, Some(name))
     }
 
-    /// The tasks of an ACCEPT that refer to a secret which this principal may not use, and why.
+    /// Returns the tasks of an ACCEPT that refer to a secret which this principal may not use, and
+    /// why.
     pub fn tasks_with_denied_secrets(
         &self,
         principal: Option<&str>,

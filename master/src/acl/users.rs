@@ -12,7 +12,7 @@ use caprock_registry::{Executor, Framework, Task};
 use super::Acls;
 
 impl Acls {
-    /// The tasks of an ACCEPT that this principal may not run, and why.
+    /// Returns the tasks of an ACCEPT that this principal may not run, and why.
     pub fn denied_tasks(
         &self,
         principal: Option<&str>,
@@ -47,8 +47,8 @@ impl Acls {
         denied.collect()
     }
 
-    /// Whether this principal may run and change the jobs of a user. A file without `run_tasks`
-    /// may rely on `register_frameworks` to keep a principal from running anything.
+    /// Returns whether this principal may run and change the jobs of a user. A file without
+    /// `run_tasks` may rely on `register_frameworks` to keep a principal from running anything.
     pub fn may_run_job(&self, principal: Option<&str>, user: &str) -> bool {
         let acls = &self.common;
         self.may_run_as(principal, user)
@@ -56,7 +56,8 @@ impl Acls {
                 || acls.allows_some(Action::RegisterFrameworks, principal))
     }
 
-    /// Agents also accept a user ID, so `0` must not get around an entry for `root`.
+    /// Returns whether this principal may run tasks as a user. Agents also accept a user ID, so `0`
+    /// must not bypass an entry for `root`.
     fn may_run_as(&self, principal: Option<&str>, user: &str) -> bool {
         let allows = |user: &str| self.allows(Action::RunTasks, principal, Some(user));
         allows(user) && (user != "0" || allows("root"))
@@ -71,7 +72,7 @@ impl Acls {
     }
 }
 
-/// The user that the task itself specifies, if any.
+/// Returns the user that the task itself specifies, if any.
 fn user_of(task: &TaskInfo) -> Option<&str> {
     let of_executor = task.executor.as_ref().and_then(executor_user);
     let command = task.command.as_ref();
@@ -96,20 +97,20 @@ impl Viewer {
         self.principal.as_deref()
     }
 
-    /// Whether the reader may see a framework at all.
+    /// Returns whether the reader may see a framework at all.
     pub fn sees_framework(&self, framework: &Framework) -> bool {
         let user = &framework.info.user;
         self.acls.common.may_view_framework(self.principal(), user)
     }
 
-    /// Whether the reader may see a task of a framework that it sees.
+    /// Returns whether the reader may see a task of a framework that it sees.
     pub fn sees_task(&self, framework: &Framework, task: &Task) -> bool {
         let user = task.info.user();
         let user = user.as_ref().unwrap_or(&framework.info.user);
         self.acls.common.may_view_task(self.principal(), user)
     }
 
-    /// Whether the reader may see an executor of a framework that it sees.
+    /// Returns whether the reader may see an executor of a framework that it sees.
     pub fn sees_executor(&self, framework: &Framework, executor: &Executor) -> bool {
         let user = executor_user(&executor.info).unwrap_or(&framework.info.user);
         self.acls.common.may_view_executor(self.principal(), user)

@@ -275,7 +275,7 @@ impl Proxied<'_> {
     }
 }
 
-/// The first record of a stream, and all bytes that were read to get it.
+/// Returns the first record of a stream, and all bytes that were read to get it.
 async fn first_record<B>(body: &mut B) -> Option<(Bytes, Bytes)>
 where
     B: http_body::Body<Data = Bytes> + Unpin,

@@ -104,7 +104,8 @@ impl<'a> Permission<'a> {
         self.check(Action::AttachContainersInput, users)
     }
 
-    /// A container that belongs to no known task may be a standalone container.
+    /// Checks an action on a container. One that belongs to no known task may be a standalone
+    /// container.
     fn check_container(
         &self,
         id: Option<&ContainerId>,
@@ -122,7 +123,8 @@ impl<'a> Permission<'a> {
         self.require(action, self.allows(action, users))
     }
 
-    /// The users are looked up only if the decision depends on them.
+    /// Returns whether the action is allowed for all `users`, which are looked up only if the
+    /// decision depends on them.
     fn allows(&self, action: Action, users: impl FnOnce() -> Users) -> bool {
         let acls = &self.master.acls.common;
         if acls.allows_all(action, self.principal) {
@@ -141,7 +143,8 @@ impl<'a> Permission<'a> {
         Err(error(StatusCode::FORBIDDEN, denied.to_string()))
     }
 
-    /// Frameworks may reuse an executor id with another user, so there can be several.
+    /// Returns the users of an executor. There can be several, because frameworks may reuse an
+    /// executor ID with another user.
     fn users_of_executor(&self, framework: &str, executor: &str, run: Option<&str>) -> Users {
         let registry = self.master.published.registry();
         let id = FrameworkId::from(framework);
@@ -173,7 +176,8 @@ impl<'a> Permission<'a> {
     }
 }
 
-/// The framework, the executor and, unless it is the latest, the run of a virtual sandbox path.
+/// Returns the framework, the executor and, unless it is the latest, the run of a virtual sandbox
+/// path.
 pub(super) fn sandbox_of(path: &str) -> Option<(&str, &str, Option<&str>)> {
     let parts: Vec<&str> = path.split('/').collect();
     if parts.contains(&"..") {

@@ -128,7 +128,7 @@ pub(crate) fn encode(store: &RegistryStore, mut entry: Entry) -> bytes::Bytes {
     finish(store, entry)
 }
 
-/// Like [`encode`], and adds the events that need names from the registry.
+/// Encodes an entry like [`encode`], and adds the events that need names from the registry.
 pub(crate) fn encode_with_events(
     store: &RegistryStore,
     registry: &Registry,

@@ -35,7 +35,7 @@ pub struct DnsFlags {
 }
 
 impl DnsFlags {
-    /// The values for `/flags`.
+    /// Returns the values for `/flags`.
     pub(crate) fn values(&self) -> [(&'static str, Option<String>); 4] {
         fn joined(items: &[impl ToString]) -> Option<String> {
             let items: Vec<String> = items.iter().map(ToString::to_string).collect();

@@ -135,7 +135,7 @@ impl Row for AgentRow<'_> {
     }
 }
 
-/// An attribute as `--attributes` takes it.
+/// Formats an attribute in the syntax of `--attributes`.
 fn attribute_text(attribute: &Attribute) -> String {
     let value = match attribute.r#type() {
         value::Type::Scalar => attribute.scalar.map(|it| it.value.to_string()),

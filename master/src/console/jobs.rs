@@ -38,7 +38,7 @@ pub(super) async fn show(reader: Reader) -> Built {
     reader.build(build).await
 }
 
-/// The jobs' part of the overview; null while the job runner does not answer.
+/// Returns the jobs' part of the overview, or null if the job runner does not respond.
 pub(super) async fn health(reader: &Reader) -> Value {
     let Ok(jobs) = visible(reader).await else {
         return Value::Null;

@@ -47,9 +47,9 @@ pub trait Row {
     const COLUMNS: &'static [&'static str];
 
     fn state(&self) -> &str;
-    /// The text that a search looks at.
+    /// Returns the text that a search matches against.
     fn text(&self) -> String;
-    /// The value of one of [`Row::COLUMNS`].
+    /// Returns the value of one of [`Row::COLUMNS`].
     fn key(&self, column: &str) -> Key<'_>;
     fn to_json(&self) -> Value;
 }

@@ -20,7 +20,7 @@ use crate::audit::{self, Requester};
 use crate::context::Master;
 use crate::grpc::AdminService;
 
-/// A member that does not answer within this is shown as unreachable.
+/// A member that does not answer within this time is shown as unreachable.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// Describes the members, even without a leader. The other members are queried only with `?probe`

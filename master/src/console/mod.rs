@@ -102,7 +102,7 @@ impl Reader {
         acls.allows_all(action, self.principal.as_deref())
     }
 
-    /// The state that the caller may see, without the costly totals of resources.
+    /// Returns the state that the caller may see, without the costly totals of resources.
     fn snapshot(&self) -> Snapshot {
         let published = &self.master.published;
         let (registry, view) = (published.registry_to_keep(), published.view());
@@ -127,7 +127,7 @@ impl Reader {
     }
 }
 
-/// The response for an object that does not exist or that the ACLs hide.
+/// Builds the response for an object that does not exist or that the ACLs hide.
 fn not_found(kind: &str, id: &str) -> Box<Reply> {
     let text = format!("There is no {kind} '{id}', or you may not see it");
     Box::new(reply::text(StatusCode::NOT_FOUND, text))

@@ -64,8 +64,8 @@ fn sample(snapshot: &Snapshot) -> Value {
     json!({ "busy_agents": busy.len(), "agents": chosen.collect::<Value>() })
 }
 
-/// Processes renew their certificates at half of the lifetime, so with less than a quarter left
-/// the renewal has failed.
+/// Counts the processes whose renewal has failed. Processes renew their certificates at half of the
+/// lifetime, so a renewal has failed if less than a quarter is left.
 fn overdue_certificates(registry: &Registry, now_ms: i64) -> usize {
     let mut has_fresh = BTreeMap::<(i32, &str), bool>::new();
     for record in registry.identities().certificates() {

@@ -31,7 +31,8 @@ struct Login {
     password: String,
 }
 
-/// `GET` describes the caller and how to log in; `POST` exchanges a password for a session.
+/// Serves `GET`, which describes the caller and how to log in, and `POST`, which exchanges a
+/// password for a session.
 pub(super) fn handle(master: &Master, parts: &Parts, body: &[u8]) -> Built {
     let authenticator = &master.authenticator;
     if parts.method != Method::POST {
@@ -70,7 +71,7 @@ pub fn resolve(master: &Master, headers: &mut HeaderMap) {
     }
 }
 
-/// Whether the console sent this request.
+/// Returns whether the console sent this request.
 pub fn is_from_console(headers: &HeaderMap) -> bool {
     headers.contains_key(REQUESTED_BY_CONSOLE) || credentials::token(headers, "bearer").is_some()
 }

@@ -33,7 +33,7 @@ pub(super) fn show(reader: &Reader) -> Built {
     Ok(found.ok_or_else(|| not_found("task", id))?.detail())
 }
 
-/// The live, unreachable and finished tasks of a framework that the caller may see.
+/// Returns the live, unreachable and finished tasks of a framework that the caller may see.
 pub(super) fn all_of<'a>(
     snapshot: &'a Snapshot,
     framework: &'a Framework,
@@ -48,7 +48,7 @@ pub(super) fn all_of<'a>(
         })
 }
 
-/// The live tasks on an agent that the caller may see.
+/// Returns the live tasks on an agent that the caller may see.
 pub(super) fn live_on<'a>(
     snapshot: &'a Snapshot,
     agent: &'a Agent,
@@ -71,7 +71,7 @@ pub(super) struct TaskRow<'a> {
     pub task: &'a Task,
 }
 
-/// The console's name of a state. Several of Mesos' states mean the same to an operator.
+/// Returns the console's name of a state. Several of Mesos' states mean the same to an operator.
 pub(super) fn state(task: &Task) -> &'static str {
     match shown_state(task) {
         TaskState::TaskStaging | TaskState::TaskStarting => "starting",

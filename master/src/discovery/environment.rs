@@ -1,4 +1,4 @@
-//! Tells the tasks of jobs where to look up services.
+//! Passes the addresses for service lookups to the tasks of jobs.
 
 use caprock_proto::mesos::v1::environment::Variable;
 use caprock_proto::mesos::v1::scheduler::Call;

@@ -108,7 +108,8 @@ impl Request {
             && framework_user.is_none_or(|user| acls.may_view_framework(principal, user))
     }
 
-    /// An empty list is an error, so that a script does not continue without an address.
+    /// Responds with these lines. An empty list is an error, so that a script does not continue
+    /// without an address.
     fn text(&self, lines: String, port: Option<&str>) -> Reply {
         if !lines.is_empty() {
             return reply::text(StatusCode::OK, lines);

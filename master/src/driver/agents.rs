@@ -62,7 +62,7 @@ impl Agents {
         self.streams.remove(&session).is_some()
     }
 
-    /// Whether the stream is open.
+    /// Returns whether the stream is open.
     pub fn contains(&self, session: AgentSessionId) -> bool {
         self.streams.contains_key(&session)
     }
@@ -142,7 +142,7 @@ impl Agents {
         self.streams.range(first..).map(|(session, _)| *session)
     }
 
-    /// Sessions and the Hello that each began with.
+    /// Returns the sessions and the `Hello` that each began with.
     pub fn hellos(&self) -> Vec<(AgentSessionId, Hello)> {
         self.streams
             .iter()
@@ -150,7 +150,7 @@ impl Agents {
             .collect()
     }
 
-    /// Number of open streams.
+    /// Returns the number of open streams.
     pub fn len(&self) -> usize {
         self.streams.len()
     }

@@ -1,4 +1,4 @@
-//! Schedules when a follower tells its agents who the leader is.
+//! Schedules when a follower announces the leader to its agents.
 
 use caprock_leader::AgentSessionId;
 use caprock_model::{DurationMs, Millis};

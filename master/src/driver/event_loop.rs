@@ -536,7 +536,7 @@ impl Driver {
         self.term.unwrap_or_else(|| self.store.status().term)
     }
 
-    /// Tells agents that this member is not the leader, and which one is.
+    /// Builds the message with which a follower reports the current leader to agents.
     fn leader_notice(&self) -> session::Standing {
         let timeout = self.settings.agent_ping_timeout * self.settings.max_agent_ping_timeouts;
         let leader = match &*self.leadership.borrow() {

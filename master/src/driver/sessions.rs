@@ -42,7 +42,7 @@ impl Drop for SessionGuard {
 }
 
 impl EventStream {
-    /// The session that this stream belongs to.
+    /// Returns the session that this stream belongs to.
     pub fn session(&self) -> SessionId {
         self.guard.session
     }
@@ -53,7 +53,7 @@ impl EventStream {
 pub enum Undelivered {
     /// The scheduler does not read fast enough: its buffer is full.
     TooSlow,
-    /// The scheduler has gone.
+    /// The scheduler has disconnected.
     Gone,
     /// The session no longer exists.
     Unknown,
@@ -170,7 +170,7 @@ impl Sessions {
         }
     }
 
-    /// Number of open streams.
+    /// Returns the number of open streams.
     pub fn len(&self) -> usize {
         self.open.len()
     }

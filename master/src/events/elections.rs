@@ -25,7 +25,7 @@ enum Previous {
 
 pub(super) async fn run(master: &Master) {
     let mut leadership = master.store.leadership();
-    // The last term that this member led, and when that ended.
+    // This holds the last term that this member led, and when that ended.
     let mut led: Option<(u64, Instant)> = None;
     loop {
         let leading = leadership.wait_for(|now| now.leading_term().is_some());

@@ -38,7 +38,7 @@ pub use page::{Event, Incomplete, Page, Severity};
 /// The prefix of the audit record kinds that hold only events.
 pub(crate) const KIND_PREFIX: &str = "event/";
 
-/// The names of all kinds of events, sorted.
+/// Returns the names of all kinds of events, sorted.
 pub fn kinds() -> Vec<String> {
     let audited = audit::Kind::value_variants()
         .iter()
@@ -54,8 +54,8 @@ pub(crate) async fn watch(master: Arc<Master>) {
     tokio::join!(elections::run(&master), alarms::run(&master));
 }
 
-/// The details for a membership change, whose text is a verb, an ID and perhaps an address, or for
-/// a requested transfer of leadership.
+/// Returns the details for a membership change, whose text is a verb, an ID and perhaps an address,
+/// or for a requested transfer of leadership.
 pub(crate) fn member_change(text: &str) -> EventDetails {
     let (verb, rest) = text.split_once(' ').unwrap_or_default();
     if verb == "requested" {

@@ -62,7 +62,7 @@ impl Notice {
         Self { history, ..self }
     }
 
-    /// The details for an audit record that describes the same change.
+    /// Returns the details for an audit record that describes the same change.
     pub fn details(self) -> EventDetails {
         self.details
     }

@@ -44,7 +44,7 @@ pub struct Event {
     pub attributes: BTreeMap<String, String>,
 }
 
-/// Says that older events of a kind have been evicted from the requested range.
+/// Indicates that older events of a kind have been evicted from the requested range.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Incomplete {
     pub kind: String,

@@ -133,7 +133,7 @@ impl Query {
             && self.search.as_ref().is_none_or(mentions)
     }
 
-    /// Selects the events. The caller fills in what the page says about the member.
+    /// Selects the events. The caller fills in the page's fields about the member.
     pub fn page(&self, registry: &Registry, reader: &Reader<'_>) -> Page {
         let after = self.after.unwrap_or(0);
         let (mut found, mut incomplete) = (Vec::new(), Vec::new());

@@ -36,7 +36,7 @@ impl AdminService {
         Self { master }
     }
 
-    /// The quorum as this member sees it.
+    /// Returns the quorum as this member sees it.
     pub fn status(&self) -> QuorumStatusResponse {
         let status = self.master.store.status();
         let reading = self.master.health.reading(&self.master.store);

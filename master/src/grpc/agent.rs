@@ -157,7 +157,7 @@ async fn read(
                     return;
                 }
             }
-            // A message of a newer agent that this master does not know.
+            // Ignore a message from a newer agent that this master does not know.
             Ok(Some(None)) => {}
             Ok(None) => break,
             Err(status) => {
@@ -195,15 +195,15 @@ fn note_version(master: &Master, message: &from_agent::Message, version: &Arc<st
     }
 }
 
-/// The ID that a certificate from this cluster's CA assigns to a new agent. External certificates
-/// name hosts, which may run several agents.
+/// Returns the ID that a certificate from this cluster's CA assigns to a new agent. External
+/// certificates name hosts, which may run several agents.
 fn certified_id(master: &Master, peer: Option<&Peer>) -> String {
     let identity = peer.and_then(Peer::identity);
     let identity = identity.filter(|_| master.identities.are_managed());
     identity.map_or_else(String::new, |identity| identity.id().to_owned())
 }
 
-/// The agent ID in a message, or an empty string.
+/// Returns the agent ID in a message, or an empty string.
 fn agent_id(message: &from_agent::Message) -> &str {
     match message {
         from_agent::Message::Attach(attach) => &attach.agent_id,
@@ -239,7 +239,7 @@ mod tests {
         size_of::<F>()
     }
 
-    /// The size matters because every master has one reader for each agent.
+    /// Checks the reader's size, which matters because every master has one reader for each agent.
     #[test]
     fn reader_of_a_session_is_small() {
         let bytes = size_of_future(read);

@@ -50,7 +50,7 @@ pub struct ForwardingService {
 }
 
 impl ForwardingService {
-    /// The gRPC server for this master.
+    /// Creates the gRPC server for this master.
     pub fn server(master: Arc<Master>) -> ForwardingServer<Self> {
         ForwardingServer::new(Self { master }).max_decoding_message_size(BATCH_BYTES_MAX)
     }

@@ -72,7 +72,7 @@ fn operator<T>(request: &Request<T>) -> Result<String, Status> {
     }
 }
 
-/// The principal that is recorded in the log.
+/// Returns the principal that is recorded in the log.
 fn principal(identity: &Identity) -> String {
     match identity.role() {
         Role::Operator => identity.id().to_owned(),

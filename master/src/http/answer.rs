@@ -4,7 +4,7 @@ use caprock_http::{Reply, reply};
 use caprock_leader::Reply as LeaderReply;
 use http::StatusCode;
 
-/// The response to any call but SUBSCRIBE, whose handler opens the stream.
+/// Builds the response to any call but SUBSCRIBE, whose handler opens the stream.
 pub fn reply(from_leader: LeaderReply) -> Reply {
     match from_leader {
         LeaderReply::Accepted => reply::empty(StatusCode::ACCEPTED),

@@ -29,7 +29,7 @@ pub struct EventBody {
 }
 
 impl EventBody {
-    /// The body of this stream in this media type.
+    /// Creates the body of this stream in this media type.
     pub fn new(stream: EventStream, media: MediaType, master: Arc<Master>) -> Self {
         Self {
             stream,

@@ -72,7 +72,7 @@ pub(super) async fn handle(
 
 type Built = Result<String, Box<Reply>>;
 
-/// What the ACLs let the caller see.
+/// The objects that the ACLs let the caller see.
 struct Visible<'a> {
     acls: &'a Acls,
     principal: Option<&'a str>,
@@ -97,7 +97,8 @@ impl Visible<'_> {
         })
     }
 
-    /// Visibility depends on the task's own user, because all jobs share one framework.
+    /// Returns whether the caller may see a task. This depends on the task's own user, because all
+    /// jobs share one framework.
     fn task(&self, framework: &FrameworkId, id: &TaskId) -> bool {
         let Some(viewer) = &self.viewer else {
             return true;

@@ -67,8 +67,8 @@ fn progress(master: &Master) -> Progress {
     }
 }
 
-/// The log records only the Mesos API version of a Caprock agent, so the agent's Caprock version is
-/// known only while the agent is connected.
+/// Returns the kind and version of each agent. The log records only the Mesos API version of a
+/// Caprock agent, so its Caprock version is known only while it is connected.
 fn versions(master: &Master) -> Value {
     let registry = master.published.registry();
     let rows = registry.agents().map(|agent| {

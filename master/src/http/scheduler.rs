@@ -181,8 +181,8 @@ async fn pass_to_leader(
     Ok(reply_to(master, answer, media))
 }
 
-/// Whether earlier calls must be committed first. The leader processes calls in order, but a task
-/// ID can be reused only after the acknowledgement of its terminal update is committed.
+/// Returns whether earlier calls must be committed first. The leader processes calls in order, but
+/// a task ID can be reused only after the acknowledgement of its terminal update is committed.
 fn relies_on_earlier_calls(master: &Master, call: &Call) -> bool {
     match (call.r#type(), &call.accept, &call.framework_id) {
         (call::Type::Acknowledge | call::Type::Revive, ..) => false,
@@ -274,7 +274,7 @@ fn deny(master: &Master, call: &Call, caller: &mut Caller) {
     caller.denied_tasks.extend(tasks);
 }
 
-/// The response with a scheduler's event stream, and the headers that gateways need.
+/// Builds the response with a scheduler's event stream, and the headers that gateways need.
 fn streaming(master: &Arc<Master>, events: EventStream, media: MediaType) -> Reply {
     let stream_id = HeaderValue::from_str(&events.stream_id).expect("a UUID is visible ASCII");
     let error = events.error;
@@ -320,7 +320,7 @@ fn metric_of(kind: call::Type) -> Option<&'static str> {
     }
 }
 
-/// The value of [`SUBSCRIBE_ERROR`].
+/// Returns the value of [`SUBSCRIBE_ERROR`].
 fn subscribe_error_code(error: SubscribeError) -> &'static str {
     match error {
         SubscribeError::FrameworkRemoved => FRAMEWORK_REMOVED,

@@ -1,4 +1,4 @@
-//! Who may submit, change and see a job. A job belongs to the user that it runs as.
+//! Decides who may submit, change and see a job. A job belongs to the user that it runs as.
 
 use std::sync::Arc;
 

@@ -51,7 +51,7 @@ pub(super) fn parse(name: &str, body: &[u8]) -> Result<Action, InvalidAction> {
     action.map_err(|error| InvalidAction::Body(name.to_owned(), error))
 }
 
-/// The text of the audit record.
+/// Returns the text of the audit record.
 pub(super) fn describe(action: Action, job: u64) -> String {
     match action {
         Action::Scale(count) => format!("scaled {job} to {count}"),

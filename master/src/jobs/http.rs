@@ -106,8 +106,8 @@ impl Request<'_> {
         Ok(specs)
     }
 
-    /// A secret that the caller may not use is left to the access check, so that the response does
-    /// not reveal whether the secret exists.
+    /// Checks that the job's secrets exist. A secret that the caller may not use is left to the
+    /// access check, so that the response does not reveal whether it exists.
     fn check_secrets_exist(&self, spec: &Spec) -> Result<(), Box<Reply>> {
         let (registry, acls) = (self.master.published.registry(), &self.master.acls);
         let mut missing = spec.secret_names().filter(|(_, name)| {
@@ -216,7 +216,8 @@ impl Request<'_> {
         Ok(self.json(&serde_json::json!({ "id": affected })))
     }
 
-    /// An earlier version may use secrets that have been deleted, or that the caller may not use.
+    /// Checks the target of a rollback. An earlier version may use secrets that have been deleted,
+    /// or that the caller may not use.
     async fn check_rollback(&self, id: JobId, version: Option<u32>) -> Result<(), Box<Reply>> {
         let access = self.access();
         let target = self.ask(move |jobs, _| {
@@ -267,7 +268,7 @@ impl Request<'_> {
         self.change(work, |_| None).await
     }
 
-    /// Like `ask`, and records the change in the audit trail.
+    /// Runs a request like `ask`, and records the change in the audit trail.
     async fn change<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut caprock_jobs::Jobs, caprock_model::Millis) -> T + Send + 'static,
@@ -288,7 +289,8 @@ impl Request<'_> {
             .ok_or_else(unavailable)
     }
 
-    /// A member that runs an older release would stop when it reads a job record.
+    /// Checks that all members support jobs. A member that runs an older release would stop when it
+    /// reads a job record.
     fn check_revision(&self) -> Result<(), Box<Reply>> {
         match self.master.store.common_revision() >= JOBS_REVISION {
             true => Ok(()),
@@ -329,7 +331,7 @@ fn refused(refusal: &Refusal) -> Box<Reply> {
     Box::new(reply::text(status, refusal.to_string()))
 }
 
-/// The part of the path after `/jobs/`.
+/// Returns the part of the path after `/jobs/`.
 fn job_of(full_path: &str) -> Option<String> {
     let normal = path::normalize(full_path, "master").ok()?;
     let name = normal.strip_prefix("/jobs/")?;

@@ -114,7 +114,7 @@ impl JobsHandle {
     }
 
     /// Runs `work` on the jobs and returns its result after the changes are in the log. Returns
-    /// none if this member is not the leader, the write failed, or the runner crashed.
+    /// `None` if this member is not the leader, the write failed, or the runner crashed.
     pub async fn ask<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut Jobs, Millis) -> T + Send + 'static,

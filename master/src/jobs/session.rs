@@ -52,7 +52,7 @@ pub(super) enum Failure {
 }
 
 impl Failure {
-    /// Whether an immediate restart would probably fail in the same way.
+    /// Returns whether an immediate restart would probably fail in the same way.
     pub fn is_crash(&self) -> bool {
         matches!(self, Self::Corrupt(_) | Self::Panic(_))
     }
@@ -129,7 +129,7 @@ impl<'a> Session<'a> {
         })
     }
 
-    /// Runs until this member stops being the leader, or the pause after a crash is over.
+    /// Runs until this member stops being the leader, or the pause after a crash has elapsed.
     pub async fn run(
         &mut self,
         leadership: &mut watch::Receiver<Leadership>,
@@ -177,8 +177,8 @@ impl<'a> Session<'a> {
         Ok(())
     }
 
-    /// Whether the runner needs a subscription: it has work, or its framework would otherwise count
-    /// as disconnected.
+    /// Returns whether the runner needs a subscription: it has work, or its framework would
+    /// otherwise count as disconnected.
     fn wants_stream(&self) -> bool {
         if self.mode != Mode::Enabled {
             return false;
@@ -333,7 +333,7 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Tells the runner about changed agents, the quota, and the releases of the other masters.
+    /// Notifies the runner of changed agents, the quota, and the releases of the other masters.
     fn refresh(&mut self, now: Millis) {
         self.refresh_at = Instant::now() + AGENT_INTERVAL;
         let (master, jobs) = (self.master, &mut self.jobs);
@@ -346,7 +346,8 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// All calls have been answered at this point, so no launch is in flight.
+    /// Reconciles the jobs with the registry's tasks. All calls have been answered at this point,
+    /// so no launch is in flight.
     fn reconcile(&mut self, now: Millis) {
         self.reconcile_at = Instant::now() + RECONCILE_INTERVAL;
         self.refresh(now);

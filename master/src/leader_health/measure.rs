@@ -37,7 +37,7 @@ impl Default for Health {
 }
 
 impl Health {
-    /// The time since this process started.
+    /// Returns the time since this process started.
     pub fn now(&self) -> Duration {
         self.start.elapsed()
     }
@@ -71,13 +71,13 @@ impl Health {
         }
     }
 
-    /// How often this member transferred leadership because it was too slow.
+    /// Returns how often this member transferred leadership because it was too slow.
     pub fn transfers(&self) -> u64 {
         self.transfers.load(Ordering::Relaxed)
     }
 
-    /// How often this member was too slow but stayed the leader, because no other member was much
-    /// faster.
+    /// Returns how often this member was too slow but stayed the leader, because no other member
+    /// was much faster.
     pub fn stays(&self) -> u64 {
         self.stays.load(Ordering::Relaxed)
     }

@@ -39,7 +39,7 @@ pub enum Cause {
 }
 
 impl Cause {
-    /// The measured value that belongs to the limit.
+    /// Returns the measured value that belongs to the limit.
     pub fn of(self, reading: Reading) -> Duration {
         match self {
             Self::Disk => reading.fsync,
@@ -75,7 +75,7 @@ impl Policy {
         }
     }
 
-    /// The limit that was exceeded.
+    /// Returns the limit that was exceeded.
     pub fn limit(&self, cause: Cause) -> Duration {
         match cause {
             Cause::Disk => self.limits.fsync,

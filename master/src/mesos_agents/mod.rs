@@ -110,7 +110,7 @@ impl MesosAgents {
     /// Handles a message from an agent.
     ///
     /// # Errors
-    /// The message is rejected. The agent does not read the response, and retries.
+    /// Fails if the message is rejected. The agent does not read the response, and retries.
     pub async fn take(self: Arc<Self>, letter: Letter) -> Result<(), Box<Reply>> {
         letter.admit(AGENT_MESSAGES)?;
         let (peer, from) = (peer_of(&letter)?, &letter.from);
@@ -237,7 +237,8 @@ fn message(Outgoing { name, body }: Outgoing) -> Message {
     Message { name, body }
 }
 
-/// Every change under these locks is a single call, so a panic cannot leave one half done.
+/// Locks a mutex and ignores poisoning. Every change under these locks is a single call, so a panic
+/// cannot leave one half done.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -33,8 +33,9 @@ pub(super) async fn run(agents: Arc<MesosAgents>) {
         master_pid: format!("master@{own}"),
         connector: Some(agents.connector.clone()),
     });
-    // When each missing agent is pinged next. One ping is enough, because the agent then retries by
-    // itself, and more would interrupt an agent that has returned to a Mesos master.
+    // This holds the time of each missing agent's next ping. One ping is enough, because the agent
+    // then retries by itself, and more would interrupt an agent that has returned to a Mesos
+    // master.
     let mut due: BTreeMap<AgentId, Option<Instant>> = BTreeMap::new();
     loop {
         tokio::time::sleep(INTERVAL).await;

@@ -130,7 +130,7 @@ impl Traffic {
             for ((what, kind), count) in counts {
                 let count = *count as f64;
                 let (family, kind) = match (*what, kind.to_lowercase()) {
-                    // The sum over all types.
+                    // Compute the sum over all types.
                     ("calls" | "events" | "operations", kind) if kind.is_empty() => {
                         of.set_sum(what, count);
                         continue;

@@ -61,7 +61,7 @@ impl ReservedNames {
     }
 }
 
-/// Every string in the ACLs that could be a principal.
+/// Returns every string in the ACLs that could be a principal.
 fn principals_in(acls: Value) -> Vec<String> {
     let (mut found, mut open) = (Vec::new(), vec![acls]);
     while let Some(value) = open.pop() {
@@ -127,8 +127,8 @@ fn by_credentials(master: &Master, role: Role, request: &JoinRequest) -> Result<
     }
 }
 
-/// The holder of a key with a valid certificate could renew it anyway. This path is for a
-/// certificate that the handshake rejects because it was issued while the clock was ahead.
+/// Admits the holder of a key that has a valid certificate, who could renew it anyway. This path is
+/// for a certificate that the handshake rejects because it was issued while the clock was ahead.
 fn by_key(registry: &Registry, role: Role, id: &str, key: &[u8]) -> Result<String, Status> {
     let now = clock::wall().0;
     let mut records = registry
@@ -231,9 +231,9 @@ fn is_trusted(registry: &Registry, record: &CertificateRecord) -> bool {
     authorities.any(|it| record.authority == sha256(&it.certificate)[..])
 }
 
-/// The registry rejects a join while the ID has a certificate for another key. Certificates from a
-/// retired CA, and those that the joining process has itself replaced by a renewal, must not block
-/// the join.
+/// Returns the certificates that must not block a join: those from a retired CA, and those that the
+/// joining process has itself replaced by a renewal. The registry rejects a join while the ID has a
+/// certificate for another key.
 fn superseded(registry: &Registry, role: IdentityRole, id: &str, key: &[u8]) -> Vec<Bytes> {
     let now = clock::wall().0;
     let all = registry.identities().certificates_of(role, id);

@@ -21,7 +21,7 @@ use super::issue::{propose, refused};
 use crate::context::Master;
 
 impl Identities {
-    /// The signing CA, with its private key.
+    /// Returns the signing CA, with its private key.
     pub(crate) async fn signing(&self, master: &Master) -> Result<Arc<Authority>, IdentityError> {
         let registry = master.published.registry_to_keep();
         let Some(record) = registry.identities().authorities().last() else {
@@ -174,8 +174,8 @@ impl Identities {
     }
 }
 
-/// Whether every member, and every other holder of a valid certificate, has a certificate from the
-/// signing CA. Unreachable agents are included, because `--keep-old` exists for them.
+/// Returns whether every member, and every other holder of a valid certificate, has a certificate
+/// from the signing CA. Unreachable agents are included, because `--keep-old` exists for them.
 fn all_use_signing_ca(registry: &Registry, members: &[String], now: Millis) -> bool {
     let identities = registry.identities();
     let Some(signs) = identities.authorities().last() else {

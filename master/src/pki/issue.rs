@@ -80,7 +80,7 @@ pub async fn issue(master: &Master, wanted: IssueRequest<'_>) -> Result<Issued, 
     })
 }
 
-/// The CAs and revocations that this member knows.
+/// Returns the CAs and revocations that this member knows.
 pub fn bundle(master: &Master) -> TrustBundle {
     let registry = master.published.registry();
     let identities = registry.identities();
@@ -97,7 +97,7 @@ pub fn bundle(master: &Master) -> TrustBundle {
 /// Writes a command to the log.
 ///
 /// # Errors
-/// The command is rejected, or this member is not the leader.
+/// Fails if the command is rejected, or this member is not the leader.
 pub async fn propose(master: &Master, principal: &str, command: Command) -> Result<(), Status> {
     if master.store.common_revision() < IDENTITY_REVISION {
         return Err(Status::failed_precondition(

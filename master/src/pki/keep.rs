@@ -39,7 +39,7 @@ pub async fn keep(master: Arc<Master>) {
     }
     let mut identities = master.published.identities();
     let mut leadership = master.store.leadership();
-    // When the current run of failures began, and when it was last logged.
+    // This holds when the current run of failures began, and when it was last logged.
     let mut failing: Option<(Instant, Option<Instant>)> = None;
     let mut removals = Removals::default();
     loop {
@@ -165,7 +165,7 @@ impl Identities {
             || own.hosts != self.names
     }
 
-    /// Whether the log shows that this master no longer depends on an older CA.
+    /// Returns whether the log shows that this master no longer depends on an older CA.
     fn is_confirmed(&self, logged: &caprock_registry::Identities, signing: &[u8]) -> bool {
         let (id, signer) = (self.member.to_string(), sha256(signing));
         let mut own = logged.certificates_of(IdentityRole::Master, &id);

@@ -88,7 +88,7 @@ impl Identities {
     /// Loads the certificate of this master, or obtains one with its join token.
     ///
     /// # Errors
-    /// TLS is required and there is no way to get a certificate, or the masters refuse.
+    /// Fails if TLS is required and there is no way to get a certificate, or the masters refuse.
     pub async fn start(config: &MasterConfig, tls: Tls) -> anyhow::Result<Self> {
         let managed = tls.mode() != Mode::Off && config.tls.tls_cert.is_none();
         let outside = config.unlock_key_file.as_deref();
@@ -220,18 +220,18 @@ impl Identities {
         Ok(own)
     }
 
-    /// The id of the cluster that the new-cluster token forms.
+    /// Returns the id of the cluster that the new-cluster token forms.
     pub fn new_cluster_id(&self) -> Option<String> {
         let forming = self.forming.as_ref()?;
         Some(forming.cluster())
     }
 
-    /// The key of `--unlock-key-file`.
+    /// Returns the key of `--unlock-key-file`.
     pub(crate) fn external_key(&self) -> Option<UnlockKey> {
         self.outside.clone()
     }
 
-    /// Whether this master uses the cluster's own CA.
+    /// Returns whether this master uses the cluster's own CA.
     pub fn are_managed(&self) -> bool {
         self.managed
     }
@@ -245,7 +245,7 @@ impl Identities {
     }
 }
 
-/// Whether the cluster's own CA issued this identity, rather than an external PKI.
+/// Returns whether the cluster's own CA issued this identity, rather than an external PKI.
 pub(crate) fn is_own(master: &Master, identity: &Identity) -> bool {
     let registry = master.published.registry();
     !registry.identities().authorities().is_empty()

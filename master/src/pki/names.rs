@@ -16,7 +16,7 @@ use crate::context::Master;
 /// Maximum number of names that an agent can request.
 const AGENT_NAMES_MAX: usize = 4;
 
-/// The names of this master, including `--tls-extra-names`.
+/// Returns the names of this master, including `--tls-extra-names`.
 pub(super) fn of_master(config: &MasterConfig) -> anyhow::Result<BTreeSet<String>> {
     let own = names_of(&config.advertised_address(), config.hostname.as_deref());
     let mut names = BTreeSet::from_iter(own);
@@ -41,7 +41,7 @@ pub(super) fn of_master(config: &MasterConfig) -> anyhow::Result<BTreeSet<String
     Ok(names)
 }
 
-/// The names that the leader certifies for a process that connects from this address.
+/// Returns the names that the leader certifies for a process that connects from this address.
 pub(crate) async fn granted(
     master: &Master,
     role: Role,
@@ -55,8 +55,8 @@ pub(crate) async fn granted(
     }
 }
 
-/// An agent gets its source address and the names it asks for, except names with which it could
-/// pass for a master on another machine.
+/// Returns an agent's source address and the names that it requests, except names with which it
+/// could impersonate a master on another machine.
 async fn of_agent(master: &Master, wanted: &[String], from: IpAddr) -> Vec<String> {
     let mut names = BTreeSet::from([from.to_string()]);
     // Older masters accept a certificate as proof for any agent whose host name it contains.
@@ -81,7 +81,7 @@ async fn of_agent(master: &Master, wanted: &[String], from: IpAddr) -> Vec<Strin
     names.into_iter().collect()
 }
 
-/// The host names and IP addresses of all members.
+/// Returns the host names and IP addresses of all members.
 pub(crate) async fn member_hosts(master: &Master) -> BTreeSet<String> {
     let mut hosts = BTreeSet::new();
     for member in master.store.status().members {
@@ -93,7 +93,7 @@ pub(crate) async fn member_hosts(master: &Master) -> BTreeSet<String> {
     hosts
 }
 
-/// An extra name can also be a wildcard, such as `*.example.com`.
+/// Normalizes an extra name, which can also be a wildcard such as `*.example.com`.
 fn extra_name(name: &str) -> Option<String> {
     match name.trim().strip_prefix("*.") {
         Some(domain) => normalized(domain).map(|domain| format!("*.{domain}")),

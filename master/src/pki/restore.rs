@@ -92,7 +92,7 @@ impl Prepared {
     }
 }
 
-/// Where the key of a snapshot file is by default: beside it, with `.key` appended.
+/// Returns the default path of a snapshot's key file: the snapshot's path with `.key` appended.
 pub fn key_file_of(snapshot: &Path) -> PathBuf {
     snapshot.with_added_extension("key")
 }
@@ -100,7 +100,7 @@ pub fn key_file_of(snapshot: &Path) -> PathBuf {
 /// Adds a key to a key file. Keys that are already there stay, because older snapshots need them.
 ///
 /// # Errors
-/// The file is not a key file, or cannot be written.
+/// Fails if the file is not a key file, or cannot be written.
 pub fn save_key(key: UnlockKey, path: &Path) -> Result<(), IdentityError> {
     let mut keys = UnlockKey::load(path)?;
     keys.retain(|known| *known != key);
@@ -170,7 +170,7 @@ pub(crate) fn prepare(
     Ok(prepared)
 }
 
-/// Whether an agent, a gateway or an operator has a valid certificate.
+/// Returns whether an agent, a gateway or an operator has a valid certificate.
 fn has_dependents(registry: &Registry) -> bool {
     let now = clock::wall().0;
     let mut certificates = registry.identities().certificates();

@@ -9,7 +9,7 @@ use super::Identities;
 use crate::context::Master;
 
 impl Identities {
-    /// This master's unlock keys, starting with the one for the next CA.
+    /// Returns this master's unlock keys, starting with the one for the next CA.
     fn unlock_keys(&self) -> Result<Vec<UnlockKey>, IdentityError> {
         let mut state = self.state();
         if state.unlock.is_empty() {
@@ -19,7 +19,7 @@ impl Identities {
         Ok(outside.chain(&state.unlock).cloned().collect())
     }
 
-    /// The keys to share with another master. There are none with `--unlock-key-file`.
+    /// Returns the keys to share with another master. There are none with `--unlock-key-file`.
     pub(crate) fn unlock_keys_for_others(&self) -> Result<Vec<UnlockKey>, IdentityError> {
         match self.outside {
             Some(_) => Ok(Vec::new()),
@@ -115,7 +115,8 @@ impl Identities {
         Err(IdentityError::Refused(format!("{cause} ({last})")))
     }
 
-    /// Whether a CA is still sealed with a stored key although `--unlock-key-file` is now set.
+    /// Returns whether a CA is still sealed with a stored key although `--unlock-key-file` is now
+    /// set.
     pub(super) fn is_sealed_inside(&self, record: &AuthorityRecord) -> bool {
         let outside = self.outside.as_ref();
         outside.is_some_and(|key| key.open(&record.sealed_key).is_err())

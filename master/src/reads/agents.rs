@@ -40,7 +40,7 @@ pub fn agent(snapshot: &Snapshot, agent: &Agent) -> get_agents::Agent {
     }
 }
 
-/// libprocess' name of an agent, from which tools take its address.
+/// Returns an agent's libprocess name, from which tools take its address.
 pub fn pid(agent: &Agent) -> String {
     format!("slave(1)@{}", agent.address)
 }

@@ -40,7 +40,7 @@ pub struct Answer {
 }
 
 impl Answer {
-    /// Whether the published state is unchanged since the response was built.
+    /// Returns whether the published state is unchanged since the response was built.
     fn is_current(&self, published: &Published) -> bool {
         std::ptr::eq(self.registry.as_ptr(), Arc::as_ptr(&published.registry()))
             && std::ptr::eq(self.view.as_ptr(), Arc::as_ptr(&published.view()))
@@ -113,7 +113,7 @@ impl Answers {
         slot
     }
 
-    /// Periodically evicts old responses. This never returns.
+    /// Evicts old responses periodically. This never returns.
     pub async fn evict_expired(&self) -> Infallible {
         loop {
             tokio::time::sleep(KEPT_FOR).await;

@@ -5,7 +5,7 @@ use caprock_proto::mesos::v1::master::response::{GetExecutors, get_executors};
 
 use super::Snapshot;
 
-/// Custom and default executors of all agents.
+/// Lists the custom and default executors of all agents.
 pub fn executors(snapshot: &Snapshot) -> GetExecutors {
     let mut executors = Vec::new();
     for agent in snapshot.registry.agents() {

@@ -14,7 +14,8 @@ pub fn maintenance_schedule(published: &Published, shown: bool) -> Schedule {
     }
 }
 
-/// Machines that are draining, with the answers to inverse offers, and those that are down.
+/// Returns the machines that are draining, with the answers to inverse offers, and those that are
+/// down.
 pub fn maintenance_status(published: &Published, shown: bool) -> ClusterStatus {
     let mut status = ClusterStatus::default();
     if !shown {

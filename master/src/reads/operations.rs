@@ -7,7 +7,7 @@ use caprock_registry::Operation;
 
 use super::Snapshot;
 
-/// The operations whose resources the reader may see.
+/// Returns the operations whose resources the reader may see.
 pub fn operations(snapshot: &Snapshot, may_view: impl Fn(&str) -> bool) -> GetOperations {
     let agents = snapshot.reachable_agents();
     let all = agents.flat_map(|agent| agent.operations.values());

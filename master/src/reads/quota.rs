@@ -22,7 +22,7 @@ pub fn quota_status(registry: &Registry, may_see: impl Fn(&str) -> bool) -> Quot
     status
 }
 
-/// The weights that were set, of the roles that may be seen.
+/// Returns the explicitly set weights of the visible roles.
 pub fn weight_infos(registry: &Registry, may_see: impl Fn(&str) -> bool) -> Vec<WeightInfo> {
     let info = |(role, weight): (&Role, f64)| WeightInfo {
         role: Some(role.to_string()),

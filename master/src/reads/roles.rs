@@ -98,7 +98,7 @@ pub fn role_uses(snapshot: &Snapshot, whitelist: Option<&[String]>) -> BTreeMap<
     uses
 }
 
-/// All roles as GET_ROLES shows them.
+/// Returns all roles as GET_ROLES shows them.
 pub fn roles(snapshot: &Snapshot, whitelist: Option<&[String]>) -> GetRoles {
     let roles = role_uses(snapshot, whitelist)
         .into_iter()

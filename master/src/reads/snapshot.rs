@@ -62,19 +62,19 @@ impl Snapshot {
         Self { viewer, ..self }
     }
 
-    /// Whether the reader sees a framework.
+    /// Returns whether the reader sees a framework.
     pub fn shows(&self, framework: &Framework) -> bool {
         let viewer = self.viewer.as_ref();
         viewer.is_none_or(|viewer| viewer.sees_framework(framework))
     }
 
-    /// Whether the reader sees a task of a framework that it sees.
+    /// Returns whether the reader sees a task of a framework that it sees.
     pub fn shows_task(&self, framework: &Framework, task: &Task) -> bool {
         let viewer = self.viewer.as_ref();
         viewer.is_none_or(|viewer| viewer.sees_task(framework, task))
     }
 
-    /// Whether the reader sees an executor.
+    /// Returns whether the reader sees an executor.
     pub fn shows_executor(&self, executor: &Executor) -> bool {
         let Some(viewer) = &self.viewer else {
             return true;
@@ -116,17 +116,17 @@ impl Snapshot {
         }
     }
 
-    /// Whether the framework's scheduler has an open stream.
+    /// Returns whether the framework's scheduler has an open stream.
     pub fn is_connected(&self, framework: &Framework) -> bool {
         self.view.connected_frameworks.contains_key(&framework.id)
     }
 
-    /// Whether the agent is attached, so that its resources are offered.
+    /// Returns whether the agent is attached, so that its resources are offered.
     pub fn is_active(&self, agent: &Agent) -> bool {
         agent.may_be_offered() && self.is_attached(agent)
     }
 
-    /// Whether the agent has a session with this leader.
+    /// Returns whether the agent has a session with this leader.
     pub fn is_attached(&self, agent: &Agent) -> bool {
         agent.is_reachable() && self.view.connected_agents.contains_key(&agent.id)
     }
@@ -146,18 +146,18 @@ impl Snapshot {
             .filter(|agent| !self.view.attached_at.contains_key(&agent.id))
     }
 
-    /// Agents that count as members of the cluster.
+    /// Iterates over the agents that count as members of the cluster.
     pub fn reachable_agents(&self) -> impl Iterator<Item = &Arc<Agent>> {
         self.registry.agents().filter(|agent| agent.is_reachable())
     }
 
-    /// The frameworks that were not removed.
+    /// Iterates over the frameworks that were not removed.
     pub fn frameworks(&self) -> impl Iterator<Item = &Arc<Framework>> {
         let all = self.registry.frameworks();
         all.filter(|framework| self.shows(framework))
     }
 
-    /// The frameworks that were removed last, oldest first.
+    /// Iterates over the most recently removed frameworks, oldest first.
     pub fn completed_frameworks(&self) -> impl Iterator<Item = &Arc<Framework>> {
         let all = self.registry.completed_frameworks();
         let hidden = all.len().saturating_sub(self.shown.completed_frameworks);
@@ -183,7 +183,7 @@ impl Snapshot {
             .filter(|task| self.shows_task(framework, task))
     }
 
-    /// Tasks of a framework on unreachable agents.
+    /// Iterates over a framework's tasks on unreachable agents.
     pub fn unreachable_tasks_of<'a>(
         &'a self,
         framework: &'a Framework,
@@ -195,14 +195,14 @@ impl Snapshot {
             .filter(|task| self.shows_task(framework, task))
     }
 
-    /// A framework's outstanding offers.
+    /// Returns a framework's outstanding offers.
     pub fn offers_of(&self, framework: &FrameworkId) -> &[Arc<Offer>] {
         self.offers_by_framework
             .get(framework)
             .map_or(&[], Vec::as_slice)
     }
 
-    /// A framework's outstanding inverse offers.
+    /// Returns a framework's outstanding inverse offers.
     pub fn inverse_offers_of(&self, framework: &FrameworkId) -> Vec<InverseOffer> {
         let all = self.view.inverse_offers.values();
         all.filter(|offer| framework.as_str() == offer.framework_id.value)

@@ -9,7 +9,7 @@ use caprock_registry::{Framework, PackedStatus, Task};
 
 use super::Snapshot;
 
-/// The tasks of all frameworks, removed ones included.
+/// Lists the tasks of all frameworks, including removed ones.
 pub fn tasks(snapshot: &Snapshot) -> GetTasks {
     let protos = |tasks: &mut dyn Iterator<Item = &Arc<Task>>| tasks.map(|t| task(t)).collect();
     GetTasks {
@@ -29,7 +29,7 @@ pub fn live_tasks(snapshot: &Snapshot) -> impl Iterator<Item = &Arc<Task>> {
     all_frameworks(snapshot).flat_map(|framework| snapshot.tasks_of(framework))
 }
 
-/// Tasks on unreachable agents.
+/// Iterates over the tasks on unreachable agents.
 pub fn unreachable_tasks(snapshot: &Snapshot) -> impl Iterator<Item = &Arc<Task>> {
     all_frameworks(snapshot).flat_map(|framework| snapshot.unreachable_tasks_of(framework))
 }

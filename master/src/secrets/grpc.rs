@@ -28,7 +28,8 @@ pub(crate) fn service(master: &Arc<Master>) -> SecretsServer<SecretService> {
     SecretsServer::new(SecretService(Arc::clone(master)))
 }
 
-/// The secrets that the unfinished tasks of an executor refer to; none if it has no such task.
+/// Returns the secrets that the unfinished tasks of an executor refer to, or `None` if it has no
+/// such task.
 fn granted(registry: &Registry, request: &ResolveRequest) -> Option<BTreeSet<String>> {
     let agent = registry.agent(&AgentId::from(request.agent_id.as_str()))?;
     let tasks = agent.tasks.iter();

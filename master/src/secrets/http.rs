@@ -80,7 +80,7 @@ impl Request<'_> {
         rows.collect()
     }
 
-    /// The name in the path, if the caller may manage that secret.
+    /// Returns the name in the path, if the caller may manage that secret.
     fn name(&self) -> Answered<String> {
         let normal = path::normalize(self.parts.uri.path(), "master").unwrap_or_default();
         let name = normal.strip_prefix("/secrets/").unwrap_or_default();

@@ -65,7 +65,8 @@ impl Keyring {
         external.or_else(|| self.find_stored(id))
     }
 
-    /// Never returns the key of `--unlock-key-file`, which must not leave this process.
+    /// Finds a stored key. It never returns the key of `--unlock-key-file`, which must not leave
+    /// this process.
     pub(super) fn find_stored(&self, id: &[u8]) -> Option<UnlockKey> {
         self.stored().iter().find(|key| key_id(key) == id).cloned()
     }

@@ -18,7 +18,7 @@ use crate::pki::restore::Keys;
 )]
 pub struct KeyMissing(String);
 
-/// The saved keys that the restored member needs.
+/// Returns the saved keys that the restored member needs.
 pub(crate) fn select(registry: &Registry, keys: &Keys) -> Result<Vec<UnlockKey>, KeyMissing> {
     let given: Vec<_> = keys
         .saved

@@ -63,7 +63,8 @@ pub(crate) async fn rotate_key(master: &Master) -> Result<(), SecretError> {
     reseal(master, &key).await
 }
 
-/// Skips secrets whose key this master lacks. If it is interrupted, the next leader continues.
+/// Re-encrypts secrets, skipping those whose key this master lacks. If it is interrupted, the next
+/// leader continues.
 async fn reseal(master: &Master, key: &UnlockKey) -> Result<(), SecretError> {
     let (registry, id) = (master.published.registry_to_keep(), key_id(key));
     let (mut batches, mut bytes) = (Vec::<Vec<SecretRecord>>::new(), BATCH_BYTES);

@@ -106,8 +106,8 @@ pub(super) async fn new_key(master: &Master) -> Result<UnlockKey, SecretError> {
     Ok(key)
 }
 
-/// The ID of the key that all secrets should be encrypted with: that of `--unlock-key-file`, or
-/// else the one that was used last.
+/// Returns the ID of the key that all secrets should be encrypted with: that of
+/// `--unlock-key-file`, or else the one that was used last.
 pub(super) fn current_key_id(master: &Master) -> Option<Bytes> {
     let registry = master.published.registry();
     let latest = registry.secrets().max_by_key(|secret| secret.index);
@@ -115,7 +115,7 @@ pub(super) fn current_key_id(master: &Master) -> Option<Bytes> {
     external.or_else(|| Some(latest?.key_id.clone()))
 }
 
-/// The key for new ciphertext. A lost key is replaced, so that secrets can be set again.
+/// Returns the key for new ciphertext. A lost key is replaced, so that secrets can be set again.
 pub(super) async fn current_key(master: &Master) -> Result<UnlockKey, SecretError> {
     let Some(id) = current_key_id(master) else {
         return new_key(master).await;

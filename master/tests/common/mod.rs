@@ -304,7 +304,7 @@ impl Stream {
         Some(serde_json::from_slice(&chunk[newline + 1..]).unwrap())
     }
 
-    /// The next event of this type.
+    /// Waits for the next event of this type.
     pub async fn event(&mut self, kind: &str) -> serde_json::Value {
         loop {
             let event = self
@@ -407,7 +407,7 @@ pub fn call(kind: &str, framework_id: &str) -> String {
     serde_json::json!({"type": kind, "framework_id": {"value": framework_id}}).to_string()
 }
 
-/// The operator's event stream.
+/// Opens the operator's event stream.
 pub async fn events(to: SocketAddr) -> Stream {
     let headers = [
         ("Content-Type", "application/json"),

@@ -13,7 +13,7 @@ pub(super) enum Grant {
     OwnUsers,
     /// Allowed to `submitter` for objects of its own principal.
     OwnPrincipal,
-    /// Rejects a binding that appears to restrict more than it actually does.
+    /// Allowed to `submitter` for names under its own principal's prefix.
     OwnPrefix,
     /// Allowed to `submitter` for every object.
     Submitter,
@@ -33,12 +33,13 @@ macro_rules! actions {
             /// All actions, in the order of the reference.
             pub const ALL: &[Self] = &[$(Self::$variant,)*];
 
-            /// The key in the ACL file.
+            /// Returns the key in the ACL file.
             pub fn name(self) -> &'static str {
                 match self { $(Self::$variant => $name,)* }
             }
 
-            /// The field of an entry that names the objects. Administrative actions have none.
+            /// Returns the field of an entry that names the objects. Administrative actions have
+            /// none.
             pub(super) fn objects(self) -> Option<&'static str> {
                 let field: &'static str = match self { $(Self::$variant => $objects,)* };
                 Some(field).filter(|field| !field.is_empty())

@@ -31,7 +31,7 @@ pub(super) struct Binding {
 }
 
 impl Binding {
-    /// Rejects a binding that looks narrower than it is.
+    /// Rejects a binding that appears to restrict more than it actually does.
     pub(super) fn validate(&self) -> Result<(), String> {
         match (self.role, &self.users) {
             (Role::Viewer | Role::Admin, Some(_)) => {
@@ -41,7 +41,7 @@ impl Binding {
         }
     }
 
-    /// Whether this binding allows the action.
+    /// Returns whether this binding allows the action.
     pub(super) fn allows(&self, action: Action, principal: &str, object: Option<&str>) -> bool {
         if !self.principals.iter().any(|bound| bound == principal) {
             return false;
@@ -66,7 +66,7 @@ impl Binding {
     }
 }
 
-/// The Markdown table of all actions and of what each role may do.
+/// Returns the Markdown table of all actions and of what each role may do.
 pub fn reference() -> String {
     let mut text = "| Action | Objects | Allows | `viewer` | `submitter` |\n".to_owned();
     text.push_str("|---|---|---|---|---|\n");

@@ -16,7 +16,7 @@ fn acls(file: Value) -> Common {
     serde_json::from_value(file).unwrap()
 }
 
-/// A list that allows one principal everything and denies all others.
+/// Builds a list that allows one principal everything and denies all others.
 fn only(principal: &str, objects: &str) -> Value {
     json!([
         {"principals": {"values": [principal]}, objects: {"type": "ANY"}},

@@ -11,7 +11,7 @@ pub enum Flag {
 }
 
 impl Flag {
-    /// The name on the command line.
+    /// Returns the name on the command line.
     pub fn name(self) -> &'static str {
         match self {
             Self::ReadOnly => "--authenticate-http-readonly",
@@ -59,7 +59,7 @@ impl Realm {
         Self::Executor,
     ];
 
-    /// The name in the API reference.
+    /// Returns the name in the API reference.
     pub fn name(self) -> &'static str {
         match self {
             Self::Public => "public",
@@ -74,7 +74,7 @@ impl Realm {
         }
     }
 
-    /// The flags of which any one turns authentication on.
+    /// Returns the flags that turn authentication on. Any one of them is sufficient.
     pub fn flags(self) -> &'static [Flag] {
         match self {
             Self::Public => &[],
@@ -89,7 +89,7 @@ impl Realm {
         }
     }
 
-    /// The first enabled flag that turns authentication on, if any.
+    /// Returns the first enabled flag that turns authentication on, if any.
     pub fn required_by(self, enabled: &[Flag]) -> Option<Flag> {
         let mut flags = self.flags().iter().copied();
         flags.find(|flag| enabled.contains(flag))

@@ -28,7 +28,7 @@ fn rule(rule: Rule) -> String {
     format!("{} | {acl}", rule.realm.name())
 }
 
-/// The table of realms and their flags.
+/// Renders the table of realms and their flags.
 pub fn realms() -> String {
     let rows = Realm::ALL.into_iter().map(|realm| {
         let flags = realm.flags().iter();
@@ -41,7 +41,7 @@ pub fn realms() -> String {
     table(&["Realm", "Needs a principal with"], rows)
 }
 
-/// The table of HTTP routes.
+/// Renders the table of HTTP routes.
 pub fn routes<'t, E: 't>(routes: impl IntoIterator<Item = &'t Route<E>>) -> String {
     let rows = routes.into_iter().map(|route| {
         let methods: Vec<&str> = route.methods.iter().map(Method::as_str).collect();
@@ -57,13 +57,13 @@ pub fn routes<'t, E: 't>(routes: impl IntoIterator<Item = &'t Route<E>>) -> Stri
     table(&["Route", "Realm", "ACL", "Description"], rows)
 }
 
-/// The table of calls or messages. `kind` is the title of the first column.
+/// Renders the table of calls or messages. `kind` is the title of the first column.
 pub fn calls(kind: &str, calls: &[Call]) -> String {
     let row = |call: &Call| format!("`{}` | {}", call.name, rule(call.rule));
     table(&[kind, "Realm", "ACL"], calls.iter().map(row))
 }
 
-/// The table of gRPC methods.
+/// Renders the table of gRPC methods.
 pub fn grpc(methods: &[Grpc]) -> String {
     let rows = methods.iter().map(|method| {
         let roles: Vec<&str> = method.roles.iter().map(|role| role.as_str()).collect();

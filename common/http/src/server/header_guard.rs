@@ -33,7 +33,7 @@ impl Requests {
         self.answered.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// The number of the request whose headers are awaited, if none is being answered.
+    /// Returns the number of the request whose headers are awaited, if none is being answered.
     fn awaited(&self) -> Option<u64> {
         let begun = self.begun.load(Ordering::Relaxed);
         (begun == self.answered.load(Ordering::Relaxed)).then_some(begun)

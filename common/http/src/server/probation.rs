@@ -50,7 +50,7 @@ impl Probation {
         }
     }
 
-    /// Whether the connection is admitted. Its first request decides.
+    /// Returns whether the connection is admitted. Its first request decides.
     pub fn passes(&self, rank: impl FnOnce() -> Rank) -> bool {
         self.first_request.call_once(|| {
             let rank = rank();
@@ -65,7 +65,7 @@ impl Probation {
         *self.passed.borrow() == Some(true)
     }
 
-    /// The status and text for a rejected peer.
+    /// Returns the status and text for a rejected peer.
     pub fn refusal(&self) -> (StatusCode, String) {
         let crowded = "Too many connections from this address (--max-connections-per-address)";
         match self.is_crowded {
@@ -88,7 +88,7 @@ impl Probation {
     }
 }
 
-/// The response to a rejected peer.
+/// Builds the response to a rejected peer.
 pub async fn refuse(request: Request<Incoming>, (status, text): (StatusCode, String)) -> Reply {
     let (parts, mut body) = request.into_parts();
     let mut reply = reply::text(status, text.clone());

@@ -25,7 +25,7 @@ impl Spelling {
         })
     }
 
-    /// The extensions that a response with these headers needs.
+    /// Returns the extensions that a response with these headers needs.
     pub fn of(&self, headers: &HeaderMap) -> Extensions {
         match headers.contains_key(WWW_AUTHENTICATE) {
             true => self.0.clone(),

@@ -58,7 +58,7 @@ impl Service for Paths {
     }
 }
 
-/// Starts the server; it ends with the runtime.
+/// Starts the server, which stops with the runtime.
 pub fn start(cors: &str) -> SocketAddr {
     let listener = server::bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let address = listener.local_addr().unwrap();

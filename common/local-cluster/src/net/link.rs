@@ -103,7 +103,7 @@ async fn ends(rules: &mut watch::Receiver<Rules>, born: u64) {
     drop(ended.await.map(|_| ()));
 }
 
-/// A second handle of a socket, to set its options after it was split.
+/// Duplicates a socket's handle, so that its options can be set after it is split.
 fn socket(stream: &TcpStream) -> Option<socket2::Socket> {
     socket2::SockRef::from(stream).try_clone().ok()
 }

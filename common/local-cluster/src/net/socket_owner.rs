@@ -49,7 +49,7 @@ fn fd_table_size(pid: u32) -> Option<u32> {
     Some(process.status().ok()?.fdsize)
 }
 
-/// The inode of the socket whose own address is `peer` and whose other end is `local`.
+/// Returns the inode of the socket whose own address is `peer` and whose other end is `local`.
 fn inode(peer: SocketAddr, local: SocketAddr) -> io::Result<u32> {
     let protocol = Some(Protocol::from(NETLINK_SOCK_DIAG));
     let mut socket = Socket::new(Domain::from(AF_NETLINK), Type::DGRAM, protocol)?;
@@ -67,7 +67,7 @@ fn inode(peer: SocketAddr, local: SocketAddr) -> io::Result<u32> {
     }
 }
 
-/// `struct nlmsghdr` and `struct inet_diag_req_v2` for exactly this socket.
+/// Encodes `struct nlmsghdr` and `struct inet_diag_req_v2` for exactly this socket.
 fn request(peer: SocketAddr, local: SocketAddr) -> io::Result<Vec<u8>> {
     let (IpAddr::V4(peer_ip), IpAddr::V4(local_ip)) = (peer.ip(), local.ip()) else {
         return Err(io::Error::new(io::ErrorKind::Unsupported, "not IPv4"));

@@ -56,8 +56,8 @@ fn error_names_the_file_and_the_fix() {
     }
 }
 
-/// The file holds a key and a chain in any order, with the changes that editors and chat tools
-/// make.
+/// Loads a file that holds a key and a chain in any order, with the changes that editors and chat
+/// tools make.
 #[test]
 fn combined_file_loads_after_reformatting_by_editors() {
     let part = |name: &str| fs::read_to_string(sample(name)).unwrap();

@@ -40,7 +40,7 @@ pub fn read_optional<M: Message + Default>(
     read(env, object).map(Some)
 }
 
-/// All messages of a collection.
+/// Converts all messages of a collection.
 pub fn read_all<M: Message + Default>(
     env: &mut Env<'_>,
     collection: &JCollection<'_>,

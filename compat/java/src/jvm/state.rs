@@ -197,7 +197,7 @@ fn drop_variable<'local>(env: &mut Env<'local>, this: JObject<'local>) -> Result
     VARIABLES.remove(env, &this)
 }
 
-/// As in libmesos, an operation cannot be cancelled.
+/// Returns false because, as in libmesos, an operation cannot be cancelled.
 fn cancel<'local>(_: &mut Env<'local>, _: JObject<'local>, _: jboolean) -> Result<jboolean> {
     Ok(false)
 }

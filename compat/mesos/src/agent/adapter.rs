@@ -40,7 +40,7 @@ pub enum Input {
     AgentExited,
 }
 
-/// What the shell must do, in order.
+/// An action for the shell. Effects must be performed in order.
 #[derive(Debug, PartialEq)]
 pub enum Effect {
     ToAgent(Outgoing),
@@ -69,7 +69,7 @@ enum Phase {
     Waiting,
     /// The report waits for a leader.
     Holding(Box<Report>),
-    /// The agent has been told that it is reregistered. Its response lists its operations, and
+    /// The agent has been notified that it is reregistered. Its response lists its operations, and
     /// proves that it follows this master and has received everything sent before.
     Accepted(Box<Report>),
     Attaching {

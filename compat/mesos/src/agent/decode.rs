@@ -27,7 +27,7 @@ pub enum FromMesos {
     Unregister,
 }
 
-/// What an agent sends after every response to a registration.
+/// The message that an agent sends after every response to a registration.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Inventory {
     /// The operations that it has applied and that are not acknowledged, by their Caprock UUIDs.
@@ -53,7 +53,7 @@ pub enum BadMessage {
 /// a number of bytes before they are allocated, and may refuse them.
 ///
 /// # Errors
-/// The message is unknown, malformed or too large, or its agent is not supported.
+/// Fails if the message is unknown, malformed or too large, or its agent is not supported.
 pub fn decode(
     name: &str,
     body: &Bytes,

@@ -31,7 +31,7 @@ pub(super) fn to_mesos_uuid(uuid: &[u8]) -> Option<Uuid> {
     is_mesos_uuid(&value).then_some(Uuid { value })
 }
 
-/// The inverse of [`to_mesos_uuid`].
+/// Reverses [`to_mesos_uuid`].
 pub(super) fn from_mesos_uuid(uuid: &[u8]) -> Option<Bytes> {
     let mut bytes: [u8; 16] = uuid.try_into().ok()?;
     bytes[VERSION_AT] ^= VERSION_4;
@@ -115,7 +115,7 @@ impl Operations {
         let message = wire::ApplyOperation {
             framework_id: framework.map(|value| FrameworkId { value }),
             operation,
-            // The resource version. The field is required, but only resource providers read it.
+            // The resource version is required, but only resource providers read it.
             resource_version: wire::ResourceVersion {
                 uuid: operation_uuid.clone(),
             },

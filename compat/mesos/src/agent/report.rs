@@ -38,7 +38,7 @@ pub enum BadReport {
     Resources(String),
 }
 
-/// What an agent reports, in Mesos' types.
+/// The data that an agent reports, in Mesos' types.
 #[derive(Debug, Default)]
 pub(crate) struct Registration {
     pub info: AgentInfo,

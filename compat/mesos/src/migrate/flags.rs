@@ -55,7 +55,7 @@ const MISSING: &[(&str, &str, Level, &str)] = &[
     ("require_agent_domain", "false", Level::Warning, "agents without a domain are accepted"),
 ];
 
-/// Mesos shows a flag under the name that was used to set it.
+/// Returns the current name of a flag. Mesos shows a flag under the name that was used to set it.
 fn current_name(name: &str) -> String {
     match name {
         "authenticate" => "authenticate_frameworks".to_owned(),

@@ -142,7 +142,7 @@ pub fn quotas(source: &Source, current: &[QuotaConfig]) -> Vec<QuotaConfig> {
     by_role.into_values().collect()
 }
 
-/// In the old form, the guarantee is also the limit.
+/// Converts a quota from the old form, in which the guarantee is also the limit.
 fn config_of(info: &QuotaInfo) -> QuotaConfig {
     let amount = |it: &v1::Resource| Some((it.name.clone(), it.scalar?));
     let amounts: BTreeMap<String, value::Scalar> =

@@ -82,7 +82,7 @@ pub(super) fn logging_toggle(master: &Master, parameters: &Parameters) -> Reply 
     master.logging_level.toggle(parameters, lasting)
 }
 
-/// A master serves no files, so every path is unknown.
+/// Rejects a request for a file. A master serves no files, so every path is unknown.
 pub(super) fn files(parameters: &Parameters) -> Reply {
     match parameters.get("path") {
         Some(path) if !path.is_empty() => reply::status_line(StatusCode::NOT_FOUND),

@@ -39,7 +39,7 @@ pub fn roles(
     json!({"roles": roles.collect::<Vec<_>>()})
 }
 
-/// Guarantees and limits of a role; a limit of zero is shown.
+/// Returns the guarantees and limits of a role. A limit of zero is included.
 fn quota(registry: &Registry, role: &Role) -> (Value, Value) {
     let Some(quota) = registry.quota(role) else {
         return (json!({}), json!({}));

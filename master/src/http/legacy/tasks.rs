@@ -14,11 +14,11 @@ use crate::reads::{Snapshot, completed_tasks, live_tasks, shown_state, unreachab
 /// The default page size.
 const LIMIT: usize = 100;
 
-/// One page of all tasks in the order of their first statuses.
+/// Returns one page of all tasks in the order of their first statuses.
 pub fn page(snapshot: &Snapshot, parameters: &Parameters) -> Result<Vec<u8>, String> {
     let number = |name: &str, default: usize| match parameters.get(name) {
         None => Ok(default),
-        // A negative limit is no limit: the CLI asks for -1.
+        // A negative limit means no limit. The CLI passes -1.
         Some(text) => match text.parse::<i64>() {
             Ok(number) => Ok(usize::try_from(number).unwrap_or(usize::MAX)),
             Err(_) => Err(format!(

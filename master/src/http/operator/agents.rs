@@ -28,7 +28,7 @@ pub async fn submit(master: &Master, asker: Asker<'_>, call: Call) -> Reply {
     }
 }
 
-/// Whether the principal may read the schedule, or the status.
+/// Returns whether the principal may read the schedule, or the status.
 pub fn may_read(master: &Master, principal: Option<&str>, kind: call::Type) -> bool {
     let call = Call {
         r#type: Some(kind as i32),

@@ -18,7 +18,7 @@ pub struct Asker<'a> {
 }
 
 impl<'a> Asker<'a> {
-    /// The sender of a request.
+    /// Identifies the sender of a request.
     ///
     /// # Errors
     /// Returns a 400 response if the idempotency key is invalid.

@@ -15,7 +15,7 @@ use crate::change::Change;
 use crate::published::Shown;
 use crate::reads::{self, Snapshot};
 
-/// The events of a change, in order.
+/// Returns the events of a change, in order.
 pub(super) fn of(change: &Change, view: &Arc<LeaderView>, shown: Shown) -> Vec<Event> {
     let maker = Maker {
         change,
@@ -237,7 +237,7 @@ impl Maker<'_> {
         added.collect()
     }
 
-    /// One event per recorded status that changed something.
+    /// Returns one event per recorded status that changed something.
     fn updates(&self, updates: &RecordUpdates) -> Vec<Event> {
         let events = updates.updates.iter().filter_map(|update| {
             let framework_id = FrameworkId::from(&*update.framework_id);

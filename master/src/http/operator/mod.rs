@@ -139,7 +139,7 @@ fn answer(context: &Context<'_>, answer: &Response) -> Reply {
     reply::ok(context.headers, context.media.as_str(), bytes)
 }
 
-/// An empty answer of this type.
+/// Creates an empty response of this type.
 fn of_type(kind: response::Type) -> Response {
     Response {
         r#type: Some(kind as i32),

@@ -39,7 +39,7 @@ pub(super) fn version(context: &Context<'_>) -> Reply {
     answer(context, &version)
 }
 
-/// All values are available immediately, so the call's timeout is not needed.
+/// Handles GET_METRICS. All values are available immediately, so the call's timeout is not needed.
 pub(super) async fn metrics(context: &Context<'_>) -> Reply {
     let master = Arc::clone(context.master);
     let Ok(values) = tokio::task::spawn_blocking(move || gauges::snapshot(&master)).await else {
