@@ -62,13 +62,13 @@ pub enum Owner<'a> {
 }
 
 impl Acls {
-    /// Whether this principal may read the sandbox of a user, or of an unknown user.
+    /// Returns whether this principal may read the sandbox of a user, or of an unknown user.
     pub fn may_access_sandbox(&self, principal: Option<&str>, user: Option<&str>) -> bool {
         self.common.allows(List::AccessSandboxes, principal, user)
     }
 
-    /// Whether this principal may do this with a container. `command_user` is the user that the
-    /// command of a launch names.
+    /// Returns whether this principal may do this with a container. `command_user` is the user that
+    /// the command of a launch names.
     pub fn may(
         &self,
         principal: Option<&str>,
@@ -88,7 +88,7 @@ impl Acls {
         allows(as_user, command_user.or(Some(user))) && allows(action.of_nested(), Some(user))
     }
 
-    /// A copy without the frameworks and tasks that are hidden from this principal.
+    /// Returns a copy without the frameworks and tasks that are hidden from this principal.
     pub fn without_hidden(&self, principal: Option<&str>, view: &AgentView) -> AgentView {
         let mut seen = view.clone();
         if self.common.hides_nothing() {
@@ -142,7 +142,7 @@ fn own_user(run: &ExecutorView) -> Option<&String> {
     run.info.command.as_ref()?.user.as_ref()
 }
 
-/// The user that an executor runs as.
+/// Returns the user that an executor runs as.
 pub fn user_of<'a>(view: &'a AgentView, run: &'a ExecutorView) -> Option<&'a str> {
     let mut frameworks = view.frameworks.iter().chain(&view.completed_frameworks);
     let framework = frameworks.find(|framework| framework.id == run.framework_id);

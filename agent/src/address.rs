@@ -58,7 +58,7 @@ pub async fn advertised(
     Ok(SocketAddr::new(ip, listen.port()).to_string())
 }
 
-/// The address from which packets to the first routable master leave.
+/// Returns the address from which packets to the first routable master leave.
 async fn source_ip(listen: IpAddr, masters: &[String]) -> Option<IpAddr> {
     let lookups = masters.iter().map(|master| {
         let master = master.strip_prefix("https://").unwrap_or(master);

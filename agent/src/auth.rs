@@ -23,7 +23,7 @@ pub enum Caller {
 }
 
 impl Caller {
-    /// The principal that ACLs are checked against. Executors have none.
+    /// Returns the principal that ACLs are checked against. Executors have none.
     pub fn principal(&self) -> Option<&str> {
         match self {
             Self::Operator(principal) => principal.as_deref(),
@@ -106,12 +106,13 @@ impl Authenticator {
         }
     }
 
-    /// The key of executors' tokens, if executors have to authenticate.
+    /// Returns the key of executors' tokens, if executors have to authenticate.
     pub fn executor_key(&self) -> Option<&Key> {
         self.executors.as_ref()
     }
 
-    /// The caller of a request. Executors also use the operator API, to launch nested containers.
+    /// Authenticates the caller of a request. Executors also use the operator API, to launch nested
+    /// containers.
     ///
     /// # Errors Returns the 401 response.
     pub fn authenticate(

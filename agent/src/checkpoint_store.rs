@@ -109,7 +109,7 @@ impl CheckpointStore {
         }
     }
 
-    /// All records in order of their keys.
+    /// Returns all records in order of their keys.
     pub fn records(&self) -> Result<Vec<(Bytes, Bytes)>, StoreError> {
         let start = IteratorMode::From(&[OWN + 1], rocksdb::Direction::Forward);
         let mut records = Vec::new();
@@ -160,7 +160,7 @@ impl CheckpointStore {
         Ok(known.is_some())
     }
 
-    /// The IP address that the agent last detected as its own.
+    /// Returns the IP address that the agent last detected as its own.
     pub fn last_ip(&self) -> Result<Option<IpAddr>, StoreError> {
         let stored = self.db().get(IP_KEY)?;
         Ok(stored.and_then(|text| String::from_utf8_lossy(&text).parse().ok()))

@@ -18,7 +18,8 @@ use std::sync::OnceLock;
 
 use caprock_cgroups::Hierarchies;
 
-/// The cgroup hierarchies of the host. They are detected once, because that parses the mount table.
+/// Returns the cgroup hierarchies of the host. They are detected once, because that parses the
+/// mount table.
 pub fn hierarchies() -> io::Result<&'static Hierarchies> {
     static FOUND: OnceLock<Hierarchies> = OnceLock::new();
     match FOUND.get() {

@@ -44,7 +44,7 @@ pub fn was_needed(work_dir: &Path) -> bool {
     fs::metadata(path_of(work_dir)).is_ok_and(|found| found.len() == 0)
 }
 
-/// Whether there is less space than an agent may need.
+/// Returns whether there is less space than an agent may need.
 pub fn is_nearly_full(work_dir: &Path) -> bool {
     free_bytes(work_dir).is_ok_and(|free| free < BYTES)
 }

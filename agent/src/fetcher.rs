@@ -122,7 +122,7 @@ fn fetch_item(spec: &FetchSpec, item: &Item) -> Result<(), Error> {
     Ok(())
 }
 
-/// The item's path relative to the sandbox, which it must not leave.
+/// Returns the item's path relative to the sandbox, which it must not leave.
 fn output_name(item: &Item, uri: &str) -> Result<PathBuf, Error> {
     let name = match &item.output_file {
         Some(name) => name,
@@ -146,7 +146,7 @@ fn copy(from: &Path, to: &Path) -> Result<(), Error> {
     if metadata.is_dir() {
         return Err(Error::Directory(from.into()));
     }
-    // Reading a pipe may never end.
+    // Reading from a pipe may block forever.
     if !metadata.is_file() {
         return Err(Error::NotRegular(from.into()));
     }

@@ -69,7 +69,7 @@ impl Context {
         self.recovered.load(Ordering::Acquire)
     }
 
-    /// The agent's state, or an error response during recovery.
+    /// Returns the agent's state, or an error response during recovery.
     async fn view(&self) -> Result<Arc<AgentView>, Refusal> {
         if !self.is_recovered() {
             return Err(recovering().into());

@@ -32,7 +32,7 @@ pub enum Message {
     Stop,
 }
 
-/// A call that waits for its answer.
+/// A call that waits for its response.
 #[derive(Debug)]
 pub struct PendingCall {
     pub call: Call,

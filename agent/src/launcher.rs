@@ -115,7 +115,8 @@ fn set_output(stdout: impl AsFd, stderr: impl AsFd) -> io::Result<()> {
     Ok(dup2_stdout(stdout).and(dup2_stderr(stderr))?)
 }
 
-/// An idle launcher must not keep deleted logs on the disk.
+/// Leaves the sandbox and closes its logs, because an idle launcher must not keep deleted logs on
+/// the disk.
 fn leave_sandbox() -> io::Result<()> {
     std::env::set_current_dir("/")?;
     let null = File::options().write(true).open("/dev/null")?;
@@ -133,7 +134,8 @@ fn supervise(spec_path: &Path, agent: Option<Pid>) -> Result<(), Error> {
     let _ = rustix::process::setsid();
     rustix::process::set_child_subreaper(Some(rustix::process::getpid()))
         .map_err(|error| Error::io("become a subreaper", error))?;
-    // Dropped before the lock, so that the logs are complete when the container is seen to exit.
+    // This is dropped before the lock, so that the logs are complete when the container is seen to
+    // exit.
     let mut output = None;
     let started = prepare(&run, &info).and_then(|bundle| {
         output = redirect_output(&info, bundle.as_ref())?;
@@ -204,7 +206,8 @@ fn prepare(run: &RunDir, info: &LaunchInfo) -> Result<Option<Bundle>, Error> {
     Ok(None)
 }
 
-/// A plain command whose logs are not rotated writes directly to the files.
+/// Redirects the output to pipes if needed. A plain command whose logs are not rotated writes
+/// directly to the files.
 fn redirect_output(info: &LaunchInfo, bundle: Option<&Bundle>) -> Result<Option<Output>, Error> {
     let options = bundle.map(|bundle| bundle.container.log);
     let rotation = Rotation::with_options(info.log_rotation, options.unwrap_or_default());
@@ -230,7 +233,8 @@ fn start(info: &LaunchInfo, spec_path: &Path, group: Option<&Group>) -> Result<u
     }
 }
 
-/// The limitation is recorded before the exit status, so that it is there when the status is read.
+/// Records an exceeded limit. This precedes the exit status, so that the limit is there when the
+/// status is read.
 fn record_limitation(run: &RunDir, group: &Group) -> io::Result<()> {
     match group.exceeded()? {
         Some(exceeded) => run.record_limitation(&exceeded),
@@ -238,7 +242,7 @@ fn record_limitation(run: &RunDir, group: &Group) -> io::Result<()> {
     }
 }
 
-/// The agent listens on the other end of standard input.
+/// Sends a line to the agent, which listens on the other end of standard input.
 fn notify_agent(line: &str) {
     // The agent may have exited, in which case the next agent reads the files in the run directory.
     let _ = rustix::io::write(io::stdin().as_fd(), line.as_bytes());

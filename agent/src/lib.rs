@@ -9,10 +9,10 @@
 //!                                caprock_agent_core └─► checkpoint_store (before all others)
 //! ```
 //!
-//! Reading order: [`node`] puts it together; `driver`, `inbox`, `timers`, `links` and `connections`
-//! are the loop; `checkpoint_store` is what survives, with `disk_reserve`; `master_link` and `http`
-//! (with `auth` and `acl`) are the network interfaces; `containerizer` with [`launcher`],
-//! `container`, `fetcher`, `secrets` and `checks` runs the tasks.
+//! Reading order: [`node`] assembles the agent; `driver`, `inbox`, `timers`, `links` and
+//! `connections` are the event loop; `checkpoint_store` and `disk_reserve` persist state;
+//! `master_link` and `http` (with `auth` and `acl`) are the network interfaces; `containerizer`
+//! with [`launcher`], `container`, `fetcher`, `secrets` and `checks` runs the tasks.
 //!
 //! [`master_link`], [`inbox`], [`links`] and [`timers`] are also used by the simulated agents of
 //! `caprock-bench`, which are another shell around the same state machine.

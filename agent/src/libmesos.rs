@@ -118,7 +118,7 @@ pub fn reconnect_all(context: &Context) -> io::Result<()> {
     Ok(())
 }
 
-/// Asks an executor to register again, or forgets it.
+/// Asks an executor to reregister, or forgets the executor.
 async fn reconnect(context: Context, record: ExecutorRecord) {
     let Ok(pid) = record.pid.parse() else {
         return tracing::warn!("skipping corrupt executor record");

@@ -33,8 +33,8 @@ pub struct Rotation {
 }
 
 impl Rotation {
-    /// The agent's default. Without an explicit size, only new work directories rotate, so that an
-    /// upgrade does not start to delete output. `is_new` must be true on the first start.
+    /// Returns the agent's default. Without an explicit size, only new work directories rotate, so
+    /// that an upgrade does not start to delete output. `is_new` must be true on the first start.
     pub fn of_agent(
         max_bytes: Option<u64>,
         max_files: u32,
@@ -86,7 +86,7 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// `file` is the file `name` in `directory`, opened for appending.
+    /// Creates a writer. `file` is the file `name` in `directory`, opened for appending.
     pub fn new(
         directory: &Path,
         name: &'static str,
@@ -105,12 +105,13 @@ impl Writer {
         })
     }
 
-    /// The current file.
+    /// Returns the current file.
     pub fn file(&self) -> &File {
         &self.file
     }
 
-    /// Rotates at the end of a line where possible. If rotation fails, the data is still appended.
+    /// Appends data, and rotates at the end of a line where possible. If rotation fails, the data
+    /// is still appended.
     pub fn append(&mut self, mut data: &[u8]) -> io::Result<()> {
         let measured = self.measure();
         while let Some(rotation) = self.rotation {
@@ -143,7 +144,7 @@ impl Writer {
         Ok(())
     }
 
-    /// Notices changes by other programs. After `truncate` or logrotate's `copytruncate`, offsets
+    /// Detects changes by other programs. After `truncate` or logrotate's `copytruncate`, offsets
     /// must keep growing, or a reader would wait until the file has its previous length again.
     fn measure(&mut self) -> io::Result<()> {
         let previous = std::mem::replace(&mut self.length, self.file.metadata()?.len());

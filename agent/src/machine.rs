@@ -61,7 +61,7 @@ fn left_for_tasks(total: u64, for_host: u64) -> u64 {
     }
 }
 
-/// The name of this machine.
+/// Returns the name of this machine.
 pub fn hostname() -> String {
     let system = rustix::system::uname();
     match system.nodename().to_string_lossy().trim() {

@@ -77,7 +77,7 @@ pub async fn run(link: LinkId, address: String, connector: Connector, inbox: Inb
     run_over(link, &address, connect, inbox).await;
 }
 
-/// Like [`run`], but over the connections that `connect` returns.
+/// Works like [`run`], but over the connections that `connect` returns.
 pub async fn run_over<F>(link: LinkId, address: &str, connect: impl Fn() -> F, inbox: Inbox)
 where
     F: Future<Output = Result<Channel, SessionError>>,
@@ -122,7 +122,7 @@ async fn session(
     outcome
 }
 
-/// How agents connect to the master at this address.
+/// Returns the endpoint through which agents connect to the master at this address.
 pub fn endpoint(address: &str) -> Result<Endpoint, transport::Error> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))?
         .user_agent(concat!("caprock/", env!("CARGO_PKG_VERSION")))?
@@ -146,7 +146,8 @@ async fn converse(
     // Box immediately, because this future would reserve 7 kB for each message that it holds.
     let mut incoming = incoming.map_ok(|message| Box::new(Input::Master { link, message }));
     let farewell = async {
-        // Fails only if the stream was dropped unread: then the connection is dead anyway.
+        // This fails only if the stream was dropped unread, in which case the connection is already
+        // dead.
         let _ = sent.await;
         tokio::time::sleep(FLUSH_TIME).await;
     };

@@ -22,7 +22,7 @@ pub struct Process {
     pub zombie: bool,
 }
 
-/// Every visible process, by PID.
+/// Returns every visible process, by PID.
 pub fn all() -> BTreeMap<u32, Process> {
     // A process may exit at any point, so errors are skipped.
     let all = procfs::process::all_processes()
@@ -37,7 +37,7 @@ fn open(pid: u32) -> Option<procfs::process::Process> {
     procfs::process::Process::new(pid.try_into().ok()?).ok()
 }
 
-/// The arguments of a process, or nothing if it has exited.
+/// Returns the arguments of a process, or nothing if it has exited.
 pub fn command_line(pid: u32) -> Vec<String> {
     let bytes = read(pid, "cmdline");
     let arguments = String::from_utf8_lossy(&bytes);
@@ -52,8 +52,8 @@ fn read(pid: u32, name: &str) -> Vec<u8> {
     std::fs::read(format!("/proc/{pid}/{name}")).unwrap_or_default()
 }
 
-/// Whether a process is PID 1 of a namespace and is certain not to handle a signal. The kernel
-/// discards such a signal, although it would terminate any other process.
+/// Returns whether a process is PID 1 of a namespace and is certain not to handle a signal. The
+/// kernel discards such a signal, although it would terminate any other process.
 pub fn discards_signal(pid: u32, signal: i32) -> bool {
     let Some(process) = open(pid) else {
         return false;
@@ -69,7 +69,7 @@ pub fn discards_signal(pid: u32, signal: i32) -> bool {
     is_unused() && process.wchan().is_ok_and(|name| is_elsewhere(&name)) && is_unused()
 }
 
-/// Whether a process is a shell that neither traps nor ignores a signal.
+/// Returns whether a process is a shell that neither traps nor ignores a signal.
 pub fn is_shell_without_trap(pid: u32, signal: i32) -> bool {
     const SHELLS: [&str; 7] = ["sh", "ash", "bash", "dash", "ksh", "mksh", "zsh"];
     let arguments = command_line(pid);
@@ -95,7 +95,7 @@ fn discards(status: &Status, signal: i32) -> bool {
         && !is_in_mask(status.sigblk, signal)
 }
 
-/// Whether a process's initial environment refers to this directory or to a path in it.
+/// Returns whether a process's initial environment refers to this directory or to a path in it.
 pub fn environment_names(pid: u32, dir: &Path) -> bool {
     let environment = read(pid, "environ");
     names(&environment, dir.as_os_str().as_encoded_bytes())
@@ -108,7 +108,7 @@ fn names(text: &[u8], dir: &[u8]) -> bool {
     windows.any(|(at, window)| window == dir && ends(text.get(at + dir.len())))
 }
 
-/// The descendants of `root`, parents before children.
+/// Returns the descendants of `root`, parents before children.
 pub fn descendants(processes: &BTreeMap<u32, Process>, root: u32) -> Vec<Process> {
     let mut children: BTreeMap<u32, Vec<&Process>> = BTreeMap::new();
     for process in processes.values() {

@@ -78,7 +78,8 @@ impl Resolver {
         substitute(message, &values)
     }
 
-    /// Every master can answer, once it has applied the task's launch.
+    /// Asks the masters until one answers or the timeout expires. Every master can answer once it
+    /// has applied the task's launch.
     async fn ask_until_answered(&self, request: &ResolveRequest) -> Result<Values, Error> {
         let deadline = Instant::now() + RESOLVE_TIMEOUT;
         let mut pause = PAUSE_MIN;
@@ -141,7 +142,7 @@ fn substitute(message: &mut impl HasSecrets, values: &Values) -> Result<(), Erro
     outcome
 }
 
-/// A reference with a key selects one member of a JSON object.
+/// Returns the value of a reference. A reference with a key selects one member of a JSON object.
 fn value_of(reference: &Reference, values: &Values) -> Result<Bytes, Error> {
     let name = &reference.name;
     let missing = || Error::Missing(format!("there is no secret '{name}'"));

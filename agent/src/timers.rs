@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use caprock_agent_core::TimerKey;
 use caprock_model::Millis;
 
-/// Timers in order of their time.
+/// Timers, ordered by when they are due.
 #[derive(Debug, Default)]
 pub struct Timers {
     by_key: BTreeMap<TimerKey, Millis>,

@@ -43,7 +43,7 @@ impl MountError {
 /// Holds destroyed volumes until their contents are deleted.
 const TRASH: &str = ".destroyed";
 
-/// The directory of a volume.
+/// Returns the directory of a volume.
 pub fn path_of(work_dir: &Path, volume: &Volume) -> io::Result<PathBuf> {
     let below = |root: &Path| -> io::Result<PathBuf> {
         // A hierarchical role becomes a single path component.
@@ -154,8 +154,8 @@ fn sync_parent(path: &Path) -> io::Result<()> {
     }
 }
 
-/// The directories that are read-only for a container: its read-only volumes, and those of its
-/// parent.
+/// Returns the directories that are read-only for a container: its read-only volumes, and those of
+/// its parent.
 pub fn read_only<'m>(
     work_dir: &Path,
     mounts: impl Iterator<Item = &'m VolumeMount>,

@@ -42,7 +42,7 @@ impl Drop for World {
     }
 }
 
-/// The cgroups of the containers in a work dir.
+/// Returns the cgroups of the containers in a work dir.
 fn groups(work_dir: &Path) -> Vec<caprock_cgroups::Cgroup> {
     let records = fs::read_dir(work_dir.join("containers"))
         .into_iter()
@@ -99,7 +99,7 @@ async fn world_with(flags: &[&str]) -> World {
     }
 }
 
-/// Whether the process is gone or a zombie.
+/// Returns whether the process is gone or a zombie.
 fn has_exited(pid: &str) -> bool {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     let state = stat.rsplit(')').next().unwrap_or_default();

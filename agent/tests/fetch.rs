@@ -51,7 +51,7 @@ fn fetch(
     }
 }
 
-/// A port that must not be used: it accepts connections and never responds.
+/// Opens a port that must not be used: it accepts connections and never responds.
 fn silent() -> (TcpListener, String) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();

@@ -118,7 +118,7 @@ fn until(what: &str, mut condition: impl FnMut() -> bool) {
     }
 }
 
-/// A pid that a script has written, complete when it ends in a newline.
+/// Reads the PID that a script has written. It is complete when it ends in a newline.
 fn pid_in(path: &Path) -> Pid {
     let mut pid = None;
     until("the script writes a pid", || {
@@ -131,7 +131,7 @@ fn pid_in(path: &Path) -> Pid {
     Pid::from_raw(pid.unwrap()).unwrap()
 }
 
-/// Whether the process is gone or a zombie.
+/// Returns whether the process is gone or a zombie.
 fn has_exited(pid: Pid) -> bool {
     let stat = fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_pid()));
     match stat {

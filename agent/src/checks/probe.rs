@@ -74,7 +74,7 @@ impl Probe {
         }
     }
 
-    /// The probe of a health check. Its type may be missing: old frameworks set only the
+    /// Returns the probe of a health check. Its type may be missing: old frameworks set only the
     /// command or the HTTP part.
     pub fn of_health(health: &HealthCheck) -> Option<Self> {
         match health.r#type() {

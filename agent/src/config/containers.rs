@@ -207,12 +207,12 @@ pub struct Containers {
 }
 
 impl Containers {
-    /// Whether containers of a type may run.
+    /// Returns whether containers of a type may run.
     pub fn has_containerizer(&self, name: &str) -> bool {
         self.containerizers.iter().any(|known| known == name)
     }
 
-    /// The default name servers of container networks.
+    /// Returns the default name servers of container networks.
     pub fn default_dns(&self) -> Result<DefaultDns, ConfigError> {
         let value = self.default_container_dns.as_deref();
         value
@@ -221,7 +221,7 @@ impl Containers {
             .map(Option::unwrap_or_default)
     }
 
-    /// Name and value of each flag, under Mesos' names.
+    /// Returns the name and value of each flag, under Mesos' names.
     pub fn flags(&self) -> impl Iterator<Item = (&'static str, String)> + use<> {
         let launcher = match self.launcher {
             Some(Launcher::Linux) => Some("linux".to_string()),

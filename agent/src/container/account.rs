@@ -59,8 +59,8 @@ pub fn lookup(user: &str) -> Result<Option<Account>, AccountError> {
     Ok(Some(account))
 }
 
-/// `UID` or `UID:GID`. Without a `GID`, the groups are looked up in the image later. Each number
-/// has one spelling and root is excluded, so that an ACL cannot be evaded with an alias.
+/// Parses `UID` or `UID:GID`. Without a `GID`, the groups are looked up in the image later. Each
+/// number has one spelling and root is excluded, so that an ACL cannot be evaded with an alias.
 pub fn numeric(user: &str) -> Option<Account> {
     let number = |text: &str| {
         let id = text
@@ -75,7 +75,7 @@ pub fn numeric(user: &str) -> Option<Account> {
     Some(Account { uid, gid, groups })
 }
 
-/// The name of a user, or the number if it has no name.
+/// Returns the name of a user, or the number if it has no name.
 pub fn user_name(passwd: &str, uid: u32) -> String {
     let line = passwd
         .lines()

@@ -70,12 +70,12 @@ impl Engine {
         })
     }
 
-    /// The client binary.
+    /// Returns the client binary.
     pub fn client(&self) -> &Path {
         &self.client
     }
 
-    /// The arguments that precede every command.
+    /// Returns the arguments that precede every command.
     pub fn global_arguments(&self) -> Vec<String> {
         let is_podman = self.client.ends_with("podman");
         let flag = if is_podman { "--url" } else { "--host" };
@@ -136,7 +136,7 @@ impl EngineContainer {
         })
     }
 
-    /// The networks and addresses for status updates.
+    /// Returns the networks and addresses for status updates.
     pub fn networks(&self) -> Vec<NetworkInfo> {
         let addresses = self.seen.iter().flat_map(|seen| &seen.addresses);
         let networks = addresses.map(|(name, address)| NetworkInfo {
@@ -150,7 +150,7 @@ impl EngineContainer {
         networks.collect()
     }
 
-    /// The container's own network namespace, if it has one.
+    /// Returns the container's own network namespace, if it has one.
     pub fn network_namespace(&self) -> Option<PathBuf> {
         let seen = self
             .seen

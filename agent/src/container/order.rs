@@ -30,7 +30,7 @@ pub struct Order {
 }
 
 impl Order {
-    /// Never blocks, because the socket of an idle launcher is empty.
+    /// Sends the order. This never blocks, because the socket of an idle launcher is empty.
     pub fn send(&self, socket: impl AsFd) -> io::Result<()> {
         let files = [self.stdout.as_fd(), self.stderr.as_fd()];
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(2))];

@@ -159,34 +159,34 @@ pub struct RunDir {
 }
 
 impl RunDir {
-    /// The run directory of a container, which need not exist.
+    /// Returns the run directory of a container, which need not exist.
     pub fn new(containers_dir: &Path, container: &ContainerId) -> Self {
         Self {
             path: containers_dir.join(container.as_str()),
         }
     }
 
-    /// The run directory that contains a spec file.
+    /// Returns the run directory that contains a spec file.
     pub fn of_spec(spec_path: &Path) -> Self {
         Self {
             path: spec_path.parent().unwrap_or(Path::new(".")).to_path_buf(),
         }
     }
 
-    /// The run directory of a nested container.
+    /// Returns the run directory of a nested container.
     pub fn below(&self, name: &str) -> Self {
         Self {
             path: self.path.join(BELOW).join(name),
         }
     }
 
-    /// The names of the nested containers.
+    /// Returns the names of the nested containers.
     pub fn names_below(&self) -> Vec<String> {
         let found = Self::list(&self.path.join(BELOW)).unwrap_or_default();
         found.iter().map(ToString::to_string).collect()
     }
 
-    /// The containers that have a run directory.
+    /// Returns the containers that have a run directory.
     pub fn list(containers_dir: &Path) -> io::Result<Vec<ContainerId>> {
         let mut found = Vec::new();
         for entry in fs::read_dir(containers_dir)? {
@@ -207,12 +207,12 @@ impl RunDir {
         Ok(self.path.join(SPEC))
     }
 
-    /// The path of the spec, which need not exist.
+    /// Returns the path of the spec, which need not exist.
     pub fn spec_path(&self) -> PathBuf {
         self.path.join(SPEC)
     }
 
-    /// The directory with the container's writable layer and its anonymous volumes.
+    /// Returns the directory with the container's writable layer and its anonymous volumes.
     pub fn bundle_dir(&self) -> PathBuf {
         self.path.join(BUNDLE_DIR)
     }
@@ -270,19 +270,19 @@ impl RunDir {
         self.write_atomically(STANDALONE, "")
     }
 
-    /// Whether the container is standalone.
+    /// Returns whether the container is standalone.
     pub fn is_standalone(&self) -> bool {
         self.path.join(STANDALONE).exists()
     }
 
-    /// The path of the container's own sandbox.
+    /// Returns the path of the container's own sandbox.
     pub fn sandbox(&self) -> Option<PathBuf> {
         fs::read_to_string(self.path.join(SANDBOX))
             .ok()
             .map(PathBuf::from)
     }
 
-    /// The command's working directory.
+    /// Returns the command's working directory.
     pub fn directory(&self) -> Option<PathBuf> {
         let spec = self.read_spec().map(|spec| spec.directory);
         spec.ok().or_else(|| self.sandbox())
@@ -301,13 +301,13 @@ impl RunDir {
         Ok(true)
     }
 
-    /// Whether all processes have exited and the exit status is known.
+    /// Returns whether all processes have exited and the exit status is known.
     pub fn has_terminated(&self) -> bool {
         let ended = self.status().is_some() && self.processes().is_none();
         ended || self.collect_after().is_some()
     }
 
-    /// The time at which the container terminated, if it has.
+    /// Returns the time at which the container terminated, if it has.
     pub fn collect_after(&self) -> Option<Millis> {
         fs::read_to_string(self.path.join(ENDED))
             .ok()?
@@ -412,7 +412,7 @@ impl RunDir {
         self.write_atomically(LIMITATION, &serde_json::to_string(exceeded)?)
     }
 
-    /// The limit that the container exceeded, if any.
+    /// Returns the limit that the container exceeded, if any.
     pub fn limitation(&self) -> Option<LimitExceeded> {
         let text = fs::read_to_string(self.path.join(LIMITATION)).ok()?;
         serde_json::from_str(&text).ok()
@@ -424,7 +424,7 @@ impl RunDir {
         self.write_atomically(GROUP, &serde_json::to_string(group)?)
     }
 
-    /// The recorded cgroup, which may not exist.
+    /// Returns the recorded cgroup, which may not exist.
     pub fn group(&self) -> Option<GroupRecord> {
         let text = fs::read_to_string(self.path.join(GROUP)).ok()?;
         serde_json::from_str(&text).ok()
@@ -451,7 +451,7 @@ impl RunDir {
         self.write_atomically(ENGINE, &serde_json::to_string(delegated)?)
     }
 
-    /// The container's record in a Docker engine, if any.
+    /// Returns the container's record in a Docker engine, if any.
     pub fn engine(&self) -> Option<EngineContainer> {
         let text = fs::read_to_string(self.path.join(ENGINE)).ok()?;
         serde_json::from_str(&text).ok()
@@ -468,7 +468,7 @@ impl RunDir {
         self.write_atomically(BUNDLE, &serde_json::to_string(record)?)
     }
 
-    /// The bundle of an OCI container.
+    /// Returns the bundle of an OCI container.
     pub fn bundle(&self) -> io::Result<Option<BundleRecord>> {
         match fs::read_to_string(self.path.join(BUNDLE)) {
             Ok(text) => Ok(Some(serde_json::from_str(&text)?)),
@@ -496,12 +496,12 @@ impl RunDir {
         }
     }
 
-    /// Ends the grace period, so that all processes end with the command.
+    /// Ends the grace period, so that all processes are killed when the command exits.
     pub fn end_grace(&self) -> io::Result<()> {
         self.remove_files(&[GRACE])
     }
 
-    /// The current grace period.
+    /// Returns the current grace period.
     pub fn grace(&self) -> Option<Grace> {
         let text = fs::read_to_string(self.path.join(GRACE)).ok()?;
         Some(match text.as_str() {
@@ -510,7 +510,7 @@ impl RunDir {
         })
     }
 
-    /// The command's wait(2) status, if it has exited.
+    /// Returns the command's wait(2) status, if it has exited.
     pub fn status(&self) -> Option<i32> {
         fs::read_to_string(self.path.join(STATUS))
             .ok()?
@@ -519,7 +519,7 @@ impl RunDir {
             .ok()
     }
 
-    /// The pids, if the command was started.
+    /// Returns the PIDs, if the command was started.
     pub fn processes(&self) -> Option<Processes> {
         let text = fs::read_to_string(self.path.join(PROCESSES)).ok()?;
         let (launcher, command) = text.trim().split_once(' ')?;

@@ -28,13 +28,13 @@ struct Link {
 }
 
 impl Sandbox {
-    /// A sandbox without a link.
+    /// Creates a sandbox without a link.
     pub fn at(path: PathBuf) -> Self {
         Self { path, link: None }
     }
 
-    /// The sandbox of an executor, a command task or a pod. IDs become path components, so those
-    /// that would escape the directory are rejected here too.
+    /// Returns the sandbox of an executor, a command task or a pod. IDs become path components, so
+    /// those that would escape the directory are rejected here too.
     pub fn of_run(work_dir: &Path, spec: &LaunchSpec) -> io::Result<Self> {
         let container = spec.parent.as_ref().unwrap_or(&spec.container);
         let name = component(container.as_str())?;
@@ -50,7 +50,7 @@ impl Sandbox {
         })
     }
 
-    /// The sandbox of a task, inside that of its pod.
+    /// Returns the sandbox of a task, inside that of its pod.
     pub fn of_pod_task(pod: &Path, spec: &LaunchSpec) -> io::Result<Self> {
         let name = component(spec.container.as_str())?;
         let link = spec.task_id.as_deref().map(|task| {
@@ -104,7 +104,7 @@ pub struct Owner {
 }
 
 impl Owner {
-    /// The owner of a container that is launched.
+    /// Returns the owner of a container that is launched.
     pub fn of(spec: &LaunchSpec) -> Self {
         Self {
             agent: spec.agent_id.clone(),
@@ -126,7 +126,7 @@ impl Owner {
     }
 }
 
-/// The directory that holds all runs of an executor.
+/// Returns the directory that holds all runs of an executor.
 pub fn runs_dir(
     work_dir: &Path,
     agent: &str,
@@ -143,7 +143,7 @@ pub fn runs_dir(
         .join("runs"))
 }
 
-/// The sandbox of a top-level container.
+/// Returns the sandbox of a top-level container.
 pub fn run_path(
     work_dir: &Path,
     agent: &str,
@@ -188,8 +188,8 @@ pub fn own(path: &Path, account: Option<&Account>) -> io::Result<()> {
     }
 }
 
-/// A unique temporary name next to a path. A pod's tasks launch concurrently, so the PID alone is
-/// not enough.
+/// Returns a unique temporary name next to a path. A pod's tasks launch concurrently, so the PID
+/// alone is not enough.
 pub fn unique_sibling(path: &Path) -> PathBuf {
     static LAST: AtomicU64 = AtomicU64::new(0);
     let number = LAST.fetch_add(1, Ordering::Relaxed);

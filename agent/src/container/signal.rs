@@ -18,7 +18,7 @@ const END_POLL: Duration = Duration::from_millis(5);
 /// A task's variable that names the signal that replaces SIGTERM.
 const STOP_SIGNAL: &str = "CAPROCK_STOP_SIGNAL";
 
-/// The signal that a container's environment chooses for a graceful stop, if any.
+/// Returns the signal that a container's environment chooses for a graceful stop, if any.
 pub fn chosen_to_stop(run: &RunDir) -> Option<Signal> {
     let environment = run.read_spec().ok()?.environment;
     let (_, name) = environment.iter().rfind(|(name, _)| name == STOP_SIGNAL)?;
@@ -240,16 +240,16 @@ mod tests {
         };
         let all: BTreeMap<u32, Process> = [
             process(1, 0, 1),
-            // An agent, and a check that refers to the sandbox.
+            // These are an agent and a check that refers to the sandbox.
             process(10, 1, 10),
             process(11, 10, 10),
             // The launcher's session 20 has the command and a process that cleared its environment.
             process(21, 1, 20),
             process(22, 1, 20),
-            // A server with a session of its own, and its worker.
+            // A server has its own session and a worker.
             process(30, 1, 30),
             process(31, 30, 31),
-            // An unrelated process.
+            // This process is unrelated.
             process(40, 1, 40),
         ]
         .map(|process| (process.pid, process))

@@ -40,7 +40,7 @@ pub struct Request {
     pub resources: Option<ContainerResources>,
 }
 
-/// Whether an agent with this process's privileges could enforce limits on this host.
+/// Returns whether an agent with this process's privileges could enforce limits on this host.
 pub fn can_limit_containers() -> bool {
     let root = crate::config::AgentConfig::default()
         .containers
@@ -63,23 +63,23 @@ impl Groups {
         })
     }
 
-    /// The path of the launchers' cgroup, relative to the root of each hierarchy.
+    /// Returns the path of the launchers' cgroup, relative to the root of each hierarchy.
     pub fn launchers(&self) -> PathBuf {
         self.root.join(LAUNCHERS)
     }
 
-    /// The path of a container's cgroup.
+    /// Returns the path of a container's cgroup.
     pub fn path_of(&self, container: &ContainerId) -> PathBuf {
         self.root.join(container.as_str())
     }
 
-    /// The cgroup at a path.
+    /// Returns the cgroup at a path.
     pub fn group(&self, path: &Path) -> Cgroup {
         self.hierarchies.group(path)
     }
 
-    /// Whether a container can start in its cgroup, which is faster than having the runtime move it
-    /// there. A CPU quota rules this out, because it would throttle the runtime too.
+    /// Returns whether a container can start in its cgroup, which is faster than having the runtime
+    /// move it there. A CPU quota rules this out, because it would throttle the runtime too.
     pub fn can_begin_in_group(&self, resources: &ContainerResources) -> bool {
         let quota = self.policy.limits(resources, true).cpu_quota;
         self.hierarchies.allow_direct_entry() && !quota.is_some_and(f64::is_finite)

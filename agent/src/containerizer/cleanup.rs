@@ -9,8 +9,8 @@ use crate::container::run_dir::RunDir;
 use crate::container::{hierarchies, signal};
 
 impl Containerizer {
-    /// Whether the exit can be reported before cleanup: the launcher saw all processes exit, and
-    /// the container holds no address or port.
+    /// Returns whether the exit can be reported before cleanup: the launcher saw all processes
+    /// exit, and the container holds no address or port.
     pub(super) fn can_defer_cleanup(&self, run: &RunDir, id: &str) -> bool {
         let networks = self.settings().tools.networks.as_ref();
         let is_attached = networks.is_ok_and(|networks| networks.attached(id).is_some());

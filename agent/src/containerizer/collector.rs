@@ -25,7 +25,7 @@ pub(super) struct Collector {
 }
 
 impl Collector {
-    /// Starts the task, which ends when the handle is dropped.
+    /// Starts the task, which stops when the handle is dropped.
     pub fn start(settings: &Settings, counts: Arc<Counts>) -> Self {
         let (sender, receiver) = mpsc::unbounded_channel();
         let queue = Queue {

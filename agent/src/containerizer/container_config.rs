@@ -112,7 +112,7 @@ impl Containerizer {
         })
     }
 
-    /// In a container with an image, a numeric user needs no account on the host.
+    /// Looks up a user. In a container with an image, a numeric user needs no account on the host.
     pub(super) fn account_in(
         &self,
         info: Option<&ContainerInfo>,

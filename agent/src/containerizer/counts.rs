@@ -44,7 +44,7 @@ impl Counts {
         }
     }
 
-    /// All values by metric name.
+    /// Returns all values by metric name.
     pub fn values(&self) -> [(&'static str, f64); 6] {
         [
             (

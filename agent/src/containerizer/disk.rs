@@ -134,7 +134,7 @@ impl Containerizer {
         *self.disk_usage() = measured;
     }
 
-    /// The running containers, grouped by the container that owns their sandbox.
+    /// Returns the running containers, grouped by the container that owns their sandbox.
     fn running_by_sandbox(&self) -> BTreeMap<ContainerId, Vec<ContainerId>> {
         let running: Vec<ContainerId> = {
             let live = self.live();
@@ -179,13 +179,14 @@ impl Containerizer {
     }
 }
 
-/// The sandbox of a pod's task is `POD/containers/TASK`.
+/// Returns the pod that owns a task's sandbox, whose path is `POD/containers/TASK`.
 fn pod_of(sandbox: &Path) -> Option<ContainerId> {
     let name = sandbox.ancestors().nth(2)?.file_name()?;
     name.to_str().map(ContainerId::from)
 }
 
-/// Allocated bytes, as `du --one-file-system` counts them. Files that disappear are skipped.
+/// Returns the allocated bytes, as `du --one-file-system` counts them. Files that disappear are
+/// skipped.
 fn used_bytes(roots: impl Iterator<Item = PathBuf>) -> u64 {
     let roots = roots.filter_map(|root| Some((fs::metadata(&root).ok()?.dev(), root)));
     let mut pending: Vec<(u64, PathBuf)> = roots.collect::<BTreeSet<_>>().into_iter().collect();

@@ -43,7 +43,7 @@ impl Variables {
     }
 }
 
-/// The environment of an executor, of a command task, or of a task of a pod.
+/// Returns the environment of an executor, of a command task, or of a task of a pod.
 pub fn environment(
     settings: &Settings,
     spec: &LaunchSpec,
@@ -75,7 +75,8 @@ pub fn environment(
     variables.0
 }
 
-/// The environment of a container from the operator API: its sandbox and its command's variables.
+/// Returns the environment of a container from the operator API: its sandbox and its command's
+/// variables.
 pub fn of_nested(command: &CommandInfo, sandbox: &Path) -> Vec<(String, String)> {
     let mut variables = Variables::default();
     variables.set("MESOS_SANDBOX", sandbox.to_string_lossy());
@@ -93,7 +94,7 @@ pub fn complete(mut variables: Vec<(String, String)>) -> Vec<(String, String)> {
     variables
 }
 
-/// The variables of a command.
+/// Returns the variables of a command.
 pub fn values_of(command: &CommandInfo) -> impl Iterator<Item = (String, String)> {
     command.environment.iter().flat_map(plain_values)
 }
@@ -146,7 +147,7 @@ fn executor_variables(
     }
 }
 
-/// The variables that have a value. References to secrets must have been resolved before.
+/// Returns the variables that have a value. References to secrets must have been resolved before.
 fn plain_values(given: &Environment) -> impl Iterator<Item = (String, String)> {
     given.variables.iter().filter_map(|variable| {
         let value = match variable.r#type() {

@@ -114,7 +114,7 @@ impl Containerizer {
         Ok(Some(check))
     }
 
-    /// The network namespace file of a container or of its pod, if it has one.
+    /// Returns the network namespace file of a container or of its pod, if it has one.
     pub fn network_of(&self, container: &ContainerId) -> Option<PathBuf> {
         let run = self.run_dir(container);
         if let Some(delegated) = run.engine() {

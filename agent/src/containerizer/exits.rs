@@ -51,7 +51,7 @@ impl Exits {
         }
     }
 
-    /// The exit of a container, if it is remembered.
+    /// Returns the exit of a container, if it is remembered.
     pub fn of(&self, container: &[String]) -> Option<Exit> {
         self.known().by_container.get(container).copied()
     }
@@ -68,7 +68,7 @@ impl Exits {
         self.given_up.send_replace(());
     }
 
-    /// Changes whenever the state machine releases a container.
+    /// Returns a receiver that is notified whenever the state machine releases a container.
     pub fn watch_releases(&self) -> watch::Receiver<()> {
         self.given_up.subscribe()
     }

@@ -99,7 +99,7 @@ impl Gpus {
         })
     }
 
-    /// The number of devices.
+    /// Returns the number of devices.
     pub fn count(&self) -> usize {
         self.devices.len()
     }
@@ -212,7 +212,7 @@ impl Gpus {
     }
 }
 
-/// The variables that select devices for a plain command, which can see all of them.
+/// Returns the variables that select devices for a plain command, which can see all of them.
 pub(super) fn environment(devices: &[String]) -> impl Iterator<Item = (String, String)> {
     let variables = [
         (VISIBLE_DEVICES, devices.join(",")),
@@ -224,7 +224,7 @@ pub(super) fn environment(devices: &[String]) -> impl Iterator<Item = (String, S
     variables.map(|(name, value)| (name.to_string(), value))
 }
 
-/// The number of `/dev/nvidiaN` nodes.
+/// Returns the number of `/dev/nvidiaN` nodes.
 fn nvidia_nodes() -> usize {
     let entries = std::fs::read_dir("/dev").into_iter().flatten().flatten();
     let names = entries.filter_map(|entry| entry.file_name().into_string().ok());

@@ -48,7 +48,7 @@ pub(super) fn start(settings: &Settings) {
     });
 }
 
-/// Whether the image disk has less free space than the configured headroom.
+/// Returns whether the image disk has less free space than the configured headroom.
 fn is_low(images: &Images, policy: &ImageGc) -> bool {
     disk_usage(images.dir()).is_ok_and(|used| used > 1.0 - policy.headroom)
 }
@@ -93,7 +93,7 @@ async fn collect(
     Ok(())
 }
 
-/// The layers of all containers, including those that a previous agent started.
+/// Returns the layers of all containers, including those that a previous agent started.
 fn layers_in_use(containers_dir: &Path) -> io::Result<BTreeSet<PathBuf>> {
     let mut found = BTreeSet::new();
     let all = RunDir::list(containers_dir)?;

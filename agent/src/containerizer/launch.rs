@@ -295,7 +295,7 @@ impl Containerizer {
     }
 }
 
-/// The limit that a container was killed for exceeding, if any.
+/// Returns the limit that a container was killed for exceeding, if any.
 pub(super) fn limitation_of(run: &RunDir) -> Option<Limitation> {
     let exceeded = run.limitation()?;
     let value = exceeded.used_bytes as f64 / 1_048_576.0;

@@ -48,7 +48,7 @@ impl Launcher {
         })
     }
 
-    /// The launcher's next line, which is empty if it has exited.
+    /// Reads the launcher's next line, which is empty if it has exited.
     pub async fn answer(&mut self) -> io::Result<String> {
         let mut line = String::new();
         self.socket.read_line(&mut line).await?;
@@ -119,7 +119,8 @@ impl Pool {
         Ok(launcher)
     }
 
-    /// Prefers the most recent launcher, so that surplus ones expire.
+    /// Sends the order to an idle launcher. The most recent one is preferred, so that surplus ones
+    /// expire.
     fn order_idle(&self, order: &Order) -> Option<Launcher> {
         loop {
             let (_, launcher) = self.idle().pop()?;

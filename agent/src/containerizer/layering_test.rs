@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
-/// The source of each module, without its tests.
+/// Returns the source of each module, without its tests.
 fn modules() -> BTreeMap<String, String> {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/containerizer");
     let paths = fs::read_dir(directory)
@@ -28,7 +28,7 @@ fn words(text: &str) -> impl Iterator<Item = &str> {
         .filter(|word| !word.is_empty())
 }
 
-/// The methods that a module adds to `Containerizer`. Calling one needs no import.
+/// Returns the methods that a module adds to `Containerizer`. Calling one needs no import.
 fn methods(code: &str) -> impl Iterator<Item = &str> {
     let blocks = code.split("\nimpl Containerizer {").skip(1);
     let blocks = blocks.filter_map(|block| block.split("\n}").next());

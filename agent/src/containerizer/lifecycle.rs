@@ -189,12 +189,12 @@ impl Containerizer {
         }
     }
 
-    /// A container's launch information, so that its checks run in the same environment.
+    /// Returns a container's launch information, so that its checks run in the same environment.
     pub fn spec(&self, container: &ContainerId) -> std::io::Result<LaunchInfo> {
         self.run_dir(container).read_spec()
     }
 
-    /// The current metrics, by name.
+    /// Returns the current metrics, by name.
     pub fn metrics(&self) -> impl Iterator<Item = (&'static str, f64)> {
         let settings = self.settings();
         let age_limit = settings.collection.age_limit(&settings.work_dir);

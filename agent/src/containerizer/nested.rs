@@ -63,7 +63,8 @@ impl Containerizer {
             }
             let launching = Nested::new(run.clone());
             let signals = launching.pending.subscribe();
-            // Register before checking the parent, so that a parent that ends now finds this child.
+            // Register before checking the parent, so that a parent that exits now finds this
+            // child.
             nested.insert(id.clone(), launching);
             signals
         };
@@ -102,7 +103,7 @@ impl Containerizer {
         Ok(parent.below(own))
     }
 
-    /// The sandbox of a running container.
+    /// Returns the sandbox of a running container.
     pub fn sandbox_of(&self, id: &ContainerPath) -> Option<PathBuf> {
         Some(self.find_running(id)?.1.directory)
     }
@@ -180,7 +181,8 @@ impl Containerizer {
         })
     }
 
-    /// The cgroup is created inside the parent's cgroup, so the parent's limits apply to it.
+    /// Returns the cgroup to create for a nested container. It is created inside the parent's
+    /// cgroup, so the parent's limits apply to it.
     fn group_of_nested(&self, own: &str, parent: Option<&LaunchInfo>) -> Option<cgroups::Request> {
         let groups = self.settings().tools.groups.as_ref().ok()?;
         let container = ContainerId::from(own);
@@ -247,7 +249,7 @@ impl Containerizer {
         }
     }
 
-    /// Whether a container has nested containers or sessions.
+    /// Returns whether a container has nested containers or sessions.
     pub(super) fn has_nested(&self, container: &ContainerId) -> bool {
         let below = self.nested().keys().any(|id| is_below(id, container));
         below || self.has_session_below(container)
@@ -289,7 +291,7 @@ impl Containerizer {
         if let Some(exit) = self.shared.exits.of(id).or_else(of_core) {
             return Some(exit);
         }
-        // A pod has no process, so it ends when the state machine releases it.
+        // A pod has no process, so it terminates when the state machine releases it.
         let mut given_up = self.shared.exits.watch_releases();
         self.find_running(id)?;
         while self.find_running(id).is_some() {
@@ -384,7 +386,7 @@ impl Containerizer {
         Ok(true)
     }
 
-    /// The running nested and standalone containers and sessions, with their processes.
+    /// Returns the running nested and standalone containers and sessions, with their processes.
     pub fn nested_containers(&self) -> Vec<(ContainerPath, Processes)> {
         let nested = self.nested();
         let running = nested

@@ -32,7 +32,7 @@ pub(super) struct Pod {
 }
 
 impl Pod {
-    /// The field for which a task of the pod needs an OCI runtime, if there is one.
+    /// Returns the field for which a task of the pod needs an OCI runtime, if there is one.
     pub fn needs_root(&self, task: &ContainerInfo) -> Result<Option<&'static str>, Error> {
         if Sharing::of(task).with_private(&self.info).is_any() {
             return Ok(Some("ExecutorInfo.container.linux_info"));
@@ -45,8 +45,8 @@ impl Pod {
 }
 
 impl Containerizer {
-    /// The cgroup of an executor or a task. A pod's tasks share the pod's limits, unless they
-    /// request their own.
+    /// Returns the cgroup of an executor or a task. A pod's tasks share the pod's limits, unless
+    /// they request their own.
     pub(super) fn group_of(
         &self,
         spec: &LaunchSpec,

@@ -32,9 +32,10 @@ pub(super) struct Prepared {
 }
 
 impl Prepared {
-    /// A launcher cannot be reused after it has entered namespaces or set rlimits, because those
-    /// changes are permanent. Reuse also needs a cgroup: without one, a container's statistics
-    /// would include the CPU time of the launcher's earlier containers.
+    /// Returns whether a reusable launcher can run the container. A launcher cannot be reused after
+    /// it has entered namespaces or set rlimits, because those changes are permanent. Reuse also
+    /// needs a cgroup: without one, a container's statistics would include the CPU time of the
+    /// launcher's earlier containers.
     pub fn can_reuse_launcher(&self) -> bool {
         let info = &self.launch_info;
         self.group.is_some()

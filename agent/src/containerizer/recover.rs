@@ -63,7 +63,7 @@ impl Containerizer {
         (probes, survivors)
     }
 
-    /// A task in a pod uses the networks of the pod.
+    /// Returns a container's networks. A task in a pod uses the networks of the pod.
     fn networks_of(&self, known: &StoredContainer) -> Vec<NetworkInfo> {
         if let Some(delegated) = self.run_dir(&known.container).engine() {
             return delegated.networks();

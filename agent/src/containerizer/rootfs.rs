@@ -71,7 +71,7 @@ pub(super) struct Provided {
 }
 
 impl Provided {
-    /// The networks and addresses for status updates.
+    /// Returns the networks and addresses for status updates.
     pub fn networks(&self) -> Vec<NetworkInfo> {
         let attached = self.network.as_ref();
         attached
@@ -146,7 +146,7 @@ impl OciContainer {
         (others, of_pod)
     }
 
-    /// The volumes from `ContainerInfo.volumes` and from Docker options.
+    /// Returns the volumes from `ContainerInfo.volumes` and from Docker options.
     fn volumes(&self) -> Result<Vec<Volume>, Error> {
         let docker = self.info.docker.as_ref();
         let docker = docker.filter(|_| self.info.r#type() == Type::Docker);
@@ -194,8 +194,8 @@ impl Containerizer {
         })
     }
 
-    /// The pull runs while URIs are fetched. If it fails, it is repeated with the registry login
-    /// that the URIs have put into the sandbox, if there is one.
+    /// Pulls the container's image while its URIs are fetched. If the pull fails, it is repeated
+    /// with the registry login that the URIs have put into the sandbox, if there is one.
     async fn main_image(
         &self,
         root: &OciContainer,
@@ -386,7 +386,7 @@ fn is_loopback(endpoint: &str) -> bool {
     address.is_ok_and(|address| address.ip().is_loopback())
 }
 
-/// In a private network, the agent's address is replaced with the container's.
+/// Replaces the agent's address with the container's if the container is in a private network.
 fn in_network(
     mut environment: Vec<(String, String)>,
     network: Option<&Attached>,

@@ -39,8 +39,8 @@ pub struct OpenSession {
 }
 
 impl OpenSession {
-    /// The next output, or `None` once the command has exited and all output is read. The command
-    /// may close its output long before it exits.
+    /// Returns the next output, or `None` once the command has exited and all output is read. The
+    /// command may close its output long before it exits.
     pub async fn next(&mut self) -> Option<Output> {
         if let Some(output) = self.output.recv().await {
             return Some(output);
@@ -117,7 +117,7 @@ impl Containerizer {
         Ok(open)
     }
 
-    /// The input channel of a session, or of a container that has a terminal.
+    /// Returns the input channel of a session, or of a container that has a terminal.
     pub async fn input_of(&self, id: &ContainerPath) -> Option<mpsc::Sender<SessionInput>> {
         if let Some(session) = self.session(id) {
             return Some(session.input);
@@ -139,7 +139,7 @@ impl Containerizer {
         self.shared.sessions.lock().get(id).cloned()
     }
 
-    /// The open sessions, each with the PID of its command.
+    /// Returns the open sessions, each with the PID of its command.
     pub fn open_sessions(&self) -> Vec<(ContainerPath, u32)> {
         let sessions = self.shared.sessions.lock();
         let found = sessions
@@ -148,7 +148,7 @@ impl Containerizer {
         found.collect()
     }
 
-    /// Whether a container has an open session.
+    /// Returns whether a container has an open session.
     pub(super) fn has_session_below(&self, container: &ContainerId) -> bool {
         let sessions = self.shared.sessions.lock();
         sessions.keys().any(|id| is_below(id, container))

@@ -34,13 +34,13 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// The parent of all run directories.
+    /// Returns the parent of all run directories.
     pub fn containers_dir(&self) -> PathBuf {
         self.work_dir.join("containers")
     }
 
-    /// The directory for the secret files of a plain container. It is outside the sandbox, which
-    /// operators can browse and which outlives the container.
+    /// Returns the directory for the secret files of a plain container. It is outside the sandbox,
+    /// which operators can browse and which outlives the container.
     pub fn secrets_dir(&self, container: &str) -> PathBuf {
         self.work_dir.join("secrets").join(container)
     }
@@ -58,7 +58,7 @@ pub struct CollectionPolicy {
 }
 
 impl CollectionPolicy {
-    /// The maximum age of a sandbox at the current disk usage.
+    /// Returns the maximum age of a sandbox at the current disk usage.
     pub fn age_limit(&self, work_dir: &Path) -> DurationMs {
         let usage = disk_usage(work_dir).unwrap_or(0.0);
         let factor = (1.0 - self.disk_headroom - usage).max(0.0);
@@ -66,7 +66,7 @@ impl CollectionPolicy {
     }
 }
 
-/// The used fraction of the file system that contains the path.
+/// Returns the used fraction of the file system that contains the path.
 pub(super) fn disk_usage(path: &Path) -> io::Result<f64> {
     let stat = rustix::fs::statvfs(path)?;
     if stat.f_blocks == 0 {

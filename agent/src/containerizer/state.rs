@@ -94,7 +94,8 @@ impl Nested {
     }
 }
 
-/// Whether a container descends from an executor's or a task's container, whose ID is unique.
+/// Returns whether a container descends from an executor's or a task's container, whose ID is
+/// unique.
 pub(super) fn is_below(id: &[String], container: &ContainerId) -> bool {
     let above = &id[..id.len().saturating_sub(1)];
     above.iter().any(|name| name == container.as_str())
@@ -119,7 +120,8 @@ impl Containerizer {
         }
     }
 
-    /// SIGTERM starts the grace period of the container, and SIGKILL ends it.
+    /// Signals a container's processes. SIGTERM starts the grace period of the container, and
+    /// SIGKILL ends it.
     pub(super) fn send_signal(&self, run: &RunDir, processes: Processes, signal: Signal) {
         let noted = match signal {
             Signal::TERM => run.begin_grace(Grace::Signalled),
@@ -152,7 +154,7 @@ impl Containerizer {
         });
     }
 
-    /// The containerizer's settings.
+    /// Returns the containerizer's settings.
     pub fn settings(&self) -> &Settings {
         &self.shared.settings
     }
@@ -186,12 +188,12 @@ impl Containerizer {
         command
     }
 
-    /// The run directory and launch information of a running container.
+    /// Returns the run directory and launch information of a running container.
     pub(super) fn find_running(&self, id: &[String]) -> Option<(RunDir, LaunchInfo)> {
         self.find(id).filter(|(run, _)| run.status().is_none())
     }
 
-    /// Like [`Self::find_running`], but includes a container whose command has exited.
+    /// Works like [`Self::find_running`], but also finds a container whose command has exited.
     pub(super) fn find(&self, id: &[String]) -> Option<(RunDir, LaunchInfo)> {
         let of_api = self.nested().get(id).map(|found| found.run.clone());
         let of_core = |own: &String| self.run_dir(&ContainerId::from(own.as_str()));

@@ -14,7 +14,7 @@ use caprock_proto::mesos::v1::{CommandInfo, ContainerInfo, LinuxInfo, Volume};
 
 use super::error::Error;
 
-/// The field that makes a container need an OCI runtime, or `None` if it can run as a plain
+/// Returns the field that makes a container need an OCI runtime, or `None` if it can run as a plain
 /// process.
 pub(super) fn needs_root(
     info: &ContainerInfo,
@@ -39,7 +39,7 @@ pub(super) fn needs_root(
     Ok(mounted.map(|_| "ContainerInfo.volumes"))
 }
 
-/// Whether a volume cannot be a link in the sandbox.
+/// Returns whether a volume cannot be a link in the sandbox.
 fn needs_mount(volume: &Volume, sandbox: &Path) -> bool {
     let target = Path::new(&volume.container_path);
     let source = volume.source.as_ref();
@@ -131,7 +131,7 @@ pub(super) fn command(command: &CommandInfo) -> Result<(), Error> {
     Ok(())
 }
 
-/// Without cgroups, only infinite `TaskInfo.limits` are accepted.
+/// Validates `TaskInfo.limits` for an agent without cgroups, which accepts only infinite limits.
 pub(super) fn limits(limits: &BTreeMap<String, f64>) -> Result<(), Error> {
     match limits.values().any(|limit| limit.is_finite()) {
         true => Err(Error::LimitsNeedCgroups),
@@ -139,7 +139,7 @@ pub(super) fn limits(limits: &BTreeMap<String, f64>) -> Result<(), Error> {
     }
 }
 
-/// The program of a command, and its arguments including `argv[0]`.
+/// Returns the program of a command, and its arguments including `argv[0]`.
 pub(super) fn program_of(command: &CommandInfo) -> Result<(String, Vec<String>), Error> {
     let value = command.value.clone().unwrap_or_default();
     let (program, arguments) = if command.shell() {
@@ -158,7 +158,7 @@ pub(super) fn program_of(command: &CommandInfo) -> Result<(String, Vec<String>),
     Ok((program, arguments))
 }
 
-/// The description of a container without any options.
+/// Returns the description of a container without any options.
 pub(super) fn plain() -> ContainerInfo {
     ContainerInfo {
         r#type: Type::Mesos.into(),

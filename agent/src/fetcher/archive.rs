@@ -57,7 +57,8 @@ fn unpack(file: &Path, directory: &Path) -> io::Result<()> {
     fresh.close()
 }
 
-/// Neither library writes outside the directory, even through links.
+/// Extracts an archive. Neither the tar nor the zip library writes outside the directory, even
+/// through links.
 fn unpack_into_empty_dir(file: &Path, dir: &Path) -> io::Result<()> {
     let (start, input) = peek(File::open(file)?)?;
     match start.as_slice() {
@@ -109,7 +110,7 @@ fn untar(input: impl Read, dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// The path at which the library stores an entry.
+/// Returns the path at which the library stores an entry.
 fn inside(path: &Path) -> PathBuf {
     let parts = path.components();
     parts

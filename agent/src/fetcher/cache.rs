@@ -53,8 +53,8 @@ impl Cache {
         self.shrink_to(self.max_bytes)
     }
 
-    /// Touches only the cache's own files, because `--fetcher-cache-dir` may name a directory
-    /// that also has others.
+    /// Evicts entries. It touches only the cache's own files, because `--fetcher-cache-dir` may
+    /// name a directory that also has others.
     fn shrink_to(&self, max_bytes: u64) -> io::Result<()> {
         let users = match fs::read_dir(&self.root) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -102,7 +102,7 @@ fn is_user_name(name: &str) -> bool {
     name == "agent" || name.parse::<u32>().is_ok()
 }
 
-/// Entries are named by the SHA-256 digest of their URI.
+/// Returns whether a file is a cache entry. Entries are named by the SHA-256 digest of their URI.
 fn is_entry(path: &Path) -> bool {
     let stem = path.file_stem().unwrap_or_default().as_encoded_bytes();
     let is_digest = stem.len() == 64 && stem.iter().all(u8::is_ascii_hexdigit);

@@ -32,7 +32,7 @@ fn merge_below(from: &Path, to: &Path, root: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Whether a directory exists at the target. Anything else with that name is removed.
+/// Returns whether a directory exists at the target. Anything else with that name is removed.
 fn is_dir(target: &Path, root: &Path) -> io::Result<bool> {
     match target.metadata() {
         Ok(found) if found.is_dir() => {

@@ -37,7 +37,7 @@ impl Source {
     }
 }
 
-/// The last path component, including any query string. `output_file` overrides it (Mesos:
+/// Returns the last path component, including any query string. `output_file` overrides it (Mesos:
 /// `Fetcher::basename`).
 pub fn base_name(uri: &str) -> Result<&str, Error> {
     let (text, is_url) = match uri.split_once("://") {
@@ -51,7 +51,7 @@ pub fn base_name(uri: &str) -> Result<&str, Error> {
     }
 }
 
-/// The URI without its user name and password.
+/// Returns the URI without its user name and password.
 pub fn without_password(uri: &str) -> String {
     let named = uri.split_once("://").and_then(|(scheme, rest)| {
         let end = rest.find('/').unwrap_or(rest.len());

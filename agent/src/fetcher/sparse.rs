@@ -9,7 +9,7 @@ use std::path::Path;
 const DIR: &[u8] = b"GNUSparseFile.";
 const BLOCK_BYTES: u64 = 512;
 
-/// The real size of an entry, if it is a sparse file.
+/// Returns the real size of an entry, if it is a sparse file.
 pub fn size_of(entry: &mut tar::Entry<'_, impl Read>) -> io::Result<Option<u64>> {
     let (mut is_known, mut size) = (None, None);
     for extension in entry.pax_extensions()?.into_iter().flatten() {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use rustls::{ClientConfig, RootCertStore};
 
-/// The TLS configuration for HTTPS and FTPS. It also works without CAs, for plain HTTP.
+/// Returns the TLS configuration for HTTPS and FTPS. It also works without CAs, for plain HTTP.
 pub fn config() -> Result<ClientConfig, rustls::Error> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);

@@ -43,7 +43,8 @@ pub fn check_route(
     Ok(caller)
 }
 
-/// With `--tls require`, only executors may use plaintext: from this machine, or with a token.
+/// Checks the transport of a request. With `--tls require`, only executors may use plaintext: from
+/// this machine, or with a token.
 fn check_transport(peer: Option<&Peer>, to: Endpoint, caller: &Caller) -> Result<(), Refusal> {
     let Some(peer) = peer.filter(|peer| peer.mode == Mode::Require) else {
         return Ok(());
@@ -104,7 +105,7 @@ pub async fn check_input(
     }
 }
 
-/// Whether a container may be shown.
+/// Returns whether a container may be shown.
 pub fn shows(context: &Context, view: &AgentView, container: &ContainerId) -> bool {
     let usage = ContainerUse {
         action: Action::View,
@@ -197,8 +198,8 @@ fn use_of(call: &Call) -> Option<ContainerUse<'_>> {
     })
 }
 
-/// An executor may act only on its own nested containers (Mesos: src/slave/slave.cpp, the implicit
-/// authorization of executors).
+/// Checks that an executor acts only on its own nested containers (Mesos: src/slave/slave.cpp, the
+/// implicit authorization of executors).
 fn check_executor(
     identity: &ExecutorIdentity,
     container: Option<&ContainerId>,

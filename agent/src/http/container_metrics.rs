@@ -6,7 +6,7 @@ use caprock_process::metrics::{Family, Values};
 
 use super::{Context, containers};
 
-/// A metric of containers. It is left out where the machine does not measure it.
+/// A metric of containers. It is omitted if the host does not measure it.
 type Metric = (Family, fn(&Usage) -> Option<f64>);
 
 static COUNTERS: [Metric; 4] = [
@@ -95,7 +95,7 @@ static GAUGES: [Metric; 7] = [
     ),
 ];
 
-/// Counters and gauges of the containers that run.
+/// Returns the counters and gauges of the running containers.
 pub async fn of(context: &Context, view: &AgentView) -> (Values, Values) {
     let (mut counters, mut gauges) = (Values::default(), Values::default());
     for executor in containers::running(view) {

@@ -100,7 +100,7 @@ pub async fn add_nested(context: &Context, wanted: GetContainersCall, found: &mu
     }
 }
 
-/// The executors whose containers have not ended.
+/// Returns the executors whose containers have not terminated.
 pub fn running(view: &AgentView) -> impl Iterator<Item = &ExecutorView> {
     let executors = view
         .frameworks

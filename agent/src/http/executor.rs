@@ -15,7 +15,7 @@ use crate::auth::{Caller, ExecutorIdentity};
 use crate::inbox::EventStream;
 use crate::libmesos;
 
-/// Answers one call.
+/// Handles one call.
 pub async fn handle(context: &Context, caller: Caller, request: Request<Incoming>) -> Reply {
     // libmesos drivers have no tokens. If a caller presents a token, its claims are checked below.
     if caprock_libprocess::is_message(&request) && !matches!(caller, Caller::Executor(_)) {

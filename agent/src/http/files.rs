@@ -131,7 +131,7 @@ pub async fn download(
             let (found, name) = (find(context, &path).await?, name.clone());
             let locate = move || logs::locate(|name| found.open_sibling(name), &name, range.start);
             let segment = blocking(locate).await?;
-            // The answer starts later than requested if older files have been deleted.
+            // The response starts later than requested if older files have been deleted.
             let start = range.start.max(segment.start);
             let part = start
                 ..segment
@@ -194,14 +194,14 @@ pub async fn download(
     Ok(reply)
 }
 
-/// A slow reader must not occupy a thread.
+/// Streams a file asynchronously, so that a slow reader does not occupy a thread.
 async fn send_chunks(mut file: impl AsyncRead + Unpin, sender: stream::Sender) {
     loop {
         let mut chunk = BytesMut::with_capacity(CHUNK_BYTES);
         match file.read_buf(&mut chunk).await {
             Ok(0) => return,
             Ok(_) => {
-                // The reader may have gone.
+                // The reader may have disconnected.
                 if sender.send(chunk.freeze()).await.is_err() {
                     return;
                 }
@@ -214,7 +214,7 @@ async fn send_chunks(mut file: impl AsyncRead + Unpin, sender: stream::Sender) {
     }
 }
 
-/// `/files/debug`: the virtual paths and their real paths.
+/// Serves `/files/debug`, which lists the virtual paths and their real paths.
 pub async fn debug(
     context: &Context,
     headers: &HeaderMap,
@@ -226,7 +226,7 @@ pub async fn debug(
     Ok(write(headers, query, &Value::Object(rows)))
 }
 
-/// The existing sandboxes, under all their names.
+/// Returns the existing sandboxes, under all their names.
 fn attached(work_dir: &Path, view: &AgentView) -> Map<String, Value> {
     let agent = view.agent_id.as_ref().map_or("", |id| id.as_str());
     let mut rows = Map::new();
@@ -256,7 +256,7 @@ fn attached(work_dir: &Path, view: &AgentView) -> Map<String, Value> {
     rows
 }
 
-/// The entries of a directory, by path; nothing for a plain file.
+/// Returns the entries of a directory, by path, or nothing for a plain file.
 pub async fn list(context: &Context, path: String) -> Result<Vec<FileInfo>, Refusal> {
     let found = find(context, &path).await?;
     blocking(move || list_dir(&found, path.trim_end_matches('/'))).await

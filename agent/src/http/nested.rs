@@ -20,7 +20,7 @@ const ID_BYTES_MAX: usize = 242;
 /// Maximum number of IDs in a `ContainerID`, including the top-level container.
 const DEPTH_MAX: usize = 32;
 
-/// Launches a container: 200, or 202 if an earlier call has done so.
+/// Launches a container. Responds with 200, or with 202 if an earlier call has launched it.
 pub async fn launch(context: &Context, call: Call) -> Result<Reply, Refusal> {
     let wanted = match call.r#type() {
         Type::LaunchContainer => call.launch_container.unwrap_or_default(),
@@ -121,7 +121,7 @@ pub async fn wait(context: &Context, call: &Call) -> Result<Response, Refusal> {
     Ok(response)
 }
 
-/// Signals a container; SIGKILL if the call names no signal.
+/// Signals a container, with SIGKILL if the call names no signal.
 pub fn kill(context: &Context, call: &Call) -> Result<Reply, Refusal> {
     let of_nested = call.kill_nested_container.as_ref();
     let of_any = call.kill_container.as_ref();
@@ -158,7 +158,7 @@ pub async fn remove(context: &Context, call: &Call) -> Result<Reply, Refusal> {
     }
 }
 
-/// The ids from the outermost container to this one.
+/// Returns the IDs from the outermost container to this one.
 pub fn path_of(id: &ContainerId) -> Result<ContainerPath, Refusal> {
     let mut ids = Vec::new();
     let mut next = Some(id);
@@ -182,7 +182,7 @@ pub fn path_of(id: &ContainerId) -> Result<ContainerPath, Refusal> {
     Ok(ids)
 }
 
-/// The id of a container below others.
+/// Converts a path of IDs to a nested `ContainerID`.
 pub fn to_proto(path: &[String]) -> ContainerId {
     let mut id: Option<ContainerId> = None;
     for value in path {
@@ -198,7 +198,7 @@ fn invalid(text: &str) -> Refusal {
     reply::bad_request(format!("Failed to validate agent::Call: {text}")).into()
 }
 
-/// The response for an unknown container.
+/// Returns the response for an unknown container.
 pub fn not_found(id: &ContainerId) -> Reply {
     let text = format!("Container '{id}' cannot be found");
     reply::text(StatusCode::NOT_FOUND, text)

@@ -51,7 +51,7 @@ mod tests {
 
     use super::*;
 
-    /// The path and the principal of a request after it was unwrapped.
+    /// Returns the path and the principal of a request after it was unwrapped.
     fn unwrapped(path: &str, role: Option<Role>, user: Option<&str>) -> (String, Option<String>) {
         let address = IpAddr::from([10, 0, 0, 1]);
         let mut peer = Peer::plain((address, 4000).into(), address, Mode::Require);

@@ -22,7 +22,7 @@ use super::{
 };
 use crate::auth::Caller;
 
-/// Answers one call.
+/// Handles one call.
 pub async fn handle(context: &Context, caller: Caller, request: Request<Incoming>) -> Reply {
     respond(context, caller, request)
         .await

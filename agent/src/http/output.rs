@@ -103,7 +103,7 @@ impl Followed {
         Ok(followed)
     }
 
-    /// Returns the next bytes; none at the end of the log.
+    /// Returns the next bytes, or nothing at the end of the log.
     async fn read(&mut self) -> io::Result<Bytes> {
         let (sandbox, name, offset) = (self.sandbox.clone(), self.name, self.offset);
         let read = move || {
@@ -124,7 +124,7 @@ impl Followed {
         Ok(data.into())
     }
 
-    /// Sends new output; returns none if the client has disconnected.
+    /// Sends new output. Returns `None` if the client has disconnected.
     async fn forward(&mut self, records: &Records) -> Option<()> {
         while let Ok(data) = self.read().await
             && !data.is_empty()

@@ -29,7 +29,8 @@ impl server::Service for Context {
         &self.config.limits
     }
 
-    /// Gives executors priority, because a task ends when its executor cannot reach the agent.
+    /// Gives executors priority, because a task terminates when its executor cannot reach the
+    /// agent.
     fn rank(&self, request: &Request<Incoming>) -> Rank {
         match route_of(request) {
             Ok(route) if route.endpoint == Endpoint::ExecutorApi => Rank::Attached,

@@ -102,7 +102,7 @@ impl SandboxFile {
             .into())
     }
 
-    /// The target of a link in this directory, if it is accessible.
+    /// Returns the target of a link in this directory, if it is accessible.
     pub fn behind(&self, name: &Path) -> io::Result<Stat> {
         let reached = self.reach(&self.inner.join(name), OFlags::PATH)?;
         Ok(rustix::fs::fstat(reached)?)
@@ -124,7 +124,8 @@ impl SandboxFile {
         Err(io::ErrorKind::NotFound.into())
     }
 
-    /// Names that are not UTF-8 are listed and requested with U+FFFD for the invalid bytes.
+    /// Restores the real names in a path. Names that are not UTF-8 are listed and requested with
+    /// U+FFFD for the invalid bytes.
     fn with_real_names(&self, inner: &Path) -> io::Result<PathBuf> {
         let mut real = PathBuf::new();
         for part in inner {

@@ -27,7 +27,7 @@ use crate::containerizer::streams::{Output, SessionInput};
 
 /// Media type of the records of a streamed request.
 pub const MESSAGE_CONTENT_TYPE: &str = "message-content-type";
-/// Media type of the records of a streamed answer.
+/// Media type of the records of a streamed response.
 pub const MESSAGE_ACCEPT: &str = "message-accept";
 
 /// The default of Mesos' `--http_heartbeat_interval`.
@@ -35,7 +35,7 @@ pub const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(30);
 const RECORD_MAX_BYTES: usize = 4 << 20;
 const RECORDS_WAITING: usize = 16;
 
-/// Starts a session; the answer is its output.
+/// Starts a session, and responds with its output.
 pub async fn launch(context: &Context, headers: &HeaderMap, call: &Call) -> Result<Reply, Refusal> {
     let media = output_media(headers)?;
     let wanted = call
@@ -72,7 +72,7 @@ pub struct Records {
     media: MediaType,
 }
 
-/// Begins a streamed answer.
+/// Starts a streamed response.
 pub fn open_records(media: MediaType) -> (Records, Reply) {
     let (sender, mut reply) = stream::open(accept::RECORDIO, RECORDS_WAITING);
     let inner = HeaderValue::from_static(media.as_str());
@@ -136,7 +136,7 @@ async fn forward(mut open: OpenSession, records: Records) {
                 None => return,
             },
             _ = heartbeat.tick() => records.heartbeat().await,
-            // The session ends with its client.
+            // The session is killed when its client disconnects.
             () = records.closed() => return,
         };
         if sent.is_none() {
@@ -172,7 +172,8 @@ fn heartbeat_record() -> ProcessIo {
     }
 }
 
-/// ATTACH_CONTAINER_INPUT: its first record names the session, the others are its input.
+/// Handles ATTACH_CONTAINER_INPUT. The first record names the session, and the others are its
+/// input.
 pub async fn attach_input(
     context: &Context,
     caller: &Caller,

@@ -43,7 +43,7 @@ pub(super) fn end_leftovers(run: &RunDir) {
     }
 }
 
-/// Whether any child is still running. Reaps those that have exited.
+/// Returns whether any child is still running. Reaps those that have exited.
 fn has_children() -> bool {
     loop {
         match rustix::process::wait(WaitOptions::NOHANG) {

@@ -69,8 +69,8 @@ fn command_of(info: &LaunchInfo) -> Command {
     command
 }
 
-/// Relative programs are found in the sandbox or in the container's `PATH`, as execvp does
-/// after the change of directory.
+/// Returns the program's path. Relative programs are found in the sandbox or in the container's
+/// `PATH`, as execvp does after the change of directory.
 fn program_path(info: &LaunchInfo) -> PathBuf {
     let program = Path::new(&info.program);
     if info.program.contains('/') {

@@ -35,7 +35,7 @@ fn fetch() -> Result<(), Error> {
 /// `/root`. In a private mount namespace, that ancestor is covered with an empty file system
 /// that contains only these directories, so the user gains access to nothing else.
 ///
-/// A file descriptor would not do, because the archive libraries resolve absolute paths.
+/// A file descriptor is not sufficient, because the archive libraries resolve absolute paths.
 fn make_reachable<'a>(
     directories: impl Iterator<Item = &'a mut PathBuf>,
     account: &Account,
@@ -76,7 +76,7 @@ fn make_reachable<'a>(
     Ok(())
 }
 
-/// The outermost ancestor that the user may not enter. Credentials are per thread, so a
+/// Returns the outermost ancestor that the user may not enter. Credentials are per thread, so a
 /// short-lived thread can ask the kernel as that user.
 fn barrier(directory: &Path, account: &Account) -> io::Result<Option<PathBuf>> {
     let check = || {

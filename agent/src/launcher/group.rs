@@ -39,8 +39,8 @@ impl Group {
         Self::open_at(&paths.container, paths)
     }
 
-    /// The cgroup that a command must enter to run inside another container, or `None` if the
-    /// runtime moves it there.
+    /// Returns the cgroup that a command must enter to run inside another container, or `None` if
+    /// the runtime moves it there.
     pub fn of_inside(bundle: &Bundle, paths: Option<&GroupPaths>) -> Result<Option<Self>, Error> {
         let path = bundle.container.cgroup.as_deref();
         let path = path.filter(|_| bundle.is_in_group).zip(paths);
@@ -75,8 +75,8 @@ impl Group {
         self.container.set_devices(rules).map_err(failed)
     }
 
-    /// The OOM score for processes that the runtime moves into the cgroup. Processes that start
-    /// there inherit it.
+    /// Returns the OOM score for processes that the runtime moves into the cgroup. Processes that
+    /// start there inherit it.
     pub fn oom_score(&self) -> Result<Option<i32>, Error> {
         let score = self.container.oom_score().map_err(failed)?;
         Ok((score > 0).then_some(score))
@@ -100,7 +100,7 @@ impl Group {
         Ok(OomWatch(Some((stop, thread.spawn(watch)?))))
     }
 
-    /// The exceeded memory limit, if a process was OOM-killed.
+    /// Returns the exceeded memory limit, if a process was OOM-killed.
     pub fn exceeded(&self) -> io::Result<Option<LimitExceeded>> {
         if self.container.oom_kills()? == 0 {
             return Ok(None);

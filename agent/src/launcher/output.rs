@@ -145,8 +145,8 @@ impl Stream {
         ))
     }
 
-    /// Never blocks on the pipe. Output that cannot be written is dropped, so that a full disk does
-    /// not stop the container.
+    /// Copies the available output without blocking on the pipe. Output that cannot be written is
+    /// dropped, so that a full disk does not stop the container.
     fn copy_available(&mut self, buffer: &mut [u8]) {
         let mut available = ioctl_fionread(&self.pipe).unwrap_or(0);
         while available > 0 {

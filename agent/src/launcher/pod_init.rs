@@ -49,7 +49,7 @@ pub(super) fn start(spec_path: &Path) -> Result<(), Error> {
 
 /// Reaps orphans until it is killed.
 pub(super) fn run() -> ! {
-    // Fails only for a process that already leads a process group.
+    // This fails only for a process that already leads a process group.
     let _ = rustix::process::setsid();
     loop {
         if rustix::process::wait(WaitOptions::empty()).is_err() {

@@ -66,7 +66,7 @@ struct Place<'a> {
 }
 
 impl Place<'_> {
-    /// Returns the volume's source, unless only this container can reach it.
+    /// Attaches a volume and returns its source, unless only this container can reach it.
     fn attach(self, volume: &Volume) -> io::Result<Option<PathBuf>> {
         let path = &volume.container_path;
         if let Some(host_path) = &volume.host_path {
@@ -95,7 +95,8 @@ impl Place<'_> {
         }
     }
 
-    /// An absolute path is on the host, and a relative one is in the sandbox.
+    /// Links a host path into the sandbox. An absolute path is on the host, and a relative one is
+    /// in the sandbox.
     fn host(self, host_path: &str, container_path: &str) -> io::Result<Option<PathBuf>> {
         let target = Path::new(host_path);
         if !target.is_absolute() {
@@ -110,7 +111,7 @@ impl Place<'_> {
         target.canonicalize().map(Some)
     }
 
-    /// A directory in the container's or its parent's sandbox, which is created if needed.
+    /// Returns a directory in the container's or its parent's sandbox, which is created if needed.
     fn shared(
         self,
         kind: sandbox_path::Type,

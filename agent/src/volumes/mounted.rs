@@ -38,18 +38,18 @@ pub struct Place<'a> {
     pub images: &'a BTreeMap<String, Vec<PathBuf>>,
 }
 
-/// The images of image volumes, which must be pulled first.
+/// Returns the images of image volumes, which must be pulled first.
 pub fn images(volumes: &[Volume]) -> impl Iterator<Item = &Image> {
     volumes.iter().filter_map(|volume| volume.image.as_ref())
 }
 
-/// The name under which an image's layers are stored in [`Place::images`].
+/// Returns the name under which an image's layers are stored in [`Place::images`].
 pub fn name_of(image: &Image) -> String {
     let docker = image.docker.as_ref();
     docker.map(|docker| docker.name.clone()).unwrap_or_default()
 }
 
-/// If the container has a volume driver, a relative host path is the name of a volume.
+/// Converts a relative host path to a named volume if the container has a volume driver.
 pub fn with_driver(mut volume: Volume, driver: Option<&str>) -> Volume {
     let name = volume.host_path.as_deref();
     if let (Some(driver), Some(name)) = (driver, name)
@@ -71,7 +71,7 @@ pub fn with_driver(mut volume: Volume, driver: Option<&str>) -> Volume {
 }
 
 impl Place<'_> {
-    /// The mounts of all volumes, in their order.
+    /// Returns the mounts of all volumes, in their order.
     pub fn mounts(
         &self,
         volumes: &[Volume],
@@ -212,7 +212,7 @@ impl Place<'_> {
         }
     }
 
-    /// An absolute path is on the host, and a relative one is in the sandbox.
+    /// Resolves a host path. An absolute path is on the host, and a relative one is in the sandbox.
     fn host(&self, path: &str) -> io::Result<PathBuf> {
         let source = Path::new(path);
         if !source.is_absolute() {
@@ -229,7 +229,7 @@ impl Place<'_> {
         Ok(source)
     }
 
-    /// A directory in the container's or its parent's sandbox, which is created if needed.
+    /// Returns a directory in the container's or its parent's sandbox, which is created if needed.
     fn shared(&self, kind: sandbox_path::Type, inner: &str) -> io::Result<PathBuf> {
         let root = match kind {
             sandbox_path::Type::Parent => self
@@ -261,8 +261,8 @@ impl Place<'_> {
         Ok(file)
     }
 
-    /// A volume of Docker's `local` driver: a directory that outlives its containers, or a file
-    /// system that the options describe.
+    /// Resolves a volume of Docker's `local` driver: a directory that outlives its containers, or a
+    /// file system that the options describe.
     fn named(&self, volume: &DockerVolume, mount: Mount) -> io::Result<Mount> {
         match volume.driver() {
             "" | "local" => {}
@@ -323,7 +323,7 @@ impl Place<'_> {
         })
     }
 
-    /// An image volume. Writes to it are discarded with the container.
+    /// Resolves an image volume. Writes to it are discarded with the container.
     fn image(&self, image: &Image, mount: Mount) -> io::Result<Mount> {
         let name = name_of(image);
         let layers = self.images.get(&name).filter(|layers| !layers.is_empty());
@@ -333,7 +333,7 @@ impl Place<'_> {
     }
 }
 
-/// The source of a volume, if that is a path in the container's own sandbox.
+/// Returns the source of a volume, if that is a path in the container's own sandbox.
 fn path_in_sandbox(volume: &Volume) -> Option<&str> {
     let source = volume.source.as_ref();
     let host_path = source.and_then(|source| source.host_path.as_ref());

@@ -211,7 +211,7 @@ pub fn framework() -> FrameworkInfo {
     }
 }
 
-/// A command task.
+/// Builds a command task.
 pub fn command_task(id: &str, script: &str) -> TaskInfo {
     let resources = caprock_model::Resources::parse("cpus:0.5;mem:32", "*").unwrap();
     TaskInfo {

@@ -31,7 +31,7 @@ impl Disk {
         disk
     }
 
-    /// The disk as this process can reach it.
+    /// Returns the disk as this process can reach it.
     fn path(&self) -> PathBuf {
         let root = PathBuf::from(format!("/proc/{}/root", self.holder.id()));
         root.join(self.place.path().strip_prefix("/").unwrap())

@@ -83,7 +83,7 @@ const ALONE: [&str; 8] = [
     "user",
 ];
 
-/// The options of one kind, with their documented examples where those can run anywhere.
+/// Returns the options of one kind, with their documented examples where those can run anywhere.
 fn examples(
     select: impl Fn(Handling) -> Option<&'static str>,
 ) -> Vec<(&'static str, &'static str)> {
@@ -99,7 +99,7 @@ fn examples(
         .collect()
 }
 
-/// The arguments with which podman does what Docker does for an option.
+/// Returns the arguments with which podman does what Docker does for an option.
 fn podman_arguments(name: &str, value: &str) -> Vec<String> {
     let extra = match name {
         // Podman lacks these. `Podman::run` adds the effect of `domainname` to the output.

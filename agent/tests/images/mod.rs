@@ -27,12 +27,13 @@ use super::{
     world_with,
 };
 
-/// An agent with a local registry that has the busybox image `app`. `None` without root.
+/// Starts an agent with a local registry that has the busybox image `app`. Returns `None` without
+/// root.
 async fn world() -> Option<(World, tempfile::TempDir)> {
     world_and(&[]).await
 }
 
-/// Like `world`, with additional agent flags.
+/// Works like `world`, with additional agent flags.
 async fn world_and(flags: &[&str]) -> Option<(World, tempfile::TempDir)> {
     if !rustix::process::geteuid().is_root() {
         return None;
@@ -87,7 +88,7 @@ async fn a_container_has_the_files_of_its_image_and_its_sandbox() {
     assert_eq!((status, kept(&world)), (200, 0.0), "{text}");
 }
 
-/// Only the files for garbage collection remain of terminated containers.
+/// Checks that terminated containers leave only the files for garbage collection.
 fn is_clean(work_dir: &Path) {
     let runs = fs::read_dir(work_dir.join("containers")).unwrap().flatten();
     let names = |dir: &Path| {

@@ -15,7 +15,7 @@ use super::{MESOS, command, is_clean, sandbox, task, world_and};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn image_user_can_log_and_use_the_sandbox_under_a_strict_umask() {
-    // No entry for the directory `etc/app`, which is created implicitly.
+    // The layer has no entry for the directory `etc/app`, which is created implicitly.
     let files = Files::default().file("etc/app/name", b"app\n");
     let mut image = TestImage::busybox().layer(files, Packing::Gzip);
     image.config["User"] = json!("nobody");

@@ -19,7 +19,8 @@ fn sh(script: &str) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// Busybox, binaries of the host (shell patterns) with their libraries, and more files.
+/// Builds an image from BusyBox, binaries of the host (shell patterns) with their libraries, and
+/// additional files.
 fn image_with(binaries: &str, mut files: Files) -> TestImage {
     let paths = sh(&format!(
         "ls {binaries}; ldd {binaries} | grep -o '/[^ ]* (' | tr -d ' ('"

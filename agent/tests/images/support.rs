@@ -13,14 +13,14 @@ use super::{World, command, sandbox, task, world_and};
 
 pub const RUNTIMES: [&str; 2] = ["--oci-runtime=crun", "--oci-runtime=runc"];
 
-/// An agent that has the image `custom`. None without root.
+/// Starts an agent that has the image `custom`. Returns `None` without root.
 pub async fn world_of(image: &TestImage, flags: &[&str]) -> Option<(World, tempfile::TempDir)> {
     let (world, images) = world_and(flags).await?;
     image.write_layout(&images.path().join("custom"), "latest");
     Some((world, images))
 }
 
-/// A DOCKER task. An empty script runs the image's own command.
+/// Builds a DOCKER task. An empty script runs the image's own command.
 pub fn docker(id: &str, image: &str, parameters: &[(&str, &str)], script: &str) -> TaskInfo {
     let parameters = parameters.iter();
     let parameters = parameters.map(|(key, value)| json!({"key": key, "value": value}));
@@ -61,7 +61,7 @@ pub async fn output(world: &mut World, task: TaskInfo) -> String {
     stdout
 }
 
-/// Launches a task and waits until it has logged a text.
+/// Launches a task and waits until it has logged the given text.
 pub async fn serve(world: &mut World, task: TaskInfo, ready: &str) {
     let id = task.task_id.value.clone();
     world.master.launch(task);

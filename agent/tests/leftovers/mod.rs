@@ -51,7 +51,7 @@ impl Traces {
     }
 }
 
-/// The cgroups below the agent's root, in all hierarchies.
+/// Returns the cgroups below the agent's root, in all hierarchies.
 fn groups(mounts: &str, root: &str) -> Vec<PathBuf> {
     let points = mounts.lines().filter(|line| line.contains(" - cgroup"));
     let roots = points.map(|line| Path::new(line.split(' ').nth(4).unwrap()).join(root));
@@ -64,7 +64,7 @@ fn is_of_database(file: &Path) -> bool {
     target.components().any(|part| part.as_os_str() == "meta")
 }
 
-/// Processes whose command line or environment refers to the work directory.
+/// Counts the processes whose command line or environment refers to the work directory.
 fn processes(work_dir: &str) -> usize {
     let names = |path: PathBuf| {
         let text = fs::read(path).unwrap_or_default();

@@ -26,7 +26,7 @@ async fn world() -> (World, tempfile::TempDir) {
     (world_with(&[&registry]).await, images)
 }
 
-/// A task with `DockerInfo` and one port of the offer.
+/// Builds a task with `DockerInfo` and one port of the offer.
 fn task(id: &str, script: &str, docker: &str) -> TaskInfo {
     let docker = match docker {
         "" => String::new(),

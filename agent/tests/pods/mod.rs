@@ -9,7 +9,7 @@ use caprock_proto::mesos::v1::{
 
 use super::{command_task, container, sandbox, world};
 
-/// A pod whose tasks run the same script.
+/// Builds a pod whose tasks run the same script.
 fn pod(container: ContainerInfo, tasks: &[&str], script: &str) -> order::Order {
     let tasks = tasks.iter().map(|id| command_task(id, script)).collect();
     pod_of(container, tasks)

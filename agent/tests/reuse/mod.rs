@@ -18,7 +18,7 @@ async fn start(world: &mut World, id: &str, script: &str) -> String {
     text_of(&sandbox(world.work.path(), id).join("launcher"))
 }
 
-/// Runs a task to its end, and returns the PID of its launcher.
+/// Runs a task to completion, and returns the PID of its launcher.
 async fn finish(world: &mut World, id: &str, script: &str) -> String {
     let launcher = start(world, id, script).await;
     world

@@ -35,12 +35,12 @@ impl Cgroup {
         Self { hierarchies, path }
     }
 
-    /// The path relative to the root of each hierarchy.
+    /// Returns the path relative to the root of each hierarchy.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// The child cgroup with this name.
+    /// Returns the child cgroup with this name.
     pub fn child(&self, name: impl AsRef<Path>) -> Self {
         let below = Self::new(self.hierarchies.clone(), name.as_ref());
         let path = match below.path.as_os_str().is_empty() {
@@ -51,7 +51,7 @@ impl Cgroup {
         Self { path, ..below }
     }
 
-    /// Whether the cgroup exists in any hierarchy.
+    /// Returns whether the cgroup exists in any hierarchy.
     pub fn exists(&self) -> bool {
         self.dirs()
             .is_ok_and(|dirs| dirs.iter().any(|(_, dir)| dir.exists()))
@@ -98,7 +98,7 @@ impl Cgroup {
         &self.hierarchies
     }
 
-    /// The cgroup's directory in each hierarchy.
+    /// Returns the cgroup's directory in each hierarchy.
     pub(crate) fn dirs(&self) -> io::Result<Vec<(&Hierarchy, PathBuf)>> {
         let path = self.checked_path()?;
         let all = self.hierarchies.all().iter();
@@ -107,15 +107,15 @@ impl Cgroup {
             .collect())
     }
 
-    /// The directories in the hierarchies that are in use. Earlier versions and runtimes may have
-    /// created others.
+    /// Returns the directories in the hierarchies that are in use. Earlier versions and runtimes
+    /// may have created others.
     fn dirs_in_use(&self) -> io::Result<Vec<(&Hierarchy, PathBuf)>> {
         let mut dirs = self.dirs()?;
         dirs.retain(|(hierarchy, _)| self.hierarchies.is_in_use(hierarchy));
         Ok(dirs)
     }
 
-    /// The directory in the hierarchy that has a controller.
+    /// Returns the directory in the hierarchy that has a controller.
     pub(crate) fn dir_with(&self, controller: Controller) -> io::Result<(Version, PathBuf)> {
         let hierarchy = self.hierarchies.find(controller)?;
         Ok((
@@ -159,7 +159,7 @@ fn explain(hierarchy: &Hierarchy, error: io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{error}: {cure}"))
 }
 
-/// The leaf directory of a cgroup. A path that already names a leaf is returned unchanged.
+/// Returns the leaf directory of a cgroup. A path that already names a leaf is returned unchanged.
 pub(crate) fn leaf_of(dir: &Path) -> PathBuf {
     match dir.ends_with(LEAF) {
         true => dir.to_owned(),
@@ -224,8 +224,8 @@ fn enable_controllers(hierarchy: &Hierarchy, dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Except for the root, a cgroup with processes cannot enable controllers for its children. The
-/// processes in the agent's own cgroup therefore move to a child.
+/// Moves the processes in the agent's own cgroup to a child. Except for the root, a cgroup with
+/// processes cannot enable controllers for its children.
 fn leave_for_leaf(hierarchy: &Hierarchy, dir: &Path) -> io::Result<()> {
     let is_top = !dir.join("cgroup.type").exists();
     if is_top {
@@ -243,7 +243,7 @@ fn leave_for_leaf(hierarchy: &Hierarchy, dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// The directories of a cgroup and its descendants, deepest first.
+/// Returns the directories of a cgroup and its descendants, deepest first.
 pub(crate) fn subtree(dir: &Path) -> io::Result<Vec<PathBuf>> {
     let mut found = Vec::new();
     let entries = match fs::read_dir(dir) {

@@ -65,7 +65,7 @@ pub fn hierarchies(all: &[MountInfo], memberships: &str) -> Vec<Hierarchy> {
     found.collect()
 }
 
-/// Whether a file system has an option such as `cpu` or `name=systemd`.
+/// Returns whether a file system has an option such as `cpu` or `name=systemd`.
 fn has_option(mount: &MountInfo, option: &str) -> bool {
     let (name, value) = option.split_once('=').unwrap_or((option, ""));
     let found = mount.super_options.get(name);

@@ -26,13 +26,13 @@ pub fn named(action: impl Into<String>, path: &Path, source: io::Error) -> io::E
     io::Error::new(kind, error)
 }
 
-/// The OS error code, including that of an error from [`named`].
+/// Returns the OS error code, including that of an error from [`named`].
 pub fn errno(error: &io::Error) -> Option<Errno> {
     let inner = error.get_ref().and_then(|e| e.downcast_ref::<FileError>());
     Errno::from_io_error(inner.map_or(error, |inner| &inner.source))
 }
 
-/// Whether the error means that the cgroup was removed.
+/// Returns whether the error means that the cgroup was removed.
 pub fn is_gone(error: &io::Error) -> bool {
     matches!(errno(error), Some(Errno::NOENT | Errno::NODEV))
 }
@@ -68,7 +68,7 @@ pub fn parse_limit(text: &str) -> Option<u64> {
     text.parse().ok().filter(|limit| *limit < 1 << 60)
 }
 
-/// The value of a key in lines such as `oom_kill 2`.
+/// Returns the value of a key in lines such as `oom_kill 2`.
 pub fn value_of(text: &str, key: &str) -> Option<u64> {
     text.lines().find_map(|line| {
         let (name, value) = line.split_once(' ')?;

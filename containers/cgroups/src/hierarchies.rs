@@ -44,12 +44,12 @@ impl Hierarchies {
         Self { all: all.into() }
     }
 
-    /// The cgroup at a path, which need not exist.
+    /// Returns the cgroup at a path, which need not exist.
     pub fn group(&self, path: impl Into<PathBuf>) -> Cgroup {
         Cgroup::new(self.clone(), &path.into())
     }
 
-    /// Whether a controller is available.
+    /// Returns whether a controller is available.
     pub fn controls(&self, controller: Controller) -> bool {
         self.with(controller).is_some()
     }
@@ -82,9 +82,9 @@ impl Hierarchies {
         found.or_else(|| self.all.iter().find(counts_always))
     }
 
-    /// On a hybrid host, v2 often has no controllers and only tracks services. If the agent is in
-    /// the v2 root cgroup, it belongs to no service, so its containers skip that hierarchy and
-    /// start faster.
+    /// Returns whether containers use a hierarchy. On a hybrid host, v2 often has no controllers
+    /// and only tracks services. If the agent is in the v2 root cgroup, it belongs to no service,
+    /// so its containers skip that hierarchy and start faster.
     pub(crate) fn is_in_use(&self, hierarchy: &Hierarchy) -> bool {
         let mut offered = hierarchy.controllers.iter();
         hierarchy.version == Version::V1
@@ -93,8 +93,8 @@ impl Hierarchies {
             || self.all.iter().all(|other| other.version == Version::V2)
     }
 
-    /// Whether a container can start in its cgroup, with device rules, without the runtime moving
-    /// it: see [`Cgroup::enter`] and [`Cgroup::set_devices`].
+    /// Returns whether a container can start in its cgroup, with device rules, without the runtime
+    /// moving it: see [`Cgroup::enter`] and [`Cgroup::set_devices`].
     pub fn allow_direct_entry(&self) -> bool {
         let mut in_use = self.all.iter().filter(|one| self.is_in_use(one));
         in_use.all(|one| one.version == Version::V1) && self.controls(Controller::Devices)

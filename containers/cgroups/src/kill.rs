@@ -24,7 +24,7 @@ pub const KILL_TIMEOUT: Duration = Duration::from_secs(60);
 const PAUSE_MAX: Duration = Duration::from_millis(50);
 
 impl Cgroup {
-    /// All processes in this cgroup and its descendants, in any hierarchy.
+    /// Returns all processes in this cgroup and its descendants, in any hierarchy.
     pub fn processes(&self) -> io::Result<BTreeSet<u32>> {
         let mut found = BTreeSet::new();
         for (_, dir) in self.dirs()? {
@@ -121,7 +121,7 @@ impl Cgroup {
         }
     }
 
-    /// In v1, a frozen process does not die until it is thawed.
+    /// Thaws the cgroup, because in v1 a frozen process does not die until it is thawed.
     fn thaw(&self) -> io::Result<()> {
         for (hierarchy, dir) in self.dirs()? {
             if !hierarchy.controllers.iter().any(|name| name == "freezer") {
@@ -141,7 +141,7 @@ impl Cgroup {
     }
 }
 
-/// The processes of a cgroup and its descendants.
+/// Returns the processes of a cgroup and its descendants.
 pub fn processes_below(dir: &Path) -> io::Result<BTreeSet<u32>> {
     let mut found = BTreeSet::new();
     for group in cgroup::subtree(dir)? {

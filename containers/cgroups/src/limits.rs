@@ -95,9 +95,9 @@ impl Cgroup {
         self.set_hard_limits(limits)
     }
 
-    /// Programs such as the JVM size themselves by the limits of their own cgroup, which
-    /// mirrors the container's. In v2, that cgroup has the files only if its parent enables the
-    /// controller.
+    /// Enables a controller for the child cgroup that holds the processes. Programs such as the JVM
+    /// size themselves by the limits of their own cgroup, which mirrors the container's. In v2,
+    /// that cgroup has the files only if its parent enables the controller.
     fn enable_for_processes(&self, controller: Controller) -> io::Result<()> {
         let (version, dir) = self.dir_with(controller)?;
         if version == Version::V1 || dir.ends_with(LEAF) {
@@ -126,15 +126,16 @@ impl Cgroup {
         Ok(())
     }
 
-    /// The CPU time that the group may use and the period it applies to, in microseconds.
+    /// Returns the CPU time that the group may use and the period it applies to, in microseconds.
     pub fn cpu_quota(&self) -> io::Result<Option<(u64, u64)>> {
         let (version, dir) = self.dir_with(Controller::Cpu)?;
         let quota = read_quota(version, &dir)?.filter(|quota| *quota != UNLIMITED);
         Ok(quota.map(|quota| (quota, PERIOD_US)))
     }
 
-    /// Programs read the quota from their own cgroup, so it is copied to the child cgroups that
-    /// hold the processes, unless a Docker option has set a different quota there.
+    /// Sets the CPU quota. Programs read the quota from their own cgroup, so it is copied to the
+    /// child cgroups that hold the processes, unless a Docker option has set a different quota
+    /// there.
     fn set_quota(&self, quota: u64) -> io::Result<()> {
         let (version, dir) = self.dir_with(Controller::Cpu)?;
         let previous = read_quota(version, &dir)?;
@@ -169,7 +170,7 @@ impl Cgroup {
     }
 
     /// Makes the kernel kill all processes of the container together in v2, because any OOM kill
-    /// ends the container.
+    /// terminates the container.
     fn end_together(&self) -> io::Result<()> {
         let (_, dir) = self.dir_with(Controller::Memory)?;
         let file = dir.join("memory.oom.group");
@@ -239,8 +240,8 @@ fn write_quota(version: Version, dir: &Path, quota: u64) -> io::Result<()> {
     }
 }
 
-/// The memory limit of the child cgroup that holds a container's processes. Programs read this
-/// limit to size themselves. It is slightly above the container's limit, so that the OOM event
+/// Returns the memory limit of the child cgroup that holds a container's processes. Programs read
+/// this limit to size themselves. It is slightly above the container's limit, so that the OOM event
 /// occurs in the container's cgroup.
 pub fn shown_memory(memory_bytes: u64) -> u64 {
     match memory_bytes {

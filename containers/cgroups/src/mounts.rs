@@ -9,8 +9,8 @@ use procfs::process::MountInfo;
 
 use crate::files::named;
 
-/// The mounts that this process sees. Unlike in `procfs`, mount points are unescaped, and need
-/// not be UTF-8.
+/// Returns the mounts that this process sees. Unlike in `procfs`, mount points are unescaped, and
+/// need not be UTF-8.
 pub fn mounts() -> io::Result<Vec<MountInfo>> {
     let path = Path::new("/proc/self/mountinfo");
     let mounts = std::fs::read(path).and_then(|bytes| parse(&bytes));
@@ -32,8 +32,8 @@ pub(crate) fn parse(mountinfo: &[u8]) -> io::Result<Vec<MountInfo>> {
     mounts.collect()
 }
 
-/// The kernel writes spaces, tabs, newlines and backslashes as three octal digits, such as
-/// `\040`.
+/// Decodes a path from the mount table. The kernel writes spaces, tabs, newlines and backslashes as
+/// three octal digits, such as `\040`.
 pub(crate) fn unescape(text: &str) -> PathBuf {
     let mut parts = text.split('\\');
     let mut bytes = parts.next().unwrap_or_default().as_bytes().to_vec();

@@ -28,7 +28,8 @@ const RECHECK: Timespec = Timespec {
 };
 
 impl Cgroup {
-    /// The number of OOM-killed processes. In v1, call this before the runtime removes its cgroup.
+    /// Returns the number of OOM-killed processes. In v1, call this before the runtime removes its
+    /// cgroup.
     pub fn oom_kills(&self) -> io::Result<u64> {
         let (version, dir) = self.dir_with(Controller::Memory)?;
         match version {
@@ -91,7 +92,7 @@ impl Cgroup {
         }
     }
 
-    /// The status message of an OOM-killed container, in Mesos' words
+    /// Returns the status message of an OOM-killed container, in Mesos' words
     /// (src/slave/containerizer/mesos/isolators/cgroups/subsystems/memory.cpp).
     pub fn oom_message(&self) -> io::Result<String> {
         let usage = self.usage()?;
@@ -139,7 +140,8 @@ fn listen(dir: &Path) -> io::Result<OwnedFd> {
     Ok(events)
 }
 
-/// In v2, `poll` reports changes of the event files. Unlike inotify, it has no per-user limit.
+/// Waits for an OOM kill in v2, where `poll` reports changes of the event files. Unlike inotify,
+/// `poll` has no per-user limit.
 fn wait_2(dir: &Path, stop: BorrowedFd<'_>) -> io::Result<bool> {
     let mut memory = Watched::open(dir, "memory.events")?;
     let mut group = Watched::open(dir, "cgroup.events")?;

@@ -15,8 +15,8 @@ use crate::limits::UNLIMITED;
 use crate::{share, soft_limit};
 
 impl Cgroup {
-    /// The `oom_score_adj` for this container's processes. It is positive only if the limit exceeds
-    /// the request, so that a container that bursts beyond its request is killed first.
+    /// Returns the `oom_score_adj` for this container's processes. It is positive only if the limit
+    /// exceeds the request, so that a container that bursts beyond its request is killed first.
     pub fn oom_score(&self) -> io::Result<i32> {
         if !self.hierarchies().controls(Controller::Memory) {
             return Ok(0);
@@ -43,7 +43,7 @@ impl Cgroup {
     }
 }
 
-/// The default soft limit is zero in v2 and unlimited in v1.
+/// Computes the OOM score. The default soft limit is zero in v2 and unlimited in v1.
 fn score(soft: Option<u64>, hard: Option<u64>, total: u64) -> i32 {
     match soft {
         Some(soft) if soft > 0 && soft < hard.unwrap_or(UNLIMITED) => {

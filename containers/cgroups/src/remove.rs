@@ -90,7 +90,8 @@ impl Cgroup {
     }
 }
 
-/// A cgroup that does not exist in this hierarchy counts as old.
+/// Returns whether a cgroup has been unchanged for `age`. A cgroup that does not exist in this
+/// hierarchy counts as old.
 fn is_older(dir: &Path, age: Duration) -> bool {
     let Ok(found) = fs::metadata(dir) else {
         return true;

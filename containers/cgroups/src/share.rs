@@ -76,13 +76,13 @@ impl Hierarchies {
     }
 }
 
-/// The host's memory.
+/// Returns the host's memory.
 pub fn total_memory() -> u64 {
     let info = rustix::system::sysinfo();
     info.totalram as u64 * u64::from(info.mem_unit)
 }
 
-/// The limits for all containers together. The default CPU weight is already right.
+/// Returns the limits for all containers together. The default CPU weight is already right.
 fn for_containers(machine: Machine) -> Limits {
     let reserved =
         (machine.memory_bytes / 16).clamp(*RESERVED_BYTES.start(), *RESERVED_BYTES.end());

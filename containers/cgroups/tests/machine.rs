@@ -83,7 +83,7 @@ impl Drop for Group {
     }
 }
 
-/// The script waits for a line before it starts.
+/// Starts a shell that waits for a line before it runs the script.
 fn waiting_shell(script: &str) -> Child {
     Command::new("setsid")
         .args(["sh", "-c", &format!("read go; {script}")])
@@ -94,7 +94,7 @@ fn waiting_shell(script: &str) -> Child {
         .unwrap()
 }
 
-/// The cgroup's directory in each hierarchy.
+/// Returns the cgroup's directory in each hierarchy.
 fn dirs(group: &Cgroup) -> Vec<PathBuf> {
     let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap();
     let groups = mounts.lines().filter(|line| line.contains(" - cgroup"));
@@ -414,7 +414,7 @@ fn the_agent_keeps_its_share_of_the_machine() {
     assert_eq!(all.usage().unwrap().statistics.mem_limit_bytes, Some(limit));
 }
 
-/// Like the previous test, but with limits that are safe to reach.
+/// This test is like the previous one, but with limits that are safe to reach.
 #[test]
 fn containers_cannot_exhaust_the_hosts_memory_or_processes() {
     let Some(mut test) = Group::new("greedy") else {

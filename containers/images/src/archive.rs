@@ -213,7 +213,7 @@ impl Archive {
         Ok(Some(bytes))
     }
 
-    /// The content of a file, and its size.
+    /// Returns the content of a file, and its size.
     pub fn content(&self, name: &str) -> io::Result<(Box<dyn Read + Send>, u64)> {
         match self {
             Self::Directory(dir) => {

@@ -46,7 +46,7 @@ impl Hasher {
     }
 }
 
-/// The SHA-256 digest of the bytes.
+/// Returns the SHA-256 digest of the bytes.
 pub fn of(bytes: &[u8]) -> String {
     format_digest("sha256", &Sha256::digest(bytes))
 }

@@ -346,7 +346,8 @@ impl PullError {
     }
 }
 
-/// An error and its causes. An I/O error does not report the error that it wraps as its source.
+/// Returns an error and its causes. An I/O error does not report the error that it wraps as its
+/// source.
 pub(crate) fn causes<'a>(
     error: &'a (dyn std::error::Error + 'static),
 ) -> impl Iterator<Item = &'a (dyn std::error::Error + 'static)> {
@@ -358,7 +359,8 @@ pub(crate) fn causes<'a>(
     })
 }
 
-/// The outer causes of an HTTP error only name stages of the client.
+/// Returns the innermost cause, because the outer causes of an HTTP error only name stages of the
+/// client.
 fn root_cause(error: &reqwest::Error) -> String {
     causes(error)
         .last()

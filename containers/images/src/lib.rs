@@ -83,7 +83,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Default settings: Docker Hub, without a login.
+    /// Returns the default settings: Docker Hub, without a login.
     pub fn new(dir: impl Into<PathBuf>) -> Self {
         Self {
             dir: dir.into(),
@@ -129,6 +129,8 @@ pub struct Images {
 }
 
 impl Images {
+    /// Opens the image store.
+    ///
     /// # Errors
     /// Fails if a setting is invalid or the store cannot be used.
     pub fn open(settings: Settings) -> io::Result<Self> {
@@ -215,8 +217,8 @@ impl Images {
         self.counters.with(self.puller.store.usage())
     }
 
-    /// The canonical name of an image in the store. It includes the registry, because the agent's
-    /// default registry may change.
+    /// Returns the canonical name of an image in the store. It includes the registry, because the
+    /// agent's default registry may change.
     fn key(&self, name: &Name) -> String {
         let settings = &self.puller.settings;
         let reference = name.reference();

@@ -139,7 +139,7 @@ fn names_image(text: &str, requested: &Name) -> bool {
     text.parse::<Name>().is_ok_and(|name| name.same(requested))
 }
 
-/// Whether an entry is the requested image. `of` is the number of entries in its archive.
+/// Returns whether an entry is the requested image. `of` is the number of entries in its archive.
 fn fits(entry: &Entry, candidate: &Candidate, requested: &Name, of: usize) -> bool {
     let named = entry.names.iter().any(|name| {
         // OCI layouts hold tags or short names.

@@ -126,7 +126,7 @@ impl Logins {
         }
     }
 
-    /// The stored login with the longest matching repository prefix.
+    /// Returns the stored login with the longest matching repository prefix.
     fn stored(&self, registry: &str, repository: &str) -> Option<Login> {
         let path = format!("{registry}/{repository}");
         let fits = |key: &str| {
@@ -144,7 +144,7 @@ fn plain(text: &str) -> &str {
     text.trim_start_matches('\u{feff}').trim()
 }
 
-/// Docker matches field names case-insensitively, as Go does.
+/// Looks up a field case-insensitively, as Docker and Go do.
 fn field<'a>(object: &'a Map<String, Value>, name: &str) -> Option<&'a Value> {
     let exact = object.get(name);
     let other = || {
@@ -173,7 +173,8 @@ fn wrong_type(field: &str, expected: &'static str) -> ConfigError {
     }
 }
 
-/// With `all`, every key is a registry. Otherwise some keys may be other settings.
+/// Parses the logins. With `all`, every key is a registry. Otherwise some keys may be other
+/// settings.
 fn logins(auths: &Map<String, Value>, all: bool) -> Result<Vec<(String, Login)>, ConfigError> {
     let mut logins = Vec::new();
     for (registry, entry) in auths {

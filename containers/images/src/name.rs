@@ -33,7 +33,7 @@ pub struct Name {
 }
 
 impl Name {
-    /// The reference for registry requests: the digest, or else the tag.
+    /// Returns the reference for registry requests: the digest, or else the tag.
     pub fn reference(&self) -> &str {
         match (&self.digest, &self.tag) {
             (Some(digest), _) => digest.as_ref(),
@@ -42,14 +42,15 @@ impl Name {
         }
     }
 
-    /// The repository as a registry knows it: official images of Docker Hub are in `library/`.
+    /// Returns the repository as a registry knows it: official images of Docker Hub are in
+    /// `library/`.
     pub fn repository_at(&self, registry: &str) -> String {
         let official = registry == DOCKER_HUB && !self.repository.contains('/');
         let library = if official { "library/" } else { "" };
         format!("{library}{}", self.repository)
     }
 
-    /// Whether both names refer to the same image.
+    /// Returns whether both names refer to the same image.
     pub fn same(&self, other: &Self) -> bool {
         let registry = |name: &Self| name.registry.clone().unwrap_or_else(|| DOCKER_HUB.into());
         let (here, there) = (registry(self), registry(other));
@@ -205,8 +206,8 @@ fn check_repository(repository: &str) -> Result<(), NameError> {
     }
 }
 
-/// A component consists of groups of letters and digits, joined by a dot, one or two underscores,
-/// or dashes.
+/// Returns whether a path component is valid. A component consists of groups of letters and digits,
+/// joined by a dot, one or two underscores, or dashes.
 fn is_component(part: &str) -> bool {
     let group = |c: char| c.is_ascii_alphanumeric();
     let joints = part.split(group).filter(|joint| !joint.is_empty());

@@ -31,7 +31,7 @@ impl Progress {
         self.layers_done.fetch_add(1, Relaxed);
     }
 
-    /// The bytes received so far.
+    /// Returns the bytes received so far.
     pub fn bytes(&self) -> u64 {
         self.bytes_done.load(Relaxed)
     }

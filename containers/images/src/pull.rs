@@ -55,7 +55,7 @@ enum Origin {
 }
 
 impl Origin {
-    /// The download size of each layer.
+    /// Returns the download size of each layer.
     fn sizes(&self) -> Vec<u64> {
         match self {
             Self::Registry(_, layers) => layers.iter().map(Descriptor::size).collect(),
@@ -178,8 +178,9 @@ impl Puller {
         Err(PullError::IndexTooDeep(MAX_DEPTH))
     }
 
-    /// The pull secret takes precedence over the agent's configuration. The configuration is read
-    /// for every pull, because some logins expire within hours.
+    /// Finds the login for a registry. The pull secret takes precedence over the agent's
+    /// configuration. The configuration is read for every pull, because some logins expire within
+    /// hours.
     async fn login(
         &self,
         endpoint: &Endpoint,
@@ -269,8 +270,8 @@ impl Puller {
         added.map_err(|error| self.store_error(error))
     }
 
-    /// The lock of a layer. Its holder unpacks the layer, and the waiters then find it in the
-    /// store.
+    /// Returns the lock of a layer. Its holder unpacks the layer, and the waiters then find it in
+    /// the store.
     fn layer_lock(&self, digest: &Digest) -> Arc<tokio::sync::Mutex<()>> {
         let unpacking = self.unpacking.lock();
         let mut unpacking = unpacking.unwrap_or_else(PoisonError::into_inner);

@@ -93,13 +93,14 @@ impl Registry {
         Ok(registry)
     }
 
-    /// The registry's URL, for messages.
+    /// Returns the registry's URL, for messages.
     pub fn address(&self) -> &str {
         &self.address
     }
 
-    /// As in Docker, an insecure registry is tried with HTTPS first, and with HTTP only if that
-    /// fails. A registry that is configured with `http://` is tried with HTTP first.
+    /// Returns whether the registry must be reached over HTTP. As in Docker, an insecure registry
+    /// is tried with HTTPS first, and with HTTP only if that fails. A registry that is configured
+    /// with `http://` is tried with HTTP first.
     async fn needs_plaintext(&self) -> Result<bool, RegistryError> {
         let probe = |scheme: &str| {
             self.client
@@ -332,7 +333,7 @@ impl Download<'_> {
     }
 }
 
-/// The error messages in a response body, formatted as the end of a sentence.
+/// Returns the error messages in a response body, formatted as the end of a sentence.
 fn error_details(body: &[u8]) -> String {
     let answer: Value = serde_json::from_slice(body).unwrap_or_default();
     let errors = answer["errors"].as_array().cloned().unwrap_or_default();

@@ -324,8 +324,8 @@ impl Store {
         Ok(())
     }
 
-    /// The directories of an image's layers, lowest first, without those that are completely
-    /// hidden.
+    /// Returns the directories of an image's layers, lowest first, without those that are
+    /// completely hidden.
     pub fn dirs(&self, leases: &[Lease]) -> Vec<PathBuf> {
         let state = self.state();
         let hides_all = |lease: &Lease| {
@@ -347,7 +347,7 @@ impl Store {
         }
     }
 
-    /// The directory of the layers.
+    /// Returns the directory of the layers.
     pub fn path(&self) -> &Path {
         &self.layers
     }
@@ -436,7 +436,7 @@ impl<R: Read> Read for Hashed<R> {
     }
 }
 
-/// The id of the layer that is unpacked in this directory.
+/// Returns the ID of the layer that is unpacked in this directory.
 fn id_of(directory: &Path) -> Option<&str> {
     directory.file_name().and_then(OsStr::to_str)
 }

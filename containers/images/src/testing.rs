@@ -106,13 +106,13 @@ impl TestImage {
         self
     }
 
-    /// Digests of the packed layers, the lowest first.
+    /// Returns the digests of the packed layers, lowest first.
     pub fn layers(&self) -> Vec<String> {
         let layers = self.layers.iter();
         layers.map(|layer| digest::of(&layer.packed)).collect()
     }
 
-    /// A packed layer.
+    /// Returns a packed layer.
     pub fn content(&self, number: usize) -> Vec<u8> {
         self.layers[number].packed.clone()
     }
@@ -305,14 +305,14 @@ impl TestRegistry {
         thread::spawn(move || {
             for connection in listener.incoming().flatten() {
                 let served = Arc::clone(&served);
-                // Clients may leave at any time.
+                // Clients may disconnect at any time.
                 thread::spawn(move || served.serve(&connection));
             }
         });
         Self { address, shared }
     }
 
-    /// `127.0.0.1:PORT`, the prefix of its image names.
+    /// Returns `127.0.0.1:PORT`, the prefix of the registry's image names.
     pub fn address(&self) -> String {
         self.address.to_string()
     }
@@ -374,7 +374,7 @@ impl TestRegistry {
         *self.shared.hook.lock().expect("no panic") = Some(Arc::new(hook));
     }
 
-    /// All requests so far.
+    /// Returns all requests so far.
     pub fn requests(&self) -> Vec<Request> {
         self.shared.requests.lock().expect("no panic").clone()
     }

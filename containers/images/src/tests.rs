@@ -48,7 +48,7 @@ impl Given {
         provided.expect("an image, or an error")
     }
 
-    /// The entries of the layer directory.
+    /// Returns the entries of the layer directory.
     fn left(&self) -> usize {
         std::fs::read_dir(self.dir.path().join("layers"))
             .unwrap()
@@ -81,7 +81,7 @@ async fn open_again(dir: &Path) -> Images {
     opened.expect("the store is unlocked")
 }
 
-/// An image with one small file in each layer.
+/// Builds an image with one small file in each layer.
 fn image(contents: &[&str]) -> TestImage {
     let layers = contents.iter().enumerate();
     layers.fold(TestImage::default(), |image, (number, content)| {

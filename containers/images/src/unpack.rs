@@ -225,7 +225,8 @@ impl Layer {
         Ok(())
     }
 
-    /// An unprivileged overlay mount reads the `user.` attribute.
+    /// Returns the attribute that marks an opaque directory. An unprivileged overlay mount reads
+    /// the `user.` attribute.
     fn opaque(&self) -> &'static str {
         if self.superuser {
             "trusted.overlay.opaque"
@@ -284,7 +285,8 @@ impl Layer {
         Ok(())
     }
 
-    /// Extended attributes are preserved, except those that control overlayfs or security modules.
+    /// Returns whether an extended attribute is preserved. Those that control overlayfs or security
+    /// modules are not.
     fn may_have(&self, name: &OsString) -> bool {
         let name = name.as_bytes();
         let of_overlayfs = name.starts_with(b"user.overlay.");

@@ -123,13 +123,13 @@ impl Attachment {
         found >= (major, minor)
     }
 
-    /// The parsed result, which is empty until ADD has succeeded.
+    /// Returns the parsed result, which is empty until ADD has succeeded.
     pub fn outcome(&self) -> Outcome {
         let outcome = self.result.as_ref().map(Outcome::of);
         outcome.and_then(Result::ok).unwrap_or_default()
     }
 
-    /// The requested `NetworkInfo` with the assigned addresses, for status updates.
+    /// Returns the requested `NetworkInfo` with the assigned addresses, for status updates.
     pub fn status(&self) -> NetworkInfo {
         let info = NetworkInfo::from_json_value(&self.info).unwrap_or_default();
         let addresses = self.outcome().addresses.into_iter();
@@ -148,7 +148,7 @@ impl Attachment {
     }
 }
 
-/// The `NetworkInfo` with the resolved network name and all port mappings.
+/// Returns the `NetworkInfo` with the resolved network name and all port mappings.
 fn info_of(joined: &Joined) -> Value {
     let mapping = |mapping: &PortMapping| network_info::PortMapping {
         host_port: mapping.host_port.into(),
@@ -243,7 +243,8 @@ pub(crate) fn with_result(plugin: &Map<String, Value>, result: Option<&Value>) -
     Value::Object(input)
 }
 
-/// Plugins may ignore a requested address, which must fail the launch.
+/// Checks the assigned addresses. Plugins may ignore a requested address, which must fail the
+/// launch.
 fn check_addresses(outcome: &Outcome, joined: &Joined) -> Result<(), Error> {
     let has = |address| outcome.addresses.contains(address);
     if let Some(missing) = joined.addresses.iter().find(|address| !has(address)) {

@@ -93,7 +93,7 @@ impl Bridge {
         })
     }
 
-    /// An existing bridge keeps its subnet, because containers may be using it.
+    /// Chooses the subnet. An existing bridge keeps its subnet, because containers may be using it.
     fn choose(&self, routes: &[Route], name_servers: &[IpAddr]) -> Result<Ipv4Net, Error> {
         let (own, others): (Vec<&Route>, Vec<&Route>) = routes
             .iter()

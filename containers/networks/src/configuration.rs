@@ -65,7 +65,8 @@ pub(crate) fn read(dirs: &[PathBuf]) -> Found {
     found
 }
 
-/// Mesos reads every file in the directory. This skips the backups that editors and packages leave.
+/// Returns whether a file is a configuration. Mesos reads every file in the directory, but this
+/// skips the backups that editors and packages leave.
 fn is_configuration(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let extension = path
@@ -126,7 +127,7 @@ pub(crate) fn parse(text: &str) -> Result<Configuration, ConfigError> {
     })
 }
 
-/// The plugin's type, which is the name of its binary.
+/// Returns the plugin's type, which is the name of its binary.
 pub(crate) fn type_of(plugin: &Map<String, Value>) -> Result<String, ConfigError> {
     let name = text_of(plugin, "type")?.ok_or(ConfigError::Missing("type"))?;
     if name.is_empty() || name.contains(['/', '\0']) || name.starts_with('.') {
@@ -150,13 +151,13 @@ fn text_of(object: &Map<String, Value>, key: &'static str) -> Result<Option<Stri
 }
 
 impl Configuration {
-    /// Whether any plugin declares the capability.
+    /// Returns whether any plugin declares the capability.
     pub fn can(&self, capability: &str) -> bool {
         let mut plugins = self.plugins.iter();
         plugins.any(|plugin| has_capability(plugin, capability))
     }
 
-    /// The binaries that the network needs: its plugins and their IPAM plugins.
+    /// Returns the binaries that the network needs: its plugins and their IPAM plugins.
     pub fn programs(&self) -> Vec<String> {
         let mut programs = Vec::new();
         for plugin in &self.plugins {
@@ -197,14 +198,14 @@ pub(crate) fn has_capability(plugin: &Map<String, Value>, capability: &str) -> b
     capabilities.and_then(|all| all.get(capability)) == Some(&Value::Bool(true))
 }
 
-/// Mesos' port mapper reads the ports from `args`, and other plugins may wrap it.
+/// Returns whether a plugin is or wraps Mesos' port mapper, which reads the ports from `args`.
 fn maps_ports_of_mesos(plugin: &Map<String, Value>) -> bool {
     let is_it = type_of(plugin).is_ok_and(|name| name == MESOS_PORT_MAPPER);
     let inner = plugin.get("delegate").and_then(Value::as_object);
     is_it || inner.is_some_and(maps_ports_of_mesos)
 }
 
-/// The `portmap` plugin, with SNAT so that mapped ports also work from the host itself.
+/// Returns the `portmap` plugin, with SNAT so that mapped ports also work from the host itself.
 pub(crate) fn port_mapper() -> Map<String, Value> {
     object(json!({
         "type": "portmap",

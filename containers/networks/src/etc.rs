@@ -50,7 +50,7 @@ impl Host {
         }
     }
 
-    /// The name servers that are reachable from another network namespace.
+    /// Returns the name servers that are reachable from another network namespace.
     pub fn name_servers(&self) -> Vec<IpAddr> {
         reachable_servers(&self.resolv_conf).collect()
     }
@@ -135,7 +135,8 @@ fn hosts(hostname: &str, request: &Request, outcomes: &[Outcome], host: &Host) -
     text
 }
 
-/// For each kind of setting, container options override the networks, which override the host.
+/// Builds `/etc/resolv.conf`. For each kind of setting, container options override the networks,
+/// which override the host.
 fn resolv_conf(request: &Request, outcomes: &[Outcome], host: &Host) -> String {
     let Dns {
         servers,

@@ -141,7 +141,8 @@ impl Rules {
     }
 }
 
-/// A mapping that is bound to a host address has rules only in the family of that address.
+/// Returns whether the plugin maps ports in an address family. A mapping that is bound to a host
+/// address has rules only in the family of that address.
 fn maps_ports(portmap: &Plugin, family: Family) -> bool {
     let config = portmap.get("runtimeConfig");
     let mappings = config.and_then(|config| config["portMappings"].as_array());
@@ -151,7 +152,7 @@ fn maps_ports(portmap: &Plugin, family: Family) -> bool {
     })
 }
 
-/// The plugin of a type, unless it is configured for another backend than iptables.
+/// Returns the plugin of a type, unless it is configured for another backend than iptables.
 fn plugin<'a>(attachment: &'a Attachment, kind: &str) -> Option<&'a Plugin> {
     attachment.plugins.iter().find(|plugin| {
         let text = |key: &str| plugin.get(key).and_then(Value::as_str);
@@ -160,8 +161,8 @@ fn plugin<'a>(attachment: &'a Attachment, kind: &str) -> Option<&'a Plugin> {
     })
 }
 
-/// The `firewall` plugin only lets replies into a container. This adds one rule for the subnet,
-/// which accepts connections that a port mapping has redirected to it.
+/// Adds one rule for the subnet, which accepts connections that a port mapping has redirected to
+/// it. The `firewall` plugin only lets replies into a container.
 pub(crate) async fn allow_mapped_ports(
     attachment: &Attachment,
     plugins: &Plugins,
@@ -248,7 +249,7 @@ impl Networks {
     }
 }
 
-/// The record of a container that is attached and has iptables rules.
+/// Returns the record of a container that is attached and has iptables rules.
 fn restorable(dir: &Path) -> Option<Record> {
     let record = Record::read(dir).ok()??;
     let has_rules = record
@@ -259,7 +260,8 @@ fn restorable(dir: &Path) -> Option<Record> {
     (has_rules && is_attached).then_some(record)
 }
 
-/// `cache` holds the rules that have been read, so that each family is listed at most once.
+/// Returns whether all rules of a container exist. `cache` holds the rules that have been read, so
+/// that each family is listed at most once.
 async fn is_complete(
     record: &Record,
     plugins: &Plugins,

@@ -88,7 +88,7 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Default settings, with only the built-in bridge network.
+    /// Returns the default settings, with only the built-in bridge network.
     pub fn new(state_dir: PathBuf, namespace_command: Vec<OsString>) -> Self {
         Self {
             config_dirs: Vec::new(),
@@ -117,7 +117,7 @@ pub struct Attached {
 }
 
 impl Attached {
-    /// Whether the container has a network but no name server.
+    /// Returns whether the container has a network but no name server.
     pub fn lacks_name_server(&self) -> bool {
         let has_none = |text: String| {
             let mut lines = text.lines();
@@ -252,7 +252,7 @@ impl Networks {
         }
     }
 
-    /// Whether a failed detach is still pending.
+    /// Returns whether a failed detach is still pending.
     fn has_failed(&self, container: &str) -> bool {
         let dir = self.dir(container).ok();
         let record = dir.and_then(|dir| Record::read(&dir).ok()?);

@@ -71,7 +71,7 @@ impl Names {
         }
     }
 
-    /// The aliases in a container's networks, including its own.
+    /// Returns the aliases in a container's networks, including its own.
     fn seen_by(&self, container: &str) -> Vec<(IpAddr, Vec<String>)> {
         let own = self.containers.get(container).into_iter().flatten();
         let networks: Vec<&str> = own.map(|member| member.network.as_str()).collect();

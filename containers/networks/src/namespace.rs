@@ -100,7 +100,7 @@ pub(crate) async fn create_in_child(command: &[OsString], file: &Path) -> Result
     }
 }
 
-/// Whether a namespace is mounted on the file. After a reboot, none is.
+/// Returns whether a namespace is mounted on the file. After a reboot, none is.
 pub(crate) fn is_mounted(file: &Path) -> bool {
     statfs(file).is_ok_and(|found| found.f_type == NSFS_MAGIC)
 }

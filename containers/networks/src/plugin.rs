@@ -55,7 +55,7 @@ impl Plugins {
             .find(|path| access(path, Access::EXEC_OK).is_ok())
     }
 
-    /// The plugin directories, separated by colons.
+    /// Returns the plugin directories, separated by colons.
     pub fn search_path(&self) -> String {
         let dirs: Vec<String> = self
             .dirs
@@ -190,7 +190,7 @@ fn excerpt(bytes: &[u8]) -> String {
     }
 }
 
-/// The agent's `PATH`, followed by the standard system directories.
+/// Returns the agent's `PATH`, followed by the standard system directories.
 pub(crate) fn program_path() -> String {
     match env::var("PATH") {
         Ok(path) if !path.is_empty() => format!("{path}:{SYSTEM_PATH}"),

@@ -28,7 +28,7 @@ pub enum Protocol {
 }
 
 impl Protocol {
-    /// The name that CNI and Mesos use.
+    /// Returns the name that CNI and Mesos use.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Tcp => "tcp",

@@ -81,7 +81,7 @@ impl Request {
         })
     }
 
-    /// Whether the container needs a network namespace, and therefore an OCI runtime.
+    /// Returns whether the container needs a network namespace, and therefore an OCI runtime.
     pub fn needs_namespace(&self) -> bool {
         self.network != Network::Host
     }
@@ -106,7 +106,8 @@ impl Request {
     }
 }
 
-/// In Mesos, a `NetworkInfo` without a name means the host network.
+/// Determines the network of a `MESOS` container. In Mesos, a `NetworkInfo` without a name means
+/// the host network.
 fn of_mesos(infos: &[NetworkInfo]) -> Result<Network, RequestError> {
     let mut joined = Vec::new();
     for info in infos {
@@ -252,7 +253,7 @@ impl Joined {
     }
 }
 
-/// In the host network, a port can only be mapped to itself.
+/// Validates port mappings in the host network, where a port can only be mapped to itself.
 fn on_host(ports: &[PortMapping], field: &'static str) -> Result<(), RequestError> {
     let is_changed = |mapping: &PortMapping| mapping.host_port != mapping.container_port;
     if ports.iter().any(is_changed) {

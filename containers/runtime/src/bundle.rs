@@ -242,7 +242,7 @@ fn skip_cgroups(spec: &mut Spec) {
     }
 }
 
-/// The container's process configuration, with the overrides of an exec request.
+/// Returns the container's process configuration, with the overrides of an exec request.
 fn process_of(config: &Spec, request: &ExecRequest) -> Process {
     let mut process = config.process().clone().unwrap_or_default();
     let mut environment = process.env().clone().unwrap_or_default();

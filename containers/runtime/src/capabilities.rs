@@ -87,7 +87,7 @@ pub struct Changes {
 /// The capability sets, and the explicitly requested capabilities, which must be available.
 pub type Granted = (LinuxCapabilities, Capabilities);
 
-/// Follows Docker: processes of non-root users inherit no capabilities.
+/// Computes the capabilities as Docker does: processes of non-root users inherit no capabilities.
 pub fn docker(changes: &Changes, privileged: bool) -> Result<Granted, ValueError> {
     let is_all = |name: &String| name.trim().eq_ignore_ascii_case("ALL");
     let named = |names: &[String]| -> Result<Capabilities, ValueError> {
@@ -110,8 +110,8 @@ pub fn docker(changes: &Changes, privileged: bool) -> Result<Granted, ValueError
     Ok((sets(granted, &Capabilities::new()), added))
 }
 
-/// Follows Mesos' `linux/capabilities` isolator: non-root users get the effective capabilities too.
-/// A container that requests none gets Docker's default set.
+/// Computes the capabilities as Mesos' `linux/capabilities` isolator does: non-root users get the
+/// effective capabilities too. A container that requests none gets Docker's default set.
 pub fn mesos(info: Option<&LinuxInfo>, defaults: &Defaults) -> Result<Granted, DescribeError> {
     let flag = |names: &Option<Vec<String>>| -> Result<Option<Capabilities>, ValueError> {
         let names = names.as_ref();

@@ -125,7 +125,7 @@ impl Spec {
         Ok(Some(Self { files }))
     }
 
-    /// Each device name, with the position of the file that defines it.
+    /// Returns each device name, with the position of the file that defines it.
     fn devices(&self) -> BTreeMap<&str, (usize, &NamedDevice)> {
         let mut devices = BTreeMap::new();
         for (position, file) in self.files.iter().enumerate() {
@@ -136,13 +136,13 @@ impl Spec {
         devices
     }
 
-    /// Whether a device of this name exists.
+    /// Returns whether a device of this name exists.
     pub fn has(&self, name: &str) -> bool {
         self.devices().contains_key(name)
     }
 
-    /// One name for each GPU or partition. Vendors list a GPU under several names, such as its
-    /// index and its UUID, so names with the same device nodes are one GPU.
+    /// Returns one name for each GPU or partition. Vendors list a GPU under several names, such as
+    /// its index and its UUID, so names with the same device nodes are one GPU.
     pub fn names(&self) -> Vec<String> {
         let devices = self.devices().into_values();
         let mut devices: Vec<&NamedDevice> = devices.map(|(_, device)| device).collect();
@@ -226,7 +226,8 @@ impl SpecFile {
         })
     }
 
-    /// NVIDIA's management spec has the kind of a GPU, but no device other than `all`.
+    /// Returns whether the file describes GPUs. NVIDIA's management spec has the kind of a GPU, but
+    /// no device other than `all`.
     fn has_gpus(&self) -> bool {
         self.kind.ends_with("/gpu") && self.devices.iter().any(|device| device.name != ALL)
     }
@@ -237,7 +238,7 @@ impl NamedDevice {
         self.name.parse::<u32>().is_ok()
     }
 
-    /// The paths of its device nodes, in the container and on the host.
+    /// Returns the paths of the device's device nodes, in the container and on the host.
     fn nodes(&self) -> BTreeSet<(&Path, &Path)> {
         let nodes = self.container_edits.device_nodes.iter();
         nodes.map(|node| (&*node.path, node.source())).collect()

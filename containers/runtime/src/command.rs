@@ -5,7 +5,8 @@ use oci_spec::image::Config;
 
 use crate::error::DescribeError;
 
-/// `type: MESOS` (Mesos: docs/container-image.md). A command value overrides the image.
+/// Returns the arguments for `type: MESOS` (Mesos: docs/container-image.md). A command value
+/// overrides the image.
 pub fn mesos(command: &CommandInfo, image: Option<&Config>) -> Result<Vec<String>, DescribeError> {
     let value = value_of(command);
     if command.shell() {
@@ -29,8 +30,8 @@ pub fn mesos(command: &CommandInfo, image: Option<&Config>) -> Result<Vec<String
     not_empty(program)
 }
 
-/// `type: DOCKER`, as Mesos calls `docker run`. An `entrypoint` option replaces both the image's
-/// entrypoint and its cmd.
+/// Returns the arguments for `type: DOCKER`, as Mesos calls `docker run`. An `entrypoint` option
+/// replaces both the image's entrypoint and its cmd.
 pub fn docker(
     command: &CommandInfo,
     image: &Config,

@@ -71,7 +71,7 @@ pub fn keep(runtime: &Runtime, id: &str, bundle: &Path) -> io::Result<()> {
     fs::rename(&temporary, &path)
 }
 
-/// A reboot clears this directory, together with the containers' state.
+/// Returns the cache directory. A reboot clears it, together with the containers' state.
 fn dir(runtime: &Runtime) -> PathBuf {
     runtime.state_dir.with_file_name("filters")
 }

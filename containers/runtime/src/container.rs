@@ -132,7 +132,7 @@ pub struct Account {
 }
 
 impl User {
-    /// Whether the image's `/etc/passwd` determines the user or its groups.
+    /// Returns whether the image's `/etc/passwd` determines the user or its groups.
     pub(crate) fn depends_on_image(&self) -> bool {
         match self {
             Self::Account(account) => account.uid != 0 && account.groups.is_empty(),
@@ -180,7 +180,7 @@ impl Mount {
 }
 
 impl Container {
-    /// Whether the container has limits in addition to those of the task's resources.
+    /// Returns whether the container has limits in addition to those of the task's resources.
     pub fn has_more_limits(&self) -> bool {
         self.resources != LinuxResources::default()
     }

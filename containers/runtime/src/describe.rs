@@ -281,7 +281,7 @@ fn image_volumes(image: Option<&Config>) -> Vec<PathBuf> {
     paths
 }
 
-/// The image's variables, overridden by the given ones.
+/// Returns the image's variables, overridden by the given ones.
 fn environment(
     image: Option<&Config>,
     given: Vec<(String, String)>,
@@ -380,7 +380,7 @@ fn seccomp_of(linux: Option<&LinuxInfo>, defaults: &Defaults) -> Result<Seccomp,
     Ok(Seccomp::Profile(dir.join(name)))
 }
 
-/// `LinuxInfo.shm_size` is in megabytes.
+/// Returns the size of `/dev/shm` in bytes. `LinuxInfo.shm_size` is in megabytes.
 fn shm_size_of(linux: Option<&LinuxInfo>, defaults: &Defaults) -> Result<u64, DescribeError> {
     let Some(megabytes) = linux.and_then(|linux| linux.shm_size) else {
         return Ok(defaults.shm_size_bytes);

@@ -52,7 +52,7 @@ pub fn find(devices: &[Device]) -> Result<Vec<Found>, Error> {
     Ok(found)
 }
 
-/// All devices of the host, for privileged containers.
+/// Returns all devices of the host, for privileged containers.
 pub fn all() -> Result<Vec<Found>, Error> {
     let mut found = Vec::new();
     let dev = Path::new("/dev");
@@ -106,7 +106,8 @@ fn collect(
     Ok(())
 }
 
-/// The device cgroup rules, in order. Without the initial deny rule, crun allows every device.
+/// Returns the device cgroup rules, in order. Without the initial deny rule, crun allows every
+/// device.
 pub fn rules(
     found: &[Found],
     more: &[LinuxDeviceCgroup],

@@ -108,7 +108,8 @@ fn optional(
         .ok_or(Error::MissingPackage { parameter, package })
 }
 
-/// Without an image, the runtime would create missing mount points on the host.
+/// Checks that the mount targets exist. Without an image, the runtime would create missing mount
+/// points on the host.
 fn check_targets(container: &Container) -> Result<(), Error> {
     // The working directory is the sandbox, where mount points may be created.
     let is_missing = |mount: &&Mount| {
@@ -121,7 +122,7 @@ fn check_targets(container: &Container) -> Result<(), Error> {
     }
 }
 
-/// The capabilities that this process can grant.
+/// Returns the capabilities that this process can grant.
 fn available_capabilities() -> Result<Capabilities, Error> {
     let status = procfs::process::Process::myself().and_then(|process| process.status());
     let status = status

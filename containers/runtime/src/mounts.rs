@@ -94,7 +94,7 @@ pub fn host(dir: &Path) -> std::result::Result<PathBuf, Error> {
     Ok(root)
 }
 
-/// crun refuses a host where both cgroup versions have controllers, so v2 is hidden from it.
+/// Hides cgroup v2 from crun, which refuses a host where both cgroup versions have controllers.
 pub fn hide_unified_cgroups() -> std::result::Result<(), Error> {
     let controllers = fs::read_to_string(Path::new(UNIFIED).join("cgroup.controllers"));
     if controllers.is_ok_and(|names| !names.trim().is_empty()) {

@@ -74,7 +74,8 @@ fn dir_in(root: &Path, path: &Path) -> io::Result<Option<File>> {
     }
 }
 
-/// `cp` preserves owners, links, extended attributes and device nodes.
+/// Copies a directory with `cp`, which preserves owners, links, extended attributes and device
+/// nodes.
 fn copy(from: &File, to: &Path) -> io::Result<()> {
     let from = format!("/proc/{}/fd/{}/.", std::process::id(), from.as_raw_fd());
     let output = Command::new("cp")

@@ -14,7 +14,7 @@ use rustix::fs::{
 use crate::container::{Account, Mount, Ownership};
 use crate::error::Error;
 
-/// Changes nothing for root, which can use the files as they are.
+/// Changes the owner of the writable mounts, except for root, which can use the files as they are.
 pub fn apply(mounts: &[Mount], account: &Account) -> Result<(), Error> {
     if account.uid == 0 {
         return Ok(());
@@ -37,7 +37,8 @@ pub fn apply(mounts: &[Mount], account: &Account) -> Result<(), Error> {
     Ok(())
 }
 
-/// Follows no symbolic link, because an archive may have put one anywhere in the tree.
+/// Changes the owner of a tree without following symbolic links, because an archive may have put
+/// one anywhere in it.
 fn chown_tree(root: &Path, uid: Uid, gid: Gid) -> io::Result<()> {
     let root = File::open(root)?;
     let flags = OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC;

@@ -21,7 +21,7 @@ use crate::error::Error;
 pub struct SharedMounts(Vec<(usize, OwnedFd)>);
 
 impl SharedMounts {
-    /// Must be called in the host's mount namespace.
+    /// Clones the sources of shared volumes. This must be called in the host's mount namespace.
     pub fn clone_from_host(mounts: &[Mount]) -> Result<Self, Error> {
         let mounts = mounts.iter().enumerate();
         let shared = mounts.filter(|(_, mount)| mount.has_option("rshared"));

@@ -34,7 +34,7 @@ impl Runtime {
         Ok(Self { program, state_dir })
     }
 
-    /// Whether the runtime can start a container in its caller's cgroup.
+    /// Returns whether the runtime can start a container in its caller's cgroup.
     pub fn can_skip_cgroups(&self) -> bool {
         self.is_crun()
     }
@@ -98,7 +98,7 @@ fn named_program(name: &Path) -> Option<PathBuf> {
     programs::find(&[binary])
 }
 
-/// The last error in a log of JSON lines.
+/// Returns the last error in a log of JSON lines.
 fn cause(log: &str, status: ExitStatus) -> String {
     #[derive(Deserialize)]
     struct Line {

@@ -79,7 +79,7 @@ pub struct Target<'a> {
     pub arch: &'a str,
 }
 
-/// Docker's default profile.
+/// Returns Docker's default profile.
 pub fn default_profile(target: &Target<'_>) -> LinuxSeccomp {
     default_profile::profile(target).resolved(target)
 }
@@ -162,8 +162,8 @@ impl Rule {
 }
 
 impl Condition {
-    /// Whether the target has all the capabilities, one of the architectures, and the kernel
-    /// version.
+    /// Returns whether the target has all the capabilities, one of the architectures, and the
+    /// kernel version.
     fn all_hold(&self, target: &Target<'_>) -> bool {
         let caps = self.caps.iter().flatten();
         let arches = self.arches.as_ref().filter(|arches| !arches.is_empty());
@@ -193,7 +193,7 @@ fn has(target: &Target<'_>, name: &str) -> bool {
         .is_ok_and(|one| target.capabilities.contains(&one))
 }
 
-/// The major and minor version of a release such as `6.1.0-18-amd64`.
+/// Returns the major and minor version of a release such as `6.1.0-18-amd64`.
 pub fn version(release: &str) -> (u32, u32) {
     let mut numbers = release
         .split(|letter: char| !letter.is_ascii_digit())

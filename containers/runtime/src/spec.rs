@@ -90,7 +90,8 @@ impl Container {
         hooks
     }
 
-    /// Runtimes make all mounts private unless the root has the propagation that a volume needs.
+    /// Returns the propagation of the root. Runtimes make all mounts private unless the root has
+    /// the propagation that a volume needs.
     fn root_propagation(&self) -> Option<String> {
         let is_used = |option: &&str| self.mounts.iter().any(|mount| mount.has_option(option));
         let modes = ["rshared", "rslave"];
@@ -205,7 +206,7 @@ impl Container {
         all
     }
 
-    /// The standard mounts, with Docker's options.
+    /// Returns the standard mounts, with Docker's options.
     fn system_mounts(&self, found: &Found) -> Vec<SpecMount> {
         let safe = ["nosuid", "noexec", "nodev"];
         let access = if self.privileged { "rw" } else { "ro" };
@@ -321,7 +322,8 @@ fn bound(mount: &Mount, has_recursive_read_only: bool) -> SpecMount {
     spec
 }
 
-/// The hook mounts the driver and creates the device nodes before the command starts.
+/// Returns the GPU hook, which mounts the driver and creates the device nodes before the command
+/// starts.
 fn gpu_hooks(program: &Path) -> Hooks {
     let mut hook = Hook::default();
     let name = program.file_name().unwrap_or_default().to_string_lossy();

@@ -36,7 +36,7 @@ pub struct Described<'a> {
     pub sandbox: &'a Path,
 }
 
-/// The arguments of `docker`, starting with `run`.
+/// Returns the arguments of `docker`, starting with `run`.
 pub fn run(described: &Described<'_>) -> Result<Vec<String>, Error> {
     let Described {
         name,
@@ -100,7 +100,7 @@ pub fn run(described: &Described<'_>) -> Result<Vec<String>, Error> {
     Ok(all)
 }
 
-/// The options that enforce a task's resources.
+/// Returns the options that enforce a task's resources.
 pub fn resources(resources: &ContainerResources) -> Vec<String> {
     let cpus = resources.requests.get("cpus").copied().unwrap_or_default();
     let shares = (cpus * SHARES_PER_CPU).max(LEAST_SHARES) as u64;
@@ -114,7 +114,8 @@ pub fn resources(resources: &ContainerResources) -> Vec<String> {
     all
 }
 
-/// Also sets Docker's default swap limit, which an update would otherwise leave unchanged.
+/// Returns the memory options. They include Docker's default swap limit, which an update would
+/// otherwise leave unchanged.
 pub fn memory(megabytes: f64) -> [String; 2] {
     let bytes = limits::bytes(megabytes);
     [
@@ -123,7 +124,7 @@ pub fn memory(megabytes: f64) -> [String; 2] {
     ]
 }
 
-/// Whether a parameter is a volume, which the agent resolves itself.
+/// Returns whether a parameter is a volume, which the agent resolves itself.
 pub fn is_volume(parameter: &Parameter) -> bool {
     let is_bind = !parameter.value.contains("type=tmpfs");
     match name_of(&parameter.key).as_str() {
@@ -133,7 +134,7 @@ pub fn is_volume(parameter: &Parameter) -> bool {
     }
 }
 
-/// The canonical name of an option.
+/// Returns the canonical name of an option.
 fn name_of(key: &str) -> String {
     match options::find(key) {
         Some(known) => known.name.to_owned(),

@@ -127,7 +127,8 @@ impl Terminal {
     }
 }
 
-/// Reading fails once the terminal's last process has exited.
+/// Forwards the terminal's output until reading fails, which happens once the terminal's last
+/// process has exited.
 fn read(mut from: File, to: &mpsc::Sender<Output>) {
     let mut buffer = vec![0; PIECE_BYTES];
     while let Ok(length @ 1..) = from.read(&mut buffer) {

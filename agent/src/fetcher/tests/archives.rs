@@ -138,7 +138,8 @@ fn zips_of_all_methods_can_be_extracted_repeatedly() {
     }
 }
 
-/// A file, a hard link and a symbolic link to it, in a read-only directory.
+/// Builds a tar archive with a file, a hard link and a symbolic link to it, in a read-only
+/// directory.
 fn tar_with_links() -> Vec<u8> {
     let mut builder = tar::Builder::new(Vec::new());
     let mut dir = tar::Header::new_gnu();

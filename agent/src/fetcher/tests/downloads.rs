@@ -147,7 +147,7 @@ fn stalled_download_times_out() {
     }
 }
 
-/// An FTP server for one client and one file. Returns the commands that it received.
+/// Starts an FTP server for one client and one file. Returns the commands that it received.
 fn serve_ftp(file: &'static str, content: &'static [u8]) -> (String, JoinHandle<Vec<String>>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();

@@ -33,7 +33,7 @@ pub struct Endpoint {
 }
 
 impl Endpoint {
-    /// `insecure` holds the entries of `--insecure-registries`.
+    /// Resolves an image name. `insecure` holds the entries of `--insecure-registries`.
     pub fn of(name: &Name, default: &DefaultRegistry, insecure: &[String]) -> Self {
         let registry = name.registry.as_ref().unwrap_or(&default.host);
         let mut repository = name.repository_at(registry);
@@ -64,8 +64,8 @@ impl Endpoint {
         }
     }
 
-    /// As in Docker, a CIDR range also matches a host name that resolves to an address in
-    /// it.
+    /// Marks the registry as insecure if its host name resolves to an address in a listed CIDR
+    /// range, as Docker does.
     pub async fn match_resolved(&mut self, insecure: &[String]) {
         let ranges = insecure
             .iter()
@@ -83,13 +83,14 @@ impl Endpoint {
         }
     }
 
-    /// Whether the registry is on this host.
+    /// Returns whether the registry is on this host.
     pub fn is_local(&self) -> bool {
         is_local(&self.server)
     }
 }
 
-/// Whether an entry of `--insecure-registries`, `HOST[:PORT]` or a CIDR range, matches a registry.
+/// Returns whether an entry of `--insecure-registries`, `HOST[:PORT]` or a CIDR range, matches a
+/// registry.
 fn is_listed(entry: &str, registry: &str) -> bool {
     let entry = entry.trim();
     if let Ok(range) = entry.parse::<IpNet>() {
@@ -108,7 +109,7 @@ fn host_of(server: &str) -> &str {
     host.trim_start_matches('[').trim_end_matches(']')
 }
 
-/// Whether a host, with an optional port, is a loopback address.
+/// Returns whether a host, with an optional port, is a loopback address.
 pub fn is_local(server: &str) -> bool {
     let host = host_of(server);
     host == "localhost"

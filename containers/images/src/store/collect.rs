@@ -28,7 +28,8 @@ impl Store {
         // `in_use` may miss a launch that completes while it runs, so track released leases.
         self.state().released = Some(HashSet::new());
         let in_use = in_use();
-        // Pulls and launches lease layers under this lock, so none can be deleted under them.
+        // Pulls and launches lease layers under this lock, so none can be deleted while they use
+        // it.
         let mut state = self.state();
         let mut needed = state.released.take().unwrap_or_default();
         let in_use = in_use?;
@@ -68,7 +69,8 @@ impl Store {
     }
 }
 
-/// The images to delete. An image whose layers are all in use is kept, because it costs no space.
+/// Returns the images to delete. An image whose layers are all in use is kept, because it costs no
+/// space.
 fn unneeded(
     state: &State,
     in_use: &HashSet<String>,

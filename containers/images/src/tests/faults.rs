@@ -7,7 +7,7 @@ use caprock_local_cluster::SmallDisk;
 use super::*;
 use crate::testing::{Access, Answer, TestRegistry, Then};
 
-/// An incompressible layer of 3 MB.
+/// Builds an image with an incompressible layer of 3 MB.
 fn large() -> TestImage {
     let mut state = 1_u32;
     let noise = std::iter::repeat_with(|| {

@@ -85,12 +85,12 @@ impl<R: Read> Entries<R> {
         }
     }
 
-    /// The content of the current entry.
+    /// Returns the content of the current entry.
     pub fn content(&mut self) -> impl Read + '_ {
         Content(self)
     }
 
-    /// The input after the last entry.
+    /// Returns the input after the last entry.
     pub fn into_inner(self) -> R {
         self.input
     }
@@ -203,7 +203,7 @@ impl<R: Read> Entries<R> {
         self.padding = (BLOCK - size % BLOCK) % BLOCK;
     }
 
-    /// Skip the unread rest of the current entry.
+    /// Skips the unread rest of the current entry.
     fn skip(&mut self) -> io::Result<()> {
         io::copy(&mut self.content(), &mut io::sink())?;
         let padding = std::mem::take(&mut self.padding);
@@ -231,7 +231,7 @@ impl<R: Read> Read for Content<'_, R> {
 }
 
 impl Extended {
-    /// Records of the form `LENGTH KEY=VALUE\n`, whose values may be any bytes.
+    /// Parses records of the form `LENGTH KEY=VALUE\n`, whose values may be any bytes.
     fn read(&mut self, mut records: &[u8]) -> io::Result<()> {
         let malformed = || invalid("an extended header is malformed");
         let number = |value: &[u8]| {

@@ -86,7 +86,7 @@ impl Root {
 }
 
 impl Place {
-    /// The file's metadata, without following a link.
+    /// Returns the file's metadata, without following a link.
     pub fn stat(&self) -> io::Result<Option<Stat>> {
         match rustix::fs::statat(&self.dir, &self.name, AtFlags::SYMLINK_NOFOLLOW) {
             Ok(stat) => Ok(Some(stat)),
@@ -125,7 +125,7 @@ pub fn is_dir(stat: &Stat) -> bool {
     FileType::from_raw_mode(stat.st_mode) == FileType::Directory
 }
 
-/// The path of an entry below the root, without `.` and `..`.
+/// Returns the path of an entry below the root, without `.` and `..`.
 ///
 /// Fails for a path that leaves the layer, which no legitimate tool writes.
 pub fn below_root(path: &Path) -> io::Result<PathBuf> {

@@ -100,7 +100,7 @@ impl Given {
     }
 }
 
-/// Only root can create devices and change owners.
+/// Returns whether the test runs as root. Only root can create devices and change owners.
 fn is_root() -> bool {
     rustix::process::geteuid().is_root()
 }

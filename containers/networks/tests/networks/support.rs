@@ -69,7 +69,7 @@ impl Fixture {
         fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
     }
 
-    /// The entries of the state directory.
+    /// Returns the entries of the state directory.
     pub fn states(&self) -> Vec<String> {
         let entries = fs::read_dir(&self.settings.state_dir).unwrap();
         let names = entries.map(|entry| entry.unwrap().file_name());
@@ -81,7 +81,7 @@ impl Fixture {
         until(|| self.states(), Vec::is_empty).await;
     }
 
-    /// Namespaces that are mounted below the directory of this test.
+    /// Returns the namespaces that are mounted below the directory of this test.
     pub fn mounts(&self) -> Vec<String> {
         let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap();
         let directory = self.dir.path().to_str().unwrap();
@@ -109,7 +109,7 @@ impl Fixture {
         )
     }
 
-    /// The leased addresses of the bridge.
+    /// Returns the leased addresses of the bridge.
     pub fn leases(&self) -> Vec<String> {
         let Ok(entries) = fs::read_dir(self.settings.bridge.leases_dir.join("bridge")) else {
             return Vec::new();
@@ -121,7 +121,7 @@ impl Fixture {
     }
 }
 
-/// The request of a `DOCKER` container. `rest` holds more fields of `ContainerInfo`.
+/// Builds the request of a `DOCKER` container. `rest` holds more fields of `ContainerInfo`.
 pub fn docker(network: &str, parameters: &[(&str, &str)], rest: &str) -> Request {
     let parameters: Vec<String> = parameters
         .iter()

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::*;
 use crate::describe::tests::plain_container;
 
-/// Each device is a name and the names of its nodes.
+/// Builds a spec file. Each device is a name and the names of its nodes.
 fn file(kind: &str, driver: &str, devices: &[(&str, &str)]) -> Value {
     let device = |(name, nodes): &(&str, &str)| {
         let nodes = nodes.split_whitespace();

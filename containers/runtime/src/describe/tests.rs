@@ -42,7 +42,7 @@ fn described(info: &str, command: &str, resolved: Resolved) -> Result<Container,
 const RUN: &str = r#"{"shell":false}"#;
 const MESOS: &str = r#"{"type":"MESOS","mesos":{}}"#;
 
-/// A container without variables, for the tests of other modules.
+/// Returns a container without variables, for the tests of other modules.
 pub(crate) fn plain_container() -> Container {
     let mut container = docker(&[]).unwrap();
     container.environment.clear();

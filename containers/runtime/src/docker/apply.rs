@@ -257,8 +257,8 @@ fn log_option(text: &str, log: &mut LogOptions) -> Result<(), ValueError> {
     Ok(())
 }
 
-/// A CSV record of `all` or a number, `count=`, `device=`, `driver=` and `capabilities=`. Lists
-/// such as `"device=0,1"` work with and without their quotes.
+/// Parses a CSV record of `all` or a number, `count=`, `device=`, `driver=` and `capabilities=`.
+/// Lists such as `"device=0,1"` work with and without their quotes.
 fn gpus(text: &str, container: &mut Container) -> Result<(), ValueError> {
     const CAPABILITIES: &str = "NVIDIA_DRIVER_CAPABILITIES";
     let (mut devices, mut capabilities) = (Vec::new(), Vec::new());

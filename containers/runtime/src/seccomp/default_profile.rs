@@ -181,9 +181,9 @@ pub(super) fn profile(target: &Target<'_>) -> Profile {
     }
 }
 
-/// Without SYS_ADMIN, allows processes and threads but no namespaces. A filter cannot inspect
-/// clone3's flags, which are in memory, so it is reported as missing and libraries fall back to
-/// clone.
+/// Returns rules that allow processes and threads but no namespaces, for containers without
+/// SYS_ADMIN. A filter cannot inspect clone3's flags, which are in memory, so it is reported as
+/// missing and libraries fall back to clone.
 fn clone_without_namespaces() -> [Rule; 3] {
     const S390: &[&str] = &["s390", "s390x"];
     let masked = LinuxSeccompOperator::ScmpCmpMaskedEq;
@@ -212,7 +212,7 @@ fn clone_without_namespaces() -> [Rule; 3] {
     ]
 }
 
-/// One rule for each namespace flag, because a filter cannot negate a masked comparison.
+/// Returns one rule for each namespace flag, because a filter cannot negate a masked comparison.
 fn clone_with_namespaces(target: &Target<'_>) -> impl Iterator<Item = Rule> {
     let index = usize::from(target.arch == "s390x");
     let flags = (0..u32::BITS).map(|bit| 1_u64 << bit);

@@ -77,7 +77,7 @@ impl Machine {
         self.layers.push(layer);
     }
 
-    /// The container of a description in Mesos' JSON, which runs a shell command.
+    /// Starts a container that runs a shell command, from a description in Mesos' JSON.
     pub fn container(&self, info: &str, script: &str) -> Running {
         self.try_container(info, script, |_| {}).unwrap()
     }
@@ -149,7 +149,7 @@ impl Machine {
         }
     }
 
-    /// The output of a command that must succeed.
+    /// Runs a command that must succeed, and returns its output.
     pub fn output(&self, info: &str, script: &str) -> String {
         let running = self.container(info, &format!("exec > $MESOS_SANDBOX/out 2>&1; {script}"));
         let sandbox = running.sandbox.clone();
