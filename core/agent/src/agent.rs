@@ -355,7 +355,7 @@ impl Agent {
             .get_mut(executor)
     }
 
-    /// The id under which the agent was admitted.
+    /// Returns the ID under which the agent was admitted.
     pub(crate) fn agent_id(&self) -> Option<AgentId> {
         let id = &self.identity.agent_id;
         (!id.is_empty()).then(|| AgentId::from(id.as_str()))

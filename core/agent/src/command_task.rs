@@ -399,7 +399,7 @@ impl Agent {
         kill_grace(&self.config, &task.info, call)
     }
 
-    /// The grace period of a task whose executor is shut down.
+    /// Returns the grace period of a task whose executor is shut down.
     pub(crate) fn shutdown_kill_grace(&self, shutdown: DurationMs) -> DurationMs {
         DurationMs((shutdown - SHUTDOWN_MARGIN).0.max(0))
     }

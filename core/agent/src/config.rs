@@ -72,7 +72,8 @@ pub enum ReconfigurationPolicy {
 }
 
 impl Config {
-    /// Mesos' defaults (Mesos: src/slave/flags.cpp, src/slave/constants.hpp).
+    /// Creates a configuration with Mesos' defaults (Mesos: src/slave/flags.cpp,
+    /// src/slave/constants.hpp).
     pub fn new(info: AgentInfo, address: impl Into<String>, version: impl Into<String>) -> Self {
         Self {
             info,

@@ -91,7 +91,7 @@ impl Agent {
         });
     }
 
-    /// The task's own grace period, or `max` if that is shorter.
+    /// Returns the task's own grace period, or `max` if that is shorter.
     fn bounded_policy(&self, kind: ExecutorKind, task: &Task, max: DurationMs) -> KillPolicy {
         let own = task.info.kill_policy.as_ref();
         let own = own.and_then(|policy| policy.grace_period.as_ref());

@@ -55,7 +55,7 @@ impl Finished {
         })
     }
 
-    /// The keys of all records.
+    /// Returns the keys of all records.
     pub fn keys(&self) -> impl Iterator<Item = Key> {
         let tasks = self.by_task.keys();
         tasks.map(|(framework, task)| Key::Finished(framework.clone(), task.clone()))

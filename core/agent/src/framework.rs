@@ -36,7 +36,7 @@ impl Framework {
         }
     }
 
-    /// Whether its executors survive a restart of the agent.
+    /// Returns whether its executors survive a restart of the agent.
     pub fn checkpoints(&self) -> bool {
         self.info.checkpoint()
     }

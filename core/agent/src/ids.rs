@@ -17,12 +17,12 @@ impl Ids {
         self.entropy = entropy;
     }
 
-    /// A UUID as 16 bytes.
+    /// Generates a UUID as 16 bytes.
     pub fn uuid(&mut self) -> Bytes {
         Bytes::copy_from_slice(&self.next())
     }
 
-    /// A UUID as text.
+    /// Generates a UUID as text.
     pub fn uuid_text(&mut self) -> String {
         let bytes = self.next();
         let mut text = String::with_capacity(36);

@@ -398,7 +398,7 @@ pub(crate) fn kind_of(executor: &ExecutorInfo) -> ExecutorKind {
     }
 }
 
-/// The role that the resources of a task are allocated to.
+/// Returns the role that the resources of a task are allocated to.
 pub(crate) fn role_of_task(task: &TaskInfo) -> Option<String> {
     let allocated = task
         .resources

@@ -39,7 +39,7 @@ impl PendingOperation {
         }
     }
 
-    /// The volumes that it destroyed.
+    /// Returns the DESTROY operation, if this is one and it has succeeded.
     pub fn destroyed(&self) -> Option<&operation::Destroy> {
         let done = self.status.state() == OperationState::OperationFinished;
         self.info.destroy.as_ref().filter(|_| done)

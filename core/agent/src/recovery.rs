@@ -56,7 +56,7 @@ pub struct StoredContainer {
     pub pid: Option<u32>,
 }
 
-/// The id under which the agent was admitted, if the records have one.
+/// Returns the ID under which the agent was admitted, if the records have one.
 pub fn agent_id_in(records: &[(Bytes, Bytes)]) -> Result<Option<String>, DecodeError> {
     for (_, value) in records {
         if let Record::Identity(identity) = decode(value)? {
@@ -66,7 +66,7 @@ pub fn agent_id_in(records: &[(Bytes, Bytes)]) -> Result<Option<String>, DecodeE
     Ok(None)
 }
 
-/// The addresses of the members that the leader sent last.
+/// Returns the member addresses that the leader most recently sent.
 pub fn masters_in(records: &[(Bytes, Bytes)]) -> Result<Vec<String>, DecodeError> {
     for (_, value) in records {
         if let Record::Identity(identity) = decode(value)? {
@@ -76,7 +76,7 @@ pub fn masters_in(records: &[(Bytes, Bytes)]) -> Result<Vec<String>, DecodeError
     Ok(Vec::new())
 }
 
-/// The containers to probe before [`crate::Input::Start`].
+/// Returns the containers to probe before [`crate::Input::Start`].
 pub fn containers_in(records: &[(Bytes, Bytes)]) -> Result<Vec<StoredContainer>, DecodeError> {
     let loaded = Loaded::from_records(records)?;
     Ok(loaded.containers())

@@ -46,7 +46,7 @@ impl Stream {
         }
     }
 
-    /// The update in flight.
+    /// Returns the update in flight.
     pub fn head(&self) -> Option<&TaskStatus> {
         self.pending.front().map(|(_, status)| status)
     }
@@ -200,7 +200,7 @@ impl Agent {
         self.send_with_pause(framework, task, DurationMs((pause.0 * 2).min(longest.0)));
     }
 
-    /// Immediately resends the oldest update of every task.
+    /// Resends the oldest update of every task immediately.
     pub(crate) fn resend_all(&mut self) {
         if faults::is(Fault::TellOnce) {
             return;
@@ -211,7 +211,7 @@ impl Agent {
         }
     }
 
-    /// Immediately resends the oldest update of each of a framework's tasks.
+    /// Resends the oldest update of each of a framework's tasks immediately.
     pub(crate) fn resend_of(&mut self, framework: &FrameworkId) {
         for task in self.tasks_with_stream(framework) {
             self.send_head(framework, &task);
@@ -283,7 +283,7 @@ impl Agent {
         }
     }
 
-    /// Whether a terminal update of this task waits for its acknowledgement.
+    /// Returns whether a terminal update of this task waits for its acknowledgement.
     pub(crate) fn has_pending_terminal_update(
         &self,
         framework: &FrameworkId,

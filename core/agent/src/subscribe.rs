@@ -177,7 +177,7 @@ impl Agent {
     }
 }
 
-/// KILL events for tasks whose kill came while the executor had no stream.
+/// Builds KILL events for tasks whose kill arrived while the executor had no stream.
 fn held_kills(executor: &Executor) -> Vec<(TaskId, Event)> {
     let held = executor.tasks.iter().filter_map(|(id, task)| {
         let policy = task.held_kill.as_ref()?;

@@ -18,7 +18,7 @@ use crate::history::task_view;
 use crate::log_line::LogLine;
 
 impl Agent {
-    /// A status that the agent itself reports.
+    /// Builds a status that the agent itself reports.
     pub(crate) fn agent_status(
         &mut self,
         framework: &FrameworkId,
@@ -69,7 +69,7 @@ impl Agent {
         status
     }
 
-    /// A status that the agent reports as the executor of a task that it runs itself.
+    /// Builds a status that the agent reports as the executor of a task that it runs itself.
     pub(crate) fn process_status(
         &mut self,
         framework: &FrameworkId,

@@ -152,7 +152,7 @@ pub struct TaskView {
 }
 
 impl TaskView {
-    /// The task in the form of the operator API.
+    /// Converts the task to its operator API form.
     pub fn to_proto(&self) -> Task {
         let info = &self.info;
         Task {
@@ -279,7 +279,7 @@ impl AgentView {
         })
     }
 
-    /// The executor that runs in this container, or that ran in it.
+    /// Returns the executor that runs in this container, or that ran in it.
     pub fn executor_of(&self, container: &ContainerId) -> Option<&ExecutorView> {
         self.runs().find(|run| run.container == *container)
     }

@@ -62,7 +62,7 @@ impl Volume {
     }
 }
 
-/// The volumes among the resources of a task or an executor.
+/// Returns the volumes among the resources of a task or an executor.
 pub(crate) fn mounts_of(resources: &[v1::Resource]) -> Vec<VolumeMount> {
     let mount = |proto: &v1::Resource| {
         let resource = Resource::from_proto(proto).ok()?;
@@ -109,8 +109,8 @@ impl Agent {
         }
     }
 
-    /// After a restart, creates the directories of existing volumes and deletes those of destroyed
-    /// ones.
+    /// Creates the directories of existing volumes and deletes those of destroyed ones after a
+    /// restart.
     pub(crate) fn restore_volumes(&mut self) {
         let kept = self.volumes();
         self.make_volumes(kept);

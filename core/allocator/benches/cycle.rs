@@ -21,14 +21,15 @@ fn bench_full(bencher: Bencher<'_, '_>, allocator: &Allocator, restrictions: &dy
         .bench_local_refs(|allocator| allocator.cycle_all(7, restrictions));
 }
 
-/// Mesos' `DeclineOffers` with 50 frameworks: the first allocation.
+/// Measures the first allocation of Mesos' `DeclineOffers` with 50 frameworks.
 #[divan::bench(args = [1_000, 5_000, 10_000], sample_count = 20, sample_size = 1)]
 fn decline_offers_first(bencher: Bencher<'_, '_>, agents: usize) {
     let allocator = Cluster::new(agents, 50, &flat(1)).allocator();
     bench_full(bencher, &allocator, &Unrestricted);
 }
 
-/// The same benchmark after all offers were declined 48 times, by a different framework each time.
+/// Runs the same benchmark after all offers were declined 48 times, by a different framework each
+/// time.
 #[divan::bench(args = [1_000, 5_000, 10_000], sample_count = 20, sample_size = 1)]
 fn decline_offers_49th(bencher: Bencher<'_, '_>, agents: usize) {
     let mut allocator = Cluster::new(agents, 50, &flat(1)).allocator();
@@ -82,7 +83,7 @@ fn large_and_small_quota_empty(bencher: Bencher<'_, '_>, sorter: Sorter) {
     bench_full(bencher, &allocator, &Unrestricted);
 }
 
-/// Mesos' published cycle: 20,000 agents, 2,000 frameworks, one role, no filters.
+/// Measures Mesos' published cycle: 20,000 agents, 2,000 frameworks, one role, no filters.
 #[divan::bench(sample_count = 10, sample_size = 1)]
 fn full_20_000_agents_2_000_frameworks(bencher: Bencher<'_, '_>) {
     let allocator = Cluster::new(20_000, 2_000, &flat(1)).allocator();
@@ -117,7 +118,8 @@ fn bench_shape(bencher: Bencher<'_, '_>, shape: Shape, agents: usize, frameworks
     bench_full(bencher, &allocator, &Filters::new(&refusals));
 }
 
-/// All 200 frameworks have declined everything, so every agent is checked against each of them.
+/// Measures a cycle after all 200 frameworks have declined everything, so that every agent is
+/// checked against each of them.
 #[divan::bench(args = [1_000, 10_000, 50_000], sample_count = 5, sample_size = 1)]
 fn full_all_declined(bencher: Bencher<'_, '_>, agents: usize) {
     let cluster = Cluster::new(agents, 200, &flat(20));

@@ -152,7 +152,7 @@ impl Tally {
         self.refused[reason as usize]
     }
 
-    /// The reasons that occurred, with the numbers of agents.
+    /// Returns the reasons that occurred, with the numbers of agents.
     pub fn reasons(&self) -> impl Iterator<Item = (Reason, u32)> {
         let occurred = |reason| (reason, self.refused(reason));
         Reason::ALL

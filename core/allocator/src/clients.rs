@@ -61,7 +61,7 @@ impl Clients {
         &self.slots[index as usize]
     }
 
-    /// The dominant share of a framework.
+    /// Returns the dominant share of a framework.
     pub(crate) fn share(&self, index: u32) -> f64 {
         self.client(index).standing.share()
     }

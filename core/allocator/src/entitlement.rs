@@ -6,7 +6,7 @@ use caprock_model::{Capabilities, Quantities, Resource, Resources, Scalar};
 use crate::allocation::Reason;
 use crate::request::{AgentSupply, Options};
 
-/// Whether the agent can be offered to the framework in this role at all.
+/// Checks whether the agent can be offered to the framework in this role at all.
 pub(crate) fn receivable(
     agent: &AgentSupply,
     is_nested_role: bool,

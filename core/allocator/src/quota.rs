@@ -181,7 +181,7 @@ impl Quotas {
         self.required.iter().any(|required| *required > 0)
     }
 
-    /// Whether the guarantee of this role is not met.
+    /// Returns whether the guarantee of this role is not met.
     pub(crate) fn is_missing(&self, top: u32) -> bool {
         self.guaranteed.contains(&top) && {
             let account = &self.accounts[top as usize];

@@ -12,7 +12,7 @@ pub trait Restrictions {
         let _ = agent;
     }
 
-    /// Whether the framework's offer constraints exclude the agent in this role.
+    /// Returns whether the framework's offer constraints exclude the agent in this role.
     fn is_excluded(&self, framework: &FrameworkId, role: &Role, agent: &AgentId) -> bool {
         let _ = (framework, role, agent);
         false
@@ -84,7 +84,7 @@ pub(crate) fn reason_against(
     refused.then_some(Reason::Filtered)
 }
 
-/// Whether the framework has a copy of this shared volume. Several copies count once in its
+/// Returns whether the framework has a copy of this shared volume. Several copies count once in its
 /// share.
 pub(crate) fn has_volume(
     known: &dyn Restrictions,

@@ -159,7 +159,7 @@ impl Standing {
         self.weight
     }
 
-    /// The dominant share, divided by the weight.
+    /// Returns the dominant share, divided by the weight.
     pub(crate) fn share(&self) -> f64 {
         self.share
     }

@@ -140,7 +140,7 @@ impl World {
         first
     }
 
-    /// Permanently allocates resources to a framework.
+    /// Allocates resources to a framework permanently.
     fn allocate(&mut self, role: &str, framework: &str, agent: usize, taken: &Resources) {
         let supply = &mut self.agents[agent];
         let shared = supply.available.shared();

@@ -68,7 +68,8 @@ impl Catalog {
         next
     }
 
-    /// The tasks of a job's service, or of `TASK.FRAMEWORK`, whether they are healthy or not.
+    /// Returns the tasks of a job's service, or of `TASK.FRAMEWORK`, whether they are healthy or
+    /// not.
     pub fn service<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Entry> {
         let is_job = !name.contains('.');
         let key = match is_job {
@@ -80,7 +81,7 @@ impl Catalog {
             .filter(move |entry| !is_job || entry.service == name)
     }
 
-    /// All tasks, ordered by framework and name.
+    /// Returns all tasks, ordered by framework and name.
     pub fn entries(&self) -> impl Iterator<Item = &Entry> {
         self.by_name.values().map(Arc::as_ref)
     }
@@ -99,7 +100,7 @@ impl Catalog {
         all.map(|(_, host)| host.as_str())
     }
 
-    /// Whether a task or a scheduler has this name, or a name below it.
+    /// Returns whether a task or a scheduler has this name, or a name below it.
     pub(crate) fn has_names_from(&self, key: &Key) -> bool {
         let mut tasks = self.by_name.range((key.clone(), TaskKey::default())..);
         let mut schedulers = self

@@ -82,7 +82,7 @@ pub struct Server {
 }
 
 impl Server {
-    /// Answers one message. `cluster` is none while this master has no usable state, and `seed`
+    /// Answers one message. `cluster` is `None` while this master has no usable state, and `seed`
     /// determines the order of the records.
     pub fn answer(
         &self,
@@ -143,7 +143,7 @@ impl Server {
         }
     }
 
-    /// The longest of the domains that contain this name.
+    /// Returns the longest of the domains that contain this name.
     fn domain_of(&self, name: &Name) -> Option<&Name> {
         let domains = self.domains.iter().map(|domain| &domain.0);
         let containing = domains.filter(|domain| domain.zone_of(name));
@@ -244,7 +244,8 @@ impl Lookup<'_> {
     fn addresses(&mut self, hosts: Vec<String>) -> Vec<IpAddr> {
         let mut addresses = Vec::new();
         for host in self.sample(hosts) {
-            // Resolving one of our own names could query this server again, without end.
+            // Resolving one of the cluster's own names could query this server again in an endless
+            // loop.
             let is_own = || absolute(&host).is_some_and(|it| self.server.domain_of(&it).is_some());
             match host.parse::<IpAddr>() {
                 Ok(address) => addresses.push(address),

@@ -36,7 +36,8 @@ pub struct Entry {
 }
 
 impl Entry {
-    /// Returns none for a task that is terminal, is a batch job, or has opted out.
+    /// Builds the entry, or returns `None` for a task that is terminal, is a batch job, or has
+    /// opted out.
     pub(crate) fn of(framework: &Framework, task: &Task, agent: &Agent) -> Option<Self> {
         if task.has_ended() {
             return None;
@@ -123,7 +124,7 @@ fn state(task: &Task, info: &TaskInfo) -> State {
     }
 }
 
-/// The networks in the latest status that names any.
+/// Returns the networks in the latest status that names any.
 fn networks(task: &Task) -> Vec<NetworkInfo> {
     let statuses = task.statuses.iter().rev();
     let containers = statuses.filter_map(|status| status.whole().container_status);
@@ -131,7 +132,7 @@ fn networks(task: &Task) -> Vec<NetworkInfo> {
     networks.find(|all| !all.is_empty()).unwrap_or_default()
 }
 
-/// The task's addresses on networks that other hosts can reach.
+/// Returns the task's addresses on networks that other hosts can reach.
 fn container_addresses(networks: &[NetworkInfo]) -> Vec<String> {
     let is_routed = |it: &&NetworkInfo| it.name.is_some() && !LOCAL_NETWORKS.contains(&it.name());
     let networks = networks.iter().filter(is_routed);
@@ -139,8 +140,8 @@ fn container_addresses(networks: &[NetworkInfo]) -> Vec<String> {
     addresses.filter_map(|it| it.ip_address.clone()).collect()
 }
 
-/// Pairs of a container port and a host port. The status comes first, because it has the ports
-/// that the agent chose for a host port of 0.
+/// Returns pairs of a container port and a host port. The status comes first, because it has the
+/// ports that the agent chose for a host port of 0.
 fn port_mappings(info: &TaskInfo, networks: &[NetworkInfo]) -> Vec<(u32, u32)> {
     let container = info.container.as_ref();
     let requested = container.into_iter().flat_map(|it| &it.network_infos);
@@ -154,7 +155,7 @@ fn port_mappings(info: &TaskInfo, networks: &[NetworkInfo]) -> Vec<(u32, u32)> {
         .collect()
 }
 
-/// The ports of the task's `DiscoveryInfo`, or else those of its resources.
+/// Returns the ports of the task's `DiscoveryInfo`, or else those of its resources.
 fn ports(info: &TaskInfo, agent_ports: &[u16], mappings: &[(u32, u32)]) -> Vec<Port> {
     let published = info.discovery.as_ref().and_then(|it| it.ports.as_ref());
     let published = published.map_or(&[][..], |ports| &ports.ports);

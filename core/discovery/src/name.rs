@@ -29,7 +29,7 @@ pub(crate) fn is_job_runner(framework: &Framework) -> bool {
     framework.id.starts_with(JOBS_ID_PREFIX)
 }
 
-/// The key of a framework. Dots in its name separate labels.
+/// Returns the key of a framework. Dots in its name separate labels.
 pub(crate) fn framework_key(framework: &Framework) -> Key {
     let key = key_of(&framework.info.name);
     match &key[..] {
@@ -41,13 +41,13 @@ pub(crate) fn framework_key(framework: &Framework) -> Key {
     }
 }
 
-/// The key of a name such as `search.marathon`.
+/// Returns the key of a name such as `search.marathon`.
 pub(crate) fn key_of(name: &str) -> Key {
     let parts = name.rsplit('.').filter(|part| !part.is_empty());
     parts.map(label).collect()
 }
 
-/// The name that a key stands for.
+/// Returns the name that a key stands for.
 pub(crate) fn text_of(key: &Key) -> String {
     let labels: Vec<&str> = key.iter().rev().map(String::as_str).collect();
     labels.join(".")

@@ -47,7 +47,7 @@ fn agent(id: &str, address: &str) -> AgentDescription {
     }
 }
 
-/// The fields of an instance of a job's service with one port named `http`.
+/// Returns the fields of an instance of a job's service with one port named `http`.
 fn service(name: &str, port: u16) -> Value {
     json!({
         "name": name,
@@ -58,8 +58,8 @@ fn service(name: &str, port: u16) -> Value {
 }
 
 impl World {
-    /// Agents `a` and `b` with IPv4 addresses, `c` with IPv6, `d` with a host name, the job runner,
-    /// and Marathon as framework `m`.
+    /// Creates agents `a` and `b` with IPv4 addresses, `c` with IPv6, `d` with a host name, the job
+    /// runner, and Marathon as framework `m`.
     fn new() -> Self {
         let registry = Registry::new(Limits::default());
         let mut world = Self {

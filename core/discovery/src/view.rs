@@ -56,14 +56,14 @@ pub struct Instance {
 }
 
 impl Instance {
-    /// The port with this name, or the first one.
+    /// Returns the port with this name, or the first one.
     pub fn port(&self, name: Option<&str>) -> Option<&Port> {
         let mut ports = self.ports.iter();
         ports.find(|port| name.is_none() || port.name.as_deref() == name)
     }
 
-    /// `address:port` for the port with this name or the first one, or only the address if no port
-    /// is asked for and it has none.
+    /// Returns `address:port` for the port with this name or the first one. Returns only the
+    /// address if no port is requested and the instance has none.
     pub fn endpoint(&self, port: Option<&str>) -> Option<String> {
         let address = &self.address;
         match self.port(port).map(|port| port.number) {
@@ -126,7 +126,8 @@ pub struct TargetGroup {
 }
 
 impl TargetGroup {
-    /// Describes the port with this name, or the first one. Returns none if there is no such port.
+    /// Describes the port with this name, or the first one. Returns `None` if there is no such
+    /// port.
     pub fn of(entry: &Entry, port: Option<&str>) -> Option<Self> {
         let instance = &entry.instance;
         let port_name = instance.port(port)?.name.as_deref().unwrap_or_default();

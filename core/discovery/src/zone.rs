@@ -133,7 +133,8 @@ impl Cluster<'_> {
     }
 }
 
-/// Accepts underscores in a job's name, although its DNS label has hyphens instead.
+/// Builds the key for these labels. A job's name may contain underscores, although its DNS label
+/// has hyphens instead.
 fn key_of(labels: &[&str]) -> Key {
     labels.iter().rev().map(|it| it.replace('_', "-")).collect()
 }
@@ -164,7 +165,7 @@ fn endpoints(
         .collect()
 }
 
-/// The label of an address below [`ADDRESSES`]: `10-0-0-1`, or 32 hexadecimal digits.
+/// Returns the label of an address below [`ADDRESSES`]: `10-0-0-1`, or 32 hexadecimal digits.
 pub(crate) fn address_label(address: IpAddr) -> String {
     match address {
         IpAddr::V4(address) => address.to_string().replace('.', "-"),

@@ -19,9 +19,9 @@ pub struct TaskFacts {
     pub is_terminal: bool,
     pub role: String,
     pub resources: String,
-    /// Its framework asked to have it killed.
+    /// Whether its framework has requested a kill.
     pub kill_requested: bool,
-    /// A terminal state that the framework has not acknowledged yet.
+    /// Whether the state is terminal and the framework has not acknowledged it yet.
     pub is_unacknowledged: bool,
 }
 

@@ -15,8 +15,8 @@ fn resources(text: &str) -> Resources {
     Resources::parse(text, "*").unwrap()
 }
 
-/// Two agents of 4 CPUs and 4 GB; `web` and `ci` want offers in roles of these names, and
-/// `idle` has suppressed them in `ci`.
+/// Creates two agents with 4 CPUs and 4 GB each. `web` and `ci` want offers in the roles with those
+/// names, and `idle` has suppressed offers in `ci`.
 fn cluster() -> ClusterView {
     let mut cluster = ClusterView {
         total: Quantities::new(),

@@ -80,7 +80,7 @@ pub struct Refusal {
 }
 
 impl ClusterView {
-    /// The agents that may be offered.
+    /// Returns the agents that may be offered.
     pub(crate) fn supplies(&self) -> Vec<AgentSupply> {
         let agents = self.agents.values();
         let offered = agents.filter(|agent| agent.condition.may_be_offered());

@@ -66,7 +66,7 @@ fn read<'a, T: Deserialize<'a>>(value: Option<&'a [u8]>) -> Option<T> {
 }
 
 impl Write<'_> {
-    /// The changes that the write makes, in the order of its records.
+    /// Returns the changes that the write makes, in the order of its records.
     pub fn changes(&self) -> Vec<(JobId, Label, Change)> {
         let change = |record: &Record| {
             let (before, after) = (|| (self.stored)(&record.key), Some(&record.value[..]));
@@ -87,7 +87,7 @@ impl Write<'_> {
         self.records.iter().filter_map(change).collect()
     }
 
-    /// The name and the user of a job after the write.
+    /// Returns the name and the user of a job after the write.
     pub fn label(&self, id: JobId) -> Option<Label> {
         let key = Key::Job(id).text();
         let written = self.records.iter().find(|record| record.key == key);

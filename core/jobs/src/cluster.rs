@@ -43,7 +43,7 @@ pub struct Host {
 }
 
 impl Host {
-    /// An active agent with these scalar resources and all ports.
+    /// Creates an active agent with these scalar resources and all ports.
     pub fn with_resources(mut total: Quantities) -> Self {
         let ports = Ranges::new([(1, u64::from(u16::MAX))]);
         if total.get("ports").is_zero() {
@@ -71,7 +71,7 @@ impl Host {
         (self.total, self.foreign) = (total.counts(), foreign.counts());
     }
 
-    /// The agent with the resources that this role can use.
+    /// Returns the agent with the resources that this role can use.
     pub(crate) fn for_role(&self, role: &str) -> Cow<'_, Self> {
         let mut host = Cow::Borrowed(self);
         if let Some(resources) = &self.reservations {
@@ -89,7 +89,7 @@ impl Host {
     }
 }
 
-/// The values that constraints can match: text and numeric attributes, and `hostname`.
+/// Returns the values that constraints can match: text and numeric attributes, and `hostname`.
 pub fn attributes(hostname: &str, attributes: &[Attribute]) -> BTreeMap<String, String> {
     let mut values = BTreeMap::from([(HOSTNAME.to_owned(), hostname.to_owned())]);
     for attribute in attributes {

@@ -42,7 +42,8 @@ impl Constraint {
         })
     }
 
-    /// An agent without the attribute matches `!=` only.
+    /// Returns whether the attributes satisfy the constraint. An agent without the attribute
+    /// matches only `!=`.
     pub fn matches(&self, attributes: &BTreeMap<String, String>) -> bool {
         let value = attributes.get(&self.attribute);
         let is_match = |value: &String| self.patterns.iter().any(|pattern| glob(pattern, value));
@@ -55,7 +56,7 @@ impl Constraint {
 pub(crate) struct Constraints(Option<Vec<Constraint>>);
 
 impl Constraints {
-    /// A constraint that only a newer release can parse matches no agent.
+    /// Parses the constraints. One that only a newer release can parse matches no agent.
     pub fn of(texts: &[String]) -> Self {
         let parsed = texts.iter().map(|text| Constraint::parse(text).ok());
         Self(parsed.collect())

@@ -38,7 +38,7 @@ pub enum Phase {
 }
 
 impl Phase {
-    /// Whether the phase is terminal.
+    /// Returns whether the phase is terminal.
     pub fn is_finished(self) -> bool {
         match self {
             Self::Blocked | Self::Active | Self::Cancelling => false,
@@ -91,7 +91,7 @@ pub struct ScheduleLog {
 /// the start.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
-    /// When `ready` last grew; none while all instances are ready.
+    /// When `ready` last grew; `None` while all instances are ready.
     pub since: Option<Millis>,
     pub ready: usize,
     /// The progress deadline has passed.
@@ -151,7 +151,7 @@ pub struct Job {
 }
 
 impl Job {
-    /// An active job that has no ID and no runs yet.
+    /// Creates an active job that has no ID and no runs yet.
     pub fn new(spec: Arc<Spec>, now: Millis) -> Self {
         Self {
             id: 0,
@@ -183,17 +183,18 @@ impl Job {
         }
     }
 
-    /// Whether its tasks are restarted until it is cancelled.
+    /// Returns whether the job's tasks are restarted until the job is cancelled.
     pub fn is_service(&self) -> bool {
         self.spec.service.is_some()
     }
 
-    /// Whether it only starts other jobs.
+    /// Returns whether the job only starts other jobs.
     pub fn is_scheduled(&self) -> bool {
         self.spec.schedule.is_some()
     }
 
-    /// Whether it is a service or a schedule that a submission with the same name updates.
+    /// Returns whether the job is a service or a schedule that a submission with the same name
+    /// updates.
     pub fn is_updatable(&self) -> bool {
         (self.is_service() || self.is_scheduled())
             && matches!(self.phase, Phase::Active | Phase::Blocked)
@@ -208,7 +209,7 @@ impl Job {
         }
     }
 
-    /// The runs with their indexes, except the unused runs of an `every_agent` service.
+    /// Returns the runs with their indexes, except the unused runs of an `every_agent` service.
     pub fn used_runs(&self) -> impl Iterator<Item = (Index, &Run)> {
         let runs = (0..).zip(&self.runs);
         runs.filter(|(index, _): &(Index, &Run)| {
@@ -217,22 +218,22 @@ impl Job {
         })
     }
 
-    /// The number of canaries of an update that waits for promotion; 0 otherwise. They are the
-    /// first runs.
+    /// Returns the number of canaries of an update that waits for promotion, or 0 if there is no
+    /// such update. They are the first runs.
     pub fn canaries(&self) -> usize {
         let service = self.spec.service.as_ref();
         let service = service.filter(|_| self.unpromoted && self.fallback.is_some());
         service.map_or(0, |service| self.runs.len().min(service.canaries as usize))
     }
 
-    /// The number of canaries that have been healthy for the minimum time.
+    /// Returns the number of canaries that have been healthy for the minimum time.
     pub fn ready_canaries(&self) -> usize {
         let canaries = self.runs.iter().take(self.canaries());
         canaries.filter(|run| run.is_ready(self.version)).count()
     }
 
-    /// The specification and the version that a run should have. Until an update is promoted, all
-    /// runs except the canaries stay on the previous version.
+    /// Returns the specification and the version that a run should have. Until an update is
+    /// promoted, all runs except the canaries stay on the previous version.
     pub fn target(&self, index: Index) -> (&Arc<Spec>, u32) {
         match &self.fallback {
             Some(old) if (1..=index as usize).contains(&self.canaries()) => {
@@ -242,7 +243,8 @@ impl Job {
         }
     }
 
-    /// Whether a run keeps its old instance beside a canary, so that a rollback is immediate.
+    /// Returns whether a run keeps its old instance beside a canary, so that a rollback is
+    /// immediate.
     pub fn keeps_previous(&self, index: Index) -> bool {
         let run = self.runs.get(index as usize);
         let previous = run.and_then(|run| run.previous.as_ref());
@@ -260,7 +262,7 @@ impl Job {
             .chain(&self.pending)
     }
 
-    /// Every task that is not known to be terminal.
+    /// Returns every task that is not known to be terminal.
     pub fn live(&self) -> impl Iterator<Item = &Live> {
         self.runs.iter().flat_map(Run::tasks)
     }
@@ -299,7 +301,7 @@ pub struct Run {
 }
 
 impl Run {
-    /// The tasks that are not known to be terminal.
+    /// Returns the tasks that are not known to be terminal.
     pub fn tasks(&self) -> impl Iterator<Item = &Live> {
         self.live.iter().chain(&self.previous).chain(&self.stopping)
     }
@@ -317,13 +319,13 @@ impl Run {
         }
     }
 
-    /// The number of the next task.
+    /// Returns the number of the next task.
     pub fn next_number(&self) -> u32 {
         let live = self.tasks().map(|live| live.number).max();
         self.ended.max(live.unwrap_or_default()).saturating_add(1)
     }
 
-    /// Whether it runs this version and has been healthy for the minimum time.
+    /// Returns whether the run is on this version and has been healthy for the minimum time.
     pub fn is_ready(&self, version: u32) -> bool {
         let live = self.live.as_ref();
         live.is_some_and(|live| live.stable && live.version == version)
@@ -394,7 +396,7 @@ pub struct Live {
 }
 
 impl Live {
-    /// How long it has been running.
+    /// Returns how long the task has been running.
     pub fn ran_for(&self, now: Millis) -> DurationMs {
         let since = self.running_since;
         since.map_or(DurationMs::ZERO, |since| now.since(since))
@@ -406,7 +408,8 @@ impl Live {
         times.min()
     }
 
-    /// Whether it is running on a reachable agent and passes its health check, if it has one.
+    /// Returns whether the task is running on a reachable agent and passes its health check, if it
+    /// has one.
     pub fn is_healthy(&self) -> bool {
         self.state == TaskState::TaskRunning
             && self.killed.is_none()

@@ -103,7 +103,8 @@ pub struct Jobs {
     quotas: BTreeMap<String, Quota>,
     roles: roles::Roles,
 
-    // Indexes over `jobs`, so that no step has to scan all jobs for each job that it touches.
+    // These fields are indexes over `jobs`, so that no step has to scan all jobs for each job that
+    // it touches.
     names: BTreeMap<String, BTreeSet<JobId>>,
     /// Pairs of the idempotency key of a job's last submission and the job.
     keys: BTreeSet<(String, JobId)>,
@@ -155,7 +156,7 @@ pub struct Jobs {
 }
 
 impl Jobs {
-    /// Whether there is work that needs a subscription.
+    /// Returns whether there is work that needs a subscription.
     pub fn is_busy(&self) -> bool {
         let is_idle = |job: &Job| {
             job.phase.is_finished() || (job.is_scheduled() && job.phase == Phase::Active)
@@ -163,18 +164,18 @@ impl Jobs {
         !self.live.is_empty() || !self.ready.is_empty() || !self.jobs.values().all(is_idle)
     }
 
-    /// The numbers of waiting and of running tasks.
+    /// Returns the numbers of waiting and of running tasks.
     pub fn load(&self) -> (usize, usize) {
         let waiting = self.ready.len() + self.delayed.len();
         (waiting, self.live.len())
     }
 
-    /// The framework ID of the runner.
+    /// Returns the framework ID of the runner.
     pub fn framework_id(&self) -> String {
         format!("caprock-jobs-{}", self.common.removed_frameworks + 1)
     }
 
-    /// Notes a new subscription. The caller has to call [`Jobs::reconcile`] next.
+    /// Records a new subscription. The caller has to call [`Jobs::reconcile`] next.
     pub fn subscribed(&mut self) {
         self.revive = false;
         self.roles.subscribed();
@@ -182,13 +183,13 @@ impl Jobs {
         self.calls.clear();
     }
 
-    /// Notes why the runner cannot launch tasks, for the status of waiting jobs.
+    /// Records why the runner cannot launch tasks, for the status of waiting jobs.
     pub fn set_trouble(&mut self, reason: String) {
         self.trouble = reason;
     }
 
-    /// While a master of an older release can become the leader, requests that it would
-    /// misinterpret are rejected.
+    /// Sets whether a master of an older release can become the leader. While one can, requests
+    /// that it would misinterpret are rejected.
     pub fn set_older_masters(&mut self, present: bool) {
         self.older_masters = present;
     }
@@ -218,7 +219,7 @@ impl Jobs {
         self.advance_rollouts(now);
     }
 
-    /// When [`Jobs::tick`] has to be called next.
+    /// Returns when [`Jobs::tick`] has to be called next.
     pub fn next_tick(&self, now: Millis) -> Option<Millis> {
         let times = [
             self.delayed.first().map(|(at, ..)| *at),
@@ -274,7 +275,7 @@ impl Jobs {
         self.jobs.get_mut(&id)?.runs.get_mut(index as usize)
     }
 
-    /// The indexes of a job's runs.
+    /// Returns the indexes of a job's runs.
     fn indexes(&self, id: JobId) -> std::ops::Range<Index> {
         let width = self.jobs.get(&id).map_or(0, |job| job.runs.len());
         0..Index::try_from(width).unwrap_or(Index::MAX)
@@ -337,7 +338,7 @@ fn runs_of(id: JobId) -> RangeInclusive<(JobId, Index)> {
     (id, 0)..=(id, Index::MAX)
 }
 
-/// The jobs that a set of pairs links to `id`.
+/// Returns the jobs that a set of pairs links to `id`.
 fn linked(pairs: &BTreeSet<(JobId, JobId)>, id: JobId) -> impl Iterator<Item = JobId> {
     let pairs = pairs.range((id, 0)..=(id, JobId::MAX));
     pairs.map(|(_, other)| *other)

@@ -157,7 +157,7 @@ pub enum Port {
 }
 
 impl Port {
-    /// The number, if it is fixed.
+    /// Returns the number, if it is fixed.
     pub fn fixed(self) -> Option<u16> {
         match self {
             Self::Auto => None,

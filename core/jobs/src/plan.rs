@@ -56,7 +56,7 @@ pub struct AgentTasks {
     pub tasks: usize,
 }
 
-/// The differences between two specifications, ordered by field.
+/// Returns the differences between two specifications, ordered by field.
 pub(crate) fn diff(old: &Spec, new: &Spec) -> Vec<Change> {
     let mut changes = Vec::new();
     compare(

@@ -96,7 +96,7 @@ pub enum QuotaFit {
 
 /// Placement rules other than free resources. The defaults impose none.
 pub trait Placement {
-    /// Whether the run may use the node.
+    /// Returns whether the run may use the node.
     fn allows(&self, _item: &Item, _node: usize) -> bool {
         true
     }
@@ -107,7 +107,7 @@ pub trait Placement {
         Penalty::default()
     }
 
-    /// Whether the run may still wait for an offer from a node with a lower penalty.
+    /// Returns whether the run may still wait for an offer from a node with a lower penalty.
     fn may_wait(&self, _item: &Item) -> bool {
         false
     }
@@ -132,13 +132,13 @@ impl Node {
         self.offered && self.free.contains(&item.demand)
     }
 
-    /// Whether the run would fit if all unused resources were offered.
+    /// Returns whether the run would fit if all unused resources were offered.
     fn has_unused(&self, item: &Item) -> bool {
         let mut demand = item.demand.iter();
         demand.all(|(name, amount)| self.free.of(name) + self.withheld.of(name) >= amount)
     }
 
-    /// The used share of its most used resource.
+    /// Returns the used share of the node's most used resource.
     fn load(&self) -> f64 {
         let shares = self.total.iter().map(|(name, total)| {
             let unused = self.free.of(name) + self.withheld.of(name);
@@ -218,7 +218,7 @@ impl Reservation {
         }
     }
 
-    /// Whether a run can start on a node without delaying the one that waits.
+    /// Returns whether a run can start on a node without delaying the one that waits.
     fn allows(&self, item: &Item, node: usize, now: Millis) -> bool {
         let ends = item.expected.map(|expected| now + expected);
         let in_time = matches!((ends, self.at), (Some(ends), Some(at)) if ends <= at);
@@ -253,7 +253,7 @@ pub fn plan(
 ) -> Planned {
     let mut starts = Vec::new();
     let mut reservation: Option<Reservation> = None;
-    // Offered nodes that batch jobs may still use.
+    // These are the offered nodes that batch jobs may still use.
     let mut open: Vec<usize> = (0..nodes.len()).filter(|at| nodes[*at].offered).collect();
     let offered = open.clone();
     let mut rejected: Vec<&Item> = Vec::new();
@@ -337,8 +337,8 @@ fn awaited_nodes(item: &Item, nodes: &[Node], placement: &impl Placement) -> Vec
     }
 }
 
-/// Among the nodes with the lowest penalty, a service gets the least loaded one. A batch job gets
-/// the most loaded one, which keeps other agents free for large jobs.
+/// Chooses among the nodes with the lowest penalty. A service gets the least loaded one. A batch
+/// job gets the most loaded one, which keeps other agents free for large jobs.
 fn choose(
     item: &Item,
     nodes: &[Node],
@@ -358,7 +358,7 @@ fn choose(
     best.map(|(penalty, _, node)| (penalty, node))
 }
 
-/// Whether a node with a lower penalty has room that is likely to be offered soon.
+/// Returns whether a node with a lower penalty has capacity that is likely to be offered soon.
 fn prefers_another(
     item: &Item,
     nodes: &[Node],

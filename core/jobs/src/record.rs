@@ -232,7 +232,7 @@ pub(crate) struct JobRecord {
     ended_at: Option<i64>,
     #[serde(default, skip_serializing_if = "is_default")]
     reason: String,
-    // Added in schema 2.
+    // The following fields were added in schema 2.
     #[serde(default, skip_serializing_if = "is_default")]
     action_key: String,
     #[serde(default, skip_serializing_if = "is_default")]
@@ -380,7 +380,8 @@ impl Stored for Job {
     }
 }
 
-/// Schema 1 has no version records, so the history starts with the versions in the job record.
+/// Builds the version history from the versions in the job record, because schema 1 has no version
+/// records.
 fn migrate_history(job: &mut Job) {
     let fallback = job.fallback.iter();
     let fallback = fallback.map(|fallback| (fallback.version, &fallback.spec, true));
@@ -438,7 +439,7 @@ pub(crate) struct RunRecord {
     outcome: Option<OutcomeRecord>,
     #[serde(skip_serializing_if = "Option::is_none")]
     last: Option<EndedRecord>,
-    // Added in schema 2.
+    // The following fields were added in schema 2.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     earlier: Vec<EndedRecord>,
     #[serde(skip_serializing_if = "Vec::is_empty")]

@@ -41,8 +41,8 @@ pub(crate) fn framework_info(id: &str, user: &str, roles: Vec<String>) -> Framew
     }
 }
 
-/// All tasks of the framework that the registry remembers. A task whose terminal status has not
-/// been forwarded yet counts as live, because the runner will still receive that status.
+/// Returns all tasks of the framework that the registry remembers. A task whose terminal status has
+/// not been forwarded yet counts as live, because the runner will still receive that status.
 pub fn tasks_of(registry: &Registry, framework: &FrameworkId) -> Vec<KnownTask> {
     let Some(framework) = registry.framework(framework) else {
         return Vec::new();
@@ -155,7 +155,7 @@ impl AgentTracker {
     }
 }
 
-/// When contact with an agent was lost, or `now` if the leader does not know the time.
+/// Returns when contact with an agent was lost, or `now` if the leader does not know the time.
 fn silent_since(agent: &Agent, view: &LeaderView, now: Millis) -> Option<Millis> {
     // When many agents are missing, the cause is probably a network failure. The leader then marks
     // none of them unreachable, and their tasks must not be replaced either.

@@ -1,7 +1,7 @@
 //! The fields of a job file with their forms, and the JSON Schema that is generated from them.
 //!
 //! The schema accepts every form that the parser accepts. It also accepts some values that
-//! [`crate::check`] rejects, because only that knows the rules between fields.
+//! [`crate::check`] rejects, because only that module knows the rules between fields.
 
 use serde_json::{Map, Value, json};
 
@@ -155,7 +155,7 @@ pub fn json_schema() -> Value {
     })
 }
 
-/// A value of this type, or text that matches the pattern.
+/// Builds a schema for a value of this type, or text that matches the pattern.
 fn with_text(kind: &str, pattern: &str) -> Value {
     json!({"type": [kind, "string"], "pattern": format!(r"^\s*{pattern}\s*$")})
 }
@@ -202,7 +202,8 @@ impl Form {
         }
     }
 
-    /// In YAML, a name without a value is null.
+    /// Returns the schemas of this form and of null, because in YAML a name without a value is
+    /// null.
     fn or_null(self) -> Vec<Value> {
         [self.alternatives(), vec![json!({"type": "null"})]].concat()
     }

@@ -18,7 +18,7 @@ pub struct Work {
     pub demand: Quantities,
 }
 
-/// How long each job waited, and when the last one had ended.
+/// How long each job waited, and when the last one finished.
 #[derive(Clone, Debug, Default)]
 pub struct Report {
     /// The waiting time of each job, in the order of the workload.
@@ -36,7 +36,7 @@ pub fn run(rules: Rules, agents: &[Quantities], workload: &[Work]) -> Report {
         makespan: DurationMs::ZERO,
     };
     let mut nodes: Vec<Node> = agents.iter().map(empty).collect();
-    // The running jobs, ordered by the time at which they finish.
+    // The running jobs are ordered by the time at which they finish.
     let mut running: BTreeSet<(Millis, usize, usize)> = BTreeSet::new();
     let mut expected: Vec<Millis> = vec![Millis(0); workload.len()];
     let mut waiting: Vec<Item> = Vec::new();

@@ -253,7 +253,7 @@ impl Default for Health {
 }
 
 impl Spec {
-    /// A job that runs this command with default settings.
+    /// Creates a job that runs this command with default settings.
     pub fn new(name: &str, command: &str) -> Self {
         Self {
             name: name.to_owned(),
@@ -299,18 +299,18 @@ impl Spec {
         }
     }
 
-    /// The number of ports of each task, named or not.
+    /// Returns the number of ports of each task, named or not.
     pub(crate) fn port_count(&self) -> u64 {
         u64::from(self.ports) + self.named_ports.len() as u64
     }
 
-    /// The time from leaving service discovery to being stopped.
+    /// Returns the time from leaving service discovery to being stopped.
     pub(crate) fn stop_delay(&self) -> Option<Span> {
         let default = (self.port_count() > 0).then_some(Service::STOP_DELAY);
         self.service.as_ref()?.stop_delay.or(default)
     }
 
-    /// The names of the secrets that the tasks use, each with the field that names it.
+    /// Returns the names of the secrets that the tasks use, each with the field that names it.
     pub fn secret_names(&self) -> impl Iterator<Item = (&'static str, &str)> {
         let variables = self.secrets.values().map(|name| ("secrets", name.as_str()));
         let files = self.files.values().filter_map(|file| match file {
@@ -324,18 +324,18 @@ impl Spec {
         variables.chain(files).chain(login)
     }
 
-    /// Whether each instance has persistent volumes.
+    /// Returns whether each instance has persistent volumes.
     pub fn is_stateful(&self) -> bool {
         self.persistent_volumes().next().is_some()
     }
 
-    /// The persistent volumes with their names and sizes.
+    /// Returns the persistent volumes with their names and sizes.
     pub(crate) fn persistent_volumes(&self) -> impl Iterator<Item = (&Volume, &str, Megabytes)> {
         let volumes = self.volumes.iter();
         volumes.filter_map(|volume| Some((volume, volume.name.as_deref()?, volume.size?)))
     }
 
-    /// The network of the tasks, unless it is the host's.
+    /// Returns the network of the tasks, unless it is the host's.
     pub(crate) fn own_network(&self) -> Option<&str> {
         self.network.as_deref().filter(|name| *name != "host")
     }
@@ -347,7 +347,7 @@ impl Spec {
         }
     }
 
-    /// Whether instances that run `self` can stay when the service changes to `other`.
+    /// Returns whether instances that run `self` can stay when the service changes to `other`.
     pub(crate) fn has_same_tasks(&self, other: &Self) -> bool {
         let health = |spec: &Self| spec.service.clone().and_then(|service| service.health);
         let adjusted = Self {
@@ -432,7 +432,7 @@ pub fn say_unknown(path: &str) -> String {
     }
 }
 
-/// The Levenshtein distance.
+/// Returns the Levenshtein distance.
 fn distance(one: &str, other: &str) -> usize {
     let other: Vec<char> = other.chars().collect();
     let mut row: Vec<usize> = (0..=other.len()).collect();

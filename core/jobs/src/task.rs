@@ -37,7 +37,7 @@ pub(crate) fn id(name: &str, place: &Place) -> String {
     format!("{name}.{}.{}.{}", place.job, place.index, place.number)
 }
 
-/// Parses a task ID. Returns none if the runner did not create it.
+/// Parses a task ID. Returns `None` if the runner did not create it.
 pub(crate) fn place(id: &str) -> Option<Place> {
     let mut parts = id.rsplitn(4, '.');
     let number = parts.next()?.parse().ok()?;
@@ -47,7 +47,7 @@ pub(crate) fn place(id: &str) -> Option<Place> {
     Some(Place { job, index, number })
 }
 
-/// The version of the service that a task runs; 0 for others.
+/// Returns the version of the service that a task runs, or 0 for other tasks.
 fn version(info: &TaskInfo) -> u32 {
     let labels = info.labels.iter().flat_map(|labels| &labels.labels);
     let mut versions = labels.filter(|label| label.key == VERSION);
@@ -55,7 +55,7 @@ fn version(info: &TaskInfo) -> u32 {
     version.and_then(|text| text.parse().ok()).unwrap_or(0)
 }
 
-/// The resources that a task needs, including the number of its ports.
+/// Returns the resources that a task needs, including the number of its ports.
 pub(crate) fn demand(spec: &Spec) -> Quantities {
     let mut demand = scalars(spec);
     demand.put("ports".into(), Scalar::from_f64(spec.port_count() as f64));
@@ -78,7 +78,7 @@ fn scalars(spec: &Spec) -> Quantities {
     amounts.into_iter().collect()
 }
 
-/// The part of an offer that can be divided among tasks: no volumes and no whole disks.
+/// Returns the part of an offer that can be divided among tasks: no volumes and no whole disks.
 pub(crate) fn divisible(offered: &Resources) -> Resources {
     offered.filter(|entry| !entry.is_indivisible() && !entry.is_shared())
 }
@@ -118,7 +118,7 @@ pub(crate) fn take(free: &mut Resources, spec: &Spec) -> Option<Resources> {
     Some(taken)
 }
 
-/// The lowest `count` numbers.
+/// Returns the lowest `count` numbers.
 fn first(ranges: &Ranges, mut count: u64) -> Ranges {
     let mut parts = Vec::new();
     for (begin, end) in ranges.iter() {
@@ -148,7 +148,7 @@ fn assign_ports(spec: &Spec, resources: &Resources) -> AssignedPorts {
     ports
 }
 
-/// The state of a task that has just been launched.
+/// Builds the state of a task that has just been launched.
 pub(crate) fn live(info: &TaskInfo, place: &Place, agent: Agent, now: Millis) -> Live {
     // The resources came from an offer, or the master has validated them.
     let resources = Resources::from_protos(&info.resources).unwrap_or_default();
@@ -239,12 +239,13 @@ fn discovery(spec: &Spec, ports: &AssignedPorts) -> DiscoveryInfo {
     }
 }
 
-/// The environment variable of a named port.
+/// Returns the environment variable of a named port.
 pub(crate) fn port_variable(name: &str) -> String {
     format!("PORT_{}", name.to_ascii_uppercase().replace('-', "_"))
 }
 
-/// The job's own `env` overrides the variables that are set here.
+/// Builds a task's command and environment. The job's own `env` overrides the variables that are
+/// set here.
 fn command(spec: &Spec, place: &Place, ports: &AssignedPorts) -> CommandInfo {
     let mut variables: BTreeMap<String, String> = BTreeMap::new();
     let own = [

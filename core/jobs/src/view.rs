@@ -33,7 +33,7 @@ pub enum State {
 }
 
 impl State {
-    /// Whether the state is terminal.
+    /// Returns whether the state is terminal.
     pub fn is_finished(self) -> bool {
         matches!(self, Self::Succeeded | Self::Failed | Self::Cancelled)
     }
@@ -471,7 +471,8 @@ fn history(job: &Job) -> Vec<VersionSummary> {
     job.history.iter().zip(before).map(summary).collect()
 }
 
-/// Lists names only, because values such as `env` may hold secrets.
+/// Lists the names of the changed fields. Values are omitted, because fields such as `env` may hold
+/// secrets.
 fn changed_fields(old: &Spec, new: &Spec) -> Vec<String> {
     let (old, new) = (serde_json::json!(old), serde_json::json!(new));
     let objects = [&old, &new].into_iter().filter_map(|spec| spec.as_object());
@@ -562,7 +563,7 @@ fn task(index: Index, run: &Run) -> Task {
     }
 }
 
-/// Why the attempt before the live one failed.
+/// Returns why the attempt before the live one failed.
 fn last_message(run: &Run, live: &Live) -> String {
     let before = run.last.as_ref().filter(|_| run.failures > 0);
     match before {

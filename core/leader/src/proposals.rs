@@ -314,7 +314,7 @@ impl Proposals {
         proposal
     }
 
-    /// The id that the next proposal will have.
+    /// Returns the ID that the next proposal will have.
     pub fn next_id(&self) -> ProposalId {
         ProposalId(self.next)
     }

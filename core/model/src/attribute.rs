@@ -40,7 +40,7 @@ pub fn first<'a>(attributes: &'a [Attribute], name: &str) -> Option<&'a Attribut
     attributes.iter().find(|attribute| attribute.name == name)
 }
 
-/// The text of an attribute of type TEXT.
+/// Returns the text of an attribute of type TEXT.
 pub fn text_of(attribute: &Attribute) -> Option<&str> {
     if attribute.r#type != value::Type::Text as i32 {
         return None;

@@ -79,7 +79,7 @@ impl AgentCapabilities {
         task_resource_limits: true,
     };
 
-    /// The capabilities as wire messages.
+    /// Converts the capabilities to protobuf messages.
     pub fn to_protos(self) -> Vec<agent_info::Capability> {
         use agent_info::capability::Type;
 
@@ -124,13 +124,13 @@ impl From<&[agent_info::Capability]> for AgentCapabilities {
     }
 }
 
-/// The region of an agent, if its domain names one.
+/// Returns the region of an agent, if its domain names one.
 pub fn region_of(info: &AgentInfo) -> Option<&str> {
     let fault_domain = info.domain.as_ref()?.fault_domain.as_ref()?;
     Some(&fault_domain.region.name)
 }
 
-/// The zone of an agent, if its domain names one.
+/// Returns the zone of an agent, if its domain names one.
 pub fn zone_of(info: &AgentInfo) -> Option<&str> {
     let fault_domain = info.domain.as_ref()?.fault_domain.as_ref()?;
     Some(&fault_domain.zone.name)

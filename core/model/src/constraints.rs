@@ -101,7 +101,7 @@ impl OfferConstraints {
         Ok(Self { roles })
     }
 
-    /// Whether an agent may be offered to the framework in this role.
+    /// Returns whether an agent may be offered to the framework in this role.
     pub fn matches(&self, role: &str, agent: &AgentTraits<'_>) -> bool {
         let Some(groups) = self.roles.get(role) else {
             return true;
@@ -111,7 +111,7 @@ impl OfferConstraints {
             .any(|group| group.iter().all(|constraint| constraint.matches(agent)))
     }
 
-    /// The roles with constraints.
+    /// Returns the roles with constraints.
     pub fn roles(&self) -> impl Iterator<Item = &Role> {
         self.roles.keys()
     }

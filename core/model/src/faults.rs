@@ -24,7 +24,7 @@ macro_rules! faults {
 }
 
 faults! {
-    // Detected by simulated clusters (chaos/sim).
+    // Simulated clusters (chaos/sim) detect the following faults.
 
     /// ACCEPT is answered with success although the log refused the launch.
     LoseLaunches,
@@ -67,7 +67,7 @@ faults! {
     /// An instance of a service does not return to the agent that has its volumes.
     ForgetClaims,
 
-    // Detected by the allocator's property tests (core/allocator).
+    // The allocator's property tests (core/allocator) detect the following faults.
 
     /// Granted resources stay free for the next framework.
     GrantTwice,
@@ -95,7 +95,7 @@ faults! {
     /// An agent that every framework refused is not visited again for a new framework.
     SleepThroughDemand,
 
-    // Detected by the Raft simulator (chaos/raft-sim).
+    // The Raft simulator (chaos/raft-sim) detects the following faults.
 
     /// A vote is given before it is on disk.
     VoteNotSynced,
@@ -128,7 +128,7 @@ faults! {
     /// A corrupt log is accepted.
     DamageAccepted,
 
-    // Detected by unit tests and end-to-end tests (script/broken-promises).
+    // Unit tests and end-to-end tests (script/broken-promises) detect the following faults.
 
     /// The log is kept in memory only.
     LogInMemory,

@@ -7,7 +7,7 @@ use caprock_proto::mesos::v1::FrameworkInfo;
 use crate::capabilities::Capabilities;
 use crate::role::Role;
 
-/// The roles of a framework: `roles` with MULTI_ROLE, else the single `role`.
+/// Returns the roles of a framework: `roles` with MULTI_ROLE, otherwise the single `role`.
 pub fn roles_of(info: &FrameworkInfo) -> BTreeSet<Role> {
     if Capabilities::from(info).multi_role {
         info.roles.iter().map(Role::from).collect()

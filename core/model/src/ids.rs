@@ -12,7 +12,7 @@ macro_rules! text_newtype {
         pub struct $name(std::sync::Arc<str>);
 
         impl $name {
-            /// The id as text.
+            /// Returns the ID as text.
             pub fn as_str(&self) -> &str {
                 &self.0
             }
@@ -134,7 +134,7 @@ macro_rules! proto_id {
 macro_rules! plain_to_proto {
     ($($name:ident),*) => {$(
         impl $name {
-            /// The id as the wire message.
+            /// Converts the ID to its protobuf message.
             pub fn to_proto(&self) -> v1::$name {
                 v1::$name { value: self.as_str().to_owned() }
             }
@@ -180,7 +180,7 @@ plain_to_proto!(
 );
 
 impl ContainerId {
-    /// The id of a top-level container as the wire message.
+    /// Converts the ID of a top-level container to its protobuf message.
     pub fn to_proto(&self) -> v1::ContainerId {
         v1::ContainerId {
             value: self.as_str().to_owned(),

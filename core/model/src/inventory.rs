@@ -76,7 +76,7 @@ impl<'a> Inventory<'a> {
         }
     }
 
-    /// SHA-256 over the canonical form.
+    /// Computes the SHA-256 of the canonical form.
     pub fn digest(&self) -> [u8; 32] {
         let mut form = Form::default();
         form.number(FORM);

@@ -28,7 +28,7 @@ impl SplitMix64 {
 mod tests {
     use super::*;
 
-    /// Values of the reference implementation (Vigna, splitmix64.c).
+    /// The expected values come from the reference implementation (Vigna, splitmix64.c).
     #[test]
     fn output_matches_the_reference_implementation() {
         let mut random = SplitMix64::new(1_234_567);

@@ -15,7 +15,7 @@ const BYTES_MAX: usize = 4_096;
 const LEVELS_MAX: usize = 64;
 
 impl Role {
-    /// Whether this is `*`.
+    /// Returns whether this is `*`.
     pub fn is_any(&self) -> bool {
         self.as_str() == ANY
     }
@@ -37,7 +37,7 @@ pub fn is_within(role: &str, ancestor: &str) -> bool {
     role == ancestor || is_strict_subrole(role, ancestor)
 }
 
-/// The roles above `role`, the nearest first: `a/b`, `a` for `a/b/c`.
+/// Returns the ancestors of `role`, nearest first: `a/b` and `a` for `a/b/c`.
 pub fn ancestors(role: &str) -> impl Iterator<Item = &str> {
     let parent = |role: &str| role.rfind('/');
     std::iter::successors(parent(role).map(|slash| &role[..slash]), move |above| {

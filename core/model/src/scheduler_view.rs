@@ -38,13 +38,13 @@ pub fn baseline_event(baseline: &SchedulerView) -> Event {
     }
 }
 
-/// Whether the event is a baseline, which must not be passed to the scheduler.
+/// Returns whether the event is a baseline, which must not be passed to the scheduler.
 pub fn is_baseline(event: &Event) -> bool {
     event.r#type() == event::Type::Unknown && event.message.is_some()
 }
 
-/// The tasks and operations that an ACCEPT creates; empty for any other call. Operations do not
-/// name their agent, so the caller passes the agent of the offers if it is known.
+/// Returns the tasks and operations that an ACCEPT creates. The result is empty for any other call.
+/// Operations do not name their agent, so the caller passes the agent of the offers if it is known.
 pub fn launches(call: &Call, agent: Option<&AgentId>) -> SchedulerView {
     let mut launches = SchedulerView::default();
     let accept = call.accept.iter();
@@ -104,7 +104,7 @@ impl From<SchedulerView> for TrackedView {
 }
 
 impl TrackedView {
-    /// The view as it is sent to the leader.
+    /// Returns the view as it is sent to the leader.
     pub fn as_proto(&self) -> &SchedulerView {
         &self.0
     }
@@ -259,7 +259,7 @@ impl TrackedView {
         self.0.agents.entry(id.to_owned()).or_default()
     }
 
-    /// The calls that reconcile the view with a leader that does not accept views.
+    /// Builds the calls that reconcile the view with a leader that does not accept views.
     pub fn reconciliation(&self, framework_id: Option<&FrameworkId>) -> Vec<Call> {
         let agent = |id: &str| (!id.is_empty()).then(|| AgentId::from(id));
         let of_type = |kind: call::Type| Call {

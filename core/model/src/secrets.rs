@@ -9,7 +9,7 @@ use caprock_proto::mesos::v1::{
 
 pub use references::{HasSecrets, InvalidName, check_name};
 
-/// A copy without the values of secrets.
+/// Returns a copy without the values of secrets.
 pub fn redacted<T: Redact + Clone>(message: &T) -> T {
     let mut copy = message.clone();
     copy.redact();

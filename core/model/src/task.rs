@@ -59,8 +59,8 @@ pub fn state_for(capabilities: Capabilities, state: TaskState) -> TaskState {
     }
 }
 
-/// The executor that a task runs under: its own, or for a command task the built-in one,
-/// which carries the id of the task.
+/// Returns the executor that a task runs under: its own, or for a command task the built-in one,
+/// which carries the ID of the task.
 pub fn executor_id_of(task: &TaskInfo) -> ExecutorId {
     match &task.executor {
         Some(executor) => ExecutorId::from(&executor.executor_id),
@@ -68,7 +68,7 @@ pub fn executor_id_of(task: &TaskInfo) -> ExecutorId {
     }
 }
 
-/// Whether the built-in command executor runs the task.
+/// Returns whether the built-in command executor runs the task.
 pub fn is_command_task(task: &TaskInfo) -> bool {
     task.executor.is_none()
 }

@@ -47,7 +47,8 @@ pub struct DurationError(pub String);
 const NANOS_PER_MILLI: i64 = 1_000_000;
 
 impl Millis {
-    /// Seconds since 1970, as Mesos reports time in JSON and in task statuses.
+    /// Returns the seconds since the Unix epoch, as Mesos reports time in JSON and in task
+    /// statuses.
     pub fn seconds_f64(self) -> f64 {
         self.0 as f64 / 1000.0
     }
@@ -62,7 +63,7 @@ impl Millis {
         DurationMs(self.0.saturating_sub(earlier.0).max(0))
     }
 
-    /// The moment as the wire message.
+    /// Converts the time to its protobuf message.
     pub fn to_proto(self) -> TimeInfo {
         TimeInfo {
             nanoseconds: self.0.saturating_mul(NANOS_PER_MILLI),
@@ -93,12 +94,12 @@ impl DurationMs {
         fits.then(|| Self((seconds * 1000.0).round() as i64))
     }
 
-    /// The duration in seconds.
+    /// Returns the duration in seconds.
     pub fn seconds_f64(self) -> f64 {
         self.0 as f64 / 1000.0
     }
 
-    /// The duration as the wire message.
+    /// Converts the duration to its protobuf message.
     pub fn to_proto(self) -> DurationInfo {
         DurationInfo {
             nanoseconds: self.0.saturating_mul(NANOS_PER_MILLI),

@@ -44,7 +44,7 @@ fn ensure(condition: bool, text: impl Into<String>) -> Validity {
     if condition { Ok(()) } else { Err(text.into()) }
 }
 
-/// A set of names as Mesos writes it: `{ a, b }`.
+/// Formats a set of names as Mesos does: `{ a, b }`.
 fn braced<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
     let names: Vec<_> = names.into_iter().collect();
     if names.is_empty() {

@@ -37,7 +37,7 @@ fn is_failure(status: &TaskStatus) -> bool {
 }
 
 impl Registry {
-    /// Records an event if this status, with which the task has just ended, is a failure.
+    /// Records an event if this status, with which the task has just terminated, is a failure.
     pub(crate) fn record_failure(&mut self, moment: Moment, task: &Task, status: &TaskStatus) {
         if moment.failure_time_ms == 0 || !is_failure(status) {
             return;
@@ -85,7 +85,7 @@ impl Registry {
         });
     }
 
-    /// Records an event for a task that was lost with its agent, unless it had ended before.
+    /// Records an event for a task that was lost with its agent, unless it had already terminated.
     pub(crate) fn record_loss(&mut self, moment: Moment, task: &Task) {
         let is_loss = |status: &TaskStatus| {
             matches!(

@@ -131,7 +131,7 @@ impl Framework {
         self.constraints = subscription.offer_constraints.clone().map(Arc::new);
     }
 
-    /// Whether another scheduler has subscribed after this one. An unknown scheduler is not
+    /// Returns whether another scheduler has subscribed after this one. An unknown scheduler is not
     /// superseded: it may have subscribed after the snapshot that the registry was restored from.
     pub(crate) fn is_superseded(&self, scheduler_id: &str) -> bool {
         let mut previous = self.scheduler_ids.iter().rev().skip(1);

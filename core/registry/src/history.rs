@@ -33,7 +33,7 @@ impl<T> History<T> {
         }
     }
 
-    /// The items, oldest first.
+    /// Returns the items, oldest first.
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = &T> + ExactSizeIterator {
         self.items.values()
     }

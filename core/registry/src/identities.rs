@@ -38,22 +38,22 @@ impl Identities {
         &self.authorities
     }
 
-    /// A join token, by its id.
+    /// Returns the join token with this ID.
     pub fn token(&self, id: &str) -> Option<&Arc<JoinTokenRecord>> {
         self.tokens.get(id)
     }
 
-    /// The join tokens, by their ids.
+    /// Iterates over the join tokens, ordered by ID.
     pub fn tokens(&self) -> impl Iterator<Item = &Arc<JoinTokenRecord>> {
         self.tokens.values()
     }
 
-    /// The certificates, by role and id.
+    /// Iterates over the certificates, ordered by role and ID.
     pub fn certificates(&self) -> impl Iterator<Item = &Arc<CertificateRecord>> {
         self.certificates.values()
     }
 
-    /// The certificates of one identity.
+    /// Returns the certificates of one identity.
     pub fn certificates_of(
         &self,
         role: IdentityRole,
@@ -66,7 +66,7 @@ impl Identities {
         own.map(|(_, record)| record)
     }
 
-    /// A certificate, by role, id and serial number.
+    /// Returns the certificate with this role, ID and serial number.
     pub fn certificate(
         &self,
         role: IdentityRole,
@@ -200,7 +200,7 @@ fn key(record: &CertificateRecord) -> CertificateKey {
     )
 }
 
-/// The role as it is written in certificates and on the command line.
+/// Returns the role as it is written in certificates and on the command line.
 pub(crate) fn role_name(role: IdentityRole) -> &'static str {
     match role {
         IdentityRole::UnknownRole => "unknown",
@@ -218,8 +218,8 @@ impl Registry {
         &self.identities
     }
 
-    /// For an offline restore: makes this the only CA, and drops all certificates and join tokens,
-    /// which belong to the previous ones.
+    /// Makes this the only CA, and drops all certificates and join tokens, which belong to the
+    /// previous CAs. An offline restore uses this.
     pub fn reset_identities(&mut self, authority: AuthorityRecord) {
         self.identities = Arc::new(Identities {
             generation: self.identities.generation + 1,
@@ -228,8 +228,9 @@ impl Registry {
         });
     }
 
-    /// For an offline restore that reuses the id of a removed member: drops its revoked
-    /// certificates, which would keep it from getting a new one. Returns whether there were any.
+    /// Drops a removed member's revoked certificates, which would keep it from getting a new one,
+    /// and returns whether there were any. An offline restore uses this when it reuses the member's
+    /// ID.
     pub fn reinstate_member(&mut self, id: &str) -> bool {
         let own = self.identities.certificates_of(IdentityRole::Master, id);
         let own: Vec<_> = own.cloned().collect();

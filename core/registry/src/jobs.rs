@@ -19,7 +19,7 @@ pub(crate) fn to_record(key: &str, value: &Bytes) -> JobRecord {
 }
 
 impl Registry {
-    /// The records in the order of their keys.
+    /// Returns the records in the order of their keys.
     pub fn job_records(&self) -> impl Iterator<Item = (&str, &Bytes)> {
         self.jobs.iter().map(|(key, value)| (&**key, value))
     }

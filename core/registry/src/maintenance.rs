@@ -76,7 +76,7 @@ impl Maintenance {
         self.schedule.windows.is_empty()
     }
 
-    /// The machines of the schedule with their windows.
+    /// Returns the machines of the schedule with their windows.
     pub fn machines(&self) -> impl Iterator<Item = (&MachineId, &Unavailability)> {
         self.schedule.windows.iter().flat_map(|window| {
             let ids = window.machine_ids.iter();
@@ -84,7 +84,7 @@ impl Maintenance {
         })
     }
 
-    /// Whether a machine of the schedule is down.
+    /// Returns whether a machine of the schedule is down.
     pub fn is_down(&self, machine: &MachineId) -> bool {
         self.down.contains(&Machine::from(machine))
     }

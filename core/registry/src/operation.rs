@@ -18,7 +18,7 @@ use crate::outcome::Rejection;
 pub struct OperationUuid([u8; 16]);
 
 impl OperationUuid {
-    /// The uuid of an operation that is one of several steps of an entry.
+    /// Creates the UUID of an operation that is one of several steps of an entry.
     pub(crate) fn new(at: LogIndex, step: u16, now: Millis) -> Self {
         let mut bytes = [0; 16];
         bytes[..8].copy_from_slice(&at.to_be_bytes());

@@ -88,27 +88,27 @@ pub fn amounts_text<'a>(amounts: impl Iterator<Item = (&'a Name, Scalar)>) -> St
 }
 
 impl Registry {
-    /// The quota of a role.
+    /// Returns the quota of a role.
     pub fn quota(&self, role: &Role) -> Option<&Arc<Quota>> {
         self.quotas.get(role)
     }
 
-    /// The quotas by role.
+    /// Returns the quotas by role.
     pub fn quotas(&self) -> impl Iterator<Item = (&Role, &Arc<Quota>)> {
         self.quotas.iter()
     }
 
-    /// Whether no role has a quota.
+    /// Returns whether no role has a quota.
     pub fn has_no_quota(&self) -> bool {
         self.quotas.is_empty()
     }
 
-    /// The weight of a role.
+    /// Returns the weight of a role.
     pub fn weight(&self, role: &Role) -> f64 {
         self.weights.get(role).copied().unwrap_or(DEFAULT_WEIGHT)
     }
 
-    /// The weights that were set, by role.
+    /// Returns the weights that were set, by role.
     pub fn weights(&self) -> impl Iterator<Item = (&Role, f64)> {
         self.weights.iter().map(|(role, weight)| (role, *weight))
     }

@@ -118,28 +118,28 @@ impl Registry {
         Ok(outcome)
     }
 
-    /// How long idempotency keys are remembered.
+    /// Returns how long idempotency keys are remembered.
     pub fn idempotency_window(&self) -> DurationMs {
         self.limits.idempotency_window
     }
 
-    /// Position of the last applied entry. Entries that do not change the registry (blank
-    /// ones, changes of the quorum) do not count.
+    /// Returns the position of the last applied entry. Entries that do not change the registry
+    /// (blank entries and membership changes) do not count.
     pub fn applied(&self) -> LogIndex {
         self.applied
     }
 
-    /// The cluster's id, once its first entry is applied.
+    /// Returns the cluster's ID, once its first entry is applied.
     pub fn cluster_id(&self) -> Option<&str> {
         self.cluster_id.as_deref()
     }
 
-    /// An agent that was not removed.
+    /// Returns the agent with this ID, unless it was removed.
     pub fn agent(&self, id: &AgentId) -> Option<&Arc<Agent>> {
         self.agents.get(id)
     }
 
-    /// The agents that were not removed, by id.
+    /// Returns the agents that were not removed, ordered by ID.
     pub fn agents(&self) -> impl DoubleEndedIterator<Item = &Arc<Agent>> + ExactSizeIterator {
         self.agents.values()
     }
@@ -154,17 +154,17 @@ impl Registry {
         self.removed_agents.get(id)
     }
 
-    /// The removed agents, in the order of their removal; bounded.
+    /// Iterates over the bounded history of removed agents, in order of removal.
     pub fn removed_agents(&self) -> impl DoubleEndedIterator<Item = (&AgentId, &RemovedAgent)> {
         self.removed_agents.iter()
     }
 
-    /// A framework that was not removed.
+    /// Returns the framework with this ID, unless it was removed.
     pub fn framework(&self, id: &FrameworkId) -> Option<&Arc<Framework>> {
         self.frameworks.get(id)
     }
 
-    /// The frameworks that were not removed, by id.
+    /// Returns the frameworks that were not removed, ordered by ID.
     pub fn frameworks(
         &self,
     ) -> impl DoubleEndedIterator<Item = &Arc<Framework>> + ExactSizeIterator {

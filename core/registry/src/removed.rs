@@ -77,7 +77,7 @@ impl RemovedAgents {
     }
 }
 
-/// The record of a removed agent.
+/// Builds the record of a removed agent.
 pub(crate) fn to_record(id: &AgentId, removed: &RemovedAgent) -> RemovedAgentRecord {
     RemovedAgentRecord {
         agent_id: id.to_string(),

@@ -12,17 +12,17 @@ use crate::{Map, Registry};
 pub(crate) type Secrets = Map<Arc<str>, SecretRecord>;
 
 impl Registry {
-    /// The secret with this name.
+    /// Returns the secret with this name.
     pub fn secret(&self, name: &str) -> Option<&SecretRecord> {
         self.secrets.get(name)
     }
 
-    /// All secrets, ordered by name.
+    /// Returns all secrets, ordered by name.
     pub fn secrets(&self) -> impl ExactSizeIterator<Item = &SecretRecord> {
         self.secrets.values()
     }
 
-    /// The IDs of the keys that are needed to decrypt all secrets.
+    /// Returns the IDs of the keys that are needed to decrypt all secrets.
     pub fn secret_key_ids(&self) -> BTreeSet<Bytes> {
         self.secrets().map(|it| it.key_id.clone()).collect()
     }

@@ -33,7 +33,7 @@ impl Registry {
         }
     }
 
-    /// All records in the order of the snapshot.
+    /// Returns all records in the order of the snapshot.
     pub(crate) fn records(&self) -> Box<dyn Iterator<Item = Chunk> + '_> {
         let maintenance = self.maintenance.to_record().map(Chunk::Maintenance);
         let maintenance = maintenance.into_iter();

@@ -47,7 +47,7 @@ pub struct Kill {
 }
 
 impl Task {
-    /// A task that has just been accepted.
+    /// Creates a task that has just been accepted.
     pub(crate) fn staged(
         mut info: TaskInfo,
         framework_id: FrameworkId,

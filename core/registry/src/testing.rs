@@ -70,7 +70,7 @@ impl Cluster {
         outcome
     }
 
-    /// The time of the last entry.
+    /// Returns the time of the last entry.
     pub fn now(&self) -> Millis {
         Millis(i64::try_from(self.index).unwrap() * 1000)
     }
@@ -156,7 +156,7 @@ pub(crate) fn resources(text: &str) -> Vec<v1::Resource> {
     Resources::parse(text, "*").unwrap().to_protos()
 }
 
-/// Resources allocated to role `eng`.
+/// Returns resources allocated to role `eng`.
 pub(crate) fn allocated(text: &str) -> Vec<v1::Resource> {
     Resources::parse(text, "*")
         .unwrap()
@@ -217,7 +217,7 @@ pub(crate) fn remove_agent(agent: &str, removal: Removal) -> Command {
     })
 }
 
-/// A framework of role `eng`.
+/// Builds a framework of role `eng`.
 pub(crate) fn framework(id: &str, capabilities: &[Capability]) -> FrameworkInfo {
     let capability = |kind: &Capability| v1::framework_info::Capability {
         r#type: Some((*kind).into()),
@@ -271,7 +271,7 @@ pub(crate) fn task(id: &str, resources: &str) -> TaskInfo {
     }
 }
 
-/// A custom executor of 0.5 cpus and 32 MB.
+/// Builds a custom executor with 0.5 CPUs and 32 MB.
 pub(crate) fn executor(id: &str) -> ExecutorInfo {
     ExecutorInfo {
         executor_id: v1::ExecutorId {
@@ -360,7 +360,7 @@ pub(crate) fn executor_key(framework: &str, agent: &str, executor: &str) -> Exec
     }
 }
 
-/// The quota of a role: guarantees and limits as text.
+/// Builds a role's quota from guarantees and limits given as text.
 pub(crate) fn quota_config(role: &str, guarantees: &str, limits: &str) -> QuotaConfig {
     let amounts = |text: &str| {
         let amounts = Quantities::parse(text).unwrap();

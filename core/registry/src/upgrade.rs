@@ -27,7 +27,7 @@ pub(crate) fn check_format(format: u32) -> Result<(), Unsupported> {
     }
 }
 
-/// Whether this build can apply the entry as it is.
+/// Checks whether this build can apply the entry as it is.
 pub(crate) fn check_entry(entry: &Entry) -> Result<(), Unsupported> {
     check_format(entry.format)
 }

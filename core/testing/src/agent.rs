@@ -58,7 +58,7 @@ impl Default for AgentRig {
 }
 
 impl AgentRig {
-    /// An agent that has been started for the first time.
+    /// Creates an agent that has been started for the first time.
     pub fn new() -> Self {
         Self::default()
     }
@@ -79,7 +79,7 @@ impl AgentRig {
         rig
     }
 
-    /// An agent that is attached to a leader.
+    /// Creates an agent that is attached to a leader.
     pub fn attached() -> Self {
         let mut rig = Self::new();
         rig.attach();
@@ -444,7 +444,7 @@ pub fn custom_task(executor: &str, id: &str) -> TaskInfo {
     }
 }
 
-/// A status as an executor sends it; `uuid` is repeated to 16 bytes.
+/// Builds a status as an executor sends it; `uuid` is repeated to 16 bytes.
 pub fn status(task: &str, state: TaskState, uuid: u8) -> TaskStatus {
     TaskStatus {
         task_id: TaskId {

@@ -62,7 +62,7 @@ pub struct Scheduler {
     pub session: SessionId,
 }
 
-/// The entry that each cluster begins with.
+/// Returns the entry that each cluster begins with.
 pub fn first_entry() -> Entry {
     let cluster_id = "cluster".to_owned();
     let create = Command::CreateCluster(CreateCluster { cluster_id });

@@ -181,7 +181,7 @@ impl Loaded {
         }
     }
 
-    /// The containers that may have a process.
+    /// Returns the containers that may have a process.
     pub fn containers(&self) -> Vec<StoredContainer> {
         let mut found = Vec::new();
         for framework in self.frameworks.values() {
@@ -248,7 +248,7 @@ fn containers_of(framework: &Framework, executor: &Executor, to: &mut Vec<Stored
     }
 }
 
-/// The containers of an executor, as orphans.
+/// Returns the containers of an executor, as orphans.
 pub(super) fn orphans_of(framework: &Framework, executor: &Executor) -> Vec<checkpoint::Orphan> {
     let mut containers = Vec::new();
     containers_of(framework, executor, &mut containers);

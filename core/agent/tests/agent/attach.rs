@@ -225,7 +225,7 @@ fn attach_fully(rig: &mut AgentRig, link: LinkId) -> Effects {
     rig.master(link, rig.term, message)
 }
 
-/// The link of a new leader that this agent attaches to.
+/// Connects a new leader with a higher term, and returns its link and the agent's effects.
 fn next_leader(rig: &mut AgentRig, attach_after_ms: u32) -> (LinkId, Effects) {
     let other = LinkId(1);
     rig.step(Input::LinkUp(other));

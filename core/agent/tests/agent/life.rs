@@ -55,7 +55,8 @@ fn moves() -> impl Strategy<Value = Vec<Move>> {
     proptest::collection::vec(one, 1..60)
 }
 
-/// Tasks 0 to 2 are command tasks, 3 and 4 belong to one custom executor, 5 and 6 to a pod.
+/// Builds a task. Tasks 0 to 2 are command tasks, 3 and 4 belong to one custom executor, and 5 and
+/// 6 belong to a pod.
 fn info(at: usize) -> TaskInfo {
     let id = format!("t{at}");
     if at < 3 {

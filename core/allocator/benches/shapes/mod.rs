@@ -66,7 +66,7 @@ impl Shape {
         }
     }
 
-    /// The resources of an agent.
+    /// Returns the resources of an agent.
     pub fn agent(self, number: usize) -> String {
         let mut text = AGENT.to_owned();
         if self == Self::Reservations {

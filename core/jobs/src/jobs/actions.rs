@@ -116,12 +116,12 @@ impl Jobs {
         specs.map(|spec| spec.user.clone()).collect()
     }
 
-    /// The version that a rollback would deploy, for access checks.
+    /// Returns the version that a rollback would deploy, for access checks.
     pub fn rollback_spec(&self, id: JobId, version: Option<u32>) -> Option<&Spec> {
         self.jobs.get(&id)?.rollback_target(version)
     }
 
-    /// The unfinished jobs that may still start a task with this secret.
+    /// Returns the unfinished jobs that may still start a task with this secret.
     pub fn users_of_secret(&self, name: &str) -> Vec<JobId> {
         let uses = |spec: &Arc<Spec>| spec.secret_names().any(|(_, used)| used == name);
         let jobs = self.jobs.values().filter(|job| !job.phase.is_finished());
@@ -168,7 +168,7 @@ impl Jobs {
         Ok(id)
     }
 
-    /// Like [`Jobs::find_to_change`], but also finds a job whose record is corrupt.
+    /// Looks up a job like [`Jobs::find_to_change`], but also finds one whose record is corrupt.
     ///
     /// # Errors
     /// There is no such job.

@@ -63,7 +63,8 @@ impl Jobs {
         (claim.created || self.hosts.get(&claim.agent).is_none_or(has_volumes)).then_some(claim)
     }
 
-    /// What the task of a run needs, including disk space for the volumes that it lacks.
+    /// Returns the resources that a run's task needs, including disk space for the volumes that it
+    /// lacks.
     pub(super) fn demand(&self, spec: &Spec, index: Index) -> Quantities {
         let mut demand = task::demand(spec);
         for (_, name, size) in spec.persistent_volumes() {
@@ -170,7 +171,7 @@ impl Jobs {
         Ok(())
     }
 
-    /// The persistent volumes of a service, including those that no instance uses.
+    /// Returns the persistent volumes of a service, including those that no instance uses.
     pub fn volumes_of_service(&self, id: JobId) -> Vec<VolumeSummary> {
         let service = self.jobs.get(&id).filter(|job| job.is_service());
         service.map_or_else(Vec::new, |job| self.volumes_of(&job.spec.name))

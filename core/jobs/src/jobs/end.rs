@@ -24,7 +24,7 @@ const RUNS_LEARNT: u32 = 10;
 /// attempts failed.
 const ATTEMPTS_KEPT: usize = 5;
 
-/// How a task ended.
+/// How a task terminated.
 #[derive(Clone, Debug)]
 pub(super) struct End {
     pub state: TaskState,
@@ -187,7 +187,7 @@ impl Jobs {
         declared.or(learnt).or(limit)
     }
 
-    /// The mean of all measured durations, used for jobs without an estimate.
+    /// Returns the mean of all measured durations, used for jobs without an estimate.
     pub(super) fn typical(&self) -> DurationMs {
         let count = i64::try_from(self.learnt.len()).unwrap_or(i64::MAX).max(1);
         let sum: i64 = self.learnt.values().map(|learnt| learnt.mean.0).sum();

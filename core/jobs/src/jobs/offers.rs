@@ -1,4 +1,4 @@
-//! Offers: queued runs are launched in the order of the queue, and the rest is declined.
+//! Launches queued runs on offers in queue order, and declines the remaining resources.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -145,7 +145,7 @@ impl Jobs {
         self.calls.push(call);
     }
 
-    /// How many more tasks of a job may start now.
+    /// Returns how many more tasks of a job may start now.
     pub(super) fn free_slots(&self, job: &Job) -> usize {
         match job.spec.max_running as usize {
             // Runs that are tied to a specific agent are not interchangeable, so all of them must

@@ -21,7 +21,7 @@ const PREFERENCE_TIMEOUT: DurationMs = DurationMs::from_secs(5);
 /// A run that can start, and the position of its offer.
 pub(super) type Start = (JobId, Index, usize);
 
-/// What the runner's own tasks use, on one agent or in total.
+/// The resources that the runner's own tasks use, on one agent or in total.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Used {
     pub all: Quantities,
@@ -58,12 +58,12 @@ impl<'a> Usage<'a> {
         usage
     }
 
-    /// What the tasks in one role use.
+    /// Returns the resources that the tasks in one role use.
     pub fn total(&self, role: &str) -> Used {
         self.totals.get(role).cloned().unwrap_or_default()
     }
 
-    /// The ports of an agent that no task uses.
+    /// Returns the ports of an agent that no task uses.
     pub fn free_ports(&self, agent: &'a str, host: &Host) -> Ranges {
         let used = self.ports.range((agent, 0)..=(agent, u64::MAX));
         host.ports
@@ -85,7 +85,8 @@ impl<'a> Usage<'a> {
             .extend(live.ports.iter().map(|port| (agent, *port)));
     }
 
-    /// What is free on an agent now, and what will be free when its batch tasks have finished.
+    /// Returns the resources that are free on an agent now, and those that will be free when its
+    /// batch tasks have finished.
     pub fn free_on(&self, agent: &str, host: &Host) -> (Quantities, Quantities) {
         let ours = host.total.clone() - &host.foreign;
         match self.agents.get(agent) {
@@ -94,7 +95,7 @@ impl<'a> Usage<'a> {
         }
     }
 
-    /// Whether an agent has these ports and nothing uses them.
+    /// Returns whether an agent has these ports and nothing uses them.
     pub fn has_ports(&self, agent: &str, host: &Host, ports: &Ranges) -> bool {
         let mut numbers = ports.iter().flat_map(|(first, last)| first..=last);
         host.ports.contains(ports) && !numbers.any(|port| self.ports.contains(&(agent, port)))
@@ -343,7 +344,7 @@ impl Jobs {
         (starts, open.map(|node| node.free).collect())
     }
 
-    /// The agents with the resources that a role can use.
+    /// Returns the agents with the resources that a role can use.
     pub(super) fn hosts_for(&self, role: &str) -> Vec<(&String, Cow<'_, Host>)> {
         let is_default = role == self.default_role();
         let hosts = self.hosts.iter().map(|(agent, host)| match is_default {
@@ -353,13 +354,13 @@ impl Jobs {
         hosts.collect()
     }
 
-    /// The only agent on which a run can start, if it is tied to one.
+    /// Returns the only agent on which a run can start, if it is tied to one.
     pub(super) fn pin<'a>(&'a self, job: &'a Job, index: Index) -> Option<&'a String> {
         let claim = self.binding_claim(job.target(index).0, index);
         job.pins.get(index as usize).or(claim.map(|it| &it.agent))
     }
 
-    /// When the running batch tasks are expected to free their resources, by agent.
+    /// Returns when the running batch tasks are expected to free their resources, by agent.
     fn expected_ends(&self) -> BTreeMap<&str, Vec<(Millis, Quantities)>> {
         let mut ends: BTreeMap<&str, Vec<_>> = BTreeMap::new();
         if !self.common.rules.backfill {
@@ -377,7 +378,7 @@ impl Jobs {
         ends
     }
 
-    /// Whether the rules of a service let a new instance start before an old one stops.
+    /// Returns whether the rules of a service let a new instance start before an old one stops.
     pub(super) fn can_overlap(&self, job: &Job) -> bool {
         let rules = JobRules::new(self, job, &job.spec);
         if job.spec.every_agent {

@@ -36,13 +36,13 @@ impl Jobs {
         self.ready.range(runs_of(id)).next().is_some()
     }
 
-    /// The jobs that have ready runs.
+    /// Returns the jobs that have ready runs.
     pub(super) fn ready_jobs(&self) -> impl Iterator<Item = JobId> {
         let first_from = move |id: JobId| self.ready.range((id, 0)..).next().map(|(id, _)| *id);
         std::iter::successors(first_from(0), move |id| first_from(*id + 1))
     }
 
-    /// The first `limit` startable runs of a role in the order of the queue, or all of them if that
+    /// Returns the first `limit` startable runs of a role in queue order, or all of them if that
     /// order is not indexed. Also returns whether runs may have been left out.
     pub(super) fn head(&self, role: &str, limit: usize) -> (Vec<(JobId, Index)>, bool) {
         // The ranks of services, and all ranks under SJF, change while their runs are queued.
@@ -59,7 +59,8 @@ impl Jobs {
         (runs, is_partial)
     }
 
-    /// The ready runs of a job that are in this role and that `max_running` allows to start.
+    /// Returns the ready runs of a job that are in this role and that `max_running` allows to
+    /// start.
     fn startable(&self, id: JobId, role: &str) -> impl Iterator<Item = (JobId, Index)> {
         self.jobs.get(&id).into_iter().flat_map(move |job| {
             let ready = self.ready.range(runs_of(id)).copied();
@@ -68,7 +69,7 @@ impl Jobs {
         })
     }
 
-    /// A lower bound of the amount of each resource that any ready run needs.
+    /// Returns a lower bound of the amount of each resource that any ready run needs.
     pub(super) fn smallest_demand(&mut self) -> Quantities {
         if self.smallest.is_none() {
             let jobs = self.ready_jobs().filter_map(|id| self.jobs.get(&id));
@@ -83,7 +84,7 @@ impl Jobs {
     }
 }
 
-/// The smaller amount of each resource.
+/// Returns the smaller amount of each resource.
 fn least(known: Quantities, demand: &Quantities) -> Quantities {
     match demand.contains(&known) {
         true => known,

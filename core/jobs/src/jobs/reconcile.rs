@@ -159,7 +159,7 @@ impl Jobs {
         }
     }
 
-    /// The tasks of runs that are not among `seen`.
+    /// Returns the tasks of runs that are not among `seen`.
     fn missing(&self, seen: &BTreeSet<String>) -> Vec<(JobId, Index, String)> {
         let mut missing = Vec::new();
         for job in self.jobs.values().filter(|job| !job.phase.is_finished()) {

@@ -11,7 +11,7 @@ use crate::job::Job;
 use crate::registry::framework_info;
 use crate::spec::Spec;
 
-/// The role of jobs that name none.
+/// The role of jobs that specify no role.
 const DEFAULT_ROLE: &str = "jobs";
 /// Maximum number of roles that unfinished jobs name. Each role is offered every agent in turn.
 const ROLES_MAX: usize = 100;
@@ -26,7 +26,7 @@ pub(super) struct Roles {
     named: BTreeSet<String>,
     /// The roles of the framework.
     held: BTreeSet<String>,
-    /// The roles that are not suppressed; none if that is not known.
+    /// The roles that are not suppressed; `None` if that is not known.
     active: Option<BTreeSet<String>>,
     /// Whether runs have left the queue, in which case a role may no longer need offers.
     pub launched: bool,
@@ -44,7 +44,7 @@ impl Roles {
         self.active = None;
     }
 
-    /// The number of roles that take turns in receiving offers.
+    /// Returns the number of roles that take turns in receiving offers.
     pub fn competing(&self) -> usize {
         self.active.as_ref().map_or(1, BTreeSet::len).max(1)
     }
@@ -55,12 +55,14 @@ impl Roles {
 }
 
 impl Jobs {
-    /// Sets the user of the framework, and the roles that the masters allow; none for all roles.
+    /// Sets the user of the framework, and the roles that the masters allow. `None` allows all
+    /// roles.
     pub fn configure(&mut self, user: &str, allowed_roles: Option<BTreeSet<String>>) {
         (self.roles.user, self.roles.allowed) = (user.to_owned(), allowed_roles);
     }
 
-    /// The role of jobs that name none: `jobs`, or `*` if the masters do not allow that.
+    /// Returns the role of jobs that specify no role: `jobs`, or `*` if the masters do not allow
+    /// that.
     pub fn default_role(&self) -> &'static str {
         match self.roles.allows(DEFAULT_ROLE) {
             true => DEFAULT_ROLE,
@@ -68,19 +70,19 @@ impl Jobs {
         }
     }
 
-    /// The role of a job's tasks.
+    /// Returns the role of a job's tasks.
     pub fn role_of<'a>(&self, spec: &'a Spec) -> &'a str {
         spec.role.as_deref().unwrap_or(self.default_role())
     }
 
-    /// The default role, and at least the allowed roles of all unfinished jobs.
+    /// Returns the default role, and at least the allowed roles of all unfinished jobs.
     pub(crate) fn known_roles(&self) -> impl Iterator<Item = &str> {
         let named = self.roles.named.iter().map(String::as_str);
         let named = named.filter(|role| *role != self.default_role() && self.roles.allows(role));
         [self.default_role()].into_iter().chain(named)
     }
 
-    /// The description with which the runner subscribes.
+    /// Updates the runner's roles, and returns the `FrameworkInfo` with which it subscribes.
     pub fn subscription(&mut self) -> FrameworkInfo {
         self.roles.named = self.named_roles();
         self.roles.held = self.known_roles().map(str::to_owned).collect();
@@ -88,7 +90,7 @@ impl Jobs {
         framework_info(&self.framework_id(), &self.roles.user, roles)
     }
 
-    /// Notes the roles that the registry has for the framework, in case an update was lost.
+    /// Records the roles that the registry has for the framework, in case an update was lost.
     pub fn set_held_roles(&mut self, roles: impl IntoIterator<Item = String>) {
         self.roles.held = roles.into_iter().collect();
     }
@@ -99,7 +101,7 @@ impl Jobs {
         specs.filter_map(|spec| spec.role.clone()).collect()
     }
 
-    /// Why the tasks of a job can get no offers in their role.
+    /// Returns why the tasks of a job can get no offers in their role.
     pub(super) fn role_problem(&self, spec: &Spec) -> Option<String> {
         let role = self.role_of(spec);
         let is_allowed = self.roles.allows(role);
@@ -122,7 +124,7 @@ impl Jobs {
         Ok(())
     }
 
-    /// The allowed roles of the runs that can start now.
+    /// Returns the allowed roles of the runs that can start now.
     pub(super) fn waiting_roles(&self) -> BTreeSet<String> {
         if self.roles.named.is_empty() {
             let role = self.ready.first().map(|_| self.default_role().to_owned());

@@ -86,7 +86,7 @@ impl Jobs {
 }
 
 impl Job {
-    /// The next start times of a schedule.
+    /// Returns the next start times of a schedule.
     pub(crate) fn next_starts(&self, count: usize) -> Vec<Millis> {
         let times = timetable(self);
         let starts = std::iter::successors(self.next_start, |at| times.as_ref()?.after(*at));

@@ -69,7 +69,7 @@ impl Jobs {
         }
     }
 
-    /// Handles the end of any task of a run.
+    /// Handles the termination of any task of a run.
     pub(super) fn record_end(
         &mut self,
         now: Millis,

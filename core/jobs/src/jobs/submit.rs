@@ -103,7 +103,7 @@ impl Jobs {
         Ok(ids)
     }
 
-    /// The IDs that an earlier attempt with the same idempotency key returned.
+    /// Returns the IDs that an earlier attempt with the same idempotency key returned.
     fn repeated(&self, submission: &Submission) -> Option<Vec<JobId>> {
         if submission.key.is_empty() {
             return None;
@@ -148,7 +148,7 @@ impl Jobs {
         Ok(ids)
     }
 
-    /// The users whose service, schedule or volumes a specification would take over.
+    /// Returns the users whose service, schedule or volumes a specification would take over.
     pub fn users_of_replaced(&self, spec: &Spec) -> BTreeSet<&str> {
         let job = self.updatable_named(&spec.name).map(|job| &job.spec.user);
         let claims = self.claims_of(&spec.name).filter(|_| spec.is_stateful());
@@ -156,7 +156,7 @@ impl Jobs {
         users.map(String::as_str).collect()
     }
 
-    /// The service or schedule that a specification updates.
+    /// Returns the service or schedule that a specification updates.
     fn updated_by(&self, spec: &Spec) -> Result<Option<JobId>, Refusal> {
         let Some(job) = self.updatable_named(&spec.name) else {
             return Ok(None);
@@ -314,7 +314,7 @@ impl Jobs {
         }
     }
 
-    /// The policy of the queue.
+    /// Returns the policy of the queue.
     pub fn rules(&self) -> Rules {
         self.common.rules
     }
@@ -336,8 +336,8 @@ pub(super) fn invalid(spec: &Spec, field: &'static str, text: String) -> Refusal
     }
 }
 
-/// The position of a job on a dependency cycle. The search keeps its own stack, because a chain of
-/// dependencies can be as long as the queue.
+/// Returns the position of a job on a dependency cycle. The search keeps its own stack, because a
+/// chain of dependencies can be as long as the queue.
 fn find_cycle(ids: &[JobId], dependencies: &[Vec<Dependency>]) -> Option<usize> {
     #[derive(Clone, Copy, PartialEq)]
     enum Mark {

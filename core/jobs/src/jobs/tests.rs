@@ -366,8 +366,8 @@ fn old_jobs_are_deleted_with_their_records() {
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
-    /// Leaders crash between any two calls. Every job must finish as it would with one leader, and
-    /// must start the same number of tasks.
+    /// Crashes leaders between any two calls. Every job must finish as it would with one leader,
+    /// and must start the same number of tasks.
     #[test]
     fn failovers_neither_repeat_nor_lose_tasks(
         jobs in prop::collection::vec((any::<bool>(), 1u32..4, 0u32..3, 1u32..9), 1..12),

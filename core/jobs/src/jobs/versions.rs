@@ -212,7 +212,8 @@ impl Jobs {
 }
 
 impl Job {
-    /// The given version, or by default the last deployed one that differs from the current one.
+    /// Returns the given version, or by default the last deployed one that differs from the current
+    /// one.
     pub(super) fn rollback_target(&self, number: Option<u32>) -> Option<&Spec> {
         if let Some(number) = number {
             return self.history.get(&number).map(|version| &*version.spec);

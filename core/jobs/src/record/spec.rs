@@ -86,7 +86,7 @@ pub(crate) struct SpecRecord {
     overlap: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     service: Option<ServiceRecord>,
-    // Added in schema 2.
+    // The following fields were added in schema 2.
     #[serde(default, skip_serializing_if = "is_default")]
     args: Vec<String>,
     /// The indexes of the entries in `fetch` that are executable.
@@ -150,7 +150,7 @@ struct ServiceRecord {
     parallel: u32,
     #[serde(default, skip_serializing_if = "is_default")]
     stop_first: bool,
-    // Added in schema 2.
+    // The following fields were added in schema 2.
     #[serde(default, skip_serializing_if = "is_default")]
     min_healthy_time: Option<Duration>,
     #[serde(default, skip_serializing_if = "is_default")]
@@ -173,7 +173,7 @@ struct HealthRecord {
     timeout: Duration,
     grace: Duration,
     failures: u32,
-    // Added in schema 2.
+    // This field was added in schema 2.
     #[serde(default, skip_serializing_if = "is_default")]
     port: Option<String>,
 }

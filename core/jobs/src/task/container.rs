@@ -15,7 +15,7 @@ const SIGNALS: [&str; 8] = [
     "SIGHUP", "SIGINT", "SIGQUIT", "SIGTERM", "SIGUSR1", "SIGUSR2", "SIGWINCH", "SIGPWR",
 ];
 
-/// The full name of a stop signal, which may be written in lower case and without `SIG`.
+/// Returns the full name of a stop signal, which may be written in lower case and without `SIG`.
 pub(crate) fn signal_name(text: &str) -> Result<&'static str, String> {
     let upper = text.to_ascii_uppercase();
     let short = upper.strip_prefix("SIG").unwrap_or(&upper);
@@ -53,7 +53,7 @@ pub(super) fn secret_variables(spec: &Spec) -> impl Iterator<Item = Variable> {
     })
 }
 
-/// The number of one of the agent's ports inside the container.
+/// Returns the number of one of the agent's ports inside the container.
 pub(super) fn inner_port(spec: &Spec, (name, number): &(Option<String>, u64)) -> u32 {
     let mapped = name.as_ref().and_then(|it| spec.container_ports.get(it));
     mapped.map_or(u32::try_from(*number).unwrap_or_default(), |it| {
@@ -70,7 +70,8 @@ fn reference(name: &str) -> Secret {
     }
 }
 
-/// Inline text is passed as a secret by value, which is the only way to pass a file in Mesos' API.
+/// Builds the volume for a file. Inline text is passed as a secret by value, which is the only way
+/// to pass a file in Mesos' API.
 fn file(path: &str, contents: &File) -> v1::Volume {
     let secret = match contents {
         File::Secret(name) => reference(name),
@@ -110,7 +111,8 @@ fn mount(volume: &Volume) -> Option<v1::Volume> {
     })
 }
 
-/// A task owns its ports for both protocols, as it does on the host network.
+/// Builds the network info. A task owns its ports for both protocols, as it does on the host
+/// network.
 fn network(spec: &Spec, name: &str, ports: &AssignedPorts) -> NetworkInfo {
     let mappings = ports.iter().flat_map(|port| {
         ["tcp", "udp"].map(|protocol| PortMapping {

@@ -13,7 +13,7 @@ pub(crate) fn id_prefix(job: &str, index: Index) -> String {
     format!("jobs.{job}.{index}.")
 }
 
-/// The volumes of one instance among `resources`, with their names.
+/// Returns the volumes of one instance among `resources`, with their names.
 pub(crate) fn of_instance<'a>(
     resources: &'a Resources,
     role: &'a str,
@@ -27,7 +27,8 @@ pub(crate) fn of_instance<'a>(
     })
 }
 
-/// Mesos puts a persistent volume into the sandbox, from where it can be mounted elsewhere.
+/// Returns a volume's path in the sandbox. Mesos puts a persistent volume there, and it can then be
+/// mounted elsewhere.
 pub(super) fn sandbox_path(volume: &Volume) -> String {
     match volume.path.starts_with('/') {
         true => format!("volume-{}", volume.name.as_deref().unwrap_or_default()),
@@ -43,7 +44,7 @@ pub(crate) struct Taken {
 }
 
 /// Takes an instance's volumes from the `offered` ones, and disk space for those that it does not
-/// have yet from `free`. Returns none if the offer lacks either; `free` must then be discarded.
+/// have yet from `free`. Returns `None` if the offer lacks either; `free` must then be discarded.
 pub(crate) fn take(
     (spec, index, role): (&Spec, Index, &str),
     existing: &Resources,

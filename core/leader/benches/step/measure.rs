@@ -147,7 +147,7 @@ fn leader_cycle(agents: usize, frameworks: usize) -> Duration {
     median(9, cycle).unwrap_or_default()
 }
 
-/// Mesos' `DeclineOffers`, and the adding of agents before it.
+/// Measures Mesos' `DeclineOffers`, including the addition of agents that precedes it.
 fn with_fifty_frameworks(agents: usize, mesos_ms: [f64; 3]) -> [Comparison; 3] {
     let (empty, cluster) = (
         Cluster::new(0, 50, &flat(1)),
@@ -194,7 +194,7 @@ fn with_fifty_frameworks(agents: usize, mesos_ms: [f64; 3]) -> [Comparison; 3] {
     })
 }
 
-/// Mesos' `LargeAndSmallQuota`: 3,000 agents, roles and frameworks.
+/// Measures Mesos' `LargeAndSmallQuota` with 3,000 agents, roles and frameworks.
 fn large_and_small() -> (Comparison, Comparison) {
     let mut allocator = shapes::large_and_small(Sorter::Drf);
     let full = full_cycle(&allocator, &Unrestricted);

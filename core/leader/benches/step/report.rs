@@ -20,7 +20,7 @@ pub struct Report {
     pub comparisons: Vec<Comparison>,
     pub points: Vec<Point>,
     begun: Instant,
-    /// Returns the machine's load from other processes.
+    /// The machine's load from other processes.
     load: String,
 }
 

@@ -512,7 +512,7 @@ impl<'a> Comparison<'a> {
         baseline
     }
 
-    /// The operations of the framework that have an ID.
+    /// Returns the operations of the framework that have an ID.
     fn operations(&self) -> BTreeMap<&'a str, (&'a Agent, &'a Operation)> {
         let mut found = BTreeMap::new();
         for agent in self.registry.agents() {
@@ -546,7 +546,7 @@ fn replayed(task: &Task, status: TaskStatus) -> Arc<Event> {
     })
 }
 
-/// When the agent of a task last became unreachable, and the status that reported it.
+/// Returns when the agent of a task last became unreachable, and the status that reported it.
 fn last_outage(task: &Task) -> Option<(i64, TaskStatus)> {
     let status = task.statuses.iter().rfind(|it| it.has_unreachable_time)?;
     let status = status.whole();

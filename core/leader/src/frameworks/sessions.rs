@@ -88,7 +88,7 @@ impl Sessions {
         self.current.contains_key(framework)
     }
 
-    /// Whether a SUBSCRIBE of this framework is in the log but not answered yet.
+    /// Returns whether a SUBSCRIBE of this framework is in the log but not answered yet.
     pub fn is_opening(&self, framework: &FrameworkId) -> bool {
         self.opening.values().any(|opening| opening == framework)
     }

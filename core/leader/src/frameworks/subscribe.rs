@@ -358,7 +358,7 @@ pub(crate) fn check_info(config: &Config, info: &FrameworkInfo) -> Result<(), St
     Ok(())
 }
 
-/// Whether suppressed roles and offer constraints fit the framework.
+/// Checks whether suppressed roles and offer constraints fit the framework.
 pub(crate) fn check_offer_preferences(
     info: &FrameworkInfo,
     suppressed_roles: &[String],

@@ -222,7 +222,7 @@ fn allocation_to(role: &Role) -> v1::resource::AllocationInfo {
     }
 }
 
-/// The resources in the format that the framework understands.
+/// Returns the resources in the format that the framework understands.
 fn resources_for(framework: &Framework, resources: &Resources) -> Vec<v1::Resource> {
     let capabilities = framework.capabilities;
     let mut shown =

@@ -36,7 +36,7 @@ impl InverseOffers {
         &self.view
     }
 
-    /// The last answer of each framework about each agent.
+    /// Returns the last answer of each framework about each agent.
     pub fn answers(&self) -> &RedBlackTreeMapSync<Pair, Arc<InverseOfferStatus>> {
         &self.answers
     }

@@ -55,7 +55,7 @@ impl PendingOperationStatus {
     }
 }
 
-/// The uuid by which a status is acknowledged.
+/// Returns the UUID by which a status is acknowledged.
 pub(crate) fn status_uuid(status: &OperationStatus) -> Option<&Bytes> {
     status.uuid.as_ref().map(|uuid| &uuid.value)
 }

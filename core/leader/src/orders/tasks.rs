@@ -50,7 +50,7 @@ impl TaskOrders {
         });
     }
 
-    /// Whether one of the launches is for this executor.
+    /// Returns whether one of the launches is for this executor.
     pub fn starts(&self, (framework, executor): &ExecutorKey) -> bool {
         let mut tasks = self.launches.values().flatten().map(|(_, task)| task);
         tasks.any(|task| task.framework_id == *framework && task.executor_id == *executor)

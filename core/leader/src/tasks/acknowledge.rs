@@ -18,9 +18,9 @@ use crate::proposals::{Pending, Verdict};
 use crate::tasks::TaskHandler;
 
 impl TaskHandler<'_> {
-    /// An agent forgets an update once it is acknowledged, so a terminal update's acknowledgement
-    /// is committed first. Otherwise a failover could leave a task that is finished everywhere
-    /// except in the log.
+    /// Handles an ACKNOWLEDGE call. An agent forgets an update once it is acknowledged, so a
+    /// terminal update's acknowledgement is committed first. Otherwise a failover could leave a
+    /// task that is finished everywhere except in the log.
     pub(crate) fn acknowledge(
         &mut self,
         cx: &mut StepContext<'_>,
@@ -33,7 +33,7 @@ impl TaskHandler<'_> {
         let task = TaskId::from(&acknowledge.task_id);
         let uuid = acknowledge.uuid;
         if self.agents.attached_session(&agent).is_none() || !is_present(cx, &agent) {
-            // The agent sends the update again when it is back.
+            // The agent sends the update again after it reattaches.
             cx.metrics.count(metrics::INVALID_ACKNOWLEDGEMENTS);
             return cx.accepted(request);
         }

@@ -31,12 +31,12 @@ pub(crate) struct Exits {
 }
 
 impl Exits {
-    /// Whether the executor has exited although it is still in the log.
+    /// Returns whether the executor has exited although it is still in the log.
     pub fn has_ended(&self, key: &Key) -> bool {
         self.ended.contains(key)
     }
 
-    /// The wait status of an executor, if this leader saw it exit recently.
+    /// Returns the wait status of an executor, if this leader saw it exit recently.
     pub fn recent_status(&self, key: &Key) -> Option<i32> {
         let mut recent = self.recent.iter().rev();
         recent.find_map(|(exited, status)| (exited == key).then_some(*status))

@@ -45,7 +45,7 @@ impl TaskHandler<'_> {
     }
 }
 
-/// Whether the log remembers a task that is no longer active.
+/// Returns whether the log remembers a task that is no longer active.
 fn had(framework: &Framework, task: &TaskId) -> bool {
     framework.unreachable_tasks.contains_key(task)
         || framework.completed_tasks.iter().any(|old| old.id == *task)

@@ -113,7 +113,7 @@ impl TaskHandler<'_> {
     }
 }
 
-/// The latest status that the scheduler has been sent.
+/// Returns the latest status that the scheduler has been sent.
 fn latest_status(cx: &StepContext<'_>, task: &Task) -> TaskStatus {
     let status = MasterStatus {
         task: &task.id,

@@ -41,7 +41,8 @@ pub(crate) fn expired(
     }
 }
 
-/// A task that is not running or is unhealthy has no clients to wait for.
+/// Returns a task's stop delay, if it has one. A task that is not running or is unhealthy has no
+/// clients to wait for.
 fn delay_of(task: &Task) -> Option<DurationMs> {
     let healthy = task.statuses.last().and_then(|status| status.healthy);
     if task.latest_state != TaskState::TaskRunning || healthy == Some(false) {

@@ -41,7 +41,7 @@ pub(crate) struct Updates {
 }
 
 impl Updates {
-    /// The next batch, oldest first.
+    /// Removes and returns the next batch, oldest first.
     fn take_batch(&mut self) -> Batch {
         let mut bytes = 0;
         let fitting = self.waiting.iter().take_while(|update| {
@@ -236,7 +236,7 @@ pub(crate) fn count_end(cx: &mut StepContext<'_>, framework: &FrameworkId, statu
     cx.metrics.count_end_of(framework, status.state());
 }
 
-/// Whether the update is a duplicate of one in the log.
+/// Returns whether the update is a duplicate of one in the log.
 fn is_recorded(task: &Task, status: &TaskStatus, latest_state: TaskState) -> bool {
     let uuid = status.uuid.as_deref().unwrap_or_default();
     let freed = is_terminal(task.latest_state) || !is_terminal(latest_state);

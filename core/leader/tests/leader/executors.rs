@@ -15,7 +15,7 @@ use caprock_proto::mesos::v1::{
 
 use crate::harness::{AGENT, Harness, Scheduler, pair, resources, task};
 
-/// A group of one task under the executor `pod`.
+/// Builds a group of one task under the executor `pod`.
 fn group(id: &str, offer: &Offer, scheduler: &Scheduler) -> Operation {
     let executor = ExecutorInfo {
         r#type: Some(executor_info::Type::Default as i32),

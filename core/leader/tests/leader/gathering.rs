@@ -6,7 +6,7 @@ use caprock_proto::mesos::v1::{Offer, TaskState};
 
 use crate::harness::*;
 
-/// Tasks `a` and `b` run, with one CPU each; the framework holds the rest of their agent.
+/// Launches tasks `a` and `b` with one CPU each. The framework holds the rest of their agent.
 fn running(total: &str) -> (Harness, AgentSessionId, Scheduler, Vec<Offer>) {
     let mut harness = Harness::with(Config::default());
     let agent = harness.agent(total);

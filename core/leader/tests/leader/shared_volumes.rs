@@ -60,7 +60,7 @@ fn has_volume(offer: &Offer) -> bool {
         .any(|resource| resource.shared.is_some())
 }
 
-/// The last offer of each scheduler, after the allocator ran.
+/// Runs the allocator, and returns the scheduler's last offer.
 fn offer_of(harness: &mut Harness, scheduler: &Scheduler) -> Offer {
     harness.pass(1_100);
     harness.offers(scheduler.session).pop().unwrap()

@@ -61,7 +61,7 @@ fn backlog_of_updates_is_logged_in_batches_without_data() {
     assert_eq!(reported, ids.map(|id| (id, DATA)));
 }
 
-/// Otherwise the agent would forget the task, and the log would revive it when the agent returns.
+/// If it did, the agent would forget the task, and the log would revive it when the agent returns.
 #[test]
 fn no_task_terminates_while_its_agent_is_unreachable_in_the_log() {
     const UUID: &str = "0123456789abcdef";

@@ -27,13 +27,13 @@ thread_local! {
     static COUNT: Cell<u64> = const { Cell::new(0) };
 }
 
-/// Switches one fault on in this thread, and the others off.
+/// Enables one fault in this thread, and disables the others.
 pub fn set(which: Option<Fault>) {
     OF_THREAD.set(which);
     COUNT.set(0);
 }
 
-/// Whether this fault is on in this thread, or in the whole process.
+/// Returns whether this fault is enabled in this thread, or in the whole process.
 pub fn is(which: Fault) -> bool {
     OF_THREAD.get().or(*OF_PROCESS) == Some(which)
 }

@@ -174,7 +174,7 @@ fn any_operation() -> impl Strategy<Value = Operation> {
 }
 
 proptest! {
-    /// Quantities never change, and every operation can be undone.
+    /// Checks that quantities never change, and that every operation can be undone.
     #[test]
     fn quantities_are_conserved(operations in proptest::collection::vec(any_operation(), 0..30)) {
         let mut total = Resources::parse("cpus:8;disk:200", "*").unwrap();

@@ -21,7 +21,7 @@ pub enum Name {
 }
 
 impl Name {
-    /// The name as text.
+    /// Returns the name as text.
     pub fn as_str(&self) -> &str {
         match self {
             Name::Cpus => "cpus",

@@ -78,7 +78,7 @@ impl Quantities {
         self.0.is_empty()
     }
 
-    /// The amounts in the order of names.
+    /// Returns the amounts in the order of names.
     pub fn iter(&self) -> impl Iterator<Item = (&Name, Scalar)> {
         self.0.iter().map(|(name, amount)| (name, *amount))
     }

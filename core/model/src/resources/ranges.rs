@@ -25,7 +25,7 @@ impl Ranges {
         Self(sorted.into())
     }
 
-    /// The ranges in ascending order.
+    /// Returns the ranges in ascending order.
     pub fn iter(&self) -> impl Iterator<Item = (u64, u64)> + '_ {
         self.0.iter().copied()
     }
@@ -65,7 +65,7 @@ impl Ranges {
         Self::new(self.iter().chain(other.iter()))
     }
 
-    /// The numbers that are not in `other`.
+    /// Returns the numbers that are not in `other`.
     pub fn minus(&self, other: &Ranges) -> Ranges {
         let mut kept = Vec::with_capacity(self.0.len() + other.0.len());
         for (mut first, last) in self.iter() {
@@ -91,7 +91,7 @@ impl Ranges {
         Self(kept.into())
     }
 
-    /// The ranges as the wire message.
+    /// Converts the ranges to their protobuf message.
     pub fn to_proto(&self) -> value::Ranges {
         let range = self
             .iter()

@@ -29,7 +29,7 @@ pub struct Resource {
 }
 
 impl Resource {
-    /// An unreserved, unallocated amount.
+    /// Creates an unreserved, unallocated amount.
     pub fn plain(name: impl Into<Name>, amount: Amount) -> Self {
         Self {
             name: name.into(),
@@ -67,7 +67,7 @@ impl Resource {
         self.allocation.as_ref()
     }
 
-    /// The stack of reservations; empty if unreserved.
+    /// Returns the stack of reservations, which is empty for an unreserved resource.
     pub fn reservations(&self) -> &[Reservation] {
         self.reservations.as_deref().unwrap_or_default()
     }
@@ -84,13 +84,13 @@ impl Resource {
         self.reservations.is_none()
     }
 
-    /// Whether the last reservation was made at run time.
+    /// Returns whether the last reservation was made at run time.
     pub fn is_dynamically_reserved(&self) -> bool {
         let last = self.reservations().last();
         last.is_some_and(|reservation| reservation.kind == ReservationKind::Dynamic)
     }
 
-    /// Whether there is more than one reservation.
+    /// Returns whether there is more than one reservation.
     pub fn is_refined(&self) -> bool {
         self.reservations().len() > 1
     }
@@ -119,7 +119,7 @@ impl Resource {
         Some(&persistence.id)
     }
 
-    /// Whether it is a persistent volume.
+    /// Returns whether the resource is a persistent volume.
     pub fn is_persistent_volume(&self) -> bool {
         self.persistence_id().is_some()
     }
@@ -149,17 +149,18 @@ impl Resource {
         self.shared && self.compare_slot(other) == Ordering::Equal
     }
 
-    /// How many copies of a shared resource there are; 1 for all others.
+    /// Returns the number of copies of a shared resource, or 1 for any other resource.
     pub fn copies(&self) -> u32 {
         self.copies
     }
 
-    /// The resource provider that it comes from, if not from the agent itself.
+    /// Returns the resource's provider, or `None` if the agent itself provides it.
     pub fn provider(&self) -> Option<&str> {
         self.provider.as_deref()
     }
 
-    /// Whether it can only be used as a whole: volumes, and disks that are devices.
+    /// Returns whether the resource can only be used as a whole, like volumes and disks that are
+    /// devices.
     pub fn is_indivisible(&self) -> bool {
         let Some(disk) = &self.disk else { return false };
         let Some(source) = &disk.source else {

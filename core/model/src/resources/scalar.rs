@@ -28,7 +28,7 @@ impl Scalar {
         Self((value * 1000.0).round() as i64)
     }
 
-    /// The amount as Mesos writes it on the wire.
+    /// Returns the amount as Mesos writes it on the wire.
     pub fn to_f64(self) -> f64 {
         self.0 as f64 / 1000.0
     }

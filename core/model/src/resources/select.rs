@@ -6,7 +6,7 @@ use super::{Amount, Name, Quantities, Ranges, Resource, Resources, Scalar};
 use crate::role::Role;
 
 impl Resources {
-    /// The entries for which the predicate holds. Nothing is copied if it holds for all.
+    /// Returns the entries for which the predicate holds. Nothing is copied if it holds for all.
     pub fn filter(&self, mut predicate: impl FnMut(&Resource) -> bool) -> Resources {
         let Some(first_out) = self.iter().position(|entry| !predicate(entry)) else {
             return self.clone();
@@ -50,7 +50,7 @@ impl Resources {
         changed.collect()
     }
 
-    /// The parts by the role that they are allocated to. Unallocated entries are left out.
+    /// Groups the resources by allocation role. Unallocated entries are omitted.
     pub fn allocations(&self) -> BTreeMap<Role, Resources> {
         let mut parts: BTreeMap<Role, Vec<Resource>> = BTreeMap::new();
         for entry in self {
@@ -64,7 +64,7 @@ impl Resources {
             .collect()
     }
 
-    /// The single role that everything is allocated to, if there is one.
+    /// Returns the single role that everything is allocated to, if there is one.
     pub fn allocation_role(&self) -> Option<&Role> {
         let role = self.entries().first()?.allocation.as_ref()?;
         self.iter()
@@ -91,7 +91,7 @@ impl Resources {
         })
     }
 
-    /// The reserved parts by role.
+    /// Groups the reserved resources by role.
     pub fn reservations(&self) -> BTreeMap<Role, Resources> {
         let mut parts: BTreeMap<Role, Vec<Resource>> = BTreeMap::new();
         for entry in self {
@@ -131,12 +131,12 @@ impl Resources {
         self.filter(|entry| !entry.is_shared())
     }
 
-    /// The persistent volumes.
+    /// Returns the persistent volumes.
     pub fn persistent_volumes(&self) -> Resources {
         self.filter(Resource::is_persistent_volume)
     }
 
-    /// The entries with scalar amounts.
+    /// Returns the entries with scalar amounts.
     pub fn scalars(&self) -> Resources {
         self.filter(|entry| entry.scalar().is_some())
     }
@@ -155,12 +155,12 @@ impl Resources {
         self.scalar("cpus")
     }
 
-    /// Memory in MB.
+    /// Returns the memory in MB.
     pub fn mem(&self) -> Scalar {
         self.scalar("mem")
     }
 
-    /// Disk space in MB.
+    /// Returns the disk space in MB.
     pub fn disk(&self) -> Scalar {
         self.scalar("disk")
     }
@@ -185,7 +185,7 @@ impl Resources {
         found.fold(first, |union, next| union.union(next))
     }
 
-    /// The names, in order.
+    /// Returns the names, in order.
     pub fn names(&self) -> Vec<Name> {
         let mut names: Vec<Name> = self.iter().map(|entry| entry.name.clone()).collect();
         names.dedup();

@@ -10,7 +10,7 @@ use caprock_proto::mesos::v1::value;
 pub struct Items(Arc<[Arc<str>]>);
 
 impl Items {
-    /// Sorts, and drops duplicates.
+    /// Creates a set by sorting the items and dropping duplicates.
     pub fn new(items: impl IntoIterator<Item = Arc<str>>) -> Self {
         let mut sorted: Vec<_> = items.into_iter().collect();
         sorted.sort_unstable();
@@ -18,7 +18,7 @@ impl Items {
         Self(sorted.into())
     }
 
-    /// The items in order.
+    /// Returns the items in order.
     pub fn iter(&self) -> impl Iterator<Item = &str> {
         self.0.iter().map(|item| &**item)
     }
@@ -47,7 +47,7 @@ impl Items {
         Self::new(self.0.iter().chain(other.0.iter()).cloned())
     }
 
-    /// The items that are not in `other`.
+    /// Returns the items that are not in `other`.
     pub fn minus(&self, other: &Items) -> Items {
         Self(
             self.0
@@ -58,7 +58,7 @@ impl Items {
         )
     }
 
-    /// The items as the wire message.
+    /// Converts the items to their protobuf message.
     pub fn to_proto(&self) -> value::Set {
         value::Set {
             item: self.iter().map(str::to_owned).collect(),

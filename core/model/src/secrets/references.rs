@@ -36,7 +36,7 @@ pub trait HasSecrets {
     /// Calls `visit` for each secret.
     fn visit_secrets(&mut self, visit: &mut dyn FnMut(&mut Secret));
 
-    /// The names of the stored secrets that it refers to.
+    /// Returns the names of the stored secrets that the message refers to.
     fn secret_names(&mut self) -> BTreeSet<String> {
         let mut names = BTreeSet::new();
         self.visit_secrets(&mut |secret| {

@@ -80,7 +80,7 @@ pub fn executor_framework_id(executor: &ExecutorInfo, expected: &FrameworkId) ->
     )
 }
 
-/// Whether two infos describe one executor. Its shutdown grace period and its labels may
+/// Returns whether two infos describe one executor. Its shutdown grace period and its labels may
 /// differ.
 pub fn executors_equal(left: &ExecutorInfo, right: &ExecutorInfo) -> bool {
     let same_source = left.source == right.source;

@@ -181,7 +181,8 @@ fn new_format(proto: &Resource) -> Validity {
     both_formats(proto)
 }
 
-/// A message may carry the old format as well if there is one reservation and they agree.
+/// Checks a message that may use both formats. The old format is allowed only if there is one
+/// reservation and both formats agree.
 fn both_formats(proto: &Resource) -> Validity {
     let [single] = &proto.reservations[..] else {
         return ensure(

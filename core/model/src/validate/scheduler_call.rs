@@ -75,7 +75,7 @@ pub(super) fn present<'a, T>(name: &str, field: Option<&'a T>) -> Result<&'a T, 
     field.ok_or_else(|| format!("Expecting '{name}' to be present"))
 }
 
-/// An empty id is the same as none.
+/// Returns whether two framework IDs are equal. An empty ID is the same as a missing one.
 fn same_id(left: Option<&FrameworkId>, right: Option<&FrameworkId>) -> bool {
     let text = |id: Option<&FrameworkId>| id.map(|id| id.value.clone()).unwrap_or_default();
     text(left) == text(right)

@@ -107,7 +107,7 @@ pub(super) fn mark_unreachable(
     Ok(Outcome::Ended { tasks })
 }
 
-/// Permanently removes an agent, reachable or not, and completes its tasks.
+/// Removes an agent permanently, reachable or not, and completes its tasks.
 pub(super) fn remove(
     registry: &mut Registry,
     moment: Moment,

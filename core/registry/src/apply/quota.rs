@@ -5,7 +5,7 @@ use caprock_proto::caprock::registry::{UpdateQuotas, UpdateWeights};
 use crate::Registry;
 use crate::outcome::{Outcome, Rejection};
 
-/// Atomically replaces the quotas of the named roles.
+/// Replaces the quotas of the named roles atomically.
 pub(super) fn update_quotas(
     registry: &mut Registry,
     update: &UpdateQuotas,
@@ -20,7 +20,7 @@ pub(super) fn update_quotas(
     Ok(Outcome::Applied)
 }
 
-/// Atomically sets the weights of the named roles.
+/// Sets the weights of the named roles atomically.
 pub(super) fn update_weights(
     registry: &mut Registry,
     update: &UpdateWeights,

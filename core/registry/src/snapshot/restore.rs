@@ -262,7 +262,7 @@ impl Restorer {
     }
 }
 
-/// The agent that the task was launched on.
+/// Returns the agent that the task was launched on.
 fn agent_id_of(record: &TaskRecord) -> AgentId {
     record
         .info

@@ -9,7 +9,7 @@ use crate::testing::{
 };
 use crate::{Limits, Unsupported};
 
-/// A registry with at least one record of each kind.
+/// Creates a registry with at least one record of each kind.
 fn full() -> Registry {
     let mut cluster = Cluster::with_running_task();
     cluster.done(kill("f1", "t1"));

@@ -24,7 +24,7 @@ fn awaiting_promotion() -> (World, JobId) {
     (world, id)
 }
 
-/// The numbers of old and of new instances.
+/// Returns the numbers of old and of new instances.
 fn versions(world: &World) -> [usize; 2] {
     [OLD, NEW].map(|command| {
         world

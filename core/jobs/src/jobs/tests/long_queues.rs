@@ -4,7 +4,8 @@ use super::world::{World, spec};
 use crate::Spec;
 use crate::job::JobId;
 
-/// One agent with this many CPUs, and 300 jobs that `change` adapts by their ID.
+/// Creates one agent with this many CPUs, submits 300 jobs that `change` adapts by their ID, and
+/// runs for one second.
 fn after_one_offer(cpus: u32, change: impl Fn(JobId, &mut Spec)) -> World {
     let mut world = World::new(&[cpus]);
     let job = |id| {

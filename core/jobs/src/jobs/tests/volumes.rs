@@ -23,7 +23,7 @@ pub(super) fn stateful(command: &str, count: u32) -> Spec {
     }
 }
 
-/// Each serving instance as `AGENT:VOLUME`.
+/// Returns each serving instance as `AGENT:VOLUME`.
 fn instances(world: &World) -> Vec<String> {
     let tasks = world.serving("web").into_iter();
     let describe = tasks.map(|task| {
@@ -41,7 +41,8 @@ fn volume_count(world: &World) -> usize {
     world.agents.values().map(|host| host.volumes.len()).sum()
 }
 
-/// Two instances on the agents `a1` and `a2`. `a3` is the emptiest and attracts new instances.
+/// Deploys two instances on the agents `a1` and `a2`, then adds `a3`, which is the emptiest and so
+/// is preferred for new instances.
 fn deployed() -> (World, JobId, Vec<String>) {
     let mut world = World::new(&[2, 2]);
     let id = deploy(&mut world, stateful("ok 90000", 2));

@@ -68,7 +68,7 @@ pub fn host(cpus: u32) -> Host {
 }
 
 impl World {
-    /// Agents `a1`, `a2`, ... with these numbers of CPUs, and ten ports each.
+    /// Creates agents `a1`, `a2`, ... with these numbers of CPUs, and ten ports each.
     pub fn new(agents: &[u32]) -> Self {
         let agents = (1..)
             .zip(agents)
@@ -126,7 +126,7 @@ impl World {
         self.detail(id).summary.reason
     }
 
-    /// The tasks of a job that are running, pass their check, and are not being killed.
+    /// Returns the tasks of a job that are running, pass their check, and are not being killed.
     pub fn serving(&self, name: &str) -> Vec<&TaskInfo> {
         let serves = |task: &&Task| {
             task.info.name == name
@@ -141,7 +141,7 @@ impl World {
             .collect()
     }
 
-    /// The agents of these tasks, sorted.
+    /// Returns the agents of these tasks, sorted.
     pub fn places(&self, name: &str) -> Vec<String> {
         let tasks = self.serving(name).into_iter();
         let mut agents: Vec<String> = tasks.map(|task| task.agent_id.value.clone()).collect();
@@ -180,7 +180,7 @@ impl World {
         live.map(|(id, _)| id).collect()
     }
 
-    /// How many tasks of a job were started.
+    /// Returns how many tasks of a job were started.
     pub fn starts(&self, name: &str) -> usize {
         let own = |(id, _): &&(String, String)| id.split('.').next() == Some(name);
         self.started.iter().filter(own).count()
@@ -331,7 +331,7 @@ impl World {
         Resources::from_protos(&used.collect::<Vec<_>>()).unwrap()
     }
 
-    /// What the runner may use of an agent.
+    /// Returns the resources of an agent that the runner may use.
     fn share(&self, agent: &str) -> Resources {
         let host = &self.agents[agent];
         let ours = host.total.clone() - &host.foreign;
@@ -340,7 +340,7 @@ impl World {
         Resources::parse(&text, "*").unwrap() + &host.volumes
     }
 
-    /// Like the allocator, cuts an offer down to what the quota allows.
+    /// Returns an agent's free resources, reduced to what the quota allows as in the allocator.
     fn free(&self, agent: &str) -> Resources {
         let free = &self.share(agent) - &self.used(Some(agent));
         let Some(limit) = self.quota.limits.values().next() else {

@@ -241,7 +241,7 @@ pub(super) fn infer_health_check(task: &mut TaskInfo) {
     }
 }
 
-/// The status of a task that was not launched.
+/// Builds the status of a task that was not launched.
 pub(super) fn rejection(
     now: Millis,
     task: &TaskInfo,

@@ -247,7 +247,7 @@ struct Accepted {
     filters: Option<Filters>,
 }
 
-/// The tasks that an operation launches.
+/// Returns the tasks that an operation launches.
 fn tasks_of(operation: &Operation) -> &[TaskInfo] {
     match operation.r#type() {
         Type::Launch => operation
@@ -278,7 +278,7 @@ fn drop_all(
         .collect()
 }
 
-/// The sum of these resources.
+/// Returns the sum of these resources.
 fn sum<'a>(parts: impl IntoIterator<Item = &'a Resources>) -> Resources {
     parts
         .into_iter()

@@ -128,7 +128,7 @@ impl<'a> AcceptPlan<'a> {
         }
     }
 
-    /// The role of the offers.
+    /// Returns the role of the offers.
     pub fn role(&self) -> &Role {
         self.role
     }

@@ -41,7 +41,7 @@ enum PendingStep {
 }
 
 impl PendingSteps {
-    /// The launches among the steps.
+    /// Returns the launches among the steps.
     pub fn launches_mut(&mut self) -> impl Iterator<Item = &mut PendingLaunch> {
         self.steps.iter_mut().filter_map(|step| match step {
             PendingStep::Launch(launch) => Some(&mut **launch),
