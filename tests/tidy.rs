@@ -13,7 +13,7 @@ fn root() -> PathBuf {
         .to_owned()
 }
 
-/// All Rust sources with their paths relative to the workspace.
+/// Returns all Rust sources with their paths relative to the workspace.
 fn sources() -> Vec<(String, String)> {
     let mut found = Vec::new();
     let mut directories = vec![root()];
@@ -42,7 +42,7 @@ fn sources() -> Vec<(String, String)> {
 /// `#[cfg(test)]` item.
 fn product_lines(text: &str) -> Vec<(usize, &str)> {
     let mut kept = Vec::new();
-    // The indentation of the test item that is being skipped.
+    // This is the indentation of the test item that is being skipped.
     let mut skipped: Option<usize> = None;
     for (index, line) in text.lines().enumerate() {
         let trimmed = line.trim_start();
@@ -70,7 +70,7 @@ fn product_code_after_a_test_item_is_checked() {
     assert_eq!(kept, [1, 6, 7, 10]);
 }
 
-/// Files that are compiled for tests only.
+/// Returns whether a file is compiled only for tests.
 fn is_test(path: &str) -> bool {
     let directories = ["tests/", "/benches/", "/testing/"];
     let files = [
@@ -79,7 +79,7 @@ fn is_test(path: &str) -> bool {
         "_test.rs",
         "/testing.rs",
         "/test_support.rs",
-        // Compiled with the feature `fault-injection` only.
+        // This file is compiled only with the feature `fault-injection`.
         "/faults/switch.rs",
     ];
     directories.iter().any(|f| path.contains(f)) || files.iter().any(|f| path.ends_with(f))

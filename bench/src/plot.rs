@@ -44,7 +44,7 @@ impl Scale {
     }
 }
 
-/// The report as an SVG document.
+/// Renders the report as an SVG document.
 pub fn svg(report: &Report) -> String {
     let scale = Scale::of(report);
     let rows = ROW * PHASES.len() as f64;

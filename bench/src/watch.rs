@@ -97,7 +97,7 @@ impl Watch {
         });
     }
 
-    /// What has happened since the fault.
+    /// Returns the times of the events since the fault.
     pub fn marks(&self) -> Marks {
         self.lock()
             .round
@@ -140,7 +140,7 @@ impl Watch {
         self.lock().set_attached(agent, 0);
     }
 
-    /// How many agents are attached to the current leader.
+    /// Returns the number of agents that are attached to the current leader.
     pub fn attached_now(&self) -> usize {
         self.lock().attached_now
     }
@@ -155,7 +155,7 @@ impl Watch {
         self.lock().sessions -= 1;
     }
 
-    /// How many sessions work, over all agents and masters.
+    /// Returns the number of open sessions between all agents and masters.
     pub fn sessions(&self) -> usize {
         self.lock().sessions
     }

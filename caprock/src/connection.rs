@@ -56,7 +56,7 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// The settings of this process.
+    /// Returns the settings of this process.
     pub fn current() -> &'static Self {
         CURRENT.get_or_init(Self::default)
     }
@@ -66,7 +66,7 @@ impl Connection {
         CURRENT.get_or_init(|| self.clone());
     }
 
-    /// The principal and its password, if there is a principal.
+    /// Returns the principal and its password, if there is a principal.
     pub fn password(&self) -> anyhow::Result<Option<(&str, String)>> {
         let Some(principal) = &self.login.principal else {
             return Ok(None);
@@ -175,7 +175,7 @@ impl<'a> Given<'a> {
     }
 }
 
-/// Whether the subcommand that was chosen has these flags.
+/// Returns whether the subcommand that was chosen has these flags.
 pub fn applies(command: &Command, matches: &ArgMatches) -> bool {
     match matches.subcommand() {
         Some((name, inner)) => command
@@ -216,8 +216,8 @@ pub fn parse(command: Command, words: &[OsString], matches: &ArgMatches) -> Resu
     Ok(cli)
 }
 
-/// The current context applies only to its own masters, so that other masters never receive its
-/// password.
+/// Chooses the context to use. The current context applies only to its own masters, so that other
+/// masters never receive its password.
 fn choose(
     all: &Contexts,
     named: Option<String>,
@@ -275,7 +275,7 @@ pub fn explain(error: anyhow::Error) -> anyhow::Error {
     }
 }
 
-/// What the user has to do about a problem.
+/// Returns advice on how the user can fix a problem.
 pub fn advice(problem: AccessProblem) -> String {
     let connection = Connection::current();
     let login = match &connection.context {

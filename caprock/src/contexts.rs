@@ -60,7 +60,7 @@ pub struct Contexts {
     pub contexts: BTreeMap<String, Context>,
 }
 
-/// The directory of this user's configuration, if there is a home directory.
+/// Returns the directory of this user's configuration, if there is a home directory.
 pub fn directory() -> Option<PathBuf> {
     let path = |name: &str| {
         let value = std::env::var_os(name).filter(|value| !value.is_empty());
@@ -70,7 +70,7 @@ pub fn directory() -> Option<PathBuf> {
     Some(base?.join("caprock"))
 }
 
-/// Where a context keeps its certificate unless it names another directory.
+/// Returns the default directory for a context's certificate.
 pub fn default_identity(name: &str) -> Option<PathBuf> {
     Some(directory()?.join("contexts").join(name))
 }
@@ -111,7 +111,7 @@ impl Contexts {
         Ok(result)
     }
 
-    /// The context with this name.
+    /// Returns the context with this name.
     pub fn get(&self, name: &str) -> anyhow::Result<&Context> {
         self.contexts.get(name).with_context(|| {
             format!(

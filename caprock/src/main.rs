@@ -64,7 +64,7 @@ fn main() -> ExitCode {
     run(cli).unwrap_or_else(|error| failure(&connection::explain(error)))
 }
 
-/// `--watch`: repeats the command until Ctrl-C, or until the reader of its output is gone.
+/// Repeats the command for `--watch`, until Ctrl-C or until the reader of its output is gone.
 fn watch() -> ExitCode {
     while let Ok(cli) = config_file::parse_with_file(std::env::args_os()) {
         if std::io::stdout().is_terminal() {

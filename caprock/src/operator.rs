@@ -27,12 +27,12 @@ pub const MASTER: &str = "/var/lib/caprock/master";
 /// The principal that this process authenticates as.
 static PRINCIPAL: OnceLock<String> = OnceLock::new();
 
-/// The principal of the password or certificate in use; none for an anonymous user.
+/// Returns the principal of the password or certificate in use, or `None` for an anonymous user.
 pub fn principal() -> Option<&'static str> {
     PRINCIPAL.get().map(String::as_str)
 }
 
-/// The directory in which `caprock login` stores the certificate of this user.
+/// Returns the directory in which `caprock login` stores the certificate of this user.
 pub fn directory() -> anyhow::Result<CertificateDir> {
     let named = Connection::current().login.identity.clone();
     let path = named.or_else(|| Some(contexts::directory()?.join("identity")));
@@ -40,13 +40,13 @@ pub fn directory() -> anyhow::Result<CertificateDir> {
     Ok(CertificateDir::new(path))
 }
 
-/// Whether `--identity none` turns stored certificates off.
+/// Returns whether `--identity none` turns stored certificates off.
 fn is_anonymous() -> bool {
     let identity = Connection::current().login.identity.as_ref();
     identity.is_some_and(|path| path.as_os_str() == "none")
 }
 
-/// The certificate that `caprock login` stored, unless it has expired.
+/// Returns the certificate that `caprock login` stored, unless it has expired.
 fn of_login() -> anyhow::Result<Option<LocalCertificate>> {
     // `HOME` may be that of another user.
     let directory = directory().ok().filter(|it| it.path().exists());
@@ -84,7 +84,7 @@ fn own() -> anyhow::Result<Option<LocalCertificate>> {
     }
 }
 
-/// The TLS settings of a command: the stored certificate, and the files that flags name.
+/// Builds a command's TLS settings from the stored certificate and the files that flags name.
 fn tls(own: Option<&LocalCertificate>) -> anyhow::Result<Tls> {
     let Connection {
         login,
@@ -158,7 +158,7 @@ fn reload(directory: &CertificateDir, tls: &Tls, mut current: LocalCertificate) 
     }
 }
 
-/// The principal that servers derive from the client certificate.
+/// Returns the principal that servers derive from the client certificate.
 fn certified_principal(tls: &Tls) -> Option<String> {
     let own = tls.material().own?;
     let certificate = Certificate::read(own.chain.first()?).ok()?;

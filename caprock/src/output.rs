@@ -23,7 +23,7 @@ pub enum Format {
 pub trait Row: Serialize {
     /// Column titles.
     const TITLES: &'static [&'static str];
-    /// One cell per title.
+    /// Returns one cell per title.
     fn cells(&self) -> Vec<String>;
 }
 
@@ -59,7 +59,8 @@ pub fn write_out(bytes: &[u8]) -> anyhow::Result<()> {
 
 static IS_CLOSED: AtomicBool = AtomicBool::new(false);
 
-/// Whether a write has found stdout closed, so that a command that follows something can stop.
+/// Returns whether a write has found stdout closed, so that a command that follows something can
+/// stop.
 pub fn is_closed() -> bool {
     IS_CLOSED.load(Ordering::Relaxed)
 }
@@ -84,7 +85,7 @@ pub fn visible(text: &str) -> Cow<'_, str> {
     shown.into()
 }
 
-/// Like `visible`, but keeps line breaks.
+/// Escapes text like `visible`, but keeps line breaks.
 pub fn visible_lines(text: &str) -> String {
     let lines: Vec<Cow<'_, str>> = text.split('\n').map(visible).collect();
     lines.join("\n")
@@ -149,7 +150,7 @@ pub fn ago(nanoseconds: i64, now_ms: i64) -> String {
     }
 }
 
-/// A time in milliseconds since 1970 as `2026-11-21 02:14:11 UTC`.
+/// Formats a time in milliseconds since 1970 as `2026-11-21 02:14:11 UTC`.
 pub fn utc(ms: i64) -> String {
     let (days, seconds) = (ms.div_euclid(86_400_000), ms.rem_euclid(86_400_000) / 1000);
     // Years begin in March here, so that the leap day is the last; 400 years have 146,097 days.
@@ -170,7 +171,7 @@ pub fn utc(ms: i64) -> String {
     format!("{year:04}-{month:02}-{day:02} {hour:02}:{minute:02}:{second:02} UTC")
 }
 
-/// Wall-clock time in milliseconds since 1970.
+/// Returns the wall-clock time in milliseconds since 1970.
 pub fn now_ms() -> i64 {
     let since = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH);
     since.map_or(0, |d| i64::try_from(d.as_millis()).unwrap_or(i64::MAX))

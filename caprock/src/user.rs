@@ -2,8 +2,8 @@
 
 use std::process::Command;
 
-/// The name of the current user. Containers and CI systems often set neither `USER` nor `LOGNAME`.
-/// A user without an account is named by its ID, and never mistaken for root.
+/// Returns the name of the current user. Containers and CI systems often set neither `USER` nor
+/// `LOGNAME`. A user without an account is named by its ID, and never mistaken for root.
 pub fn current() -> String {
     let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
     let uid = rustix::process::geteuid().as_raw();
@@ -25,7 +25,8 @@ fn name_in(passwd: &str, uid: u32) -> Option<String> {
     })
 }
 
-/// Accounts from LDAP and similar services are not in `/etc/passwd`.
+/// Asks `id` for the user's name, because accounts from LDAP and similar services are not in
+/// `/etc/passwd`.
 fn name_in_directory() -> Option<String> {
     let output = Command::new("id").arg("-un").output().ok()?;
     let name = String::from_utf8(output.stdout).ok()?;

@@ -60,7 +60,7 @@ pub struct Verdict {
 }
 
 impl Verdict {
-    /// Whether no property was violated.
+    /// Returns whether no property was violated.
     pub fn is_clean(&self) -> bool {
         self.findings.iter().all(|f| f.count == 0)
     }

@@ -22,7 +22,7 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// A directory of that name, on a file system of its own where that is possible.
+    /// Creates a directory with this name. With `own`, it gets a file system of its own.
     pub async fn create(dir: &Path, name: &str, own: bool) -> Result<Self> {
         let path = dir.join(name);
         std::fs::create_dir_all(&path)?;
@@ -84,7 +84,7 @@ impl Disk {
     }
 }
 
-/// Whether masters can have file systems of their own here.
+/// Returns whether masters can have file systems of their own here.
 pub async fn is_possible(dir: &Path) -> bool {
     let probe = async {
         let disk = Disk::create(dir, "probe", true).await?;

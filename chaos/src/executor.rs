@@ -1,5 +1,5 @@
-//! The executor of the workload. It writes each LAUNCH that it gets to a file before it
-//! does anything else, and sends each update again until the agent has acknowledged it.
+//! The executor of the workload. It writes each LAUNCH to a file before it does anything else, and
+//! resends each update until the agent has acknowledged it.
 
 use std::collections::BTreeMap;
 use std::fs::OpenOptions;

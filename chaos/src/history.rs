@@ -85,7 +85,7 @@ pub enum What {
         phase: Phase,
         detail: String,
     },
-    /// A process of the cluster was started, or has ended.
+    /// A process of the cluster was started, or has exited.
     Process {
         event: String,
         pid: u32,
@@ -200,7 +200,7 @@ pub struct Update {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "fact", rename_all = "snake_case")]
 pub enum Fact {
-    /// The last fault is over.
+    /// The last fault has ended.
     FaultsOver,
     /// Whether the cluster became idle in time.
     Settled { ok: bool, detail: String },
@@ -317,7 +317,7 @@ impl History {
         self.note(by, What::Final { fact });
     }
 
-    /// Calls begun and ended so far.
+    /// Returns the numbers of calls that have started and ended so far.
     pub fn calls(&self) -> (u64, u64) {
         let load = |n: &AtomicU64| n.load(Ordering::Relaxed);
         (load(&self.calls), load(&self.completed))

@@ -48,7 +48,7 @@ pub struct Answer {
 }
 
 impl Http {
-    /// POSTs a call and reads the whole answer.
+    /// Sends a call with POST and reads the whole response.
     pub async fn call(
         &self,
         address: &str,
@@ -63,13 +63,13 @@ impl Http {
         self.exchange(request, call.to_string()).await
     }
 
-    /// POSTs a call that is applied once, however often it is sent with this key.
+    /// Sends a call with POST. It is applied once, however often it is sent with this key.
     pub async fn call_once(&self, address: &str, path: &str, key: &str, call: &Value) -> Answer {
         let request = Request::post(url(address, path)).header("caprock-idempotency-key", key);
         self.exchange(request, call.to_string()).await
     }
 
-    /// GETs a path and reads the whole answer.
+    /// Sends a GET request and reads the whole response.
     pub async fn get(&self, address: &str, path: &str) -> Answer {
         let request = Request::get(url(address, path));
         self.exchange(request, String::new()).await
@@ -89,7 +89,7 @@ impl Http {
         }
     }
 
-    /// POSTs SUBSCRIBE and returns the stream.
+    /// Sends SUBSCRIBE and returns the stream.
     pub async fn subscribe(&self, address: &str, path: &str, call: &Value) -> Result<Stream> {
         let response = self.send(Request::post(url(address, path)), call.to_string());
         let response = tokio::time::timeout(CALL_TIMEOUT, response).await??;
@@ -123,7 +123,7 @@ impl Http {
     }
 }
 
-/// The connector decides whether to use TLS.
+/// Builds a URL. The connector, not the scheme, decides whether to use TLS.
 fn url(address: &str, path: &str) -> String {
     format!("http://{address}{path}")
 }

@@ -90,7 +90,7 @@ impl Kind {
             .unwrap_or_default()
     }
 
-    /// Faults of one group do not overlap.
+    /// Returns the fault's group. Faults of one group do not overlap.
     fn group(self) -> Group {
         match self {
             Kind::KillLeader | Kind::KillRandom | Kind::Pause | Kind::Restart => Group::Process,
@@ -175,7 +175,7 @@ enum Group {
     Alone,
 }
 
-/// Injects one fault after the other, sometimes two at a time, until the time is over.
+/// Injects one fault after the other, sometimes two at a time, until the deadline.
 pub async fn run(world: &World, random: &mut StdRng, until: Instant) -> Result<()> {
     let possible: Vec<Kind> = world
         .settings
@@ -245,7 +245,7 @@ async fn inject_both(
     }
 }
 
-/// Notes that a fault could not be injected or repaired, or that the cluster stays broken.
+/// Records that a fault could not be injected or repaired, or that the cluster stays broken.
 pub fn complain(world: &World, detail: &str) {
     eprintln!("nemesis: {detail}");
     let what = What::Process {

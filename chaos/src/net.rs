@@ -26,7 +26,7 @@ impl Net {
         Self { links, kernel }
     }
 
-    /// The namespaces, if there are any.
+    /// Returns the namespaces, if there are any.
     pub fn kernel(&self) -> Option<&Kernel> {
         self.kernel.as_ref()
     }
@@ -41,7 +41,7 @@ impl Net {
         self.links.know(pid, name);
     }
 
-    /// Forgets a process that has ended.
+    /// Forgets a process that has exited.
     pub fn forget(&self, pid: u32) {
         self.links.forget(pid);
     }

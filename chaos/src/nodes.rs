@@ -162,7 +162,7 @@ impl Nodes {
         self.lock().remove(name);
     }
 
-    /// Sends a signal, if it runs.
+    /// Sends a signal to the process if it is running.
     pub fn signal(&self, name: &str, signal: Signal) {
         let nodes = self.lock();
         if let Some(process) = nodes.get(name).and_then(|node| node.process.as_ref()) {
@@ -171,7 +171,7 @@ impl Nodes {
         }
     }
 
-    /// The process id, while it runs.
+    /// Returns the process ID while the process is running.
     pub fn pid(&self, name: &str) -> Option<u32> {
         self.lock().get(name)?.process.as_ref()?.pid()
     }

@@ -127,7 +127,7 @@ async fn progress(world: Arc<World>, started: Instant) {
     }
 }
 
-/// Notes whether the long-lived tasks are still the processes that were started.
+/// Records whether the long-lived tasks are still the processes that were started.
 fn note_alive(world: &World) -> Result<()> {
     let commands = world.settings.dir.join("starts/commands.txt");
     let text = if commands.exists() {
@@ -147,7 +147,7 @@ fn note_alive(world: &World) -> Result<()> {
     Ok(())
 }
 
-/// Notes the members' digests at one index.
+/// Records the members' digests at one index.
 async fn note_digests(world: &World) {
     let started = Instant::now();
     loop {

@@ -26,8 +26,8 @@ struct Clients {
     authorization: String,
 }
 
-/// The connector and the `Authorization` header of an HTTP client. Without `--tls require`, and in
-/// executors, it connects in plaintext and does not authenticate.
+/// Returns the connector and the `Authorization` header of an HTTP client. Without `--tls require`,
+/// and in executors, it connects in plaintext and does not authenticate.
 pub fn http_client() -> (Connector, Option<&'static str>) {
     match CLIENTS.get() {
         Some(clients) => (clients.http.client(), Some(&clients.authorization)),
@@ -72,7 +72,7 @@ fn token_file(world: &World, member: u64) -> PathBuf {
     world.settings.dir.join(format!("member-{member}.token"))
 }
 
-/// The security flags of a master.
+/// Returns the security flags of a master.
 pub fn master_flags(world: &World, slot: &Slot) -> Vec<String> {
     if !world.settings.requires_tls() {
         return Vec::new();
@@ -87,7 +87,7 @@ pub fn master_flags(world: &World, slot: &Slot) -> Vec<String> {
     ]
 }
 
-/// The flags with which an agent or a gateway obtains a certificate.
+/// Returns the flags with which an agent or a gateway obtains a certificate.
 pub async fn join_flags(world: &World, role: &str) -> Result<Vec<String>> {
     let mut flags = vec![format!("--join-token={}", token(world, role).await?.trim())];
     if world.settings.requires_tls() {

@@ -13,12 +13,12 @@ const PLACES: [&str; 3] = [
     "/usr/lib/faketime/libfaketimeMT.so.1",
 ];
 
-/// The library, if it is installed.
+/// Returns the library, if it is installed.
 pub fn library() -> Option<PathBuf> {
     PLACES.iter().map(PathBuf::from).find(|p| p.exists())
 }
 
-/// The environment of a process whose clock follows the file.
+/// Returns the environment of a process whose clock follows the file.
 pub fn environment(library: &Path, file: &Path) -> Vec<(String, String)> {
     let pair = |name: &str, value: String| (name.to_owned(), value);
     vec![

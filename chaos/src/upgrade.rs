@@ -79,8 +79,7 @@ async fn replace(world: &World, name: &str, new: &Path) -> Result<()> {
     Ok(())
 }
 
-/// While only one member is upgraded, makes that member the leader, and then kills it so that an
-/// old member takes over.
+/// Makes the only upgraded member the leader, and then kills it so that an old member takes over.
 async fn in_mixed_state(world: &World, new: &Slot) -> Result<()> {
     let name = &new.name;
     kill_leader(world).await?;

@@ -168,7 +168,7 @@ impl Work {
     }
 }
 
-/// The tasks of a scheduler that are not terminal in the leader's registry.
+/// Returns the tasks of a scheduler that are not terminal in the leader's registry.
 pub async fn active_tasks(world: &World, scheduler: &str) -> Result<BTreeSet<String>> {
     let (http, call) = (Http::default(), serde_json::json!({"type": "GET_TASKS"}));
     let body = eventually("GET_TASKS", async || {

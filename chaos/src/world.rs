@@ -41,7 +41,7 @@ pub struct Slot {
 }
 
 impl Slot {
-    /// The data directory of its current member.
+    /// Returns the data directory of its current member.
     pub fn data_dir(&self) -> PathBuf {
         self.disk.path.join(format!("member-{}", self.member))
     }
@@ -260,7 +260,7 @@ impl World {
         }
     }
 
-    /// The slots as they are now.
+    /// Returns the current slots.
     pub fn slots(&self) -> Vec<Slot> {
         self.lock_slots().clone()
     }
@@ -285,7 +285,7 @@ impl World {
         slots.iter().map(|s| s.front.to_string()).collect()
     }
 
-    /// Addresses of the gateways.
+    /// Returns the addresses of the gateways.
     pub fn gateways(&self) -> Vec<String> {
         let gateways = self.gateways.lock().unwrap_or_else(PoisonError::into_inner);
         gateways.iter().map(ToString::to_string).collect()
@@ -364,7 +364,7 @@ impl World {
         fault
     }
 
-    /// Notes the end of a fault.
+    /// Records the end of a fault.
     pub fn end(&self, fault: u64, kind: &str) {
         self.note_fault(fault, kind, Phase::End, "");
     }
@@ -379,7 +379,7 @@ impl World {
         self.history.note("nemesis", what);
     }
 
-    /// Faults injected so far.
+    /// Returns the number of faults injected so far.
     pub fn faults(&self) -> u64 {
         self.faults.load(Ordering::Relaxed) - 1
     }

@@ -212,13 +212,13 @@ impl SnapshotPieces {
     }
 }
 
-/// Whether a member responded, and denied access.
+/// Returns whether a member responded, and denied access.
 fn is_denial(error: &ClientError) -> bool {
     matches!(error, ClientError::Status { .. }) && error.access_problem().is_some()
 }
 
-/// gRPC reports a refused plaintext connection or a rejected client certificate as a transport
-/// error. A plain HTTP request reveals the cause.
+/// Finds the cause of an error with a plain HTTP request, because gRPC reports a refused plaintext
+/// connection or a rejected client certificate as a transport error.
 async fn diagnose(address: &str, error: ClientError) -> ClientError {
     let probe = async {
         let (_, response) = Http::default().get(address, "/version").await?;

@@ -73,7 +73,7 @@ impl Agent {
         read
     }
 
-    /// The number of bytes that have been written to a log, including its rotated files.
+    /// Returns the number of bytes that have been written to a log, including its rotated files.
     ///
     /// # Errors
     /// Fails like [`Self::read`].
@@ -81,7 +81,7 @@ impl Agent {
         Ok(self.read(path, u64::MAX / 2).await?.offset)
     }
 
-    /// The entries of a directory, as `/files/browse` lists them.
+    /// Returns the entries of a directory, as `/files/browse` lists them.
     ///
     /// # Errors
     /// Fails like [`Self::read`].
@@ -99,7 +99,7 @@ impl Agent {
         Ok(Download { address, body })
     }
 
-    /// GETs a JSON endpoint, such as `/containers`.
+    /// Fetches a JSON endpoint, such as `/containers`.
     ///
     /// # Errors
     /// Fails if the agent is unreachable, access is denied, or the response is not the expected
@@ -161,7 +161,7 @@ impl Agent {
         }))
     }
 
-    /// Whether both the master and the agent support the proxy.
+    /// Returns whether both the master and the agent support the proxy.
     async fn probe(&self, master: &str, route: &str) -> Result<bool, ClientError> {
         let sent = self.http.get(route, "/health");
         let (_, response) = in_time(master, ANSWER_TIMEOUT, sent).await?;

@@ -15,7 +15,7 @@ pub fn share(principal: &str, secret: &str) -> bool {
     SHARED.set(basic(principal, secret)).is_ok()
 }
 
-/// The value of an `Authorization` header.
+/// Builds the value of an `Authorization` header.
 pub(crate) fn basic(principal: &str, secret: &str) -> HeaderValue {
     let pair = STANDARD.encode(format!("{principal}:{secret}"));
     let value = HeaderValue::from_str(&format!("Basic {pair}"));

@@ -41,7 +41,7 @@ pub enum AccessProblem {
 }
 
 impl ClientError {
-    /// The authentication, authorization or TLS problem behind this error, if any.
+    /// Returns the authentication, authorization or TLS problem behind this error, if any.
     pub fn access_problem(&self) -> Option<AccessProblem> {
         match self {
             ClientError::Status { status: 401, .. } => Some(AccessProblem::Unauthenticated),
@@ -63,7 +63,7 @@ impl ClientError {
         }
     }
 
-    /// Whether a retry, possibly at another master, may succeed.
+    /// Returns whether a retry, possibly at another master, may succeed.
     pub fn is_retryable(&self) -> bool {
         match self {
             ClientError::Unreachable { .. } | ClientError::Broken { .. } => true,
@@ -74,8 +74,8 @@ impl ClientError {
         }
     }
 
-    /// Whether the master does not know the stream that a call belongs to. The leader may have
-    /// changed, or another scheduler may have taken over the framework. Subscribe again.
+    /// Returns whether the master does not know the stream that a call belongs to. The leader may
+    /// have changed, or another scheduler may have taken over the framework. Subscribe again.
     pub fn is_stream_lost(&self) -> bool {
         match self {
             ClientError::Status { status, text, .. } => {

@@ -43,7 +43,7 @@ impl Executor {
         Ok(known)
     }
 
-    /// An executor of the agent at `host:port`.
+    /// Creates an executor of the agent at `host:port`.
     pub fn new(agent: String, framework_id: &str, executor_id: &str) -> Self {
         Executor {
             http: Http::default(),

@@ -54,8 +54,8 @@ impl Default for Http {
 }
 
 impl Http {
-    /// POSTs a protobuf body. Returns the response, whatever its status, and the address that sent
-    /// it.
+    /// Sends a protobuf body with POST. Returns the response, whatever its status, and the address
+    /// that sent it.
     pub async fn post(
         &self,
         address: &str,
@@ -70,7 +70,7 @@ impl Http {
         self.send(Method::POST, address, path, headers, body).await
     }
 
-    /// GETs a path.
+    /// Sends a GET request for a path.
     pub async fn get(
         &self,
         address: &str,

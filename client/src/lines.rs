@@ -22,7 +22,7 @@ impl Lines {
     /// Requests a path. The server counts as lost when it sends nothing for `timeout`.
     ///
     /// # Errors
-    /// The server cannot be reached, or does not respond with 200.
+    /// Fails if the server cannot be reached or does not respond with 200.
     pub async fn open(address: &str, path: &str, timeout: Duration) -> Result<Self, ClientError> {
         let http = Http::default();
         let (address, response) = in_time(address, timeout, http.get(address, path)).await?;
@@ -38,7 +38,7 @@ impl Lines {
     /// Returns the next complete line, or `None` at the end of the response.
     ///
     /// # Errors
-    /// The connection broke or timed out.
+    /// Fails if the connection breaks or times out.
     pub async fn next(&mut self) -> Result<Option<Bytes>, ClientError> {
         let mut searched = 0;
         loop {

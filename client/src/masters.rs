@@ -38,7 +38,7 @@ impl Masters {
         self.prefer(self.preferred + 1);
     }
 
-    /// The list as it was given.
+    /// Returns the list as it was given.
     pub fn addresses(&self) -> &[String] {
         &self.addresses
     }

@@ -87,7 +87,7 @@ impl Operator {
         ))
     }
 
-    /// GETs an endpoint, such as `/explain?role=eng`, and returns the raw response body.
+    /// Fetches an endpoint, such as `/explain?role=eng`, and returns the raw response body.
     ///
     /// # Errors
     /// Fails if no master responds in time, or if the request is rejected.
@@ -102,7 +102,7 @@ impl Operator {
         body_of(&address, response).await
     }
 
-    /// POSTs JSON to an idempotent endpoint. The request is retried if a master does not respond.
+    /// Posts JSON to an idempotent endpoint. The request is retried if a master does not respond.
     ///
     /// # Errors
     /// Fails if no master responds in time, or if the request is rejected.
@@ -117,10 +117,10 @@ impl Operator {
         body_of(&address, response).await
     }
 
-    /// POSTs a protobuf message to an endpoint for which a repeated request is harmless.
+    /// Posts a protobuf message to an endpoint for which a repeated request is harmless.
     ///
     /// # Errors
-    /// No master responded in time, or the request was rejected.
+    /// Fails if no master responds in time, or if the request is rejected.
     pub async fn post_protobuf(
         &self,
         path: &str,
@@ -149,10 +149,10 @@ impl Operator {
         self.send_bytes(method, path, JSON, Bytes::from(json)).await
     }
 
-    /// Like [`Self::send_json`], for a body of any media type.
+    /// Sends a request like [`Self::send_json`], with a body of any media type.
     ///
     /// # Errors
-    /// No master answers in time, or the leader rejects the request.
+    /// Fails if no master responds in time, or if the leader rejects the request.
     pub async fn send_bytes(
         &self,
         method: Method,

@@ -28,7 +28,7 @@ pub struct Piece {
     pub data: String,
 }
 
-/// The virtual path of a file in the latest run of an executor.
+/// Returns the virtual path of a file in the latest run of an executor.
 pub fn path_of(framework_id: &str, executor_id: &str, file: &str) -> String {
     format!("/frameworks/{framework_id}/executors/{executor_id}/runs/latest/{file}")
 }
@@ -113,7 +113,7 @@ async fn read_range(
             StatusCode::OK,
         ];
         let response = expect_status(&address, response, &expected).await?;
-        // Extracts the first number from `bytes FIRST-LAST/SIZE`, `bytes */SIZE` or a plain length.
+        // Extract the first number from `bytes FIRST-LAST/SIZE`, `bytes */SIZE` or a plain length.
         let number_in = |name| {
             let text = response.headers().get(name)?.to_str().ok()?;
             text.split([' ', '-', '/'])

@@ -59,7 +59,7 @@ impl CallKey {
 }
 
 impl Scheduler {
-    /// A scheduler that is not subscribed yet.
+    /// Creates a scheduler that is not subscribed yet.
     pub fn new(masters: Masters, info: FrameworkInfo) -> Self {
         Scheduler {
             http: Http::default(),
@@ -95,7 +95,7 @@ impl Scheduler {
         self.info.id = Some(id);
     }
 
-    /// The framework's id, once known.
+    /// Returns the framework's ID, once it is known.
     pub fn framework_id(&self) -> Option<&FrameworkId> {
         self.info.id.as_ref()
     }
@@ -237,8 +237,8 @@ impl Scheduler {
         self.send(call, self.headers()).await
     }
 
-    /// Like `call`, but safe to retry, even after resubscribing: calls with the same key are
-    /// executed once.
+    /// Sends a call like `call`, but is safe to retry, even after resubscribing: calls with the
+    /// same key are executed once.
     ///
     /// # Errors
     /// Fails like [`Scheduler::call`].

@@ -26,7 +26,7 @@ pub(crate) fn connector() -> Connector {
     SHARED.get_or_init(new).client()
 }
 
-/// The URL of a path at an address with or without a scheme.
+/// Returns the URL of a path at an address with or without a scheme.
 pub(crate) fn url(address: &str, path: &str) -> String {
     match address.starts_with(HTTPS) {
         true => format!("{address}{path}"),

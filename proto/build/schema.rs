@@ -169,12 +169,12 @@ impl Field {
         })
     }
 
-    /// The name of the field in the Rust struct.
+    /// Returns the name of the field in the Rust struct.
     pub fn ident(&self) -> String {
         ident(&self.name)
     }
 
-    /// The name of the field as a variant of its oneof.
+    /// Returns the name of the field as a variant of its oneof.
     pub fn variant(&self) -> String {
         self.name.to_upper_camel_case()
     }
@@ -241,7 +241,7 @@ fn is_map_entry(message: &DescriptorProto) -> bool {
         .is_some_and(|options| options.map_entry())
 }
 
-/// The Rust path of a message or enum: its scopes become modules.
+/// Returns the Rust path of a message or enum: its scopes become modules.
 pub fn rust_path(name: &str) -> String {
     match name.rsplit_once('.') {
         Some((scope, name)) => format!("{}::{}", module_path(scope), name.to_upper_camel_case()),

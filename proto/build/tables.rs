@@ -62,7 +62,7 @@ fn write_message(out: &mut String, message: &Message) -> Result<(), Unsupported>
     Ok(())
 }
 
-/// The name of a table; dots become double underscores so that no two names collide.
+/// Returns the name of a table; dots become double underscores so that no two names collide.
 pub fn table_ident(name: &str) -> String {
     name.replace('.', "__")
 }

@@ -147,7 +147,7 @@ fn by_reference(kind: &Kind, value: &str) -> String {
     }
 }
 
-/// A default as a Rust expression of the type that `optional` yields.
+/// Formats a default as a Rust expression of the type that `optional` yields.
 fn literal(kind: &Kind, default: &str) -> String {
     match kind {
         Kind::String | Kind::Enum(_) => format!("{default:?}"),

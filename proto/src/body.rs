@@ -16,7 +16,7 @@ pub fn decode<T: MesosMessage>(media: MediaType, body: impl Into<Bytes>) -> Resu
     }
 }
 
-/// Appends a message to the body of an answer.
+/// Appends a message to the body of a response.
 pub fn encode<T: MesosMessage>(media: MediaType, message: &T, out: &mut Vec<u8>) {
     match media {
         MediaType::Json => message.write_json(out),

@@ -15,7 +15,7 @@ pub enum MediaType {
 }
 
 impl MediaType {
-    /// The value of a `Content-Type` header.
+    /// Returns the value of a `Content-Type` header.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -24,8 +24,8 @@ impl MediaType {
         }
     }
 
-    /// The media type that a `Content-Type` header names. It is compared as a whole: Mesos answers
-    /// 415 to `application/json; charset=utf-8` (Mesos: src/master/http.cpp).
+    /// Returns the media type that a `Content-Type` header names. It is compared as a whole: Mesos
+    /// answers 415 to `application/json; charset=utf-8` (Mesos: src/master/http.cpp).
     #[must_use]
     pub fn from_content_type(value: &str) -> Option<Self> {
         [Self::Json, Self::Protobuf]

@@ -60,7 +60,7 @@ pub trait MesosMessage:
         json::write::message(self, out);
     }
 
-    /// The JSON form of this message.
+    /// Returns the JSON form of this message.
     fn to_json(&self) -> String {
         let mut out = Vec::new();
         self.write_json(&mut out);

@@ -50,7 +50,7 @@ pub enum RecordIoError {
 }
 
 impl Decoder {
-    /// Refuses records of more than `max_record_bytes`.
+    /// Creates a decoder that rejects records of more than `max_record_bytes`.
     #[must_use]
     pub fn new(max_record_bytes: usize) -> Self {
         Self {
@@ -94,7 +94,7 @@ impl Decoder {
         Ok(Some(self.buffer.split_to(length).freeze()))
     }
 
-    /// Whether the stream is between records, so that it may end here.
+    /// Returns whether the stream is between records, so that it may end here.
     #[must_use]
     pub fn is_between_records(&self) -> bool {
         matches!(self.state, State::Length) && self.buffer.is_empty()

@@ -14,16 +14,16 @@ pub enum Malformed {
     /// An invalid key, length or value.
     #[error(transparent)]
     Field(#[from] prost::DecodeError),
-    /// A submessage that is longer than what contains it.
+    /// A submessage that is longer than its enclosing message.
     #[error("a submessage is longer than its message")]
     Overrun,
 }
 
-/// The required fields that are absent from an encoded message, with dotted names such as
+/// Returns the required fields that are absent from an encoded message, with dotted names such as
 /// `accept.operations[0].launch.task_infos[0].name`, in the order of protobuf's
 /// `InitializationErrorString`: those of a message before those of its submessages.
 ///
-/// The depth of the message must have been bounded before, by decoding it.
+/// The caller must first bound the depth of the message by decoding it.
 pub fn missing_fields(table: &Message, bytes: &[u8]) -> Result<Vec<String>, Malformed> {
     // Nearly all messages are complete, so check that first without allocating.
     if is_complete(table, bytes)? {

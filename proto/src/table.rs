@@ -76,7 +76,7 @@ pub struct Enum {
 }
 
 impl Message {
-    /// The name without its scope: `Call`.
+    /// Returns the name without its scope: `Call`.
     #[must_use]
     pub fn short_name(&self) -> &'static str {
         self.name.rsplit('.').next().unwrap_or(self.name)
@@ -106,7 +106,7 @@ impl Field {
 }
 
 impl Enum {
-    /// The name of a value, if this enum knows it.
+    /// Returns the name of a value, if this enum knows it.
     #[must_use]
     pub fn name_of(&self, number: i32) -> Option<&'static str> {
         self.values
@@ -115,7 +115,7 @@ impl Enum {
             .map(|value| value.0)
     }
 
-    /// The value of a name, if this enum knows it.
+    /// Returns the value of a name, if this enum knows it.
     #[must_use]
     pub fn number_of(&self, name: &str) -> Option<i32> {
         self.values
@@ -125,7 +125,7 @@ impl Enum {
     }
 }
 
-// Prints only the name, because a message may contain itself.
+// Only the name is printed, because a message may contain itself.
 impl fmt::Debug for Message {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.name)

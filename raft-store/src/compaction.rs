@@ -61,15 +61,15 @@ impl LogSizes {
         }
     }
 
-    /// The approximate size of the commands after `index`.
+    /// Returns the approximate size of the commands after `index`.
     fn bytes_after(&self, index: u64) -> u64 {
         let marks = self.marks();
         let before = marks.at.iter().rfind(|(at, _)| *at <= index);
         marks.total - before.map_or(marks.removed, |(_, total)| *total)
     }
 
-    /// The index up to which the log must be purged so that about `keep` bytes remain, if it has
-    /// grown beyond that. Only entries in the snapshot can be purged.
+    /// Returns the index up to which the log must be purged so that about `keep` bytes remain, if
+    /// it has grown beyond that. Only entries in the snapshot can be purged.
     fn purge_point(&self, snapshot: u64, keep: u64) -> Option<u64> {
         let mut marks = self.marks();
         let mut point = None;

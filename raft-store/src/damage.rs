@@ -45,8 +45,8 @@ pub(crate) struct Synced {
 }
 
 impl Synced {
-    /// Reads `SYNCED` and checks the list of files. Must be called before the database is opened,
-    /// since RocksDB changes its files then.
+    /// Reads `SYNCED` and checks the list of files. It must be called before the database is
+    /// opened, since RocksDB changes its files then.
     pub(crate) fn open(directory: &Path) -> Self {
         let mut record = Record::open(directory);
         if record.noted.manifest.is_damaged(directory) {
@@ -188,8 +188,8 @@ impl Manifest {
         Ok(())
     }
 
-    /// Whether the manifest no longer starts with the recorded prefix. A missing manifest has
-    /// either been replaced, or is reported by RocksDB.
+    /// Returns whether the manifest no longer starts with the recorded prefix. A missing manifest
+    /// has either been replaced, or is reported by RocksDB.
     fn is_damaged(&self, directory: &Path) -> bool {
         let length = usize::try_from(self.length).unwrap_or(usize::MAX);
         match std::fs::read(Self::path(directory, self.id)) {

@@ -60,7 +60,8 @@ impl Db {
         }
     }
 
-    /// Like `open`, but succeeds even if synced writes are missing. See `damage`.
+    /// Opens the database like `open`, but succeeds even if synced writes are missing. See
+    /// `damage`.
     pub(crate) fn open_with_damage(
         data_dir: &Path,
     ) -> Result<(Self, watch::Receiver<()>), OpenError> {
@@ -96,7 +97,7 @@ impl Db {
         self.damage.as_deref()
     }
 
-    /// Whether a write has failed because the disk is full.
+    /// Returns whether a write has failed because the disk is full.
     pub(crate) fn disk_full(&self) -> Arc<AtomicBool> {
         self.disk_full.clone()
     }

@@ -106,8 +106,9 @@ impl Moment {
         }
     }
 
-    /// Whether no leader has sent a message and no other election has started since `before`. A
-    /// follower that has just voted for another candidate must not campaign, or both would fail.
+    /// Returns whether no leader has sent a message and no other election has started since
+    /// `before`. A follower that has just voted for another candidate must not campaign, or both
+    /// would fail.
     fn calls_for_election_since(self, before: Self) -> bool {
         self.heard == before.heard && self.term == before.term
     }

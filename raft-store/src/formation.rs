@@ -364,7 +364,7 @@ async fn become_bound(node: &Node) -> Result<(), String> {
     }
 }
 
-/// The first leader gives the cluster its id.
+/// Binds this member's ID to its disk. The first leader also gives the cluster its ID.
 async fn bind_self(node: &Node) {
     if node.cluster.borrow().cluster_id.is_empty() {
         let agreed = node.options.new_cluster_id.clone();
@@ -384,7 +384,7 @@ async fn bind_self(node: &Node) {
     }
 }
 
-/// On the leader: binds a member's id to a disk. Returns the disk that the id is bound to, which is
+/// Binds a member's ID to a disk, on the leader. Returns the disk that the ID is bound to, which is
 /// the first one that was logged.
 async fn bind(node: &Node, member_id: MemberId, disk_id: String) -> Result<String, ProposeError> {
     // The member's log may be shorter than before. Until its ID is bound, its acknowledgements do

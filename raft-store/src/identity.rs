@@ -20,7 +20,7 @@ const KEY: &[u8] = b"identity";
 /// The identity on disk and its copy in memory.
 #[derive(Debug)]
 pub(crate) struct MemberIdentity {
-    // `None` once the store is closed. The in-memory copy can still be read.
+    // The handle is `None` once the store is closed. The in-memory copy can still be read.
     db: Mutex<Option<Arc<Db>>>,
     value: Mutex<StoreIdentity>,
 }
@@ -74,7 +74,7 @@ impl MemberIdentity {
         }
     }
 
-    /// The whole record, as it is on disk.
+    /// Returns the whole record, as it is on disk.
     pub(crate) fn value(&self) -> StoreIdentity {
         self.get()
     }
@@ -96,7 +96,7 @@ impl MemberIdentity {
         self.get().admitted
     }
 
-    /// The cluster's epoch; 0 until the cluster is known here.
+    /// Returns the cluster's epoch, or 0 until this member knows the cluster.
     pub(crate) fn epoch(&self) -> u64 {
         epoch_of(&self.get())
     }
@@ -160,7 +160,7 @@ impl MemberIdentity {
     }
 }
 
-/// Older versions stored no epoch, so their formed clusters are in the first epoch.
+/// Returns the epoch. Older versions stored none, so their formed clusters are in the first epoch.
 fn epoch_of(value: &StoreIdentity) -> u64 {
     let formed = !value.cluster_id.is_empty();
     value.epoch.max(if formed { FIRST_EPOCH } else { 0 })

@@ -70,7 +70,7 @@ impl Leadership {
         }
     }
 
-    /// The term that this member leads.
+    /// Returns the term that this member leads.
     pub fn leading_term(&self) -> Option<u64> {
         match self {
             Self::Leading { term, .. } => Some(*term),
@@ -78,12 +78,12 @@ impl Leadership {
         }
     }
 
-    /// Whether this member was elected and does not serve yet.
+    /// Returns whether this member was elected and does not serve yet.
     pub fn is_preparing(&self) -> bool {
         matches!(self, Self::Preparing | Self::Ready { .. })
     }
 
-    /// Term and serial number of this member's leadership, from the moment it has caught up.
+    /// Returns the term and serial number of this member's leadership, once it has caught up.
     pub fn own(&self) -> Option<(u64, u64)> {
         match self {
             Self::Ready { term, serial } | Self::Leading { term, serial, .. } => {

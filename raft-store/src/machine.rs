@@ -25,8 +25,8 @@ pub trait StateMachine: Send + 'static {
 
     /// Applies consecutive committed commands in order, and returns one outcome for each.
     ///
-    /// Must be deterministic: no clock, randomness or hash order. An error means that this member
-    /// cannot understand a command; the store then stops with that message.
+    /// It must be deterministic: no clock, randomness or hash order. An error means that this
+    /// member cannot understand a command; the store then stops with that message.
     fn apply(&mut self, batch: &[Committed]) -> Result<Vec<Self::Outcome>, ApplyError>;
 
     /// Returns the command that starts the log of a new cluster with this ID, or `None` once it is

@@ -194,8 +194,9 @@ impl Node {
         nodes.into_keys().collect()
     }
 
-    /// Only a leader that has applied all earlier entries knows the current membership. Another
-    /// member might reject a change based on a stale list and mislead the operator.
+    /// Fails unless this member is a leader that has applied all earlier entries, because only such
+    /// a leader knows the current membership. Another member might reject a change based on a stale
+    /// list and mislead the operator.
     pub(crate) fn must_lead(&self) -> Result<(), MemberError> {
         if self.is_stopped() {
             return Err(MemberError::Stopped);

@@ -217,7 +217,7 @@ impl Node {
             .push(handle);
     }
 
-    /// The member-to-member service.
+    /// Returns the member-to-member service.
     pub(crate) fn routes(self: &Arc<Self>) -> Routes {
         let service = Service {
             raft: self.raft.clone(),
@@ -397,7 +397,7 @@ impl Node {
         self.close().await;
     }
 
-    /// Like `shutdown`, for an engine that was dropped together with its runtime.
+    /// Closes the store like `shutdown`, for an engine that was dropped together with its runtime.
     #[cfg(test)]
     pub(crate) async fn close_after_crash(&self) {
         self.begin_to_stop();
@@ -479,7 +479,8 @@ fn config(options: &Options) -> Result<Config, OpenError> {
         install_snapshot_timeout: options.install_snapshot_timeout_ms,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(options.snapshot_every_entries),
         max_in_snapshot_log_to_keep: options.keep_entries_after_snapshot,
-        // Must exceed the number of entries between snapshots, or a snapshot would not end the lag.
+        // This must exceed the number of entries between snapshots, or a snapshot would not end the
+        // lag.
         replication_lag_threshold: options
             .snapshot_every_entries
             .saturating_mul(2)

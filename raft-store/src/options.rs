@@ -84,7 +84,7 @@ impl Default for Options {
 }
 
 impl Options {
-    /// The members of the first quorum: `members`, or this one alone.
+    /// Returns the members of the first quorum: `members`, or this one alone.
     pub(crate) fn first_quorum(&self) -> BTreeMap<MemberId, String> {
         if self.members.is_empty() {
             BTreeMap::from([(self.member_id, self.address.clone())])
@@ -93,7 +93,7 @@ impl Options {
         }
     }
 
-    /// The longest lease that this member holds as a leader or guarantees as a follower.
+    /// Returns the longest lease that this member holds as a leader or guarantees as a follower.
     pub(crate) fn lease_ms(&self) -> u64 {
         self.election_timeout_ms.1
     }

@@ -186,7 +186,7 @@ pub(crate) fn compare_quorum(node: &Node) {
     }
 }
 
-/// On the leader: writes the new addresses of members that have moved into the log.
+/// Writes the new addresses of members that have moved into the log. Only the leader does this.
 async fn log_addresses(node: &Node) -> Result<(), MemberError> {
     if !node.leads()
         || moved(node, &node.metrics().membership_config)
@@ -243,7 +243,7 @@ async fn own_address(node: &Node, logged: &str, is_alone: bool) -> String {
     reported.clone()
 }
 
-/// Whether the address reaches this member itself.
+/// Returns whether the address reaches this member itself.
 async fn reaches_self(node: &Node, address: &str) -> bool {
     let answer = identify(node, node.id(), address).await;
     answer.is_some_and(|answer| {

@@ -125,8 +125,8 @@ impl Node {
     }
 }
 
-/// How many healthy members can fail. During a membership change there are two sets of voters, and
-/// each needs a majority.
+/// Returns how many healthy members can fail. During a membership change there are two sets of
+/// voters, and each needs a majority.
 fn tolerance(voters: &[BTreeSet<MemberId>], healthy: &BTreeSet<MemberId>) -> u32 {
     let spare = |set: &BTreeSet<MemberId>| {
         let majority = set.len() / 2 + 1;

@@ -65,7 +65,7 @@ impl Rollback {
         self.known.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The record that is sent to other members.
+    /// Returns the record that is sent to other members.
     pub(crate) fn acknowledged(&self) -> Acknowledged {
         self.known().acknowledged.clone()
     }
@@ -100,12 +100,12 @@ impl Rollback {
         self.known().unbound_until.insert(member, index);
     }
 
-    /// Whether this member's disk was rolled back.
+    /// Returns whether this member's disk was rolled back.
     pub(crate) fn is_detected(&self) -> bool {
         self.lost.borrow().is_some()
     }
 
-    /// Whether a log of `member` that ends at `last_index` lacks an acknowledged entry.
+    /// Returns whether a log of `member` that ends at `last_index` lacks an acknowledged entry.
     pub(crate) fn lacks_entries(&self, member: MemberId, last_index: u64) -> bool {
         let acknowledged = self.known().acknowledged.get(&member).copied();
         acknowledged.is_some_and(|index| index > last_index)
@@ -130,7 +130,7 @@ impl Rollback {
 }
 
 impl Node {
-    /// On the leader, records the committed entries that each member has acknowledged.
+    /// Records, on the leader, the committed entries that each member has acknowledged.
     pub(crate) fn record_acknowledgements(&self) {
         let receiver = self.raft.metrics();
         let (progress, committed) = {
@@ -152,8 +152,8 @@ impl Node {
     }
 }
 
-/// If this member's disk was rolled back: marks the directory, notifies the other members, and
-/// returns the error with which this member must stop.
+/// Returns the error with which this member must stop if its disk was rolled back. In that case it
+/// also marks the directory and notifies the other members.
 pub(crate) async fn verdict(node: &Node) -> Option<OpenError> {
     let lost_index = (*node.rollback.lost.borrow())?;
     node.raft.runtime_config().elect(false);

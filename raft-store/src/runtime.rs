@@ -60,7 +60,8 @@ impl AsyncRuntime for Runtime {
         TokioRuntime::is_panic(join_error)
     }
 
-    /// Only election timeouts use this, so creating a generator each time is cheap enough.
+    /// Creates a generator. Only election timeouts use this, so creating one each time is cheap
+    /// enough.
     fn thread_rng() -> StdRng {
         match simulation::random() {
             Some(number) => StdRng::seed_from_u64(number),

@@ -19,13 +19,13 @@ pub trait World: fmt::Debug + Send + Sync + 'static {
     /// Connects to `host:port`.
     fn dial(&self, address: String) -> BoxFuture<'static, io::Result<Box<dyn Connection>>>;
 
-    /// How long the next sync of the disk takes.
+    /// Returns how long the next sync of the disk takes.
     fn sync_time(&self) -> Duration;
 
-    /// Called when the member has opened its disk.
+    /// Receives the member's disk once the member has opened it.
     fn disk_opened(&self, disk: Disk);
 
-    /// Whether the member acts as a release that neither sends nor reads timeouts.
+    /// Returns whether the member acts as a release that neither sends nor reads timeouts.
     fn is_old_release(&self) -> bool;
 }
 
@@ -64,7 +64,7 @@ impl Disk {
         }
     }
 
-    /// Index and term of each entry of the log on disk; none once the disk is closed.
+    /// Returns the index and term of each log entry on disk, or `None` once the disk is closed.
     #[cfg(any(test, feature = "simulation"))]
     pub fn log(&self) -> Option<Vec<(u64, u64)>> {
         use caprock_proto::caprock::raft as pb;
@@ -80,7 +80,7 @@ impl Disk {
     }
 }
 
-/// Where a member's database is below its data directory.
+/// Returns the path of a member's database below its data directory.
 #[cfg(any(test, feature = "simulation"))]
 pub fn database_path(data_dir: &std::path::Path) -> PathBuf {
     crate::db::path_in(data_dir)
@@ -102,7 +102,7 @@ pub(crate) fn is_simulated() -> bool {
     cfg!(any(test, feature = "simulation")) && RANDOM.get().is_some()
 }
 
-/// The next random number of a simulated thread.
+/// Returns the next random number of a simulated thread.
 pub(crate) fn random() -> Option<u64> {
     let mut stream = RANDOM.get().filter(|_| is_simulated())?;
     let number = stream.next_u64();

@@ -35,9 +35,9 @@ type Snapshot = openraft::alias::SnapshotOf<TypeConfig, Arc<Generation>>;
 type Responder = Option<ApplyResponder<TypeConfig>>;
 
 pub(crate) struct StateStore {
-    // The application's state machine. The lock exists only because openraft requires `Sync`, and
-    // is never contended. The value is `None` while another thread restores a snapshot, and after a
-    // restore has failed.
+    // This is the application's state machine. The lock exists only because openraft requires
+    // `Sync`, and is never contended. The value is `None` while another thread restores a snapshot,
+    // and after a restore has failed.
     machine: Mutex<Option<Box<dyn ErasedMachine>>>,
     applied: Option<LogId>,
     membership: StoredMembership,
@@ -77,7 +77,7 @@ impl StateStore {
         self.cluster.subscribe()
     }
 
-    /// See `StateMachine::first_command`.
+    /// Returns the machine's first command. See `StateMachine::first_command`.
     pub(crate) fn first_command(&mut self) -> Option<Bytes> {
         let cluster_id = self.cluster.borrow().cluster_id.clone();
         let machine = self.machine().ok()?;
@@ -418,7 +418,7 @@ fn as_snapshot(generation: Arc<Generation>) -> io::Result<Snapshot> {
     })
 }
 
-/// The engine's part of a snapshot's description.
+/// Returns the engine's part of a snapshot's description.
 pub(crate) fn snapshot_meta(
     meta: &pb::SnapshotMeta,
 ) -> Result<SnapshotMeta, crate::convert::ConvertError> {

@@ -92,7 +92,7 @@ pub struct Status {
 }
 
 impl Status {
-    /// Whether this member is the leader.
+    /// Returns whether this member is the leader.
     pub fn is_leader(&self) -> bool {
         self.role == Role::Leader
     }
@@ -236,7 +236,7 @@ impl Node {
         leader(&self.metrics(), &self.addresses)
     }
 
-    /// The leader, unless it is this member.
+    /// Returns the leader, unless it is this member.
     pub(crate) fn other_leader(&self) -> Option<Leader> {
         let leader = self.known_leader();
         leader.filter(|leader| leader.member_id != self.id())

@@ -79,8 +79,8 @@ impl<S: StateMachine> Store<S> {
         downcast(Box::pin(self.node.propose(None, command)).await?)
     }
 
-    /// Like `propose`, but only while this member is the leader in the given term. Use it for
-    /// commands that depend on the state of that leadership.
+    /// Proposes a command like `propose`, but only while this member is the leader in the given
+    /// term. Use it for commands that depend on the state of that leadership.
     pub async fn propose_in_term(
         &self,
         term: u64,
@@ -91,7 +91,7 @@ impl<S: StateMachine> Store<S> {
 }
 
 impl<S> Store<S> {
-    /// The member-to-member gRPC service, to be mounted on the member's one port.
+    /// Returns the member-to-member gRPC service, to be mounted on the member's one port.
     pub fn routes(&self) -> Routes {
         self.node.routes()
     }
@@ -121,12 +121,12 @@ impl<S> Store<S> {
         self.node.readiness()
     }
 
-    /// How many more voters can fail before the quorum is lost. Only the leader knows.
+    /// Returns how many more voters can fail before the quorum is lost. Only the leader knows.
     pub fn failure_tolerance(&self) -> Option<u32> {
         self.node.failure_tolerance()
     }
 
-    /// Whether another member has reported that its disk was rolled back.
+    /// Returns whether another member has reported that its disk was rolled back.
     pub fn is_rolled_back(&self, member: MemberId) -> bool {
         self.node.rollback.is_reported(member)
     }
@@ -155,23 +155,24 @@ impl<S> Store<S> {
         Duration::from_micros(self.node.caught_up_in_us.load(Ordering::Relaxed))
     }
 
-    /// When this member last heard from another leader, and how that leader left.
+    /// Returns when this member last received a message from another leader, and how that leader
+    /// left.
     pub fn last_contact(&self) -> Option<crate::LastContact> {
         let contact = &self.node.contact;
         contact.departures.last(contact.silence())
     }
 
-    /// The cluster's id, once it is formed and known here.
+    /// Returns the cluster's ID, once the cluster is formed and this member knows it.
     pub fn cluster_id(&self) -> Option<String> {
         Some(self.node.identity.cluster_id()).filter(|id| !id.is_empty())
     }
 
-    /// The epoch of the cluster, once it is formed and known here; else 0.
+    /// Returns the cluster's epoch, or 0 until the cluster is formed and this member knows it.
     pub fn epoch(&self) -> u64 {
         self.node.cluster.borrow().epoch
     }
 
-    /// Whether this member has applied the log as far as the entry that made it a member.
+    /// Returns whether this member has applied the log as far as the entry that made it a member.
     pub fn has_applied_its_admission(&self) -> bool {
         self.node.cluster.borrow().used.contains(&self.node.id())
     }
@@ -182,8 +183,8 @@ impl<S> Store<S> {
         self.node.common_revision()
     }
 
-    /// Whether this member is the leader and a quorum acknowledged it within the lease, so that no
-    /// other leader can exist. Any code that acts as the leader must check this.
+    /// Returns whether this member is the leader and a quorum acknowledged it within the lease, so
+    /// that no other leader can exist. Any code that acts as the leader must check this.
     pub fn has_quorum_lease(&self) -> bool {
         self.node.has_quorum_lease()
     }

@@ -180,7 +180,7 @@ impl Member {
     }
 }
 
-/// The previous member may hold the port a moment longer.
+/// Binds a port with retries, because the previous member may hold it a moment longer.
 async fn bind(address: SocketAddr) -> std::net::TcpListener {
     let deadline = tokio::time::Instant::now() + DEADLINE;
     loop {

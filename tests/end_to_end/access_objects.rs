@@ -127,7 +127,7 @@ async fn executor_token_is_rejected_on_other_routes() -> Result<()> {
         &CREDENTIALS.replace("--credentials", "--http-credentials"),
     ])?;
     cluster.wait_for_agents(1).await;
-    // The claims fid=f, eid=e and cid=c, signed with the key above.
+    // The token has the claims fid=f, eid=e and cid=c, and is signed with the key above.
     let token = "Bearer eyJhbGciOiJIUzI1NiIsInR5cCI6IkpXVCJ9.\
                  eyJjaWQiOiJjIiwiZWlkIjoiZSIsImZpZCI6ImYifQ.\
                  0CAWCOKdGOeTecjYxPGJ7wLp8OMagMEZ7a1-wslFvME";

@@ -52,7 +52,7 @@ fn only_known_rows_are_public_and_every_change_has_an_acl() {
     }
 }
 
-/// The outcome that the reference promises.
+/// Returns the outcome that the reference promises.
 fn expected(
     reference: &Reference,
     security: Security,

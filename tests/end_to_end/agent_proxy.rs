@@ -7,7 +7,7 @@ use crate::secure_cluster::SecureCluster;
 const SERVICE: &str = "caprock job submit --service --name web --user $ME --cpus 0.1 \
                        --command 'seq 100000; echo oops >&2; exec sleep 1000'";
 
-/// ACLs that deny one action to `ann`.
+/// Builds ACLs that deny one action to `ann`.
 fn denying(action: &str) -> String {
     let entry = r#"[{"principals":{"values":["ann"]},"users":{"type":"NONE"}}]"#;
     format!(r#"--acls={{"{action}":{entry}}}"#)

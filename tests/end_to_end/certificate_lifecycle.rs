@@ -10,7 +10,7 @@ use crate::site::Site;
 
 const M1: &str = "--masters 10.0.0.1:5050";
 
-/// One master and one active agent.
+/// Starts one master and one active agent.
 async fn small_cluster(flags: &str) -> Result<Site> {
     let mut site = Site::new()?;
     site.start_masters(1, flags).await?;

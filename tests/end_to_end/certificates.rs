@@ -111,7 +111,7 @@ fn restart(process: &mut Process, flag: &str) -> Result<()> {
     process.start_again()
 }
 
-/// Whether an empty message passes authorization and reaches its handler.
+/// Returns whether an empty message passes authorization and reaches its handler.
 async fn is_accepted(address: &str, path: &str, material: Material) -> Result<bool> {
     let tls = Tls::new(Mode::Require)?;
     tls.replace(material)?;
@@ -275,7 +275,7 @@ async fn the_next_leader_revokes_a_member_that_was_removed() -> Result<()> {
     Ok(())
 }
 
-/// The steps of docs/operating/security.md.
+/// Follows the steps of docs/operating/security.md.
 #[tokio::test]
 async fn a_released_cluster_moves_to_tls_while_a_task_runs() -> Result<()> {
     let release = fixtures::release("a58e68a");

@@ -13,7 +13,7 @@ pub struct Ended {
     pub stderr: String,
 }
 
-/// Runs `caprock ARGUMENTS` to its end.
+/// Runs `caprock ARGUMENTS` until it exits.
 pub async fn run(arguments: &[&str]) -> Result<Ended> {
     let mut command = Command::new(binary());
     command.args(arguments);
@@ -26,7 +26,7 @@ pub async fn run(arguments: &[&str]) -> Result<Ended> {
     })
 }
 
-/// The output of a command that has to succeed.
+/// Runs a command that must succeed, and returns its output.
 pub async fn output(arguments: &[&str]) -> Result<String> {
     let ended = run(arguments).await?;
     ensure!(ended.success, "{arguments:?}: {}", ended.stderr);

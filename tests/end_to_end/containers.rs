@@ -38,7 +38,7 @@ fn docker(image: &str, network: Network, ports: &[(u32, u32)]) -> ContainerInfo 
     }
 }
 
-/// A task with one port of the offer.
+/// Gives a task one port of the offer.
 fn with_port(mut task: TaskInfo, offer: &Offer) -> (TaskInfo, u32) {
     let ports = offer
         .resources

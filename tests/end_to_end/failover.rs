@@ -79,8 +79,8 @@ async fn stopped_leader_transfers_leadership_first() -> Result<()> {
     Ok(())
 }
 
-/// Found by a chaos run: for a few milliseconds, a resumed leader mistook old follower responses
-/// for new ones and served stale state.
+/// Regression test from a chaos run: for a few milliseconds, a resumed leader mistook old follower
+/// responses for new ones and served stale state.
 #[tokio::test]
 async fn resumed_leader_does_not_serve_stale_state() -> Result<()> {
     let cluster = Cluster::start(3, 0).await?;

@@ -10,7 +10,7 @@ pub fn kills() -> usize {
     kills.and_then(|kills| kills.parse().ok()).unwrap_or(10)
 }
 
-/// Repeatedly kills a leader other than `home` while tasks are being launched.
+/// Kills a leader other than `home` repeatedly while tasks are being launched.
 async fn kill_leaders(cluster: &mut Cluster, home: Option<usize>, steady: &Steady) -> Result<()> {
     for _ in 0..kills() {
         steady.goes_on(5).await;

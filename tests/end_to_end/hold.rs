@@ -18,7 +18,7 @@ fn revive() -> Call {
     }
 }
 
-/// The ids of the offers in an event.
+/// Returns the ids of the offers in an event.
 fn offered(event: &Event) -> BTreeSet<String> {
     let offers = event.offers.iter().flat_map(|offers| &offers.offers);
     offers.map(|offer| offer.id.value.clone()).collect()

@@ -72,7 +72,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// A command of the operator, on the machine of the first master.
+    /// Runs an operator's command on the machine of the first master.
     async fn ask(&self, arguments: &[&str]) -> Result<String> {
         let masters = format!("--masters={}", self.masters);
         let arguments = [arguments, &[&masters]].concat();
@@ -86,7 +86,7 @@ impl Cluster {
         Ok(serde_json::from_str(&text)?)
     }
 
-    /// A token in a file, as an operator would give it to a machine.
+    /// Creates a token and writes it to a file, as an operator would give it to a machine.
     async fn token(&self, role: &str, uses: u32) -> Result<PathBuf> {
         let (role, uses) = (format!("--role={role}"), format!("--uses={uses}"));
         let token = self.ask(&["token", "create", &role, &uses]).await?;

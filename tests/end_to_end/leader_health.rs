@@ -14,7 +14,7 @@ use caprock_tests::{Cluster, Steady, eventually};
 /// A pause that exceeds the longest election timeout of `LASTING_LEADER`.
 const AWAY: Duration = Duration::from_secs(5);
 
-/// The term and the leader's id as each member knows them.
+/// Returns the term and the leader's id as each member knows them.
 async fn standings(cluster: &Cluster) -> Vec<(u64, Option<u64>)> {
     let of_each = cluster.admin().status_of_each().await.into_iter();
     let known = of_each.map(|(_, status)| {

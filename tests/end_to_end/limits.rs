@@ -133,7 +133,7 @@ async fn framework_streams_and_calls_are_limited() -> Result<()> {
 async fn large_requests_stay_within_their_memory() -> Result<()> {
     let cluster = Cluster::start_with(1, 0, &["--max-request-memory=64MB"]).await?;
     let address = cluster.addresses();
-    // An ACCEPT of 2 MB.
+    // This is an ACCEPT of 2 MB.
     let operations = [
         &[0x22, 0x80, 0x80, 0x80, 0x01][..],
         &[0x12, 0].repeat(1 << 20),

@@ -28,7 +28,7 @@ async fn quorum(masters: &str, arguments: &[&str]) -> Result<String> {
     Ok(ended.stdout)
 }
 
-/// Runs `caprock quorum`, which has to refuse, and returns why.
+/// Runs `caprock quorum`, which must fail, and returns the reason.
 async fn refusal(masters: &str, arguments: &[&str]) -> Result<String> {
     let target = ["--masters", masters, "--timeout=1secs"];
     let all: Vec<&str> = ["quorum"]
@@ -129,7 +129,7 @@ async fn a_member_that_lost_its_disk_is_refused() -> Result<()> {
     Ok(())
 }
 
-/// The status of one member, as JSON.
+/// Returns the status of one member, as JSON.
 async fn status_of(masters: &str, id: u64) -> Result<serde_json::Value> {
     let ended = command::run(&["quorum", "status", "--masters", masters, "-o", "json"]).await?;
     let rows: Vec<serde_json::Value> = serde_json::from_str(&ended.stdout)?;

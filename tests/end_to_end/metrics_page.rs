@@ -12,7 +12,7 @@ use caprock_tests::{Cluster, Framework, wire};
 const MARK: &str = "\n<!-- From here on this page is written by a test, see its last line. -->\n";
 const END: &str = "\n<!-- CAPROCK_WRITE_DOCS=1 script/test the_page_of_metrics -->\n";
 
-/// The names at `/metrics/snapshot`.
+/// Returns the names at `/metrics/snapshot`.
 async fn names(address: &str) -> Result<BTreeSet<String>> {
     let answer = wire::get(address, "/metrics/snapshot").await?;
     let values: BTreeMap<String, f64> = serde_json::from_slice(&answer.body)?;

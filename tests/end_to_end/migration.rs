@@ -141,7 +141,7 @@ async fn reserve(framework: &mut Framework, agent: &AgentId, what: &str) -> Resu
     Ok(())
 }
 
-/// A command that appends its process ID to a file and keeps running.
+/// Returns a command that appends its process ID to a file and keeps running.
 fn sleeper(dir: &Path, name: &str) -> String {
     format!(
         "echo {name} is up; echo $$ >> {}/{name}.pid; exec sleep 1000",
@@ -179,7 +179,7 @@ async fn mesos_cluster_switches_to_caprock_masters_and_back() -> Result<()> {
         )
     };
 
-    // A Mesos cluster with two frameworks. Agent b is reserved for the one on libmesos.
+    // Start a Mesos cluster with two frameworks. Agent b is reserved for the one on libmesos.
     let mut mesos_master = mesos.master(ports[0])?;
     let mut agent_a = mesos.agent("a", &address, &[])?;
     let reserved = [("RESOURCES", "cpus(old):4;mem(old):4096;disk:1")];

@@ -44,7 +44,7 @@ pub struct Machines {
 }
 
 impl Machines {
-    /// Machines with the addresses 10.7.0.1, 10.7.0.2 and so on.
+    /// Creates machines with the addresses 10.7.0.1, 10.7.0.2 and so on.
     pub fn new(names: &[&str]) -> Result<Self> {
         run("ip", &["link", "set", "lo", "up"])?;
         // `ip netns` keeps the names of namespaces in this directory.
@@ -69,7 +69,7 @@ impl Machines {
         })
     }
 
-    /// The machine's own address.
+    /// Returns the machine's own address.
     pub fn ip(&self, name: &str) -> String {
         let place = self.names.iter().position(|known| known == name);
         let place = place.expect("a machine of this test");

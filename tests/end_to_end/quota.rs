@@ -10,7 +10,7 @@ use caprock_tests::{Cluster, Framework};
 
 type Amounts<'a> = &'a [(&'a str, f64)];
 
-/// UPDATE_QUOTA of one role, without force.
+/// Sends UPDATE_QUOTA for one role, without force.
 async fn set_quota(
     operator: &Operator,
     role: &str,

@@ -13,7 +13,7 @@ use crate::command::Ended;
 
 /// The password of `ann` is in the file `ann.secret`.
 const CREDENTIALS: &str = r#"--credentials={"credentials":[{"principal":"ann","secret":"a"}]}"#;
-/// How long an agent may take to kill its tasks when the test is over.
+/// How long an agent may take to kill its tasks at the end of a test.
 const RETIREMENT: Duration = Duration::from_secs(10);
 
 /// Scripts see `$MASTERS`, `$GATEWAY`, `$SPARE` (an unused address), `$ME` (the user of the test)
@@ -114,12 +114,12 @@ impl SecureCluster {
         Process::start(self.dir.path(), name, port, arguments)
     }
 
-    /// A file in the directory in which scripts run.
+    /// Returns the path of a file in the directory in which scripts run.
     pub fn path(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
     }
 
-    /// Runs a shell script to its end.
+    /// Runs a shell script until it exits.
     pub async fn run(&self, script: &str) -> Result<Ended> {
         let prelude = r#"ME=$(id -un); caprock() { timeout 120 "$0" "$@"; }"#;
         let ann = "--principal ann --secret-file ann.secret --identity none \
@@ -147,7 +147,7 @@ impl SecureCluster {
         })
     }
 
-    /// Standard output and standard error of a script that has to succeed.
+    /// Runs a script that must succeed, and returns its standard output and standard error.
     pub async fn output(&self, script: &str) -> Result<String> {
         let ended = self.run(script).await?;
         let text = ended.stdout + &ended.stderr;
@@ -196,7 +196,7 @@ impl SecureCluster {
 }
 
 impl Drop for SecureCluster {
-    /// Agents kill their tasks, so that the test leaves no process behind.
+    /// Makes agents kill their tasks, so that the test leaves no process behind.
     fn drop(&mut self) {
         for agent in &mut self.agents {
             let agent: &mut caprock_local_cluster::Process = agent;

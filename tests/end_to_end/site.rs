@@ -65,7 +65,7 @@ impl Site {
         Ok(())
     }
 
-    /// A path in the test's directory, such as `m1/master/tls` or `backup/nightly`.
+    /// Returns a path in the test's directory, such as `m1/master/tls` or `backup/nightly`.
     pub fn path(&self, relative: &str) -> PathBuf {
         self.dir.path().join(relative)
     }

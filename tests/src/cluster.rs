@@ -18,7 +18,7 @@ pub const LASTING_LEADER: [&str; 2] = [
     "--election-timeout-max=4secs",
 ];
 
-/// An empty directory for one cluster.
+/// Creates an empty directory for one cluster.
 pub fn test_dir() -> Result<TempDir> {
     let keep = std::env::var_os("CAPROCK_TEST_KEEP").is_some();
     let mut builder = tempfile::Builder::new();
@@ -31,7 +31,7 @@ pub fn test_dir() -> Result<TempDir> {
 /// A cluster that is stopped when the test ends.
 #[derive(Debug)]
 pub struct Cluster {
-    // The agents. They come first so that they are dropped, and so killed, before the masters.
+    // The agents come first so that they are dropped, and so killed, before the masters.
     pub agents: Vec<Process>,
     pub masters: Vec<Process>,
     pub dir: TempDir,
@@ -138,12 +138,12 @@ impl Cluster {
             .expect("addresses made by this cluster are addresses")
     }
 
-    /// A client for operator calls, which finds the leader by itself.
+    /// Creates a client for operator calls, which finds the leader by itself.
     pub fn operator(&self) -> Operator {
         Operator::new(self.target(), Duration::from_secs(20))
     }
 
-    /// A client of the members themselves.
+    /// Creates a client of the individual members.
     pub fn admin(&self) -> Admin {
         Admin::new(self.target())
     }

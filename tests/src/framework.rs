@@ -48,7 +48,7 @@ impl Framework {
         Ok(framework)
     }
 
-    /// The framework's id.
+    /// Returns the framework's id.
     pub fn id(&self) -> FrameworkId {
         self.scheduler
             .framework_id()
@@ -56,7 +56,7 @@ impl Framework {
             .expect("a subscribed framework has an id")
     }
 
-    /// The scheduler, for calls that have no helper here.
+    /// Returns the scheduler, for calls that have no helper here.
     pub fn scheduler(&self) -> &Scheduler {
         &self.scheduler
     }
@@ -189,7 +189,7 @@ impl Framework {
         self.launch_made(make).await
     }
 
-    /// Like `launch`, but with a task that `make` builds for the offer.
+    /// Launches like `launch`, but with a task that `make` builds for the offer.
     pub async fn launch_made(&mut self, make: impl Fn(&Offer) -> TaskInfo) -> Result<TaskInfo> {
         loop {
             let offer = self.offer_with(0.1, 32.0).await?;
@@ -300,7 +300,7 @@ impl Framework {
         }
     }
 
-    /// The states that a task went through, without repetitions.
+    /// Returns the states that a task went through, without repetitions.
     pub fn states(&self, task_id: &str) -> Vec<TaskState> {
         let mut states: Vec<TaskState> = self
             .statuses
@@ -323,12 +323,12 @@ async fn first_event(
     Ok((stream, first))
 }
 
-/// Whether the leader that served the stream is gone.
+/// Returns whether the leader that served the stream is gone.
 fn is_lost(error: &ClientError) -> bool {
     error.is_retryable() || error.is_stream_lost()
 }
 
-/// A partition-aware framework with a long failover timeout.
+/// Builds the `FrameworkInfo` of a partition-aware framework with a long failover timeout.
 pub fn info(name: &str) -> FrameworkInfo {
     let kinds = [
         capability::Type::MultiRole,
@@ -350,7 +350,7 @@ pub fn info(name: &str) -> FrameworkInfo {
     }
 }
 
-/// A task of 0.1 CPUs and 32 MB on the offer's agent.
+/// Builds a task of 0.1 CPUs and 32 MB on the offer's agent.
 pub fn command_task(task_id: &str, command: &str, offer: &Offer) -> TaskInfo {
     let role = offer.allocation_info.clone();
     let resource = |name: &str, value: f64| Resource {
@@ -375,7 +375,7 @@ pub fn command_task(task_id: &str, command: &str, offer: &Offer) -> TaskInfo {
     }
 }
 
-/// The sum of a scalar.
+/// Returns the sum of the scalar resources with this name.
 pub fn scalar(resources: &[Resource], name: &str) -> f64 {
     let of_name = resources.iter().filter(|r| r.name == name);
     of_name

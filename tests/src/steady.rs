@@ -44,7 +44,7 @@ impl Steady {
         Self::start_as(address, info(name), file).await
     }
 
-    /// Like `start`, but with a custom `FrameworkInfo`.
+    /// Starts like `start`, but with a custom `FrameworkInfo`.
     pub async fn start_as(address: &str, info: FrameworkInfo, file: PathBuf) -> Result<Self> {
         let masters: Masters = address.parse()?;
         let mut scheduler = Scheduler::new(masters, info);
@@ -70,12 +70,12 @@ impl Steady {
         Ok(Self { progress, running })
     }
 
-    /// Tasks that have finished so far.
+    /// Returns the number of tasks that have finished so far.
     pub fn finished(&self) -> usize {
         self.progress.finished.load(Ordering::Relaxed)
     }
 
-    /// Offers that were rescinded so far.
+    /// Returns the number of offers that were rescinded so far.
     pub fn rescinded(&self) -> usize {
         self.progress.rescinded.load(Ordering::Relaxed)
     }

@@ -30,7 +30,7 @@ impl Answer {
         found.map(|(_, value)| value.as_str())
     }
 
-    /// The body as text.
+    /// Returns the body as text.
     pub fn text(&self) -> String {
         String::from_utf8_lossy(&self.body).into_owned()
     }
@@ -57,7 +57,7 @@ pub async fn get(address: &str, path: &str) -> Result<Answer> {
     get_with(address, path, &[]).await
 }
 
-/// Like [`get`], with additional headers.
+/// Sends one GET like [`get`], with additional headers.
 ///
 /// # Errors
 /// Fails like [`post`].
@@ -174,7 +174,7 @@ impl WireScheduler {
         Ok(scheduler)
     }
 
-    /// The next event; none at the end of the stream.
+    /// Returns the next event, or `None` at the end of the stream.
     ///
     /// # Errors
     /// Fails if the connection breaks or times out.

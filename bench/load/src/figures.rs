@@ -72,13 +72,13 @@ impl Default for Times {
 }
 
 impl Times {
-    /// Notes one time.
+    /// Records one time.
     pub fn record(&mut self, time: Duration) {
         self.0
             .saturating_record(u64::try_from(time.as_micros()).unwrap_or(u64::MAX));
     }
 
-    /// A quantile in milliseconds.
+    /// Returns a quantile in milliseconds.
     pub fn at(&self, quantile: f64) -> f64 {
         self.0.value_at_quantile(quantile) as f64 / 1000.0
     }

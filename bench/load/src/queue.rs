@@ -66,7 +66,7 @@ fn cpu_time<T>(work: impl FnOnce() -> T) -> (Duration, T) {
     (now().saturating_sub(started), result)
 }
 
-/// The CPU time of each of the [`OPERATIONS`].
+/// Returns the CPU time of each of the [`OPERATIONS`].
 fn runner_times(size: usize) -> Result<[Duration; OPERATIONS.len()]> {
     let submit = |jobs: &mut Jobs, specs, key| {
         let submission = Submission {

@@ -113,7 +113,7 @@ impl Framework {
         self.continue_audit();
     }
 
-    /// Once the current batch is answered, reconciles the next one or reports the result.
+    /// Reconciles the next batch or reports the result, once the current batch is answered.
     fn continue_audit(&mut self) {
         let Some(audit) = self.audit.as_mut().filter(|it| it.waiting.is_empty()) else {
             return;

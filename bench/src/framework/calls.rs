@@ -57,8 +57,8 @@ impl Caller {
         self.scheduler = Arc::new(scheduler.clone());
     }
 
-    /// Whether launches must pause. Each causes many status updates, and if their acknowledgements
-    /// are late, the agents send them again and the queue grows further.
+    /// Returns whether launches must pause. Each causes many status updates, and if their
+    /// acknowledgements are late, the agents send them again and the queue grows further.
     pub fn is_behind(&self) -> bool {
         // Each call holds a reference to one of the two semaphores until it is answered.
         Arc::strong_count(&self.calls) > CALLS_MAX || Arc::strong_count(&self.answers) > WAITING_MAX

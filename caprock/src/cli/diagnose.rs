@@ -1,4 +1,4 @@
-//! Flags of the commands that find out what is wrong: `events`, `debug` and `doctor`.
+//! Flags of the diagnostic commands: `events`, `debug` and `doctor`.
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -112,7 +112,7 @@ fn row(agent: &response::get_agents::Agent, software: &BTreeMap<String, Software
     }
 }
 
-/// The state of an agent in one word.
+/// Returns the state of an agent in one word.
 pub fn state(agent: &response::get_agents::Agent) -> &'static str {
     match &agent.drain_info {
         Some(drain) if drain.state() == DrainState::Drained => "drained",

@@ -55,7 +55,7 @@ async fn show(flags: &EventsFlags) -> anyhow::Result<()> {
     }
 }
 
-/// The columns have fixed widths, so that lines that come later align with them.
+/// Formats one line. The columns have fixed widths, so that later lines align with it.
 fn line([time, kind, severity, message]: [&str; 4]) -> String {
     let (kind, message) = (visible(kind), visible(message));
     format!(" {time:<23}  {kind:<11}  {severity:<8}  {message}\n")
@@ -87,7 +87,7 @@ fn warn_of_evictions(
     eprintln!("warning: {kind} events before {time} may be missing: the history is full");
 }
 
-/// The path of a request with the user's filters, and with these parameters.
+/// Builds the path of a request from the user's filters and these parameters.
 fn path(flags: &EventsFlags, mut parameters: Vec<String>) -> String {
     let age = |age: Duration| format!("{}ms", age.as_millis());
     let filters = [
@@ -183,8 +183,8 @@ fn parse(address: &str, body: &[u8]) -> anyhow::Result<Page> {
     serde_json::from_slice(body).with_context(|| format!("cannot parse the events of {address}"))
 }
 
-/// Whether the request may succeed at another master. During an upgrade, older masters respond with
-/// 404.
+/// Returns whether the request may succeed at another master. During an upgrade, older masters
+/// respond with 404.
 fn is_passing(error: &ClientError) -> bool {
     let is_older = matches!(error, ClientError::Status { status: 404, .. });
     is_older || error.is_retryable() && error.access_problem().is_none()

@@ -94,7 +94,7 @@ fn row(framework: &response::get_frameworks::Framework, completed: bool) -> Fram
     }
 }
 
-/// The role of a framework that is not MULTI_ROLE.
+/// Returns the role of a framework that is not MULTI_ROLE.
 fn role_of(info: &caprock_proto::mesos::v1::FrameworkInfo) -> String {
     info.role().to_owned()
 }

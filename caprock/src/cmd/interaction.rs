@@ -1,4 +1,4 @@
-//! What the commands that change a cluster share: confirmation, and the report of the result.
+//! Confirmation prompts and result reports for the commands that change a cluster.
 
 use std::io::IsTerminal;
 use std::process::ExitCode;
@@ -23,8 +23,8 @@ pub fn confirm(yes: bool, action: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Like [`confirm`], for commands that released versions ran without asking. Scripts that do not
-/// pass `--yes` must keep working, so this asks only a user at a terminal.
+/// Asks like [`confirm`], but only if the user is at a terminal. Released versions ran these
+/// commands without asking, so scripts that do not pass `--yes` must keep working.
 pub fn confirm_on_terminal(yes: bool, action: &str) -> anyhow::Result<()> {
     let is_interactive = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
     confirm(yes || !is_interactive, action)

@@ -102,7 +102,7 @@ impl Client {
         Self(Operator::new(target.masters.clone(), target.timeout))
     }
 
-    /// A client whose timeout outlasts a failover.
+    /// Creates a client whose timeout outlasts a failover.
     fn with_failover_timeout(target: &Target) -> Self {
         let timeout = target.timeout.max(WAIT_TIMEOUT);
         Self(Operator::new(target.masters.clone(), timeout))

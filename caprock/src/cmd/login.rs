@@ -88,7 +88,8 @@ async fn join(
     Ok(own.await?)
 }
 
-/// A user who can read a master's data directory has that master's rights.
+/// Obtains an operator certificate with a master's identity. A user who can read a master's data
+/// directory has that master's rights.
 async fn as_master(flags: &LoginFlags, name: Option<String>) -> anyhow::Result<LocalCertificate> {
     let data_dir = flags
         .data_dir

@@ -116,23 +116,23 @@ pub fn find<'a, T: Named>(kind: &'static str, word: &str, all: &'a [T]) -> Resul
     only(kind, word, &matching(word, all.iter()))
 }
 
-/// A client of the operator API.
+/// Creates a client of the operator API.
 pub fn operator(target: &Target) -> Operator {
     Operator::new(target.masters.clone(), target.timeout)
 }
 
-/// All reachable agents.
+/// Returns all reachable agents.
 pub async fn agents(operator: &Operator) -> Result<Vec<AgentState>, ClientError> {
     let response = operator.get(call::Type::GetAgents).await?;
     Ok(response.get_agents.unwrap_or_default().agents)
 }
 
-/// The `host:port` of an agent.
+/// Returns the `host:port` of an agent.
 pub fn address_of(agent: &AgentState) -> Option<&str> {
     Some(agent.pid.as_deref()?.split_once('@')?.1)
 }
 
-/// The container of a task, once the agent has reported it.
+/// Returns the container of a task, once the agent has reported it.
 pub fn container_of(task: &Task) -> Option<&ContainerId> {
     let mut statuses = task.statuses.iter().rev();
     statuses.find_map(|status| status.container_status.as_ref()?.container_id.as_ref())
@@ -166,7 +166,7 @@ impl State {
         })
     }
 
-    /// The tasks that are not terminal.
+    /// Returns the tasks that are not terminal.
     pub fn live_tasks(&self) -> impl Iterator<Item = &Task> {
         self.tasks.iter().filter(|task| !is_terminal(task.state()))
     }
@@ -198,19 +198,19 @@ impl State {
         only(kind, word, &found)
     }
 
-    /// The host name of an agent, or its id if it is not reachable.
+    /// Returns the host name of an agent, or its id if it is not reachable.
     pub fn hostname<'a>(&'a self, id: &'a str) -> &'a str {
         let agent = self.agents.iter().find(|agent| agent.id() == id);
         agent.map_or(id, Named::name)
     }
 
-    /// The name of a framework, or its id if it is unknown.
+    /// Returns the name of a framework, or its id if it is unknown.
     pub fn framework_name<'a>(&'a self, id: &'a str) -> &'a str {
         let framework = self.frameworks.iter().find(|it| it.id() == id);
         framework.map_or(id, Named::name)
     }
 
-    /// A client of the agent of a task.
+    /// Creates a client of a task's agent.
     pub fn agent_of(&self, task: &Task, target: &Target) -> Agent {
         let id = &task.agent_id.value;
         let agent = self.agents.iter().find(|agent| agent.id() == id);

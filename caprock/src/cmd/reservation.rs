@@ -16,12 +16,12 @@ use super::manage_agent::find;
 use crate::cli::operate::{ReserveFlags, UnreserveFlags};
 use crate::{block_on, operator};
 
-/// The role that a resource is reserved for.
+/// Returns the role that a resource is reserved for.
 pub fn role_of(resource: &Resource) -> Option<&str> {
     resource.reservations.last()?.role.as_deref()
 }
 
-/// The reserved resources of an agent, summarized for each role.
+/// Returns the reserved resources of an agent, summarized for each role.
 pub fn reserved_by_role(agent: &AgentState) -> BTreeMap<&str, String> {
     let mut by_role: BTreeMap<&str, Vec<Resource>> = BTreeMap::new();
     for resource in &agent.total_resources {
@@ -33,7 +33,7 @@ pub fn reserved_by_role(agent: &AgentState) -> BTreeMap<&str, String> {
     by_role.map(|(role, all)| (role, summary(&all))).collect()
 }
 
-/// The resources of an agent in the form that calls take.
+/// Returns the resources of an agent in the form that calls take.
 pub fn resources_of(agent: &AgentState) -> anyhow::Result<Vec<Resource>> {
     Ok(Resources::from_protos(&agent.total_resources)?.to_protos())
 }

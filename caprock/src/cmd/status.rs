@@ -237,7 +237,7 @@ fn certificates(target: &Target) -> anyhow::Result<Finding> {
     Ok(judge_certificates(&listed.certificates, output::now_ms()))
 }
 
-/// Looks at the newest certificate of each process. Operators renew theirs by logging in.
+/// Checks the newest certificate of each process. Operators renew theirs by logging in.
 fn judge_certificates(all: &[CertificateRecord], now_ms: i64) -> Finding {
     let mut newest: BTreeMap<(i32, &str), &CertificateRecord> = BTreeMap::new();
     let is_of_process = |it: &&CertificateRecord| it.role() != IdentityRole::Operator;

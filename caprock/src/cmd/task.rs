@@ -80,7 +80,7 @@ impl Found {
         }))
     }
 
-    /// The virtual path of a file in the task's sandbox.
+    /// Returns the virtual path of a file in the task's sandbox.
     fn path_of(&self, file: &str) -> String {
         let task = &self.task;
         let framework = &task.framework_id.value;
@@ -97,7 +97,7 @@ impl Found {
         format!("/frameworks/{framework}/executors/{executor}/runs/{run}/{file}")
     }
 
-    /// The error for a file that cannot be read.
+    /// Builds the error for a file that cannot be read.
     fn unreadable(&self, file: &str, error: ClientError) -> anyhow::Error {
         let id = self.task.id();
         match is_not_found(&error) {
@@ -108,7 +108,7 @@ impl Found {
         }
     }
 
-    /// Whether the task is terminal by now.
+    /// Returns whether the task is terminal by now.
     async fn has_ended(&self) -> anyhow::Result<bool> {
         let response = self.operator.get(call::Type::GetTasks).await?;
         let tasks = response.get_tasks.unwrap_or_default();

@@ -73,7 +73,7 @@ pub fn run(flags: &TasksFlags) -> anyhow::Result<ExitCode> {
 /// Names by id.
 type Names = BTreeMap<String, String>;
 
-/// The tasks, the names of their frameworks, and the host names of their agents.
+/// Fetches the tasks, the names of their frameworks, and the host names of their agents.
 async fn fetch(
     operator: &Operator,
     all: bool,

@@ -237,7 +237,8 @@ fn orders() -> Vec<order::Order> {
     orders
 }
 
-/// Seeds in which an agent attaches and receives one or all orders, along with executor calls.
+/// Returns seeds in which an agent attaches and receives one or all orders, along with executor
+/// calls.
 pub fn seeds() -> Vec<Vec<u8>> {
     let from = |message| {
         let message = FromMaster {

@@ -63,17 +63,17 @@ fn list<T: MesosMessage>(text: &str) -> Vec<T> {
     T::list_from_json(text.as_bytes()).expect("the examples are tested by caprock-proto")
 }
 
-/// Scheduler calls that pass stateless validation.
+/// Returns scheduler calls that pass stateless validation.
 pub fn scheduler_calls() -> Vec<scheduler::Call> {
     list(SCHEDULER)
 }
 
-/// Calls of executors.
+/// Returns example executor calls.
 pub fn executor_calls() -> Vec<executor::Call> {
     list(EXECUTOR)
 }
 
-/// Calls of operators to a master.
+/// Returns example operator calls to a master.
 pub fn master_calls() -> Vec<master::Call> {
     list(MASTER)
 }
@@ -94,12 +94,12 @@ fn seeds(media: MediaType) -> Vec<Vec<u8>> {
     seeds
 }
 
-/// Every example as JSON.
+/// Returns every example as JSON.
 pub fn json_seeds() -> Vec<Vec<u8>> {
     seeds(MediaType::Json)
 }
 
-/// Every example as protobuf.
+/// Returns every example as protobuf.
 pub fn protobuf_seeds() -> Vec<Vec<u8>> {
     seeds(MediaType::Protobuf)
 }

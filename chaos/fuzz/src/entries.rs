@@ -35,7 +35,7 @@ fn apply(registry: &mut Registry, entry: &Entry) {
     assert_eq!(restored.digest(), registry.digest());
 }
 
-/// The logs that the leader of [`leader`] writes.
+/// Returns the logs that the leader of [`leader`] writes.
 pub fn seeds() -> Vec<Vec<u8>> {
     let log = |input: &Vec<u8>| {
         let entries = leader::entries_of(input);

@@ -12,7 +12,7 @@ pub(crate) fn read<T: MesosMessage>(json: &str) -> T {
     T::from_json(json.as_bytes()).expect("the examples are right")
 }
 
-/// A framework with every setting that affects status updates and resources.
+/// Returns a framework with every setting that affects status updates and resources.
 pub fn framework() -> FrameworkInfo {
     read(
         r#"{"user":"u","name":"n","roles":["web"],"failover_timeout":60,"checkpoint":true,
@@ -29,7 +29,7 @@ const RESOURCES: &str = r#"[
 const EXECUTOR: &str = r#""framework_id":{"value":"2c7d-0003"},
     "shutdown_grace_period":{"nanoseconds":5000000000}"#;
 
-/// A command task, one with a kill policy and a health check, and one of a custom executor.
+/// Returns a command task, one with a kill policy and a health check, and one of a custom executor.
 pub fn tasks() -> Vec<TaskInfo> {
     let task = |id: &str, rest: &str| {
         read(&format!(
@@ -53,7 +53,7 @@ pub fn tasks() -> Vec<TaskInfo> {
     ]
 }
 
-/// A pod of two tasks, and its executor.
+/// Returns a pod of two tasks, and its executor.
 pub fn pod() -> (ExecutorInfo, TaskGroupInfo) {
     let executor = format!(
         r#"{{"type":"DEFAULT","executor_id":{{"value":"pod"}},{EXECUTOR},
@@ -69,7 +69,7 @@ pub fn pod() -> (ExecutorInfo, TaskGroupInfo) {
 
 const UUID: &str = r#""uuid":"dXV1dXV1dXV1dXV1dXV1dQ==""#;
 
-/// Scheduler calls that act on offers and tasks.
+/// Returns scheduler calls that act on offers and tasks.
 pub fn scheduler_calls() -> Vec<Call> {
     let id = r#""framework_id":{"value":"2c7d-0003"}"#;
     let accept = |operations: &str| {

@@ -45,7 +45,7 @@ fn check<M: MesosMessage>(call: &M) {
     M::decode_checked(call.encode_to_vec()).expect("a whole call");
 }
 
-/// The v1 API calls, and the messages that only drivers send.
+/// Returns the v1 API calls, and the messages that only drivers send.
 pub fn seeds() -> Vec<Vec<u8>> {
     let subscribe = Some(v0::Subscribe {
         force: Some(true),

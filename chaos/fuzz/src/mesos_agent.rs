@@ -85,7 +85,7 @@ fn part(message: &impl Message) -> Bytes {
     message.encode_to_vec().into()
 }
 
-/// A first registration, and a reregistration followed by every other message.
+/// Returns a first registration, and a reregistration followed by every other message.
 pub fn seeds() -> Vec<Vec<u8>> {
     let resources = |text| Resources::parse(text, "*").expect("valid resources");
     let used = resources("cpus:1").with_allocation(Some(&"*".into()));

@@ -39,7 +39,7 @@ pub fn run(input: &[u8]) {
     }
 }
 
-/// ACLs, and a cluster with one task.
+/// Returns ACLs, and a cluster with one task.
 pub fn seeds() -> Vec<Vec<u8>> {
     let acls = "permissive: false\nrun_tasks {\n  principals {\n    \
                 values: \"j\\303\\274\"\n  }\n}\n";

@@ -8,7 +8,7 @@ const RECORD_MAX_BYTES: usize = 1_000;
 
 type Decoded = (Vec<Bytes>, Option<RecordIoError>);
 
-/// The first byte sets the chunk size for the rest.
+/// Decodes the input as a stream. The first byte sets the chunk size for the rest.
 pub fn run(input: &[u8]) {
     let [size, stream @ ..] = input else { return };
     let whole = decode(stream, stream.len().max(1));
@@ -41,7 +41,7 @@ fn decode(stream: &[u8], size: usize) -> Decoded {
     (records, None)
 }
 
-/// Streams of zero to three records.
+/// Returns streams of zero to three records.
 pub fn seeds() -> Vec<Vec<u8>> {
     let streams: [&[&str]; 4] = [&[], &["hello"], &["", "7\n"], &["a", "bb\n3\nccc", "d"]];
     streams

@@ -50,7 +50,7 @@ fn fit(chunks: &mut Vec<SnapshotChunk>) {
     }
 }
 
-/// The snapshots of the states that the leader of [`leader`] reaches.
+/// Returns the snapshots of the states that the leader of [`leader`] reaches.
 pub fn seeds() -> Vec<Vec<u8>> {
     let snapshot = |input: &Vec<u8>| {
         let mut bytes = Vec::new();

@@ -37,7 +37,7 @@ fn resources(text: &str) {
     );
 }
 
-/// Texts that are accepted.
+/// Returns valid texts.
 pub fn seeds() -> Vec<Vec<u8>> {
     [
         "cpus:4;mem:8192;disk:10240;ports:[31000-32000]",

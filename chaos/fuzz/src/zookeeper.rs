@@ -32,7 +32,7 @@ fn check(answer: &[u8]) {
     assert_eq!(usize::try_from(i32::from_be_bytes(*length)), Ok(rest.len()));
 }
 
-/// A first message, one of each operation that detectors use, and a variable.
+/// Returns a first message, one of each operation that detectors use, and a variable.
 pub fn seeds() -> Vec<Vec<u8>> {
     let connect = Writer::default()
         .int(0)

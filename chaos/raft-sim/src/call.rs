@@ -27,7 +27,7 @@ pub struct Operation {
     pub request: Request,
     /// A description for the trace.
     pub text: String,
-    /// The role whose weight a read looks at.
+    /// The role whose weight a read returns.
     pub role: Option<String>,
 }
 
@@ -79,17 +79,17 @@ pub enum Response {
 /// The name of the operator's host.
 pub const OPERATOR_HOST: &str = "operator";
 
-/// The name of a client's host.
+/// Returns the name of a client's host.
 pub fn client_host(client: u64) -> String {
     format!("client{client}")
 }
 
-/// The name of a member's host.
+/// Returns the name of a member's host.
 pub fn host(id: MemberId) -> String {
     format!("m{id}")
 }
 
-/// A member's address for the other members.
+/// Returns a member's address for the other members.
 pub fn address(id: MemberId) -> String {
     format!("{}:{PEER_PORT}", host(id))
 }

@@ -293,7 +293,8 @@ impl Nemesis {
         }
     }
 
-    /// Once per run, a member loses its disk or part of its log. The others always keep theirs.
+    /// Makes a member lose its disk or part of its log, once per run. The others always keep
+    /// theirs.
     fn wipe(&mut self, sim: &Sim<'_>) {
         let settled = self.down.is_empty() && self.doomed.is_empty() && self.network.is_whole();
         let founders = self.up().into_iter();

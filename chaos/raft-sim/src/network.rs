@@ -41,12 +41,12 @@ pub struct Network {
 }
 
 impl Network {
-    /// Whether no link is cut.
+    /// Returns whether no link is cut.
     pub fn is_whole(&self) -> bool {
         self.cuts.is_empty()
     }
 
-    /// Whether the cuts are due to be repaired.
+    /// Returns whether the cuts are due to be repaired.
     pub fn is_due(&self, now_ms: u64) -> bool {
         !self.is_whole() && self.until_ms <= now_ms
     }

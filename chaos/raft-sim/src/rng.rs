@@ -18,7 +18,7 @@ impl Rng {
         Self(self.0.fork(part))
     }
 
-    /// The next number.
+    /// Returns the next number.
     pub fn next(&mut self) -> u64 {
         self.0.next_u64()
     }

@@ -1,4 +1,5 @@
-//! What a simulated scheduler does: launches, status updates, acknowledgements, weights, reads.
+//! The operations of a simulated scheduler: launches, status updates, acknowledgements, weight
+//! changes and reads.
 
 use caprock_model::{Millis, Resources};
 use caprock_proto::caprock::registry::entry::Command;

@@ -78,12 +78,12 @@ impl World {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The plan of this run.
+    /// Returns the plan of this run.
     pub fn plan(&self) -> Plan {
         self.get().plan.clone()
     }
 
-    /// Virtual time since the start, to the millisecond.
+    /// Returns the virtual time since the start, in milliseconds.
     pub fn now_ms(&self) -> u64 {
         self.get().now_ms
     }
@@ -146,7 +146,7 @@ impl World {
         plan.timers.of(plan.seed, id, life)
     }
 
-    /// The member's disk, while it is open.
+    /// Returns the member's disk, while it is open.
     pub fn disk(&self, id: MemberId) -> Option<Disk> {
         self.get().disks.get(&id)?.open.clone()
     }
@@ -212,7 +212,7 @@ impl World {
         self.record(What::Stopped { member: id, reason });
     }
 
-    /// Members that lost their disks.
+    /// Returns the members that lost their disks.
     pub fn wiped(&self) -> BTreeSet<MemberId> {
         self.get().wiped.clone()
     }

@@ -53,7 +53,7 @@ impl World {
         self.elect(0);
     }
 
-    /// Whether the node is still expected to make progress.
+    /// Returns whether the node is still expected to make progress.
     pub fn is_up(&mut self, node: Node) -> bool {
         self.process(node).is_some_and(|process| process.is_up())
     }

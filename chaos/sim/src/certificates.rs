@@ -25,14 +25,14 @@ pub struct Certificate {
     ends: i64,
 }
 
-/// Whether the certificate is revoked in the log.
+/// Returns whether the certificate is revoked in the log.
 fn is_revoked(registry: &Registry, own: &Certificate) -> bool {
     let identities = registry.identities();
     let known = identities.certificate(IdentityRole::Agent, &own.id, &own.serial);
     known.is_some_and(|record| record.revoked_ms.is_some())
 }
 
-/// Whether an operator has marked the agent gone.
+/// Returns whether an operator has marked the agent gone.
 fn is_gone(registry: &Registry, id: &str) -> bool {
     let removed = registry.removed_agent(&AgentId::from(id));
     removed.is_some_and(|removed| removed.removal == Removal::Gone)
@@ -46,13 +46,13 @@ impl World {
         own.filter(|own| own.id == host.id)
     }
 
-    /// Whether members accept the agent's connections. A new agent uses a join token.
+    /// Returns whether members accept the agent's connections. A new agent uses a join token.
     pub fn is_admitted(&self, agent: usize) -> bool {
         self.certificate(agent)
             .is_none_or(|own| self.now < own.ends)
     }
 
-    /// Periodically checks whether the agent's certificate is due for renewal.
+    /// Checks periodically whether the agent's certificate is due for renewal.
     pub fn check_certificate_renewal(&mut self, agent: usize, life: u32) {
         if !self.agents[agent].process.lives(life) {
             return;

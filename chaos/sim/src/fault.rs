@@ -117,7 +117,7 @@ pub enum Fault {
     },
 }
 
-/// The faults of a seed; some seeds have few.
+/// Plans the faults of a seed. Some seeds have few.
 pub fn plan(case: &Case, rng: &mut Rng) -> Vec<Planned<Fault>> {
     let tick = case.pace.tick();
     let pause = *rng.pick(&[3, 10, 25, 60]).unwrap_or(&10) * tick;

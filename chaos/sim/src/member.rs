@@ -74,7 +74,7 @@ impl Member {
         }
     }
 
-    /// Whether its vote counts. A member that has lost its disk has forgotten its vote.
+    /// Returns whether its vote counts. A member that has lost its disk has forgotten its vote.
     pub fn votes(&self) -> bool {
         self.present && self.caught_up && !self.disk_full
     }

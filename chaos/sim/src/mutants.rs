@@ -26,7 +26,7 @@ pub struct Caught {
     pub first: Option<(u64, &'static str)>,
 }
 
-/// Every mutant.
+/// Returns every mutant.
 pub fn all() -> Vec<Mutant> {
     use property::*;
 

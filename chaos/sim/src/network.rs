@@ -115,7 +115,7 @@ impl World {
         }
     }
 
-    /// Whether a single message is lost.
+    /// Returns whether a single message is lost.
     pub fn is_lost(&mut self) -> bool {
         let percent = self.network.loss_percent;
         percent > 0 && self.rngs.network.chance(percent.div_ceil(3))
@@ -247,7 +247,7 @@ impl World {
         }
     }
 
-    /// Whether the pipe is still blocked.
+    /// Returns whether the pipe is still blocked.
     pub fn is_stalled(&self, id: PipeId) -> bool {
         let Some(pipe) = self.network.pipes.get(&id) else {
             return false;

@@ -70,7 +70,7 @@ impl Process {
         }
     }
 
-    /// Whether it is currently not handling events.
+    /// Returns whether it is currently not handling events.
     pub fn is_held(&self) -> bool {
         self.paused || self.busy
     }

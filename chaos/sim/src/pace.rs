@@ -16,7 +16,7 @@ pub enum Pace {
 }
 
 impl Pace {
-    /// The typical pause between two actions of one party, in milliseconds.
+    /// Returns the typical pause between two actions of one party, in milliseconds.
     pub fn tick(self) -> i64 {
         match self {
             Self::Dense => 100,
@@ -24,7 +24,7 @@ impl Pace {
         }
     }
 
-    /// How long everything may take to settle after the last fault, in milliseconds.
+    /// Returns how long everything may take to settle after the last fault, in milliseconds.
     pub fn quiet(self) -> i64 {
         match self {
             Self::Dense => 60_000,
@@ -32,7 +32,7 @@ impl Pace {
         }
     }
 
-    /// How long a connection may be idle before its ends consider it broken.
+    /// Returns how long a connection may be idle before its ends consider it broken.
     pub fn keepalive(self) -> i64 {
         match self {
             Self::Dense => 1_000,
@@ -40,7 +40,7 @@ impl Pace {
         }
     }
 
-    /// The timeout of a call.
+    /// Returns the timeout of a call.
     pub fn call_timeout(self) -> i64 {
         match self {
             Self::Dense => 2_000,
@@ -48,12 +48,12 @@ impl Pace {
         }
     }
 
-    /// How long a certificate is valid.
+    /// Returns how long a certificate is valid.
     pub fn certificate(self) -> i64 {
         100 * self.tick()
     }
 
-    /// The shortest time without a leader after which an election is held.
+    /// Returns the shortest time without a leader after which an election is held.
     pub fn election(self) -> i64 {
         match self {
             Self::Dense => 150,

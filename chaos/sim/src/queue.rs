@@ -31,7 +31,7 @@ impl Queue {
         });
     }
 
-    /// The next event, if it is due before the end of this millisecond.
+    /// Removes and returns the next event, if it is due before the end of this millisecond.
     pub fn pop_until(&mut self, end: i64) -> Option<(i64, Event)> {
         if self.slots.peek()?.at > end {
             return None;
@@ -42,7 +42,7 @@ impl Queue {
 }
 
 impl Ord for Slot {
-    /// The heap pops its greatest element first, so the earliest event must compare greatest.
+    /// Reverses the order, because the heap pops its greatest element first.
     fn cmp(&self, other: &Self) -> Ordering {
         (other.at, other.sequence).cmp(&(self.at, self.sequence))
     }

@@ -298,8 +298,8 @@ impl World {
         }
     }
 
-    /// Whether a member is the leader and knows it. A re-elected member may still act as the leader
-    /// of an earlier term, whose state no longer matches the registry.
+    /// Returns whether a member is the leader and knows it. A re-elected member may still act as
+    /// the leader of an earlier term, whose state no longer matches the registry.
     pub fn is_in_office(&self, member: usize) -> bool {
         let leads = self.quorum.leader == Some(member);
         leads && self.members[member].office == Some(self.quorum.term)
@@ -372,8 +372,8 @@ impl World {
         }
     }
 
-    /// Whether the leader could commit this set of voters. A majority of them then has the whole
-    /// log, so one of them can take over after any failure.
+    /// Returns whether the leader could commit this set of voters. A majority of them then has the
+    /// whole log, so one of them can take over after any failure.
     fn agree(&self, voters: &BTreeSet<usize>) -> bool {
         let Some(leader) = self.quorum.leader else {
             return false;
@@ -387,7 +387,7 @@ impl World {
         self.quorum.takes_office.is_none() && up_to_date.count() > voters.len() / 2
     }
 
-    /// Whether the voters could still elect a leader if one more of them lost its disk.
+    /// Returns whether the voters could still elect a leader if one more of them lost its disk.
     pub fn can_spare_disk(&self) -> bool {
         let voters = self.quorum.voters.iter();
         let whole = voters.filter(|voter| self.members[**voter].caught_up);

@@ -21,13 +21,13 @@ pub fn run_case(case: Case) -> Result<Stats, Violation> {
     run_traced(case, Trace::Off).0
 }
 
-/// Like `run_case`, but with a trace.
+/// Runs one world like `run_case`, but with a trace.
 pub fn run_traced(case: Case, trace: Trace) -> (Result<Stats, Violation>, Trace) {
     let (result, mut world) = run_world(case, trace);
     (result, std::mem::take(&mut world.trace))
 }
 
-/// Like `run_traced`, but also returns the final world.
+/// Runs one world like `run_traced`, but also returns the final world.
 pub fn run_world(case: Case, trace: Trace) -> (Result<Stats, Violation>, World) {
     let mut world = World::new(case, trace);
     let result = catch_unwind(AssertUnwindSafe(|| world.run()));

@@ -26,7 +26,7 @@ impl Snapshot {
         Self { length, registry }
     }
 
-    /// The state, as a fresh process reads it.
+    /// Restores the state as a new process would read it.
     pub fn restore(&self) -> Result<Registry, String> {
         let decoded = self.registry.chunks().map(|chunk| {
             let bytes = chunk.encode_to_vec();
@@ -146,7 +146,7 @@ impl World {
         }
     }
 
-    /// Whether a client's pipe is connected to this member.
+    /// Returns whether a client's pipe is connected to this member.
     pub fn leads_to(&self, pipe: u64, member: usize) -> bool {
         let known = self.network.pipes.get(&pipe);
         known.is_some_and(|pipe| pipe.node(End::Server) == Node::Member(member))

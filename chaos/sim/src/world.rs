@@ -226,7 +226,7 @@ impl World {
         }
     }
 
-    /// The process that receives the event, if it must be running to do so.
+    /// Returns the process that receives the event, if it must be running to do so.
     fn recipient(&self, event: &Event) -> Option<Node> {
         use Event as E;
 

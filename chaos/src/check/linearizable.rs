@@ -1,4 +1,5 @@
-//! Whether a history of one register is linearizable, where each value is written once.
+//! Checks whether the history of one register is linearizable, given that each value is written
+//! once.
 //!
 //! It is then known which write each read saw, and the check is simple (Gibbons and Korach,
 //! "Testing shared memories", 1997). Take the earliest end and the latest start among a value's
@@ -36,7 +37,7 @@ struct Life {
 }
 
 impl Life {
-    /// Whether the register must hold this value throughout the interval.
+    /// Returns whether the register must hold this value throughout the interval.
     fn must_hold(&self) -> bool {
         self.first_end < self.last_begin
     }

@@ -80,7 +80,7 @@ impl List {
     }
 }
 
-/// Whether there is an order in which each call takes effect between its begin and its end.
+/// Returns whether there is an order in which each call takes effect between its begin and its end.
 pub fn is_linearizable(calls: &[Call]) -> bool {
     let mut list = List::new(calls);
     let mut seen: HashSet<(u128, Option<u64>)> = HashSet::new();

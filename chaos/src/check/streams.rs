@@ -29,7 +29,7 @@ struct Open<'a> {
 struct Causes<'a> {
     /// Names of processes by their addresses.
     names: HashMap<&'a str, &'a str>,
-    /// Starts and ends of processes.
+    /// The times at which each process started and exited.
     lives: HashMap<&'a str, Vec<u64>>,
     /// The time and the winner of each leader change.
     leaders: Vec<(u64, &'a str)>,
@@ -137,7 +137,7 @@ fn causes(records: &[Record]) -> Causes<'_> {
 }
 
 impl Causes<'_> {
-    /// Whether the process at this address has exited or lost its leadership.
+    /// Returns whether the process at this address has exited or lost its leadership.
     fn explain(&self, address: &str, at: u64) -> bool {
         let Some(name) = self.names.get(address) else {
             return false;

@@ -1,4 +1,4 @@
-//! kill -9 of an agent. Its tasks keep running, and it recovers them.
+//! Kills an agent with SIGKILL. Its tasks keep running, and it recovers them.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! A scheduler that dies and comes back under its framework id.
+//! Crashes a scheduler, which then resubscribes with its framework ID.
 
 use std::time::Duration;
 

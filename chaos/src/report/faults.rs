@@ -77,7 +77,7 @@ pub fn of(records: &[Record]) -> Vec<Fault> {
     faults.into_values().collect()
 }
 
-/// Stalls between the first fault and the end of the workload.
+/// Returns the stalls between the first fault and the end of the workload.
 pub fn stalls(records: &[Record], faults: &[Fault]) -> Vec<Stall> {
     let mut stalls = Vec::new();
     let mut writes: HashSet<u64> = HashSet::new();

@@ -19,7 +19,7 @@ border-bottom:1px solid #ddd}td:first-child,th:first-child{text-align:left}\
 .clean{color:#27ae60}.broken{color:#c0392b}div.wide{overflow-x:auto;border:1px solid #ddd}\
 svg text{font:11px system-ui,sans-serif}";
 
-/// The whole page, which needs no other file.
+/// Renders the whole page, which needs no other file.
 pub fn page(report: &Report) -> String {
     let mut page = String::new();
     write_page(&mut page, report).expect("writing to a String cannot fail");
@@ -165,7 +165,7 @@ fn timeline(page: &mut String, report: &Report) -> std::fmt::Result {
     writeln!(page, "</svg></div>")
 }
 
-/// Seconds since the first line of the history.
+/// Returns the seconds since the first line of the history.
 fn offset(report: &Report, at: u64) -> f64 {
     crate::clock::seconds(at.saturating_sub(report.zero))
 }

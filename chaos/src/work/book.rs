@@ -14,7 +14,7 @@ const ASK_AFTER: Duration = Duration::from_secs(25);
 /// The maximum number of launches that wait for an offer. Further ones are shed.
 const WAITING_MAX: usize = 500;
 
-/// A task that has not ended.
+/// A task that is not terminal.
 #[derive(Debug, Clone)]
 pub struct Task {
     pub kind: TaskKind,
@@ -88,7 +88,7 @@ impl Book {
         }
     }
 
-    /// Tasks to kill now.
+    /// Returns the tasks to kill now.
     pub fn due_kills(&mut self, all: bool) -> Vec<(String, String)> {
         let due = |task: &Task| {
             let chosen = all || (task.kind == TaskKind::Victim && task.running);
@@ -106,7 +106,7 @@ impl Book {
         kills
     }
 
-    /// Tasks to reconcile because they have had no update for a long time.
+    /// Returns the tasks to reconcile because they have had no update for a long time.
     pub fn due_questions(&mut self, only_doubtful: bool) -> Vec<String> {
         let mut questions = Vec::new();
         for (id, task) in &mut self.tasks {
@@ -126,7 +126,8 @@ impl Book {
         self.tasks.keys().cloned().collect()
     }
 
-    /// Whether the full reconciliation has not been requested, or has not covered every task yet.
+    /// Returns whether the full reconciliation has not been requested, or has not covered every
+    /// task yet.
     pub fn waits_for_answers(&self) -> bool {
         let silent = |asked: Instant| self.tasks.values().any(|task| task.heard < asked);
         self.asked.is_none_or(silent)
@@ -142,8 +143,8 @@ impl Book {
     }
 }
 
-/// Whether the state is terminal for a partition-aware framework. UNKNOWN is reported for a task
-/// that the master never accepted.
+/// Returns whether the state is terminal for a partition-aware framework. UNKNOWN is reported for a
+/// task that the master never accepted.
 pub fn is_terminal(state: &str) -> bool {
     matches!(
         state,

@@ -12,7 +12,7 @@ use crate::history::{Op, Outcome, Update, What};
 const TASKS_PER_OFFER: usize = 10;
 
 impl Scheduler {
-    /// Notes an event and acts on it.
+    /// Records an event and acts on it.
     pub fn take(&mut self, connected: &Connected, event: &Value) {
         let kind = text(&event["type"]).to_owned();
         let mut update = None;

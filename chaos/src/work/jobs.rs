@@ -226,7 +226,8 @@ impl Workload {
     }
 }
 
-/// Whether the process is alive and belongs to the service. Process IDs are reused in a long run.
+/// Returns whether the process is alive and belongs to the service. Process IDs are reused in a
+/// long run.
 fn is_instance(pid: &str, service: &str) -> bool {
     let process = pid.parse().ok().and_then(|pid| Process::new(pid).ok());
     let environment = process.and_then(|process| process.environ().ok());

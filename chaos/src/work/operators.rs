@@ -119,7 +119,7 @@ fn body(op: &Op) -> Value {
     }
 }
 
-/// The values of all keys of a family.
+/// Returns the values of all keys of a family.
 fn registers(family: &str, body: &Value) -> Option<Registers> {
     let (list, value): (&Value, fn(&Value) -> Option<f64>) = if family == WEIGHTS {
         (&body["get_weights"]["weight_infos"], |w| {

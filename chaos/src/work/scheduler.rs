@@ -79,7 +79,7 @@ impl Handle {
         drop(self.commands.send(command));
     }
 
-    /// Whether nothing is waiting, and only long-lived tasks are running.
+    /// Returns whether nothing is waiting, and only long-lived tasks are running.
     pub fn is_idle(&self) -> bool {
         let book = self.shared.book();
         book.waiting.is_empty() && book.unsettled().is_empty()
@@ -97,27 +97,27 @@ impl Handle {
         )
     }
 
-    /// Whether some task has had no status since the last reconciliation.
+    /// Returns whether some task has had no status since the last reconciliation.
     pub fn waits_for_answers(&self) -> bool {
         self.shared.book().waits_for_answers()
     }
 
-    /// Tasks that have not ended.
+    /// Returns the number of tasks that are not terminal.
     pub fn running(&self) -> usize {
         self.shared.book().tasks.len()
     }
 
-    /// The IDs of the tasks that it believes to be active.
+    /// Returns the IDs of the tasks that it believes to be active.
     pub fn believed(&self) -> BTreeSet<String> {
         self.shared.book().tasks.keys().cloned().collect()
     }
 
-    /// Tasks that have ended.
+    /// Returns the number of terminal tasks.
     pub fn ended(&self) -> u64 {
         self.shared.book().terminal
     }
 
-    /// Launches that were dropped because too many waited.
+    /// Returns the number of launches that were dropped because too many were waiting.
     pub fn shed(&self) -> u64 {
         self.shared.book().shed
     }
@@ -351,7 +351,7 @@ impl Scheduler {
         self.send(connected, Op::Reconcile { tasks }, call, |_| {});
     }
 
-    /// Sends a call in the background and notes it.
+    /// Sends a call in the background and records it.
     pub fn send(
         &self,
         connected: &Connected,

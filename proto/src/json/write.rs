@@ -31,7 +31,7 @@ pub fn field<M: SerializeMap, T: Serialize>(
     }
 }
 
-/// The names of a repeated enum, without values that this version does not know.
+/// Returns the names of a repeated enum, without values that this version does not know.
 pub fn names(table: &'static Enum, numbers: &[i32]) -> Option<Vec<&'static str>> {
     let names: Vec<_> = numbers
         .iter()
@@ -72,8 +72,8 @@ const PLAIN: Range<f64> = 1e-6..1e21;
 const PLAIN_IN_SERDE: Range<f64> = 1e-4..1e15;
 
 impl Formatter for MesosFormatter {
-    /// serde_json prints an infinite double as `null`. Unset fields are omitted, so any `null` in a
-    /// message must be an infinity.
+    /// Writes `Infinity`. serde_json prints an infinite double as `null`, and unset fields are
+    /// omitted, so any `null` in a message must be an infinity.
     fn write_null<W: ?Sized + io::Write>(&mut self, writer: &mut W) -> io::Result<()> {
         writer.write_all(b"Infinity")
     }

@@ -47,7 +47,7 @@ impl Default for Sleep {
 }
 
 impl Sleep {
-    /// Whether the machine was suspended since the last call.
+    /// Returns whether the machine was suspended since the last call.
     pub(crate) fn was_suspended(&mut self) -> bool {
         self.notice(Reading::take())
     }

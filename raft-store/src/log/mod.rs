@@ -30,7 +30,7 @@ pub(crate) struct LogBounds {
     pub(crate) committed: Option<LogId>,
 }
 
-/// Adds to the batch that the log is emptied, as if all entries up to `last` had been purged.
+/// Adds writes to the batch that empty the log, as if all entries up to `last` had been purged.
 pub(crate) fn reset(db: &Db, batch: &mut WriteBatch, vote: &Vote, last: &pb::LogId) {
     let meta = db.family(META);
     let last = last.encode_to_vec();

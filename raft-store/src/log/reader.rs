@@ -25,7 +25,8 @@ const APPEND_BYTES: usize = 2 * 1024 * 1024;
 const APPLY_BYTES: usize = 4 * 1024 * 1024;
 
 impl LogStore {
-    /// The entries of `[start, end)` that the log has, up to about `max_bytes`, at least one.
+    /// Reads the entries of `[start, end)` that the log has, up to about `max_bytes` but at least
+    /// one.
     pub(crate) fn read(&self, start: u64, end: u64, max_bytes: usize) -> io::Result<Vec<Entry>> {
         // Check memory first: an entry is evicted only after it can be read from disk.
         let (start, on_disk_end, newest) = self.tail().range(start, end);

@@ -91,7 +91,7 @@ impl LogStore {
         })
     }
 
-    /// The current bounds, vote and committed entry.
+    /// Returns the current bounds, vote and committed entry.
     pub(crate) fn state(&self) -> LogBounds {
         let tail = self.tail();
         LogBounds {
@@ -102,12 +102,12 @@ impl LogStore {
         }
     }
 
-    /// The highest index that the log has had since it was opened.
+    /// Returns the highest index that the log has had since it was opened.
     pub(crate) fn highest_index(&self) -> Arc<AtomicU64> {
         self.highest_index.clone()
     }
 
-    /// How long syncs take.
+    /// Returns the measured sync latencies.
     pub(crate) fn syncs(&self) -> Syncs {
         self.syncs.clone()
     }

@@ -104,7 +104,7 @@ impl Writer {
         }
     }
 
-    /// Like `run`, but the simulator decides how long a sync takes.
+    /// Runs like `run`, but the simulator decides how long a sync takes.
     pub(super) async fn run_simulated(
         mut self,
         mut queue: UnboundedReceiver<Operation>,
@@ -116,7 +116,7 @@ impl Writer {
             while let Ok(operation) = queue.try_recv() {
                 self.add(&mut group, operation);
             }
-            // Written, but not synced: a simulated crash may lose it, or a part of it.
+            // The batch is written but not synced, so a simulated crash may lose all or part of it.
             self.write(std::mem::take(&mut group.batch), false);
             tokio::time::sleep(world.sync_time()).await;
             self.finish(group);
@@ -207,7 +207,7 @@ impl Writer {
             };
             match waiter {
                 Waiter::Append(done) => done.io_completed(result),
-                // Fails if the engine was stopped in the meantime.
+                // Sending fails if the engine was stopped in the meantime.
                 Waiter::Vote(done) => drop(done.send(result)),
             }
         }

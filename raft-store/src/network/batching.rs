@@ -80,7 +80,7 @@ impl Progress {
     }
 }
 
-/// The messages that follow the first one of a stream.
+/// Batches the messages that follow the first one of a stream.
 pub(super) fn batches(
     requests: impl Stream<Item = Request> + Unpin,
     progress: Progress,
@@ -142,7 +142,8 @@ impl<S: Stream<Item = Request> + Unpin> Batcher<S> {
         self.pace_commit(batch)
     }
 
-    /// An omitted commit index is sent with a later message or the next heartbeat.
+    /// Omits the commit index from a batch of entries unless it is due. An omitted index is sent
+    /// with a later message or the next heartbeat.
     fn pace_commit(&mut self, mut batch: Request) -> Request {
         let now = Instant::now();
         if batch.entries.is_empty() || now >= self.commit_due {

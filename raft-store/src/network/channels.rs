@@ -67,8 +67,9 @@ impl Channels {
             .max_encoding_message_size(MESSAGE_BYTES_MAX))
     }
 
-    /// Whether the process at this address answers an HTTP request within a lease, with any status.
-    /// A master serves this connection outside its Raft threads, so it answers while they are busy.
+    /// Returns whether the process at this address answers an HTTP request within a lease, with any
+    /// status. A master serves this connection outside its Raft threads, so it answers while they
+    /// are busy.
     pub(crate) async fn answers(&self, address: &str) -> bool {
         let Ok(channel) = self.connect(address) else {
             return false;

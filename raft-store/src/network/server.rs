@@ -140,7 +140,8 @@ impl Service {
         Ok(())
     }
 
-    /// After a recovery without a quorum, members of the old epoch must not participate.
+    /// Rejects a message from another epoch. After a recovery without a quorum, members of the old
+    /// epoch must not participate.
     fn check_epoch(&self, header: &pb::Header) -> Result<(), Status> {
         let (mine, theirs) = (self.identity.epoch(), header.epoch);
         if mine == 0 || theirs == 0 || mine == theirs {

@@ -32,7 +32,7 @@ impl Generation {
         &self.meta
     }
 
-    /// The chunk at `index`, read from disk.
+    /// Reads the chunk at `index` from disk.
     pub(crate) fn chunk(&self, index: u64) -> anyhow::Result<Bytes> {
         let key = key::chunk(self.meta.generation, index);
         let stored = self.db.get(SM, &key).map_err(anyhow::Error::msg)?;
@@ -45,7 +45,7 @@ impl Generation {
         Ok(Bytes::from(bytes))
     }
 
-    /// All chunks in order. The last one is an error if their checksum is wrong.
+    /// Yields all chunks in order. The last one is an error if their checksum is wrong.
     pub(crate) fn chunks(&self) -> impl Iterator<Item = anyhow::Result<Bytes>> + '_ {
         let mut digest = Digest::default();
         (0..self.meta.chunk_count).map(move |index| {

@@ -163,7 +163,7 @@ async fn a_member_that_lags_behind_the_log_gets_a_snapshot() {
     cluster.stop(away).await;
     let mut expected = vec!["first".to_owned()];
     for number in 0..1000 {
-        // Long enough that the snapshot needs several messages.
+        // The lines are long enough that the snapshot needs several messages.
         let line = format!("{number} {}", "x".repeat(1000));
         cluster.propose(&line).await;
         expected.push(line);

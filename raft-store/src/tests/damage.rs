@@ -79,7 +79,7 @@ impl Files {
         &self.0.iter().find(|(other, _)| other == name).unwrap().1
     }
 
-    /// The write-ahead log that was written to last.
+    /// Returns the write-ahead log that was written to last.
     fn newest_log(&self) -> &str {
         let logs = self.0.iter().filter(|(name, _)| name.ends_with(".log"));
         &logs.max().unwrap().0

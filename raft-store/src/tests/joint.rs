@@ -96,7 +96,7 @@ async fn cluster_survives_another_failure_after_an_interrupted_change() {
     cluster.stop_all().await;
 }
 
-/// This happens when the caller times out.
+/// A change is abandoned when its caller times out.
 #[tokio::test(flavor = "multi_thread")]
 async fn leader_finishes_an_abandoned_membership_change() {
     let (mut cluster, _) = with_learner(1).await;

@@ -10,7 +10,7 @@ use crate::{MemberId, Options};
 /// An absence that is several times the longest election timeout.
 const AWAY: Duration = Duration::from_millis(4 * 2_500);
 
-/// Three members, each behind a proxy.
+/// Starts three members, each behind a proxy.
 async fn behind_proxies(change: fn(&mut Options)) -> (Cluster, BTreeMap<MemberId, Proxy>) {
     let mut cluster = Cluster::new(3).await;
     cluster.change = change;

@@ -170,12 +170,12 @@ impl Timeouts {
         }
     }
 
-    /// Whether this member may vote in this term now.
+    /// Returns whether this member may vote in this term now.
     pub(crate) fn may_vote(&self, term: u64) -> bool {
         self.promise().forbids_for(term, Instant::now()).is_zero()
     }
 
-    /// Like `may_vote`, but waits for a promise that is about to expire.
+    /// Checks like `may_vote`, but waits for a promise that is about to expire.
     pub(crate) async fn may_vote_soon(&self, term: u64) -> bool {
         let left = self.promise().forbids_for(term, Instant::now());
         if !left.is_zero() && left <= VOTE_WAIT {
@@ -192,7 +192,7 @@ impl Timeouts {
         }
     }
 
-    /// Whether this member may ask for pre-votes in this term now.
+    /// Returns whether this member may ask for pre-votes in this term now.
     pub(crate) fn may_campaign(&self, term: u64) -> bool {
         self.may_vote(term) && *self.deferred_until() <= Instant::now()
     }

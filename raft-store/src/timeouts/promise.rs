@@ -81,7 +81,7 @@ mod tests {
         Duration::from_millis(ms)
     }
 
-    /// A promise of 200 ms in term 5, and the time at which it was given.
+    /// Returns a promise of 200 ms in term 5, and the time at which it was given.
     fn given() -> (Promise, Instant) {
         let (mut promise, start) = (Promise::default(), Instant::now());
         promise.renew(5, 1, Some(ms(200)), start);

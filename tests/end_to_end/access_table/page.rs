@@ -30,7 +30,7 @@ fn generated(page: &str) -> String {
     tables.replace('`', "")
 }
 
-/// The cells of each row of a section, without the header.
+/// Returns the cells of each row of a section, without the header.
 fn cells(section: &str) -> Vec<Vec<String>> {
     let rows = section.lines().filter(|line| line.starts_with("| "));
     let split = |row: &str| {
@@ -63,15 +63,15 @@ impl Reference {
         }
     }
 
-    /// Whether one of these flags turns authentication on for the row.
+    /// Returns whether one of these flags turns authentication on for the row.
     pub fn needs_principal(&self, row: &Row, flags: &[&str]) -> bool {
         let realm = self.realms.iter().find(|cells| cells[0] == row.realm);
         let mut named = realm.expect("a known realm")[1].split(" or ");
         named.any(|flag| flags.contains(&flag))
     }
 
-    /// Whether a built-in role grants every action that a row requires. `owns` is true if the
-    /// request refers to an object that the caller owns.
+    /// Returns whether a built-in role grants every action that a row requires. `owns` is true if
+    /// the request refers to an object that the caller owns.
     pub fn grants(&self, row: &Row, role: Option<&str>, owns: bool) -> bool {
         let checked = row.acl.strip_prefix("requires ");
         let Some(actions) = checked.or_else(|| row.acl.strip_prefix("per object ")) else {

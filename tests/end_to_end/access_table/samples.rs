@@ -26,7 +26,7 @@ pub struct Sample {
     pub is_destructive: bool,
 }
 
-/// A job that stays queued.
+/// Returns a job that stays queued.
 pub fn job() -> Value {
     json!({"name": "large", "user": OWNER, "command": "true", "cpus": 1000})
 }
@@ -56,7 +56,8 @@ pub fn of(row: &Row, work_dir: &Path) -> Sample {
     }
 }
 
-/// Not valid protobuf, so that an authorized call fails before its handler runs.
+/// Builds a request that is not valid protobuf, so that an authorized call fails before its handler
+/// runs.
 pub fn grpc(path: &str) -> Sample {
     Sample {
         headers: vec![("content-type", "application/grpc")],
@@ -124,7 +125,7 @@ fn route(row: &Row, sandbox: &str) -> Sample {
 
 fn call(row: &Row, sandbox: &str) -> Sample {
     let kind = row.name.as_str();
-    // The required fields of all calls. Each call ignores those of the others.
+    // These are the required fields of all calls. Each call ignores those of the others.
     let mut fields = json!({
         "agent_id": {"value": "a"},
         "framework_id": {"value": FRAMEWORK},

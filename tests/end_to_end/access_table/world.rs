@@ -93,7 +93,7 @@ async fn run(cluster: &Cluster, identity: &str, arguments: &[&str]) -> String {
     .await
 }
 
-/// The flags with which a process joins a cluster that requires TLS.
+/// Returns the flags with which a process joins a cluster that requires TLS.
 async fn join_flags(cluster: &Cluster, security: Security, role: &str) -> Result<Vec<String>> {
     if !security.requires_tls {
         return Ok(Vec::new());

@@ -18,7 +18,7 @@ const LIFETIME: Duration = Duration::from_secs(60 * 60);
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// The flags of a process that joins with a token.
+/// Returns the flags of a process that joins with a token.
 pub fn flags(dir: &Path, token: &str) -> [String; 2] {
     let token = dir.join(token);
     [
@@ -27,7 +27,7 @@ pub fn flags(dir: &Path, token: &str) -> [String; 2] {
     ]
 }
 
-/// Where the first master keeps its certificate.
+/// Returns the directory in which the first master keeps its certificate.
 pub fn of_master(dir: &Path) -> CertificateDir {
     caprock_master::pki::directory_in(&dir.join("master-1"))
 }

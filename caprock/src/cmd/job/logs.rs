@@ -82,7 +82,7 @@ async fn follow(flags: &LogsFlags) -> anyhow::Result<ExitCode> {
     })
 }
 
-/// The tasks whose output the user asked for.
+/// Returns the tasks whose output the user asked for.
 fn selected(detail: &Detail, flags: &LogsFlags) -> anyhow::Result<Vec<Task>> {
     let (job, count) = (detail.summary.id, detail.runs.len());
     if flags.index.is_some_and(|index| index as usize >= count) {

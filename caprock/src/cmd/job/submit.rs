@@ -95,7 +95,7 @@ fn report_next_runs(client: &Client, id: u64) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The flag that corresponds to a field.
+/// Returns the flag that corresponds to a field.
 fn flag_of(field: &str) -> String {
     let field = field.replace("constraints", "constraint");
     let field = field.replace("secrets", "secret-env");

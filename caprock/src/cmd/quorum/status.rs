@@ -97,7 +97,7 @@ pub fn vote_change(voter: bool) -> &'static str {
     }
 }
 
-/// The summary below the table.
+/// Returns the summary below the table.
 fn tolerance_summary(tolerance: u32) -> String {
     let consequence = match tolerance {
         0 => "the cluster stops if one more voter fails",

@@ -212,7 +212,8 @@ impl Framework {
         }
     }
 
-    /// After a change of leader, asks for the states that may have been missed.
+    /// Handles SUBSCRIBED. After a leader change, it reconciles the states that may have been
+    /// missed.
     async fn subscribed(
         &mut self,
         subscribed: Option<event::Subscribed>,

@@ -34,8 +34,8 @@ pub struct Piece {
 }
 
 impl Output {
-    /// The output of the command task `task` on an agent. With several instances, each line is
-    /// prefixed with the task's id.
+    /// Creates a reader for the output of the command task `task` on an agent. With several
+    /// instances, each line is prefixed with the task's ID.
     pub fn new(agent: Agent, framework: &str, task: &str, several: bool) -> Self {
         let tail = |file: &str, to_stderr: bool| Tail {
             path: sandbox::path_of(framework, task, file),
@@ -106,7 +106,7 @@ pub fn warn_if_skipped(requested: u64, received: u64) {
     }
 }
 
-/// Whether the agent has no such file or container.
+/// Returns whether the agent has no such file or container.
 pub fn is_not_found(error: &ClientError) -> bool {
     matches!(error, ClientError::Status { status: 404, .. })
 }

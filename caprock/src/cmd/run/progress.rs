@@ -64,7 +64,7 @@ impl Progress {
         self.bar.suspend(write)
     }
 
-    /// Notes the state of an instance.
+    /// Records the state of an instance.
     pub fn set(&mut self, task: &str, state: TaskState) {
         self.states.insert(task.to_owned(), state);
         let ended = self.states.values().filter(|s| is_terminal(**s)).count();

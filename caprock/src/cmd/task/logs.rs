@@ -82,7 +82,7 @@ pub async fn run(flags: &TaskLogsFlags) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// The offset at which the last `lines` lines of a file start.
+/// Returns the offset at which the last `lines` lines of a file start.
 async fn start_of_tail(agent: &mut Agent, path: &str, lines: usize) -> Result<u64, ClientError> {
     let size = agent.size(path).await?;
     if lines == 0 {

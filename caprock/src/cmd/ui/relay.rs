@@ -1,4 +1,4 @@
-//! Answers the browser: the console's files and the login here, everything else from a master.
+//! Serves the console's files and the login locally, and relays all other requests to a master.
 
 use std::sync::Arc;
 
@@ -90,7 +90,7 @@ impl Relay {
         Ok(response.map(|body| body.map_err(Into::into).boxed_unsync()))
     }
 
-    /// The counterpart of a master's `/console/session`.
+    /// Serves the counterpart of a master's `/console/session`.
     fn login(&self, parts: &Parts, body: &[u8]) -> Result<Value, Box<Reply>> {
         if parts.method != Method::POST {
             let principal = operator::principal().unwrap_or("anonymous");

@@ -28,7 +28,7 @@ impl Session {
         }
     }
 
-    /// The link with the current code.
+    /// Returns the link with the current code.
     pub fn link(&self) -> String {
         let code = self.code.lock().unwrap_or_else(PoisonError::into_inner);
         format!("http://{}/#/?code={code}", self.address)
@@ -43,7 +43,7 @@ impl Session {
         })
     }
 
-    /// Whether a request carries the token.
+    /// Returns whether a request carries the token.
     pub fn admits(&self, headers: &HeaderMap) -> bool {
         let given = credentials::token(headers, "bearer");
         given.is_some_and(|given| credentials::same(self.token.as_bytes(), given.as_bytes()))

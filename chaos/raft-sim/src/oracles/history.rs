@@ -36,7 +36,7 @@ impl History {
         }
     }
 
-    /// The command at an index.
+    /// Returns the command at an index.
     pub(super) fn entry(&self, index: u64) -> Option<&Applied> {
         self.entries.get(&index)
     }

@@ -112,7 +112,7 @@ impl Oracles {
         self.liveness.why_not_idle(up, &self.history)
     }
 
-    /// How many terms had a leader.
+    /// Returns the number of terms that had a leader.
     pub fn terms(&self) -> u64 {
         self.leaders.terms()
     }

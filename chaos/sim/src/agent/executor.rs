@@ -50,7 +50,7 @@ impl Executor {
         }
     }
 
-    /// The tasks that run in it.
+    /// Returns the tasks that run in it.
     pub fn live_tasks(&self) -> impl Iterator<Item = &str> {
         let live = |task: &&Running| !is_terminal(task.state);
         let tasks = self.tasks.values().filter(live);
@@ -79,7 +79,7 @@ impl Executor {
     }
 }
 
-/// A UUID of version 4.
+/// Generates a version 4 UUID.
 fn random_uuid(rng: &mut Rng) -> Bytes {
     let mut bytes = rng.u128().to_be_bytes();
     bytes[6] = (bytes[6] & 0x0f) | 0x40;

@@ -72,7 +72,7 @@ impl World {
         }
     }
 
-    /// The process exits by itself, and its supervisor restarts it.
+    /// Makes the process exit by itself, after which its supervisor restarts it.
     pub fn end_agent(&mut self, agent: usize, why: &str) {
         self.note(|| format!("agent {agent} exits: {why}"));
         self.agents[agent].failed_starts += 1;

@@ -281,7 +281,7 @@ impl World {
         }
     }
 
-    /// After the faults stop, launches no new tasks and reconciles all existing ones.
+    /// Reconciles all existing tasks and launches no new ones, after the faults have stopped.
     fn wind_up(&mut self, number: usize) {
         if self.frameworks[number].offers.len() > 3 {
             self.decline(number);
@@ -299,7 +299,7 @@ impl World {
         }
     }
 
-    /// The scheduler closes its stream.
+    /// Closes the stream from the scheduler's end.
     pub fn hang_up(&mut self, number: usize) {
         if let Some(stream) = self.frameworks[number].stream {
             self.close_pipe(stream, End::Client);

@@ -36,7 +36,7 @@ pub struct Profile {
 impl Profile {
     pub fn draw(rng: &mut Rng) -> Self {
         let kinds: [&[(Action, u64)]; 5] = [
-            // A mix of all actions.
+            // This scheduler mixes all actions.
             &[
                 (Action::UseOffers, 200),
                 (Action::Decline, 30),
@@ -54,19 +54,19 @@ impl Profile {
                 (Action::Misbehave, 8),
                 (Action::ShutExecutorDown, 4),
             ],
-            // A scheduler that launches whatever fits, and kills tasks.
+            // This scheduler launches whatever fits, and kills tasks.
             &[
                 (Action::UseOffers, 300),
                 (Action::Kill, 60),
                 (Action::Revive, 20),
             ],
-            // A scheduler that hoards its offers.
+            // This scheduler hoards its offers.
             &[
                 (Action::Hoard, 300),
                 (Action::UseOffers, 20),
                 (Action::HangUp, 4),
             ],
-            // A scheduler that changes its settings often.
+            // This scheduler changes its settings often.
             &[
                 (Action::Decline, 200),
                 (Action::Revive, 40),
@@ -74,7 +74,7 @@ impl Profile {
                 (Action::UseOffers, 60),
                 (Action::ReconcileAll, 20),
             ],
-            // A scheduler that disconnects often and makes invalid calls.
+            // This scheduler disconnects often and makes invalid calls.
             &[
                 (Action::UseOffers, 150),
                 (Action::Misbehave, 60),

@@ -20,8 +20,8 @@ impl World {
         framework.opened = None;
     }
 
-    /// The streams of a deposed leader count as closed even if neither end knows it, because the
-    /// next leader measures from its election.
+    /// Records that the streams of a deposed leader are closed. They count as closed even if
+    /// neither end knows it, because the next leader measures from its election.
     pub fn note_leader_lost(&mut self, member: usize) {
         for number in 0..self.frameworks.len() {
             let opened = self.frameworks[number].opened;

@@ -16,7 +16,7 @@ pub struct Harm {
 }
 
 impl Harm {
-    /// Whether a framework's tasks may legitimately be lost on this agent.
+    /// Returns whether a framework's tasks may legitimately be lost on this agent.
     pub fn may_lose(&self, agent: &str, checkpoint: bool) -> bool {
         self.ruined.contains(agent) || !checkpoint && self.shaken.contains(agent)
     }
@@ -60,7 +60,7 @@ impl World {
         }
     }
 
-    /// Whether this agent is currently cut off from at least one member.
+    /// Returns whether this agent is currently cut off from at least one member.
     pub fn is_cut_off(&self, agent: usize) -> bool {
         let here = Node::Agent(agent);
         let mut members = (0..self.members.len()).map(Node::Member);

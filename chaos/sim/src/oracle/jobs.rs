@@ -129,7 +129,7 @@ impl World {
         }
     }
 
-    /// Judges the start of a job's task.
+    /// Checks the start of a job's task.
     pub fn judge_job_start(&mut self, task: &str, machine: usize, agent: &str) {
         let Some((name, slot)) = parse(task) else {
             return;
@@ -225,7 +225,7 @@ impl World {
         }
     }
 
-    /// Runs until the jobs have settled, judges them, and then cancels those that remain.
+    /// Runs until the jobs have settled, checks them, and then cancels those that remain.
     pub fn settle_jobs(&mut self) {
         if self.case.job_requests.is_empty() {
             return;

@@ -53,7 +53,7 @@ impl World {
         }
     }
 
-    /// Every launch that the leader accepted was started.
+    /// Checks that every launch that the leader accepted was started.
     pub fn judge_launches(&mut self) {
         for number in self.case.frameworks.clone() {
             let framework = &self.frameworks[number];

@@ -31,7 +31,7 @@ impl Updates {
         self.unsynced.remove(&agent);
     }
 
-    /// Whether the scheduler has received the task's terminal state from the agent.
+    /// Returns whether the scheduler has received the task's terminal state from the agent.
     pub fn has_received(&self, framework: &str, task: &str) -> bool {
         let key = (framework.to_owned(), task.to_owned());
         self.heard.contains(&key)
