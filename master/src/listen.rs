@@ -10,7 +10,7 @@ use caprock_process::open_files::Rank;
 use caprock_proto::caprock::raft::raft_server;
 use caprock_tls::{Mode, Peer, Role};
 use http::{Request, Response, StatusCode};
-use http_body_util::BodyExt;
+use http_body_util::{BodyExt, Either};
 use hyper::body::Incoming;
 use tokio::runtime::Handle;
 use tonic::service::Routes;
@@ -93,7 +93,7 @@ impl Service for Port {
             return answer.await.map(any_body);
         }
         let requester = Requester::of(&request, self.master.identity.member_id);
-        let answer = requester.scope(self.http.handle(request));
+        let answer = requester.scope(self.http.handle(request.map(Either::Left)));
         answer.await.map(any_body)
     }
 }

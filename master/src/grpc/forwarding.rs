@@ -16,7 +16,7 @@ use futures::channel::mpsc;
 use futures::stream::{self, BoxStream, FuturesUnordered};
 use http::{Method, StatusCode, Uri};
 use http_body::Body;
-use http_body_util::{BodyExt, Full};
+use http_body_util::{BodyExt, Either, Full};
 use tonic::{Request, Response, Status};
 
 use crate::audit::Requester;
@@ -62,7 +62,9 @@ impl ForwardingService {
                 request.extensions_mut().insert(notice);
                 let requester = Requester::of(&request, self.master.identity.member_id);
                 let server = Server::new(self.master);
-                requester.scope(Box::pin(server.handle(request))).await
+                requester
+                    .scope(server.handle(request.map(Either::Right)))
+                    .await
             }
             Err(rejected) => *rejected,
         };

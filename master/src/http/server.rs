@@ -10,8 +10,12 @@ use caprock_http::{Reply, body};
 use caprock_master_api::headers::FORWARDED_BY;
 use caprock_master_api::route::{self, Endpoint, Route};
 use caprock_master_api::table::ROUTES;
+use futures::FutureExt;
+use futures::future::BoxFuture;
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Request};
+use http_body_util::{Either, Full};
+use hyper::body::Incoming;
 
 use super::leadership::{self, Decision};
 use super::{explain, legacy, operator, scheduler};
@@ -20,6 +24,9 @@ use crate::{audit, console, jobs};
 
 /// The query parameter with which any member answers from its own copy of the state.
 const LOCAL: &str = "local";
+
+/// The body of a request that arrived on its own, or in a batch from a follower or a gateway.
+pub type RequestBody = Either<Incoming, Full<Bytes>>;
 
 /// Answers HTTP requests.
 #[derive(Debug, Clone)]
@@ -33,12 +40,13 @@ impl Server {
         Self { master }
     }
 
-    /// Answers one request.
-    pub async fn handle<B>(&self, request: Request<B>) -> Reply
-    where
-        B: http_body::Body<Data = Bytes> + Send,
-        B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
-    {
+    /// Answers one request. The future is boxed so that the compiler does not check all handlers
+    /// again in each caller.
+    pub fn handle(&self, request: Request<RequestBody>) -> BoxFuture<'_, Reply> {
+        Box::pin(self.answer_and_count(request))
+    }
+
+    async fn answer_and_count(&self, request: Request<RequestBody>) -> Reply {
         let in_flight = self.master.requests.begin();
         let (mut parts, body) = request.into_parts();
         let is_from_console = console::session::is_from_console(&parts.headers);
@@ -59,11 +67,7 @@ impl Server {
         answer
     }
 
-    async fn answer<B>(&self, parts: Parts, body: B) -> Result<Reply, Box<Reply>>
-    where
-        B: http_body::Body<Data = Bytes> + Send,
-        B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
-    {
+    async fn answer(&self, parts: Parts, body: RequestBody) -> Result<Reply, Box<Reply>> {
         let master = &self.master;
         let first = route::find(parts.uri.path())?;
         let of_method = policy::for_method(ROUTES, first.path, &parts.method);
@@ -89,7 +93,7 @@ impl Server {
             };
             match decision {
                 Decision::Handle => {}
-                Decision::Forward => return self.through_gateway(route, parts, body).await,
+                Decision::Forward => return self.through_gateway(route, parts, body).boxed().await,
                 Decision::Reply(answer) => return Ok(*answer),
             }
         }
@@ -101,16 +105,12 @@ impl Server {
         self.dispatch(route, principal, &parts, body).await
     }
 
-    async fn through_gateway<B>(
+    async fn through_gateway(
         &self,
         route: &Route,
         parts: Parts,
-        body: B,
-    ) -> Result<Reply, Box<Reply>>
-    where
-        B: http_body::Body<Data = Bytes>,
-        B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
-    {
+        body: RequestBody,
+    ) -> Result<Reply, Box<Reply>> {
         let limits = &self.master.config.limits;
         let bytes = body::read(&parts.headers, body, limits).await?;
         Ok(match route.endpoint {
@@ -119,60 +119,81 @@ impl Server {
         })
     }
 
-    async fn dispatch<B>(
+    async fn dispatch(
         &self,
         route: &Route,
         principal: Option<String>,
         parts: &Parts,
-        body: B,
-    ) -> Result<Reply, Box<Reply>>
-    where
-        B: http_body::Body<Data = Bytes> + Send,
-        B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
-    {
+        body: RequestBody,
+    ) -> Result<Reply, Box<Reply>> {
         let master = &self.master;
         let limits = &master.config.limits;
+        // Without the boxes, every request would copy the state of the largest handler.
         Ok(match route.endpoint {
-            Endpoint::SchedulerApi => scheduler::handle(master, principal, parts, body).await,
-            Endpoint::OperatorApi => operator::handle(master, parts, body).await,
-            Endpoint::AgentProxy => {
-                crate::agent_proxy::handle(master, principal.as_deref(), parts, body).await
+            Endpoint::SchedulerApi => {
+                scheduler::handle(master, principal, parts, body)
+                    .boxed()
+                    .await
             }
-            Endpoint::Services => crate::discovery::http::handle(master, principal, parts).await,
+            Endpoint::OperatorApi => operator::handle(master, parts, body).boxed().await,
+            Endpoint::AgentProxy => {
+                crate::agent_proxy::handle(master, principal.as_deref(), parts, body)
+                    .boxed()
+                    .await
+            }
+            Endpoint::Services => {
+                crate::discovery::http::handle(master, principal, parts)
+                    .boxed()
+                    .await
+            }
             Endpoint::Ui => console::asset(parts),
             Endpoint::Console(endpoint) => {
                 let body = body::read(&parts.headers, body, limits).await?;
-                Box::pin(console::handle(master, endpoint, principal, parts, body)).await?
+                console::handle(master, endpoint, principal, parts, body)
+                    .boxed()
+                    .await?
             }
             Endpoint::Audit => audit::http::handle(master, principal.as_deref(), parts),
             Endpoint::Events => crate::events::http::handle(master, principal, parts),
             Endpoint::Log => super::log::handle(parts),
             Endpoint::KillTask => {
                 let body = body::read(&parts.headers, body, limits).await?;
-                super::kill_task::handle(master, principal, &body).await
+                super::kill_task::handle(master, principal, &body)
+                    .boxed()
+                    .await
             }
             endpoint @ (Endpoint::Explain | Endpoint::Simulate) => {
                 let body = body::read(&parts.headers, body, limits).await?;
-                explain::handle(master, endpoint, principal, parts, body).await
+                explain::handle(master, endpoint, principal, parts, body)
+                    .boxed()
+                    .await
             }
             Endpoint::Secrets => {
                 let body = body::read(&parts.headers, body, limits).await?;
-                crate::secrets::http::handle(master, principal.as_deref(), parts, &body).await?
+                crate::secrets::http::handle(master, principal.as_deref(), parts, &body)
+                    .boxed()
+                    .await?
             }
             endpoint @ (Endpoint::Jobs | Endpoint::JobQueue | Endpoint::JobPlan) => {
                 let body = body::read(&parts.headers, body, limits).await?;
-                jobs::http::handle(master, endpoint, principal, parts, body).await
+                jobs::http::handle(master, endpoint, principal, parts, body)
+                    .boxed()
+                    .await
             }
             endpoint @ (Endpoint::AgentVersions
             | Endpoint::Migration
             | Endpoint::MigrationImport
             | Endpoint::MigrationFinish) => {
                 let body = body::read(&parts.headers, body, limits).await?;
-                super::migration::handle(master, endpoint, principal, parts, body).await
+                super::migration::handle(master, endpoint, principal, parts, body)
+                    .boxed()
+                    .await
             }
             endpoint => {
                 let body = body::read(&parts.headers, body, limits).await?;
-                legacy::handle(master, endpoint, principal, parts, body).await
+                legacy::handle(master, endpoint, principal, parts, body)
+                    .boxed()
+                    .await
             }
         })
     }
