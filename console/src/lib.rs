@@ -1,7 +1,7 @@
 //! The files of the web console, embedded in the binary. Masters, gateways and `caprock ui` serve
 //! them. The data comes from the routes in `master/src/console` and from the public API.
 //!
-//! The browser runs the modules in `web/` as they are; `web/main.js` is the entry point.
+//! `build.rs` joins the modules in `web/`; `web/main.js` is the entry point.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -18,15 +18,19 @@ use sha2::{Digest, Sha256};
 pub const REQUESTED_BY_CONSOLE: HeaderName = HeaderName::from_static("caprock-console");
 
 const PAGE: &str = include_str!("../web/index.html");
-const FILES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/files.rs"));
+const SCRIPT: &str = include_str!(concat!(env!("OUT_DIR"), "/main.js"));
+const STYLES: &str = include_str!(concat!(env!("OUT_DIR"), "/main.css"));
+const FILES: [(&str, &str); 4] = [
+    ("/", PAGE),
+    ("/console/assets/main.js", SCRIPT),
+    ("/console/assets/main.css", STYLES),
+    ("/console/assets/logo.svg", include_str!("../web/logo.svg")),
+];
 
 /// The content and the entity tag of each path.
-static ASSETS: LazyLock<BTreeMap<String, (&str, HeaderValue)>> = LazyLock::new(|| {
-    let files = FILES.iter();
-    let files = files.map(|(name, text)| (format!("/console/assets/{name}"), *text));
-    let all = files.chain([("/".to_owned(), PAGE)]);
-    all.map(|(path, text)| (path, (text, ascii(&format!("\"{}\"", digest(text))))))
-        .collect()
+static ASSETS: LazyLock<BTreeMap<&str, (&str, HeaderValue)>> = LazyLock::new(|| {
+    let tag = |text| ascii(&format!("\"{}\"", digest(text)));
+    FILES.map(|(path, text)| (path, (text, tag(text)))).into()
 });
 
 /// Allows only the console's own files and the page's one inline script, and forbids every DOM
@@ -67,7 +71,7 @@ pub fn asset(path: &str, request: &HeaderMap) -> Option<Response<Bytes>> {
     let headers = response.headers_mut();
     for (name, value) in [
         (header::CONTENT_TYPE, media_type),
-        // Browsers revalidate every file, so an upgrade never leaves old modules in a cache.
+        // Browsers revalidate every file, so an upgrade never leaves an old script in a cache.
         (header::CACHE_CONTROL, "no-cache"),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (header::REFERRER_POLICY, "same-origin"),

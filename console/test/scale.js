@@ -46,7 +46,8 @@ async function measure(url) {
       for (let load = 0; load < LOADS; load += 1) {
         const page = await open(browser, "about:blank", problems);
         await page.goto(`${url}#/${route}`, { waitUntil: "commit" });
-        await page.locator(selector).first().waitFor();
+        // A locator would check only twice a second, so this function checks in every frame.
+        await page.waitForFunction((css) => document.querySelector(css), selector);
         times.push(Math.round(await page.evaluate(() => performance.now())));
         await page.close();
       }

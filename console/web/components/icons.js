@@ -33,4 +33,4 @@ export function icon(name) {
 }
 
 export const logo = () =>
-  h("img.logo", { src: new URL("../logo.svg", import.meta.url).href, alt: "" });
+  h("img.logo", { src: new URL("logo.svg", import.meta.url).href, alt: "" });

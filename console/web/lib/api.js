@@ -5,7 +5,8 @@
 
 import { stored } from "./storage.js";
 
-const BASE = new URL("../../../", import.meta.url);
+// All modules are served as one script, console/assets/main.js.
+const BASE = new URL("../../", import.meta.url);
 const TIMEOUT_MS = 15_000;
 
 let clockOffsetMs = 0;
