@@ -45,7 +45,7 @@ pub enum Order {
     /// Reconcile all tasks and check the answers.
     Audit(oneshot::Sender<AuditResult>),
     /// Stop launching tasks.
-    Calm,
+    StopLaunching,
 }
 
 /// The findings of an audit, apart from those recorded in the ledger.
@@ -104,7 +104,7 @@ struct Framework {
     /// The number of long-running tasks.
     steady: usize,
     sequence: u64,
-    calm: bool,
+    has_stopped_launching: bool,
     /// Whether the framework has declined offers with long filters since it last revived.
     has_refused: bool,
     /// The number of short tasks that are due to be launched.
@@ -132,7 +132,7 @@ pub async fn start(gateway: &str, plan: Plan, world: Arc<World>) -> Result<Handl
         tasks: HashMap::new(),
         steady: 0,
         sequence: 0,
-        calm: false,
+        has_stopped_launching: false,
         has_refused: false,
         due: 0.0,
         probe: None,
@@ -292,7 +292,7 @@ impl Framework {
     }
 
     fn tick(&mut self) {
-        if !self.calm {
+        if !self.has_stopped_launching {
             let most = (self.plan.launches_per_second / 2.0).max(2.0);
             let new = self.plan.launches_per_second * TICK.as_secs_f64();
             self.due = (self.due + new).min(most);
@@ -308,7 +308,7 @@ impl Framework {
 
     /// Uses the held offers to launch the tasks that are due.
     fn launch(&mut self) {
-        while !self.calm {
+        while !self.has_stopped_launching {
             let steady = self.plan.steady.saturating_sub(self.steady);
             if (steady == 0 && self.due < 1.0) || (steady > 0 && self.caller.is_behind()) {
                 return;
@@ -372,7 +372,7 @@ impl Framework {
             }
             Order::Probe => self.begin_probe(),
             Order::Audit(reply) => self.begin_audit(reply),
-            Order::Calm => self.calm = true,
+            Order::StopLaunching => self.has_stopped_launching = true,
         }
     }
 

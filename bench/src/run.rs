@@ -368,7 +368,7 @@ impl Bench {
     /// Waits for the short tasks to finish, reconciles everything and builds the report.
     pub(crate) async fn finish(mut self) -> Result<Report> {
         for framework in &self.frameworks {
-            self.tell(framework, Order::Calm)?;
+            self.tell(framework, Order::StopLaunching)?;
         }
         let began = Instant::now();
         loop {

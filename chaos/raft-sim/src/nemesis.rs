@@ -1,5 +1,5 @@
 //! Injects the faults that the seed chooses: network partitions, crashes with data loss, and slow
-//! disks. From `calm_ms` on, there are no faults.
+//! disks. From `heal_at_ms` on, there are no faults.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -68,7 +68,7 @@ pub struct Nemesis {
     imaged: Option<MemberId>,
     leader: Option<MemberId>,
     aim: Aim,
-    calm: bool,
+    is_healed: bool,
 }
 
 impl Nemesis {
@@ -93,7 +93,7 @@ impl Nemesis {
             slow_links_until_ms: None,
             leader: None,
             aim: Aim::default(),
-            calm: false,
+            is_healed: false,
         }
     }
 
@@ -157,8 +157,8 @@ impl Nemesis {
             self.slow_links_until_ms = None;
             sim.set_max_message_latency(Duration::from_millis(self.plan.latency_ms.1));
         }
-        if now_ms >= self.plan.calm_ms {
-            self.calm_down(sim);
+        if now_ms >= self.plan.heal_at_ms {
+            self.stop_faults(sim);
             return Ok(());
         }
         if let Some((member, _)) = self.to_cut_off.take_if(|(_, at)| *at <= now_ms) {
@@ -178,11 +178,11 @@ impl Nemesis {
         Ok(())
     }
 
-    fn calm_down(&mut self, sim: &mut Sim<'_>) {
-        if self.calm {
+    fn stop_faults(&mut self, sim: &mut Sim<'_>) {
+        if self.is_healed {
             return;
         }
-        self.calm = true;
+        self.is_healed = true;
         self.note("no more faults".to_owned());
         self.aim.clear();
         self.heal(sim);

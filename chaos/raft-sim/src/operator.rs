@@ -44,7 +44,7 @@ pub async fn run(world: World) -> turmoil::Result {
             .copied()
         {
             operator.replace(id).await;
-        } else if operator.world.now_ms() < plan.calm_ms {
+        } else if operator.world.now_ms() < plan.heal_at_ms {
             operator.act(plan.changes_members).await;
         } else if operator.world.now_ms() > plan.workload_end_ms {
             operator.world.note_client_idle();

@@ -26,10 +26,10 @@ pub struct Plan {
     pub snapshot_every_entries: u64,
     /// The number of entries kept after a snapshot; see `caprock_raft_store::Options`.
     pub keep_entries_after_snapshot: u64,
-    /// The time at which faults start. They stop at `calm_ms`.
+    /// The time at which faults start. They stop at `heal_at_ms`.
     pub faults_from_ms: u64,
     /// The time at which faults stop and the cluster must start to converge.
-    pub calm_ms: u64,
+    pub heal_at_ms: u64,
     /// The time after which clients start no new operations.
     pub workload_end_ms: u64,
     /// The time by which the cluster must be idle.
@@ -70,7 +70,7 @@ impl Plan {
             snapshot_every_entries: rng.between(10, 80),
             keep_entries_after_snapshot: rng.between(0, 20),
             faults_from_ms: 1_500,
-            calm_ms: 13_000,
+            heal_at_ms: 13_000,
             workload_end_ms: 15_000,
             rest_by_ms: 35_000,
             fault_gap_ms: if rng.chance(50) {

@@ -121,7 +121,7 @@ impl Progress<'_> {
             }
             self.oracles.leases(&world.leases())?;
             world.set_now_ms(now_ms);
-            if now_ms < plan.calm_ms {
+            if now_ms < plan.heal_at_ms {
                 continue;
             }
             let up = nemesis.up();

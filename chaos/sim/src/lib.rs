@@ -23,7 +23,6 @@
 )]
 
 pub mod agent;
-mod calm;
 pub mod case;
 pub mod certificates;
 pub mod event;
@@ -45,6 +44,7 @@ pub mod rng;
 pub mod run;
 pub mod shrink;
 pub mod snapshot;
+mod stop_faults;
 pub mod trace;
 pub mod world;
 

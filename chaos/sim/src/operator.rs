@@ -39,7 +39,7 @@ const ROLES: [&str; 3] = ["a", "b", "*"];
 /// The maximum number of attempts per action.
 const ATTEMPTS: u32 = 5;
 /// Operation numbers from this one on reactivate agents and lift quotas after the last fault.
-const CALM: usize = usize::MAX / 2;
+const HEALING: usize = usize::MAX / 2;
 
 pub fn plan(case: &Case, rng: &mut Rng) -> Vec<Planned<Operation>> {
     let count = rng.index(14);
@@ -268,10 +268,10 @@ impl World {
     /// Starts or retries an operation of the plan.
     pub fn operate(&mut self, number: usize, attempt: u32) {
         if number == usize::MAX {
-            return self.calm_operations();
+            return self.healing_operations();
         }
-        if number >= CALM {
-            return self.calm_operation(number - CALM, attempt);
+        if number >= HEALING {
+            return self.healing_operation(number - HEALING, attempt);
         }
         if self.quiet {
             // Do not retry operations that would disturb the cluster after the faults have stopped.
@@ -311,7 +311,7 @@ impl World {
         };
         self.note(|| format!("an operator is answered {reply:?}"));
         let again = matches!(reply, None | Some(Reply::Unavailable(_)));
-        let attempts = if number >= CALM { 100 } else { ATTEMPTS };
+        let attempts = if number >= HEALING { 100 } else { ATTEMPTS };
         if !again || attempt + 1 >= attempts {
             return;
         }
@@ -322,13 +322,13 @@ impl World {
 
     /// Undoes all operations after the faults: agents are active, machines are up, and quotas are
     /// lifted.
-    pub fn calm_operations(&mut self) {
+    pub fn healing_operations(&mut self) {
         for which in 0..self.agents.len() * 2 + 3 {
-            self.calm_operation(which, 0);
+            self.healing_operation(which, 0);
         }
     }
 
-    fn calm_operation(&mut self, which: usize, attempt: u32) {
+    fn healing_operation(&mut self, which: usize, attempt: u32) {
         let agents = self.agents.len();
         let what = match which {
             0 => Operation::RemoveQuota { role: "a" },
@@ -339,6 +339,6 @@ impl World {
                 agent: which - 3 - agents,
             },
         };
-        self.operate_now(what, CALM + which, attempt);
+        self.operate_now(what, HEALING + which, attempt);
     }
 }

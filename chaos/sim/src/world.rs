@@ -132,7 +132,7 @@ impl World {
     pub fn run(&mut self) -> Result<Stats, Violation> {
         self.begin();
         self.run_until(START + self.case.trouble);
-        self.calm_down();
+        self.stop_faults();
         self.settle_jobs();
         let end = self.now + self.case.pace.quiet();
         self.run_until(end);

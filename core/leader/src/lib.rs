@@ -270,7 +270,7 @@ impl LeaderState {
             TimerKey::PingAgents => self.ping_agents(cx),
             TimerKey::SendPings => self.send_pings(cx),
             TimerKey::AgentDeadline(id) => self.agent_deadline(cx, &id.into()),
-            TimerKey::GiveUpAgent => self.give_up_next(cx),
+            TimerKey::GiveUpAgent => self.remove_next_missing_agent(cx),
             TimerKey::FlushUpdates => self.task_handler().flush_timer(cx),
             TimerKey::ExpireFilters => self.offer_handler().expire_filters(cx),
             TimerKey::StopTask(framework, task) => {

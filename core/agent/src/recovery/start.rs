@@ -29,19 +29,19 @@ impl Agent {
         self.started_at = self.now;
         let loaded = match Loaded::from_records(&recovered.records) {
             Ok(loaded) => loaded,
-            Err(error) => return self.give_up(error.to_string()),
+            Err(error) => return self.fail_recovery(error.to_string()),
         };
         if let Some(first) = loaded.damaged.first() {
             self.counters.recovery_errors = loaded.damaged.len() as u64;
             if self.config.strict {
-                return self.give_up(format!("the checkpoints are damaged: {first}"));
+                return self.fail_recovery(format!("the checkpoints are damaged: {first}"));
             }
             self.log(LogLine::warn("the checkpoints are damaged").detail(first));
         }
         self.fence = loaded.fence;
         match Resources::from_protos(&self.config.info.resources) {
             Ok(total) => self.total = total,
-            Err(error) => return self.give_up(format!("invalid resources: {error}")),
+            Err(error) => return self.fail_recovery(format!("invalid resources: {error}")),
         }
         let rebooted = recovered.rebooted;
         if let Some(identity) = &loaded.identity {
@@ -49,7 +49,7 @@ impl Agent {
             let policy = self.config.reconfiguration_policy;
             let checked = reconfigure::check(policy, &before, &self.config.info);
             match checked {
-                Err(difference) if !rebooted => return self.give_up(difference.to_string()),
+                Err(difference) if !rebooted => return self.fail_recovery(difference.to_string()),
                 Err(difference) => {
                     self.log(
                         LogLine::warn(
@@ -99,7 +99,7 @@ impl Agent {
         }
     }
 
-    fn give_up(&mut self, error: String) {
+    fn fail_recovery(&mut self, error: String) {
         self.phase = Phase::Ended;
         self.emit(Effect::Exit { error: Some(error) });
     }

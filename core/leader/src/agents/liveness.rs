@@ -91,7 +91,7 @@ impl LeaderState {
         self.send_pings(cx);
         self.check_mass_loss(cx);
         for agent in lost {
-            self.give_up_agent(cx, &agent, RemovalReason::Unhealthy);
+            self.handle_missing_agent(cx, &agent, RemovalReason::Unhealthy);
         }
         self.ask_to_attach(cx);
         let at = cx.now + cx.config.agent_ping_timeout;
@@ -156,11 +156,11 @@ impl LeaderState {
                 if cx.now < due {
                     return cx.wake(due, TimerKey::AgentDeadline(agent.to_string()));
                 }
-                self.give_up_agent(cx, agent, RemovalReason::MissingSinceElection(timeout));
+                self.handle_missing_agent(cx, agent, RemovalReason::MissingSinceElection(timeout));
             }
             Presence::Disconnected { since, .. } if away(since) => {
                 let reason = RemovalReason::MissingSinceDisconnection(timeout);
-                self.give_up_agent(cx, agent, reason);
+                self.handle_missing_agent(cx, agent, reason);
             }
             Presence::Disconnected {
                 since,

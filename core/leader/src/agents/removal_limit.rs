@@ -50,7 +50,7 @@ fn is_still_due(config: &Config, peer: &Peer) -> bool {
 impl LeaderState {
     /// Handles an agent that has been missing for too long. It is marked unreachable now, queued
     /// behind others, or left alone while too many agents are missing.
-    pub(crate) fn give_up_agent(
+    pub(crate) fn handle_missing_agent(
         &mut self,
         cx: &mut StepContext<'_>,
         agent: &AgentId,
@@ -82,7 +82,7 @@ impl LeaderState {
     }
 
     /// Marks the next queued agent unreachable if the rate limit allows it.
-    pub(crate) fn give_up_next(&mut self, cx: &mut StepContext<'_>) {
+    pub(crate) fn remove_next_missing_agent(&mut self, cx: &mut StepContext<'_>) {
         let Some(limit) = cx.config.agent_removal_rate_limit else {
             return;
         };

@@ -352,7 +352,7 @@ impl OfferHandler<'_> {
                     _ => (Vec::new(), launch.new_executors.clone()),
                 };
                 if rejected.len() == launch.tasks.len() {
-                    self.give_up(cx, proposal, &launch);
+                    self.release_launch(cx, proposal, &launch);
                 } else {
                     self.release(cx, proposal, &launch);
                 }
@@ -368,7 +368,7 @@ impl OfferHandler<'_> {
                 });
             }
             Verdict::Rejected(rejection) => {
-                self.give_up(cx, proposal, &launch);
+                self.release_launch(cx, proposal, &launch);
                 let mut statuses = Vec::new();
                 for task in &launch.tasks {
                     statuses.extend(self.explain(cx, &launch, task, &rejection));
@@ -379,7 +379,7 @@ impl OfferHandler<'_> {
                 });
             }
             Verdict::NotCommitted => {
-                self.give_up(cx, proposal, &launch);
+                self.release_launch(cx, proposal, &launch);
                 let statuses: Vec<TaskStatus> = launch
                     .tasks
                     .iter()
@@ -414,7 +414,7 @@ impl OfferHandler<'_> {
             self.release(cx, proposal, launch);
             self.launched(cx, launch, &BTreeSet::new(), &launch.new_executors);
         } else {
-            self.give_up(cx, proposal, launch);
+            self.release_launch(cx, proposal, launch);
         }
         is_applied
     }
@@ -443,7 +443,12 @@ impl OfferHandler<'_> {
     }
 
     /// Releases a launch that had no effect.
-    fn give_up(&mut self, cx: &mut StepContext<'_>, proposal: ProposalId, launch: &PendingLaunch) {
+    fn release_launch(
+        &mut self,
+        cx: &mut StepContext<'_>,
+        proposal: ProposalId,
+        launch: &PendingLaunch,
+    ) {
         let mut infos = self.launching.started_by(proposal);
         infos.retain(|(key, _)| launch.new_executors.contains(&key.2));
         self.release(cx, proposal, launch);

@@ -6,7 +6,7 @@ use crate::node::Node;
 use crate::world::World;
 
 impl World {
-    pub fn calm_down(&mut self) {
+    pub fn stop_faults(&mut self) {
         if self.violation.is_some() {
             return;
         }
