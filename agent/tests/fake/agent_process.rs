@@ -27,7 +27,9 @@ fn agent(words: &[String]) -> ExitCode {
     };
     let command = AgentConfig::augment_args(Command::new("agent").no_binary_name(true));
     // A test that names no registry must not reach Docker Hub.
-    let command = command.mut_arg("docker_registry", |flag| flag.default_value(work_dir));
+    let command = command.mut_arg("docker_registry", |flag| {
+        flag.default_value("registry.invalid")
+    });
     let given = AgentConfig::from_arg_matches(&command.get_matches_from(flags));
     let config = AgentConfig {
         masters: vec![master.clone()],

@@ -137,15 +137,17 @@ async fn many_containers_leave_nothing_behind() {
         let found = || Traces::find(&world, &root);
         match &before {
             None => {
-                until("the first ones are cleared away", || {
+                until("the first containers are removed", || {
                     found().files.is_empty()
                 });
                 before = Some(found());
             }
             Some(before) => {
                 let start = std::time::Instant::now();
-                until("all are cleared away", || {
-                    let now = found();
+                until("all containers are removed", || {
+                    let mut now = found();
+                    // The first count includes a few idle launchers, which expire.
+                    now.open_files = now.open_files.max(before.open_files);
                     let late = start.elapsed() > super::DEADLINE / 2;
                     assert!(!late || now == *before, "{now:?} instead of {before:?}");
                     now == *before
