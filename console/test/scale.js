@@ -1,5 +1,5 @@
 // Measures how long each page takes to show its data, in a cluster of 5,000 simulated agents with
-// 50,000 tasks. Each load starts with an empty browser cache.
+// 50,000 tasks. It times a first visit with an empty browser cache, and a link within the console.
 
 import assert from "node:assert/strict";
 import { execFileSync, spawn } from "node:child_process";
@@ -35,6 +35,23 @@ async function runningMaster(parent) {
   return url;
 }
 
+/**
+ * Returns the page's time at which an element appears. It checks in every frame, whereas a locator
+ * would check only twice a second.
+ * @param {import("playwright-core").Page} page
+ * @param {string} selector
+ */
+async function shownAt(page, selector) {
+  const check = (/** @type {string} */ css) => document.querySelector(css) && performance.now();
+  return Number(await (await page.waitForFunction(check, selector)).jsonValue());
+}
+
+/** @param {number[]} times */
+function summary(times) {
+  const sorted = times.map(Math.round).sort((a, b) => a - b);
+  return `${sorted[LOADS >> 1]} ms (${sorted.join(", ")})`;
+}
+
 /** @param {string} url */
 async function measure(url) {
   const browser = await launch();
@@ -42,17 +59,22 @@ async function measure(url) {
   const problems = [];
   try {
     for (const [route, selector] of Object.entries(PAGES)) {
-      const times = [];
+      const [first, later] = [/** @type {number[]} */ ([]), /** @type {number[]} */ ([])];
       for (let load = 0; load < LOADS; load += 1) {
         const page = await open(browser, "about:blank", problems);
         await page.goto(`${url}#/${route}`, { waitUntil: "commit" });
-        // A locator would check only twice a second, so this function checks in every frame.
-        await page.waitForFunction((css) => document.querySelector(css), selector);
-        times.push(Math.round(await page.evaluate(() => performance.now())));
+        first.push(await shownAt(page, selector));
+        // Leaving a page discards its data.
+        await page.goto(`${url}#/submit`);
+        await page.locator(selector).first().waitFor({ state: "detached" });
+        const startedAt = await page.evaluate((hash) => {
+          location.hash = hash;
+          return performance.now();
+        }, `#/${route}`);
+        later.push((await shownAt(page, selector)) - startedAt);
         await page.close();
       }
-      times.sort((a, b) => a - b);
-      console.log(`/${route}`.padEnd(20), `${times[LOADS >> 1]} ms (${times.join(", ")})`);
+      console.log(`/${route}`.padEnd(20), `first visit ${summary(first)}, link ${summary(later)}`);
     }
   } finally {
     await browser.close();
