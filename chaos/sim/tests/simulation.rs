@@ -102,7 +102,7 @@ fn result_is_replayed_when_its_agent_is_lost_after_a_reconnect() {
 }
 
 #[test]
-fn late_success_of_a_lost_task_is_not_repeated() {
+fn result_that_arrives_after_lost_after_is_not_a_violation() {
     run(4_000_019_401);
 }
 
