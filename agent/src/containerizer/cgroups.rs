@@ -6,17 +6,17 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use caprock_agent_core::ContainerResources;
-use caprock_cgroups::{Cgroup, Hierarchies, LAUNCHERS, Limits};
+use caprock_cgroups::{Cgroup, Hierarchies, LAUNCHERS, Limits, Orphans};
 use caprock_model::ContainerId;
 
 use super::limits::{self, Policy};
 use crate::container::run_dir::{GroupRecord, RunDir};
 
-/// An empty cgroup of this age cannot belong to a container that is still launching.
-const FORGOTTEN_AFTER: Duration = Duration::from_secs(24 * 60 * 60);
+/// A cgroup that stays empty for this long cannot belong to a container that is still launching.
+const ORPHANED_AFTER: Duration = Duration::from_secs(60 * 60);
 
 /// The cgroups of this agent's containers.
 #[derive(Debug)]
@@ -29,6 +29,7 @@ pub struct Groups {
     updated: Mutex<BTreeMap<ContainerId, ContainerResources>>,
     /// Held while a cgroup is created or limited, so that the newest limits are applied last.
     changing: Mutex<()>,
+    orphans: Mutex<Orphans>,
 }
 
 /// A cgroup to create.
@@ -53,13 +54,14 @@ impl Groups {
     /// Fails if this process cannot create cgroups.
     pub fn open(root: PathBuf, policy: Policy) -> io::Result<Self> {
         let hierarchies = Hierarchies::detect()?;
-        hierarchies.prepare(&root)?;
+        let orphans = Orphans::new(hierarchies.prepare(&root)?, ORPHANED_AFTER);
         Ok(Self {
             hierarchies,
             root,
             policy,
             updated: Mutex::default(),
             changing: Mutex::default(),
+            orphans: Mutex::new(orphans),
         })
     }
 
@@ -123,12 +125,10 @@ impl Groups {
         })
     }
 
-    /// Removes the cgroups of deleted work directories. Only old ones are removed, because another
-    /// agent on this host may have just created one.
-    pub fn remove_forgotten(&self, containers_dir: &Path) -> io::Result<usize> {
-        let is_known = |name: &str| containers_dir.join(name).exists();
-        let all = self.hierarchies.group(&self.root);
-        all.remove_forgotten(FORGOTTEN_AFTER, is_known)
+    /// Removes the cgroups of deleted work directories, and returns their number.
+    pub fn remove_orphans(&self, containers_dir: &Path) -> io::Result<usize> {
+        let mut orphans = self.orphans.lock().unwrap_or_else(PoisonError::into_inner);
+        orphans.sweep(Instant::now(), |name| containers_dir.join(name).exists())
     }
 
     /// Drops the stored resources of a terminated container.

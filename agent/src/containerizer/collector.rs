@@ -130,7 +130,7 @@ impl Queue {
             }
             match groups
                 .as_ref()
-                .map(|groups| groups.remove_forgotten(&containers_dir))
+                .map(|groups| groups.remove_orphans(&containers_dir))
             {
                 Some(Ok(count @ 1..)) => tracing::info!(count, "removed orphaned cgroups"),
                 Some(Err(error)) => tracing::warn!(%error, "cannot remove orphaned cgroups"),

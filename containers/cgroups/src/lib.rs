@@ -45,6 +45,7 @@ mod limits;
 mod mounts;
 mod oom;
 mod oom_score;
+mod orphans;
 mod remove;
 mod share;
 mod soft_limit;
@@ -55,6 +56,7 @@ pub use controller::Controller;
 pub use hierarchies::Hierarchies;
 pub use limits::{Limits, UNLIMITED, shown_memory};
 pub use mounts::mounts;
+pub use orphans::Orphans;
 pub use share::LAUNCHERS;
 pub use usage::Usage;
 

@@ -1,19 +1,16 @@
 //! Removes cgroups.
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::io;
-use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::thread;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use rustix::io::Errno;
 
 use crate::cgroup::{self, Cgroup, LEAF};
 use crate::files::{errno, is_gone, named};
 use crate::kill::KILL_TIMEOUT;
-use crate::share::LAUNCHERS;
 
 const PAUSE: Duration = Duration::from_millis(5);
 
@@ -36,35 +33,6 @@ impl Cgroup {
         }
     }
 
-    /// Removes orphaned children: those without processes, unchanged for `age`, and not accepted by
-    /// `is_known`. Returns their number.
-    pub fn remove_forgotten(
-        &self,
-        age: Duration,
-        is_known: impl Fn(&str) -> bool,
-    ) -> io::Result<usize> {
-        let mut names = BTreeSet::new();
-        for (_, dir) in self.dirs()? {
-            let entries = fs::read_dir(&dir).into_iter().flatten().flatten();
-            let directories =
-                entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
-            names.extend(directories.filter_map(|entry| entry.file_name().into_string().ok()));
-        }
-        let ours = [LAUNCHERS, LEAF];
-        names.retain(|name| !ours.contains(&name.as_str()) && !is_known(name));
-        let mut removed = 0;
-        for name in names {
-            let group = self.child(&name);
-            let dirs = group.dirs()?;
-            let is_old = dirs.iter().all(|(_, dir)| is_older(dir, age));
-            // This is safe against a new process, because only empty cgroups can be removed.
-            if is_old && group.processes()?.is_empty() && group.remove_dirs().is_ok() {
-                removed += 1;
-            }
-        }
-        Ok(removed)
-    }
-
     /// Handles the usual case, an empty leaf and no other child, without listing any directory. The
     /// kernel refuses to remove a cgroup that has processes or children.
     fn remove_if_unused(&self) -> io::Result<bool> {
@@ -77,7 +45,8 @@ impl Cgroup {
         Ok(dirs.all(|(_, dir)| removes(&dir.join(LEAF)) && removes(&dir)))
     }
 
-    fn remove_dirs(&self) -> io::Result<()> {
+    /// Removes the cgroup and its descendants, which fails if they contain a process.
+    pub(crate) fn remove_dirs(&self) -> io::Result<()> {
         for (_, dir) in self.dirs()? {
             for group in cgroup::subtree(&dir)? {
                 match fs::remove_dir(&group).map_err(|error| named("remove", &group, error)) {
@@ -88,18 +57,6 @@ impl Cgroup {
         }
         Ok(())
     }
-}
-
-/// Returns whether a cgroup has been unchanged for `age`. A cgroup that does not exist in this
-/// hierarchy counts as old.
-fn is_older(dir: &Path, age: Duration) -> bool {
-    let Ok(found) = fs::metadata(dir) else {
-        return true;
-    };
-    let changed = UNIX_EPOCH + Duration::from_secs(found.mtime().try_into().unwrap_or(0));
-    SystemTime::now()
-        .duration_since(changed)
-        .is_ok_and(|since| since >= age)
 }
 
 fn is_busy(error: &io::Error) -> bool {

@@ -11,7 +11,7 @@ use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use caprock_cgroups::{Cgroup, Controller, Hierarchies, LAUNCHERS, Limits, UNLIMITED};
+use caprock_cgroups::{Cgroup, Controller, Hierarchies, LAUNCHERS, Limits, Orphans, UNLIMITED};
 use rustix::process::Signal;
 use rustix::thread::CpuSet;
 
@@ -389,6 +389,32 @@ fn many_cgroups_are_removed_without_leftovers() {
         .filter(|path| path.is_dir() && !path.ends_with("leaf"))
         .collect();
     assert_eq!(left, Vec::<PathBuf>::new());
+}
+
+#[test]
+fn orphan_is_removed_only_after_it_was_seen_empty_for_the_grace_period() {
+    let Some(mut test) = Group::new("orphans") else {
+        return;
+    };
+    let names = ["orphan", "known", "running", LAUNCHERS, "new"];
+    let [orphan, known, running, launchers, new] = names.map(|name| test.group.child(name));
+    for group in [&orphan, &known, &running, &launchers] {
+        group.create().unwrap();
+    }
+    test.run_in(&running, "exec sleep 100");
+    let mut orphans = Orphans::new(test.group.clone(), Duration::from_secs(3600));
+    let start = Instant::now();
+    let mut sweep_after = |seconds: u64| {
+        let now = start + Duration::from_secs(seconds);
+        orphans.sweep(now, |name| name == "known").unwrap()
+    };
+    // However far the clock has advanced, a cgroup that is seen for the first time stays.
+    assert_eq!(sweep_after(1_000_000), 0);
+    assert_eq!(sweep_after(1_003_000), 0);
+    new.create().unwrap();
+    assert_eq!(sweep_after(1_004_000), 1);
+    assert!(!orphan.exists());
+    assert!([known, running, launchers, new].iter().all(Cgroup::exists));
 }
 
 #[test]
