@@ -228,7 +228,7 @@ fn start(info: &LaunchInfo, spec_path: &Path, group: Option<&Group>) -> Result<u
     }
     let start = || command::spawn(info, spec_path);
     match group {
-        Some(group) => group.start(start),
+        Some(group) => group.start_plain(start),
         None => start(),
     }
 }

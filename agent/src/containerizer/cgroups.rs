@@ -87,11 +87,16 @@ impl Groups {
         self.hierarchies.allow_direct_entry() && !quota.is_some_and(f64::is_finite)
     }
 
-    /// Creates a cgroup, and records it so that a restarted agent can find it.
-    pub fn create(&self, request: &Request, run: &RunDir) -> io::Result<()> {
+    /// Creates a cgroup, and records it so that a restarted agent can find it. `is_plain` selects
+    /// the layout of [`Cgroup::plain`].
+    pub fn create(&self, request: &Request, is_plain: bool, run: &RunDir) -> io::Result<()> {
         let _alone = self.changing.lock().unwrap_or_else(PoisonError::into_inner);
         run.record_group(&request.record)?;
-        self.hierarchies.group(&request.record.path).create()?;
+        let group = self.group(&request.record.path);
+        match is_plain {
+            true => group.plain().create()?,
+            false => group.create()?,
+        }
         let newer = self.updated().get(&request.container).cloned();
         match newer.as_ref().or(request.resources.as_ref()) {
             Some(resources) => self.limit(&request.record, resources),

@@ -147,7 +147,7 @@ impl Containerizer {
             },
             resources: Some(spec.pod_resources.clone()),
         };
-        groups.create(&request, run).map_err(Error::Cgroup)?;
+        groups.create(&request, false, run).map_err(Error::Cgroup)?;
         Ok(Some(GroupPaths {
             container: request.record.path,
             launchers: groups.launchers(),

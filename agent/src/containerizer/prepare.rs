@@ -139,7 +139,9 @@ impl Containerizer {
         root: Option<(OciContainer, &Provided)>,
     ) -> Result<PathBuf, Error> {
         if let (Some(request), Ok(groups)) = (group, &self.settings().tools.groups) {
-            groups.create(&request, run).map_err(Error::Cgroup)?;
+            groups
+                .create(&request, root.is_none(), run)
+                .map_err(Error::Cgroup)?;
             launch_info.group = Some(GroupPaths {
                 container: request.record.path,
                 launchers: groups.launchers(),

@@ -3,6 +3,7 @@
 use std::io::{self, PipeWriter};
 use std::os::fd::AsFd;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 
 use caprock_cgroups::Cgroup;
@@ -12,6 +13,9 @@ use super::error::Error;
 
 use crate::container::hierarchies;
 use crate::container::run_dir::{GroupPaths, LimitExceeded};
+
+/// Whether this launcher has left the agent's cgroup. A reusable launcher does so only once.
+static HAS_LEFT_AGENT: AtomicBool = AtomicBool::new(false);
 
 /// The cgroups of the container and of the launchers.
 #[derive(Debug)]
@@ -65,9 +69,23 @@ impl Group {
         started
     }
 
+    /// Like [`Self::start`], for a command that runs without an OCI runtime.
+    pub fn start_plain<T>(&self, start: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
+        // The command stays in the launchers' cgroup in the hierarchies that it does not use.
+        if !HAS_LEFT_AGENT.load(Ordering::Relaxed) {
+            self.leave_agent()?;
+        }
+        self.container.plain().enter().map_err(failed)?;
+        let started = start();
+        self.launchers.plain().enter().map_err(failed)?;
+        started
+    }
+
     /// Leaves the agent's cgroup, so that stopping the agent's service does not kill the launcher.
     pub fn leave_agent(&self) -> Result<(), Error> {
-        self.launchers.enter().map_err(failed)
+        self.launchers.enter().map_err(failed)?;
+        HAS_LEFT_AGENT.store(true, Ordering::Relaxed);
+        Ok(())
     }
 
     /// Applies the device rules, for a runtime that does not manage cgroups.

@@ -129,13 +129,12 @@ async fn containers_are_not_in_the_agents_cgroup() {
     let agent = world.agent.child.id().to_string();
     assert!(!members.contains(&launcher.parse().unwrap()));
     // On a hybrid host, v2 may be used only for services.
-    let memberships = group_of(launcher);
-    let is_hybrid = memberships.lines().count() > 1;
-    for line in memberships
-        .lines()
-        .filter(|line| !is_hybrid || *line != "0::/")
-    {
-        assert!(line.contains("/launchers"), "{line}");
+    for (pid, expected) in [(launcher, "/caprock/launchers"), (&stray, "/caprock/")] {
+        let memberships = group_of(pid);
+        let is_hybrid = memberships.lines().count() > 1;
+        let mut lines = memberships.lines();
+        let is_right = |line: &str| line.contains(expected) || (is_hybrid && line == "0::/");
+        assert!(lines.all(is_right), "{memberships}");
     }
     assert!(!group_of(&agent).contains("/launchers"));
     // A service manager stops a service in this way.

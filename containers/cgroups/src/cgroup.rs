@@ -18,12 +18,15 @@ const AGENT: &str = "agent";
 /// The v2 controllers to enable, if available. `io` is needed for writeback accounting: see "The
 /// agent's share" in the crate documentation.
 pub(crate) const ENABLED: [&str; 4] = ["cpu", "memory", "pids", "io"];
+/// The v1 controllers that limit, measure or stop a plain command.
+const PLAIN: [&str; 5] = ["cpu", "cpuacct", "memory", "pids", "freezer"];
 
 /// A cgroup, identified by the same relative path in each hierarchy. It need not exist.
 #[derive(Debug, Clone)]
 pub struct Cgroup {
     hierarchies: Hierarchies,
     path: PathBuf,
+    is_plain: bool,
 }
 
 impl Cgroup {
@@ -32,7 +35,22 @@ impl Cgroup {
         let inside =
             |part: &Component<'_>| matches!(part, Component::Normal(_) | Component::ParentDir);
         let path = path.components().filter(inside).collect();
-        Self { hierarchies, path }
+        Self {
+            hierarchies,
+            path,
+            is_plain: false,
+        }
+    }
+
+    /// Returns the same cgroup with the layout for a plain command. Each v1 directory is expensive
+    /// to create and remove, so this layout omits the leaf there, and the hierarchies that only OCI
+    /// containers use. In those, a process that enters the cgroup stays where it is.
+    #[must_use]
+    pub fn plain(&self) -> Self {
+        Self {
+            is_plain: true,
+            ..self.clone()
+        }
     }
 
     /// Returns the path relative to the root of each hierarchy.
@@ -59,29 +77,24 @@ impl Cgroup {
 
     /// Creates the cgroup and its ancestors in all hierarchies that are in use. Idempotent.
     pub fn create(&self) -> io::Result<()> {
-        for (hierarchy, dir) in self.dirs_in_use()? {
-            let leaf = leaf_of(&dir);
-            let group = leaf.parent().unwrap_or(&dir);
-            make(hierarchy, group)
-                .and_then(|()| make_one(hierarchy, &leaf))
-                .map_err(|error| explain(hierarchy, error))?;
+        for (hierarchy, dir) in self.process_dirs()? {
+            make(hierarchy, &dir).map_err(|error| explain(hierarchy, error))?;
         }
         Ok(())
     }
 
-    /// Moves a process with all its threads into this cgroup's leaf. Its future children inherit
-    /// it.
+    /// Moves a process with all its threads into this cgroup. Its future children inherit it.
     pub fn add(&self, pid: u32) -> io::Result<()> {
-        for (_, dir) in self.dirs_in_use()? {
-            files::write(&leaf_of(&dir).join("cgroup.procs"), pid)?;
+        for (_, dir) in self.process_dirs()? {
+            files::write(&dir.join("cgroup.procs"), pid)?;
         }
         self.set_oom_score(pid)
     }
 
-    /// Moves the calling thread, and so a single-threaded process, into this cgroup's leaf. Its
-    /// future children inherit it.
+    /// Moves the calling thread, and so a single-threaded process, into this cgroup. Its future
+    /// children inherit it.
     pub fn enter(&self) -> io::Result<()> {
-        for (hierarchy, dir) in self.dirs_in_use()? {
+        for (hierarchy, dir) in self.process_dirs()? {
             let file = match hierarchy.version {
                 // Moving a process takes a global lock and about 10 ms. A thread that moves itself
                 // avoids that.
@@ -89,7 +102,7 @@ impl Cgroup {
                 // In v2, a thread cannot leave the cgroup of its process.
                 Version::V2 => "cgroup.procs",
             };
-            files::write(&leaf_of(&dir).join(file), 0)?;
+            files::write(&dir.join(file), 0)?;
         }
         self.set_oom_score(std::process::id())
     }
@@ -107,12 +120,19 @@ impl Cgroup {
             .collect())
     }
 
-    /// Returns the directories in the hierarchies that are in use. Earlier versions and runtimes
-    /// may have created others.
-    fn dirs_in_use(&self) -> io::Result<Vec<(&Hierarchy, PathBuf)>> {
-        let mut dirs = self.dirs()?;
-        dirs.retain(|(hierarchy, _)| self.hierarchies.is_in_use(hierarchy));
-        Ok(dirs)
+    /// Returns the directories that hold the processes, in the hierarchies that are in use. Earlier
+    /// versions and runtimes may have created others.
+    fn process_dirs(&self) -> io::Result<Vec<(&Hierarchy, PathBuf)>> {
+        let mut found = Vec::new();
+        for (hierarchy, dir) in self.dirs()? {
+            let has = |name: &&str| hierarchy.controllers.iter().any(|found| found == name);
+            if self.is_plain && hierarchy.version == Version::V1 {
+                found.extend(PLAIN.iter().any(has).then_some((hierarchy, dir)));
+            } else if self.hierarchies.is_in_use(hierarchy) {
+                found.push((hierarchy, leaf_of(&dir)));
+            }
+        }
+        Ok(found)
     }
 
     /// Returns the directory in the hierarchy that has a controller.
@@ -173,7 +193,8 @@ fn make(hierarchy: &Hierarchy, dir: &Path) -> io::Result<()> {
         if above != hierarchy.mount {
             make(hierarchy, above)?;
         }
-        if hierarchy.version == Version::V2 {
+        // A leaf needs no controllers, because the limits are on its parent.
+        if hierarchy.version == Version::V2 && !dir.ends_with(LEAF) {
             enable_controllers(hierarchy, above)?;
         }
     }

@@ -14,7 +14,8 @@
 //!
 //! A container's cgroup has the limits, and a child holds its processes, because v2 allows no
 //! processes next to child cgroups with controllers. Limits, counters and [`Cgroup::kill`] work the
-//! same whether the agent or a runtime placed the processes.
+//! same whether the agent or a runtime placed the processes. In v1, a plain command needs no child:
+//! see [`Cgroup::plain`].
 //!
 //! All calls are synchronous file I/O, so the launcher can use them without an async runtime. Read
 //! [`Hierarchies`] first, then [`Cgroup`], then [`Limits`].

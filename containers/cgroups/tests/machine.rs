@@ -346,6 +346,33 @@ fn frozen_processes_are_killed() {
 }
 
 #[test]
+fn plain_layout_limits_and_kills_without_the_other_hierarchies() {
+    let Some(mut test) = Group::new("plain") else {
+        return;
+    };
+    let plain = test.group.child("command").plain();
+    plain.create().unwrap();
+    let limits = Limits {
+        memory_bytes: Some(64 << 20),
+        ..Limits::default()
+    };
+    plain.set(&limits).unwrap();
+    let pid = test.run_in(&plain, "exec sleep 100");
+    assert!(
+        !dirs(&plain)
+            .iter()
+            .any(|dir| dir.join("devices.list").exists())
+    );
+    // Readers do not need to know the layout.
+    let group = test.group.child("command");
+    assert!(group.processes().unwrap().contains(&pid));
+    let statistics = group.usage().unwrap().statistics;
+    assert_eq!(statistics.mem_limit_bytes, Some(64 << 20));
+    group.remove().unwrap();
+    assert!(!group.exists());
+}
+
+#[test]
 fn cgroups_that_a_container_created_are_removed_with_it() {
     let Some(mut test) = Group::new("below") else {
         return;
