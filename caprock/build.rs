@@ -1,4 +1,4 @@
-//! Records the Git commit for `caprock version`.
+//! Records the Git commit for `caprock version`, and sets the linker options.
 
 use std::process::Command;
 
@@ -10,6 +10,16 @@ fn git(arguments: &[&str]) -> Option<String> {
 }
 
 fn main() {
+    record_commit();
+    // Every launcher and watchdog is a process of this binary. A position-independent executable
+    // would make each of them relocate 2 MB of tables into private memory at startup.
+    let target = std::env::var("TARGET").unwrap_or_default();
+    if target.ends_with("-linux-gnu") {
+        println!("cargo::rustc-link-arg-bins=-no-pie");
+    }
+}
+
+fn record_commit() {
     println!("cargo::rerun-if-env-changed=CAPROCK_GIT_SHA");
     // The reflog changes with every commit and checkout.
     if let Some(reflog) = git(&["rev-parse", "--git-path", "logs/HEAD"]) {
