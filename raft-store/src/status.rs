@@ -109,7 +109,10 @@ fn leads(metrics: &Metrics) -> bool {
 }
 
 fn is_only_voter(metrics: &Metrics) -> bool {
-    metrics.membership_config.voter_ids().eq([metrics.id])
+    // `voter_ids` would allocate, and this runs for every request.
+    let configs = metrics.membership_config.membership().get_joint_config();
+    let mut voters = configs.iter().flatten().peekable();
+    voters.peek().is_some() && voters.all(|id| *id == metrics.id)
 }
 
 /// Returns the send time of the newest message that a quorum has acknowledged, or `None` if this

@@ -30,6 +30,8 @@ use crate::published::{Open, Published};
 
 /// The maximum number of inputs of one kind per turn.
 const BATCH: usize = 512;
+/// How often the sockets are polled for more requests before a turn.
+const GATHER_ROUNDS: usize = 3;
 /// How often a leader without its lease checks for it.
 const LEASE_POLL: Duration = Duration::from_millis(5);
 
@@ -136,6 +138,9 @@ impl Driver {
             let wakeup = self.wait().await;
             if matches!(wakeup, Wakeup::Stop) {
                 break;
+            }
+            if matches!(wakeup, Wakeup::Command(_)) {
+                gather_commands().await;
             }
             if self.term.is_some() {
                 self.hold_without_lease().await;
@@ -640,6 +645,14 @@ impl Driver {
                 self.take_closed(session);
             }
         }
+    }
+}
+
+/// Lets the requests that have already arrived queue their commands, so that they share a turn.
+/// Tokio would otherwise run the driver directly after each of them.
+async fn gather_commands() {
+    for _ in 0..GATHER_ROUNDS {
+        tokio::task::yield_now().await;
     }
 }
 

@@ -1,6 +1,6 @@
 //! Proposes the leader's entries in order, without waiting for each to commit, and returns their
-//! results in the same order. Both directions are batched: the entries of one driver turn share an
-//! append, and their results share a turn.
+//! results in the same order. Both directions are batched: the entries that arrive while others are
+//! being committed share an append, and their results share a turn.
 
 use std::time::{Duration, Instant};
 
@@ -13,6 +13,10 @@ use tokio::sync::mpsc;
 use tokio::task::coop::unconstrained;
 
 use crate::machine::RegistryStore;
+
+/// The longest time that entries wait for the previous batch to commit. With a slow disk or
+/// network, several batches are therefore in flight.
+const BATCH_DELAY_MAX: Duration = Duration::from_millis(5);
 
 /// The period of leadership in which a proposal was made. The proposal is logged in that term or
 /// not at all.
@@ -93,9 +97,17 @@ async fn run(
     ended: mpsc::UnboundedSender<Vec<Ended>>,
 ) {
     let mut in_flight: FuturesOrdered<BoxFuture<'static, Ended>> = FuturesOrdered::new();
+    let mut next_batch_at = tokio::time::Instant::now();
     loop {
+        let is_committing = !in_flight.is_empty();
+        let next_jobs = async {
+            if is_committing {
+                tokio::time::sleep_until(next_batch_at).await;
+            }
+            queue.recv().await
+        };
         let jobs = tokio::select! {
-            jobs = queue.recv() => jobs,
+            jobs = next_jobs => jobs,
             Some(first) = in_flight.next() => {
                 let mut batch = vec![first];
                 batch.extend(std::iter::from_fn(|| in_flight.next().now_or_never()?));
@@ -106,7 +118,9 @@ async fn run(
             }
         };
         let Some(jobs) = jobs else { return };
-        for job in jobs {
+        next_batch_at = tokio::time::Instant::now() + BATCH_DELAY_MAX;
+        let later_turns = std::iter::from_fn(|| queue.try_recv().ok()).flatten();
+        for job in jobs.into_iter().chain(later_turns) {
             match job {
                 Job::Propose {
                     leadership,
@@ -176,7 +190,7 @@ mod tests {
     const TIMEOUT: Duration = Duration::from_secs(60);
 
     #[tokio::test]
-    async fn entries_of_one_turn_are_logged_in_order() {
+    async fn entries_are_logged_in_order_within_and_across_turns() {
         let dir = tempfile::tempdir().unwrap();
         let options = Options {
             member_id: 1,
@@ -205,6 +219,10 @@ mod tests {
             };
             let entry = crate::audit::encode(&store, entry);
             proposer.propose(LeadershipId { serial, term }, ProposalId(number), entry);
+            if number >= 500 && number % 10 == 0 {
+                proposer.flush();
+                tokio::task::yield_now().await;
+            }
         }
         proposer.flush();
         let mut indexes = Vec::new();
