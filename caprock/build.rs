@@ -1,32 +1,54 @@
-//! Records the Git commit for `caprock version`, and sets the linker options.
+//! Records the Git commit for `caprock version`, and links the binary so that it starts quickly.
+//! Every launcher and watchdog is a process of this binary.
 
+use std::path::Path;
 use std::process::Command;
+use std::{env, fs, io};
 
-/// Returns the output of a Git command, or `None` outside a repository or without Git.
-fn git(arguments: &[&str]) -> Option<String> {
-    let output = Command::new("git").args(arguments).output().ok()?;
-    let text = String::from_utf8(output.stdout).ok()?;
-    output.status.success().then(|| text.trim().to_owned())
+fn main() -> io::Result<()> {
+    record_commit();
+    let target = env::var("TARGET").unwrap_or_default();
+    if target.ends_with("-linux-gnu") {
+        // A position-independent executable relocates 2 MB of tables into private memory.
+        println!("cargo::rustc-link-arg-bins=-no-pie");
+        if env::var("HOST").is_ok_and(|host| host == target) {
+            prefer_static_cpp_library()?;
+        }
+    }
+    Ok(())
 }
 
-fn main() {
-    record_commit();
-    // Every launcher and watchdog is a process of this binary. A position-independent executable
-    // would make each of them relocate 2 MB of tables into private memory at startup.
-    let target = std::env::var("TARGET").unwrap_or_default();
-    if target.ends_with("-linux-gnu") {
-        println!("cargo::rustc-link-arg-bins=-no-pie");
-    }
+/// Returns the output of a command, or `None` if it is not installed or fails.
+fn output_of(program: &str, arguments: &[&str]) -> Option<String> {
+    let output = Command::new(program).args(arguments).output().ok()?;
+    let text = String::from_utf8(output.stdout).ok()?;
+    output.status.success().then(|| text.trim().to_owned())
 }
 
 fn record_commit() {
     println!("cargo::rerun-if-env-changed=CAPROCK_GIT_SHA");
     // The reflog changes with every commit and checkout.
-    if let Some(reflog) = git(&["rev-parse", "--git-path", "logs/HEAD"]) {
+    if let Some(reflog) = output_of("git", &["rev-parse", "--git-path", "logs/HEAD"]) {
         println!("cargo::rerun-if-changed={reflog}");
     }
-    let given = std::env::var("CAPROCK_GIT_SHA").ok();
-    let commit = given.or_else(|| git(&["rev-parse", "--short=7", "HEAD"]));
+    let given = env::var("CAPROCK_GIT_SHA").ok();
+    let commit = given.or_else(|| output_of("git", &["rev-parse", "--short=7", "HEAD"]));
     let commit = commit.as_deref().unwrap_or("unknown");
     println!("cargo::rustc-env=CAPROCK_COMMIT={commit}");
+}
+
+/// Links libstdc++ statically if its archive is installed, because loading the shared library takes
+/// a quarter of a launcher's startup. RocksDB asks for `-lstdc++`, and the linker takes the first
+/// directory that has any form of it.
+fn prefer_static_cpp_library() -> io::Result<()> {
+    const ARCHIVE: &str = "libstdc++.a";
+    let found = output_of("cc", &[&format!("-print-file-name={ARCHIVE}")]);
+    // Without the archive, the compiler prints only its name.
+    let Some(found) = found.filter(|path| Path::new(path).is_absolute()) else {
+        return Ok(());
+    };
+    let directory = env::var("OUT_DIR").map_err(io::Error::other)?;
+    fs::copy(found, Path::new(&directory).join(ARCHIVE))?;
+    println!("cargo::rustc-link-arg-bins=-L{directory}");
+    Ok(())
 }
