@@ -100,7 +100,10 @@ async fn plain_task_finds_its_limits_in_its_own_cgroup() {
         .receive_state("t1", TaskState::TaskFinished)
         .await;
     let output = fs::read_to_string(super::sandbox(world.work.path(), "t1").join("stdout"));
-    assert_eq!(output.unwrap(), format!("{}\n150000\n", 65 << 20));
+    // In v2, the task is in a child cgroup whose limit is slightly higher.
+    let is_v2 = fs::exists("/sys/fs/cgroup/cgroup.controllers").unwrap();
+    let megabytes = if is_v2 { 65 } else { 64 };
+    assert_eq!(output.unwrap(), format!("{}\n150000\n", megabytes << 20));
 }
 
 #[tokio::test(flavor = "multi_thread")]
