@@ -64,6 +64,6 @@ fn main() {
     if let Some(directory) = directory {
         report
             .write(&directory)
-            .expect("the folder has allocation.md");
+            .expect("--write needs the path of docs/");
     }
 }

@@ -81,14 +81,15 @@ impl Report {
 
     /// Replaces the figures in `allocation.md` and the plot beside it.
     pub fn write(&self, directory: &Path) -> std::io::Result<()> {
-        let page = directory.join("allocation.md");
+        let page = directory.join("concepts/allocation.md");
         let text = std::fs::read_to_string(&page)?;
         let missing = || std::io::Error::other("no place for figures in allocation.md");
         let (before, rest) = text.split_once(BEGIN).ok_or_else(missing)?;
         let (_, after) = rest.split_once(END).ok_or_else(missing)?;
         let figures = self.markdown();
         std::fs::write(page, format!("{before}{BEGIN}\n{figures}\n{END}{after}"))?;
-        std::fs::write(directory.join("allocation.svg"), chart::svg(&self.points))
+        let plot = directory.join("images/allocation.svg");
+        std::fs::write(plot, chart::svg(&self.points))
     }
 }
 
