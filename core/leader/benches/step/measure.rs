@@ -65,6 +65,8 @@ pub fn points(shape: Shape, agents: usize, tell: &mut dyn FnMut(&Point)) {
             rig.idle();
             Some(rig.time(Rig::run_on_all))
         });
+        // The first interval after a cycle still visits the agents that the cycle has changed.
+        rig.run_on_all();
         let nothing = median(9, || Some(rig.time(Rig::run_on_all)));
         let event = median(501, || {
             let mut was_there = false;

@@ -79,7 +79,7 @@ impl Report {
         }
     }
 
-    /// Replaces the figures in `allocation.md` and the plot beside it.
+    /// Replaces the figures in `allocation.md`, and its plot. `directory` is `docs/`.
     pub fn write(&self, directory: &Path) -> std::io::Result<()> {
         let page = directory.join("concepts/allocation.md");
         let text = std::fs::read_to_string(&page)?;
