@@ -1,6 +1,6 @@
-//! The cgroups of containers, at `<root>/<container>` in each hierarchy. Like those of the
-//! launchers, they are outside the agent's cgroup, so that stopping the agent's service kills no
-//! container.
+//! The cgroups of containers, at `<root>/<container>` in each hierarchy that they use. Like those
+//! of the launchers, they are outside the agent's cgroup, so that stopping the agent's service
+//! kills no container.
 
 use std::collections::BTreeMap;
 use std::io;
