@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use super::error::Error;
+use super::group::Group;
 use super::inside;
 use crate::container::run_dir::{LaunchInfo, RunDir};
 use crate::mounts;
@@ -116,10 +117,15 @@ pub(super) fn begin_session(spec_path: &Path) -> Error {
     {
         return Error::io("set the controlling terminal", error);
     }
-    // The session has the same view of the file system as its container.
+    // The session has the same limits and the same view of the file system as its container.
     if let Ok(info) = RunDir::of_spec(spec_path).read_spec() {
         if let Some(inside) = &info.inside {
             return inside::run(inside, info.group.as_ref(), spec_path);
+        }
+        if let Some(paths) = &info.group
+            && let Err(error) = Group::open(paths).and_then(|group| group.join_plain())
+        {
+            return error;
         }
         if let Err(error) = mounts::protect(&info.read_only, &info.directory) {
             return error.into();

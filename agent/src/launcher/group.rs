@@ -81,6 +81,12 @@ impl Group {
         started
     }
 
+    /// Moves this process into the cgroup of a running plain command.
+    pub fn join_plain(&self) -> Result<(), Error> {
+        self.leave_agent()?;
+        self.container.plain().enter().map_err(failed)
+    }
+
     /// Leaves the agent's cgroup, so that stopping the agent's service does not kill the launcher.
     pub fn leave_agent(&self) -> Result<(), Error> {
         self.launchers.enter().map_err(failed)?;

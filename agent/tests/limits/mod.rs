@@ -107,6 +107,20 @@ async fn plain_task_finds_its_limits_in_its_own_cgroup() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn session_of_a_plain_task_runs_in_its_cgroup() {
+    if !is_root() {
+        return;
+    }
+    let (world, container) = super::world_with_container().await;
+    let processes = group_of_only_container(&world).processes().unwrap();
+    let task = processes.first().unwrap();
+    let command = r#""command":{"value":"cat /proc/self/cgroup"}"#;
+    let session = super::open_session(&world.agent, &container, "s1", command);
+    let expected = fs::read_to_string(format!("/proc/{task}/cgroup")).unwrap();
+    assert_eq!(super::output_of(session, "STDOUT"), expected);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn containers_are_not_in_the_agents_cgroup() {
     if !is_root() {
         return;
