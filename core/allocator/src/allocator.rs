@@ -242,8 +242,8 @@ impl Allocator {
     /// grant nothing, provided that the caller reports lifted restrictions with
     /// [`Allocator::wake`] or [`Allocator::wake_all`].
     pub fn awake(&mut self) -> &BTreeSet<AgentId> {
-        let has_quota_changed = self.book.quotas.take_changed();
-        self.awake.among(self.agents.keys(), has_quota_changed)
+        let is_quota_loosened = self.book.quotas.take_loosened(&self.book.dimensions);
+        self.awake.among(self.agents.keys(), is_quota_loosened)
     }
 
     /// Reports that a restriction on this agent was lifted.

@@ -26,7 +26,7 @@ pub(crate) enum Prospect {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Awake {
     agents: BTreeSet<AgentId>,
-    /// The agents that cycles skip only until a quota account changes.
+    /// The agents that cycles skip only until quota allows more.
     cut_by_quota: BTreeSet<AgentId>,
     everything: bool,
 }
@@ -62,12 +62,12 @@ impl Awake {
     pub(crate) fn among<'a>(
         &mut self,
         all: impl Iterator<Item = &'a AgentId>,
-        has_quota_changed: bool,
+        is_quota_loosened: bool,
     ) -> &BTreeSet<AgentId> {
         if std::mem::take(&mut self.everything) {
             self.agents = all.cloned().collect();
         }
-        if has_quota_changed && !faults::is(Fault::SleepThroughQuota) {
+        if is_quota_loosened && !faults::is(Fault::SleepThroughQuota) {
             self.agents.append(&mut self.cut_by_quota);
         }
         &self.agents

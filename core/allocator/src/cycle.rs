@@ -10,7 +10,7 @@ use crate::book::Book;
 use crate::entitlement::receivable;
 use crate::explain::{Verdict, Watch};
 use crate::portions::{Portions, Terms};
-use crate::quota::Pass;
+use crate::quota::{Pass, Subject};
 use crate::request::{AgentSupply, Options};
 use crate::restrictions::{Restrictions, has_volume, reason_against};
 use crate::shuffle::Random;
@@ -203,6 +203,8 @@ impl<'a> Cycle<'a> {
         }
         if self.portions.is_any_cut() {
             self.prospects[at] = self.prospects[at].max(Prospect::CutByQuota);
+            let subject = self.subject(role);
+            self.book.quotas.note_cut(subject, &self.portions.allowance);
         }
     }
 
@@ -214,14 +216,20 @@ impl<'a> Cycle<'a> {
             return false;
         }
         self.portions.restart(free);
-        // As in Mesos, subroles do not receive their parent's guarantee.
-        let own = (!state.is_nested).then_some(state.top);
-        let limits = (!state.is_nested || self.options.limits_hold_below).then_some(state.top);
-        let allowance = &mut self.portions.allowance;
+        let (subject, allowance) = (self.subject(role), &mut self.portions.allowance);
         self.book
             .quotas
-            .allow(own, limits, &self.book.dimensions, allowance);
+            .allow(subject, &self.book.dimensions, allowance);
         true
+    }
+
+    fn subject(&self, role: u32) -> Subject {
+        let state = &self.book.roles[role as usize];
+        Subject {
+            // As in Mesos, subroles do not receive their parent's guarantee.
+            own: (!state.is_nested).then_some(state.top),
+            limits: (!state.is_nested || self.options.limits_hold_below).then_some(state.top),
+        }
     }
 
     /// Returns the resources to grant to the framework on this agent, or the reason for granting

@@ -1,7 +1,7 @@
 //! Quota accounting: the consumption of top-level roles, the headroom needed for guarantees, and
 //! how much of an agent a role may therefore take (Mesos: src/master/allocator/mesos).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::allocation::Reason;
 use crate::request::Quota;
@@ -47,8 +47,18 @@ pub(crate) struct Quotas {
     free: Vec<i64>,
     /// The headroom that must stay free for guarantees in the current cycle.
     required: Vec<i64>,
-    /// Whether an allowance may have changed since [`Quotas::take_changed`].
-    is_changed: bool,
+    /// The smallest allowances that have shrunk an offer since [`Quotas::take_loosened`] last
+    /// returned true.
+    tightest: BTreeMap<Subject, Vec<i64>>,
+}
+
+/// The accounts that determine a role's allowance.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Subject {
+    /// The role whose guarantee it can use.
+    pub(crate) own: Option<u32>,
+    /// The role whose limits apply.
+    pub(crate) limits: Option<u32>,
 }
 
 /// The pass of a cycle.
@@ -85,19 +95,32 @@ impl Allowance {
 }
 
 impl Quotas {
-    /// Returns whether an allowance may have changed since the last call.
-    pub(crate) fn take_changed(&mut self) -> bool {
-        std::mem::take(&mut self.is_changed)
+    /// Records that this allowance has shrunk an offer.
+    pub(crate) fn note_cut(&mut self, subject: Subject, allowance: &Allowance) {
+        let tightest = self.tightest.entry(subject).or_default();
+        tightest.resize(allowance.amounts.len(), UNLIMITED);
+        for (tightest, amount) in tightest.iter_mut().zip(&allowance.amounts) {
+            *tightest = (*tightest).min(*amount);
+        }
     }
 
-    /// Records a change to this role's account. If any role has a guarantee, the change can affect
-    /// the allowances of all roles.
-    fn touch(&mut self, top: u32) {
-        self.is_changed |= self.has_guarantees() || self.limited.contains(&top);
+    /// Returns whether an allowance that has shrunk an offer is larger now. If so, all such
+    /// allowances are forgotten, and the caller must visit their agents again.
+    pub(crate) fn take_loosened(&mut self, dimensions: &Dimensions) -> bool {
+        self.prepare(dimensions);
+        let mut now = Allowance::default();
+        let is_loosened = self.tightest.iter().any(|(subject, tightest)| {
+            self.allow(*subject, dimensions, &mut now);
+            let mut amounts = now.amounts.iter().zip(tightest);
+            !now.is_engaged || amounts.any(|(now, tightest)| now > tightest)
+        });
+        if is_loosened {
+            self.tightest.clear();
+        }
+        is_loosened
     }
 
     fn account(&mut self, top: u32) -> &mut Account {
-        self.touch(top);
         let at = top as usize;
         if self.accounts.len() <= at {
             self.accounts.resize_with(at + 1, Account::default);
@@ -111,7 +134,6 @@ impl Quotas {
         quota: Option<&Quota>,
         dimensions: &mut Dimensions,
     ) {
-        self.touch(top);
         self.guaranteed.remove(&top);
         self.limited.remove(&top);
         let mut guarantee = Vec::new();
@@ -144,7 +166,6 @@ impl Quotas {
 
     /// Removes a role's quota account.
     pub(crate) fn forget(&mut self, top: u32) {
-        self.touch(top);
         self.guaranteed.remove(&top);
         self.limited.remove(&top);
         *self.account(top) = Account::default();
@@ -152,7 +173,6 @@ impl Quotas {
 
     /// Adjusts the total of free resources.
     pub(crate) fn change_free(&mut self, change: &[i64]) {
-        self.is_changed |= self.has_guarantees();
         accumulate(&mut self.free, change);
     }
 
@@ -206,12 +226,10 @@ impl Quotas {
         }
     }
 
-    /// Computes how much a role's frameworks may take now. `own` is the role whose guarantee they
-    /// can use, and `limits` is the role whose limits apply.
+    /// Computes how much a role's frameworks may take now.
     pub(crate) fn allow(
         &self,
-        own: Option<u32>,
-        limits: Option<u32>,
+        Subject { own, limits }: Subject,
         dimensions: &Dimensions,
         allowance: &mut Allowance,
     ) {

@@ -434,6 +434,25 @@ fn agents_that_are_refused_or_beyond_a_limit_are_skipped() {
     assert_eq!(allocator.awake().len(), 3);
 }
 
+#[test]
+fn role_at_its_limit_wakes_agents_only_when_it_may_take_more() {
+    let mut world = World::new(3, "cpus:4", &[("a", "f")]);
+    world.quota("a", "", &[("cpus", 2)]);
+    world.quota("b", "cpus:1", &[]);
+    let mut allocator = Allocator::load(&world.request(), &Surroundings::default());
+    let mut set_usage = |role: &str, text: &str| {
+        let used = Resources::parse(text, "*").unwrap().quantities();
+        allocator.set_usage(&role.into(), &used, 0, &used);
+        let awake = allocator.awake().clone();
+        let grants = allocator.cycle(0, &awake, &world.refused);
+        (awake.len(), grants.len())
+    };
+    assert_eq!(set_usage("a", "cpus:2"), (3, 0));
+    assert_eq!(set_usage("b", "cpus:3"), (0, 0), "another role's task");
+    assert_eq!(set_usage("a", "cpus:2"), (0, 0), "a replaced task");
+    assert_eq!(set_usage("a", "cpus:1").0, 3);
+}
+
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(512))]
 
