@@ -74,10 +74,11 @@ impl AllocationHandler<'_> {
         let most = cx.config.agents_per_run;
         // All other placement policies need to compare all agents.
         let may_slice = matches!(cx.config.placement, Placement::Random);
-        if may_slice && self.agents.count() > most && (everything || dirty.len() > most) {
-            allocation.round.begin(self.agents);
-            everything = false;
-            dirty = dirty.into_iter().take(most).collect();
+        if may_slice && self.agents.count() > most {
+            if std::mem::take(&mut everything) {
+                allocation.round.begin(self.agents);
+            }
+            allocation.round.defer(most, &mut dirty);
         }
         allocation.round.add_slice(self.agents, most, &mut dirty);
         if !allocation.mirror.is_wanted() || (dirty.is_empty() && !everything) {
