@@ -61,6 +61,11 @@ impl Service for Port {
         (self.rank(request) == Rank::Member).then(|| threads.clone())
     }
 
+    /// Only the leader acts on a lost agent, and agents check their own connections to followers.
+    fn needs_pings(&self, rank: Rank) -> bool {
+        rank != Rank::Attached || self.master.leads()
+    }
+
     async fn answer(&self, request: Request<Incoming>) -> Response<AnyBody> {
         // Where TLS is required, a plaintext connection is accepted only because of
         // --plaintext-mesos-agents.

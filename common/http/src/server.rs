@@ -2,8 +2,8 @@
 //!
 //! Reading order: [`bind`], [`serve`], then `Connections::run` for one connection.
 
-mod coarse_timer;
 mod header_guard;
+mod ping_timer;
 mod pipeline;
 mod placement;
 mod probation;
@@ -13,7 +13,7 @@ use std::convert::Infallible;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::AsRawFd;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -34,8 +34,8 @@ use tokio_util::task::TaskTracker;
 use crate::cors::Cors;
 use crate::limits::Limits;
 use crate::tally::{Place, Tally};
-use coarse_timer::CoarseTimer;
 use header_guard::{HeaderGuard, Requests};
+use ping_timer::PingTimer;
 pub use pipeline::Pipeline;
 use pipeline::Pipelined;
 use placement::{Placed, Placement};
@@ -82,6 +82,12 @@ pub trait Service: Send + Sync + 'static {
     /// one.
     fn runtime_for(&self, _request: &Request<Incoming>) -> Option<Handle> {
         None
+    }
+
+    /// Returns whether idle HTTP/2 connections of this rank must be pinged at the moment. Without
+    /// pings, only TCP keepalive detects that the peer's machine has disappeared.
+    fn needs_pings(&self, _rank: Rank) -> bool {
+        true
     }
 
     /// Handles one request.
@@ -188,7 +194,7 @@ fn raw_response(status: StatusCode, connection: &str, text: &str) -> String {
     )
 }
 
-fn protocol(limits: &Limits, placement: Placement) -> auto::Builder<Placement> {
+fn protocol(limits: &Limits, placement: Placement, timer: PingTimer) -> auto::Builder<Placement> {
     let mut builder = auto::Builder::new(placement);
     builder
         .http1()
@@ -201,7 +207,7 @@ fn protocol(limits: &Limits, placement: Placement) -> auto::Builder<Placement> {
         .title_case_headers(true);
     builder
         .http2()
-        .timer(CoarseTimer::default())
+        .timer(timer)
         .keep_alive_interval(Some(PING_TIMEOUT))
         .keep_alive_timeout(PING_TIMEOUT)
         .max_header_list_size(u32::try_from(limits.max_request_header).unwrap_or(u32::MAX))
@@ -253,6 +259,8 @@ impl<S: Service> Connections<S> {
             pipeline: pipeline.clone(),
         };
         let stream = HeaderGuard::new(stream, Arc::clone(&requests), limits);
+        let first_rank = Arc::new(OnceLock::new());
+        let timer = self.ping_timer(Arc::clone(&first_rank));
         let answer = hyper::service::service_fn(|mut request: Request<Incoming>| {
             requests.begin();
             // HTTP/2 sends frames between requests, and detects dead peers with pings.
@@ -265,6 +273,7 @@ impl<S: Service> Connections<S> {
             request.extensions_mut().insert(peer.clone());
             request.extensions_mut().insert(dialled);
             placement.decide(|| self.service.runtime_for(&request));
+            first_rank.get_or_init(|| self.service.rank(&request));
             // The future is boxed because hyper keeps its memory while the response streams, which
             // for an agent is indefinitely.
             Box::pin(async move {
@@ -276,7 +285,7 @@ impl<S: Service> Connections<S> {
                 Ok::<_, Infallible>(answer)
             })
         });
-        let protocol = protocol(limits, placement.clone());
+        let protocol = protocol(limits, placement.clone(), timer);
         let connection = protocol.serve_connection(TokioIo::new(stream), answer);
         tokio::pin!(connection);
         let ended = tokio::select! {
@@ -290,6 +299,13 @@ impl<S: Service> Connections<S> {
         if let Err(error) = ended {
             tracing::debug!(%error, "connection failed");
         }
+    }
+
+    /// Returns the timer for a connection, given the rank of its first request.
+    fn ping_timer(self: &Arc<Self>, rank: Arc<OnceLock<Rank>>) -> PingTimer {
+        let this = Arc::clone(self);
+        let is_needed = move || rank.get().is_none_or(|it| this.service.needs_pings(*it));
+        PingTimer(Arc::new(is_needed))
     }
 
     /// Completes when the connection must be closed.
