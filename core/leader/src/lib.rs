@@ -75,7 +75,7 @@ pub use migration::{MigrationStep, imported_report};
 pub use operator::caller::was_carried_out;
 pub use tasks::stop_delay::{STOP_DELAY_LABEL, STOP_DELAY_MAX};
 pub use view::{
-    FrameworkTaskEnds, LeaderView, Metrics, OperationEnds, Refusals, TaskEnd, TaskEnds,
+    FrameworkTaskEnds, LeaderView, Metrics, OfferView, OperationEnds, Refusals, TaskEnd, TaskEnds,
 };
 
 use context::StepContext;
@@ -233,7 +233,7 @@ impl LeaderState {
                 call,
             } => {
                 let caller = OperatorCaller::new(request, principal, idempotency_key.as_deref());
-                self.operator(cx, caller, *call);
+                self.operator(cx, caller, call);
             }
             Input::KillTask {
                 request,

@@ -42,8 +42,8 @@ pub(crate) enum Pending {
     Steps(Box<PendingSteps>),
     /// An operator's operation.
     Operation(PendingOperation),
-    RecordOperation(PendingOperationStatus),
-    AcknowledgeOperation(PendingOperationStatus),
+    RecordOperation(Box<PendingOperationStatus>),
+    AcknowledgeOperation(Box<PendingOperationStatus>),
     Kill(PendingKill),
     /// The acknowledgement of a terminal update. The agent may discard the update once this is
     /// committed.

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use caprock_model::{AgentId, FrameworkId, Millis, OfferId, Role};
+use caprock_model::{AgentId, FrameworkId, Millis, OfferId, Resources, Role};
 use caprock_proto::mesos::v1::allocator::InverseOfferStatus;
 use caprock_proto::mesos::v1::offer::operation;
 use caprock_proto::mesos::v1::task_status::{Reason, Source};
@@ -18,8 +18,8 @@ pub struct LeaderView {
     pub term: Term,
     pub elected_at: Millis,
     pub master: Arc<MasterInfo>,
-    /// Outstanding offers in the format of the operator API.
-    pub offers: RedBlackTreeMapSync<OfferId, Arc<Offer>>,
+    /// Outstanding offers.
+    pub offers: RedBlackTreeMapSync<OfferId, Arc<OfferView>>,
     /// Frameworks with an open stream.
     pub connected_frameworks: RedBlackTreeMapSync<FrameworkId, ()>,
     /// Agents with an attached session.
@@ -44,6 +44,25 @@ pub struct LeaderView {
     pub operation_ends: OperationEnds,
     /// The number of active offer filters for each role.
     pub refusals: Refusals,
+}
+
+/// An outstanding offer as operators see it.
+#[derive(Debug, Clone, Default)]
+pub struct OfferView {
+    /// The offer without its resources, each of which would take over 1 kB as a message.
+    pub outline: Offer,
+    /// The resources, in allocated form.
+    pub resources: Resources,
+}
+
+impl OfferView {
+    /// Returns the offer in the format of the operator API.
+    pub fn to_proto(&self) -> Offer {
+        Offer {
+            resources: self.resources.to_protos(),
+            ..self.outline.clone()
+        }
+    }
 }
 
 /// Values of the leader's counters.

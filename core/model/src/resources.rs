@@ -72,6 +72,15 @@ impl Resources {
         self.entries().is_empty()
     }
 
+    /// Reuses the memory of `other` if both are identical. Equal disks may differ in how they are
+    /// mounted, so collections with disk information stay separate.
+    pub fn share_memory_with(&mut self, other: &Resources) {
+        let has_disk = |resources: &Self| resources.iter().any(|entry| entry.disk.is_some());
+        if self == other && !has_disk(self) && !has_disk(other) {
+            self.clone_from(other);
+        }
+    }
+
     /// Wraps entries that are already sorted and merged.
     fn from_ordered(entries: Vec<Resource>) -> Self {
         debug_assert!(entries.iter().all(|entry| !entry.is_empty()));

@@ -184,7 +184,14 @@ impl Registry {
     }
 
     /// Adds an active or unacknowledged terminal task on a reachable agent.
-    pub(crate) fn add_task(&mut self, task: Arc<Task>) {
+    pub(crate) fn add_task(&mut self, mut task: Arc<Task>) {
+        // Instances of one job have similar IDs and usually the same resources.
+        if let Some(framework) = self.framework(&task.framework_id)
+            && let Some(new) = Arc::get_mut(&mut task)
+            && let Some((_, previous)) = framework.tasks.range(..new.id.clone()).next_back()
+        {
+            new.resources.share_memory_with(&previous.resources);
+        }
         self.journal.note_task(&task.framework_id, &task.id);
         if !task.has_ended() {
             self.charge(&task.agent_id, &task.framework_id, &task.resources);

@@ -7,6 +7,7 @@ use caprock_model::{
 };
 use caprock_proto::caprock::registry::{AgentDescription, AgentReachability, AgentRecord};
 use caprock_proto::mesos::v1::{AgentInfo, Resource};
+use prost::Message;
 
 use crate::outcome::Rejection;
 use crate::{Drain, Executor, Map, Operation, OperationUuid, Set};
@@ -15,8 +16,10 @@ use crate::{Drain, Executor, Map, Operation, OperationUuid, Set};
 #[derive(Clone, Debug)]
 pub struct Agent {
     pub id: AgentId,
-    /// The agent's info, including its ID.
+    /// The agent's info with its ID, but without its resources; see [`Agent::whole_info`].
     pub info: Arc<AgentInfo>,
+    /// The complete info as encoded protobuf. Each decoded resource would take over 1 kB.
+    packed_info: Arc<[u8]>,
     /// The `host:port` address of its HTTP endpoint.
     pub address: Arc<str>,
     pub version: Arc<str>,
@@ -59,6 +62,7 @@ impl Agent {
         let mut agent = Self {
             id: AgentId::from(description.agent_id.as_str()),
             info: Arc::default(),
+            packed_info: Arc::default(),
             address: Arc::default(),
             version: Arc::default(),
             registration_id: Arc::default(),
@@ -95,12 +99,19 @@ impl Agent {
         let (before, converted) = (self.described_total(), self.total.clone());
         self.total = total.unallocated();
         self.rebase_total(&before, &converted);
+        self.packed_info = info.encode_to_vec().into();
+        info.resources = Vec::new();
         self.info = Arc::new(info);
         self.address = description.address.as_str().into();
         self.version = description.version.as_str().into();
         self.registration_id = description.registration_id.as_str().into();
         self.capabilities = AgentCapabilities::from(&description.capabilities[..]);
         Ok(())
+    }
+
+    /// Decodes the info as the agent reported it, with its ID and its resources.
+    pub fn whole_info(&self) -> AgentInfo {
+        AgentInfo::decode(&*self.packed_info).expect("`describe` has encoded it")
     }
 
     /// Returns whether the agent is believed to be running.
@@ -152,7 +163,7 @@ impl Agent {
 
     /// Returns the resources in the agent's description, in unallocated form.
     fn described_total(&self) -> Resources {
-        Resources::from_protos(&self.info.resources)
+        Resources::from_protos(&self.whole_info().resources)
             .unwrap_or_default()
             .unallocated()
     }
@@ -184,7 +195,7 @@ impl Agent {
         AgentRecord {
             description: Some(AgentDescription {
                 agent_id: self.id.to_string(),
-                info: Some(AgentInfo::clone(&self.info)),
+                info: Some(self.whole_info()),
                 version: self.version.to_string(),
                 address: self.address.to_string(),
                 registration_id: self.registration_id.to_string(),

@@ -213,7 +213,7 @@ fn text(name: &'static str, value: &(impl Debug + ?Sized)) -> (&'static str, Str
 
 fn agent_fields(agent: &Agent) -> Fields {
     vec![
-        text("info", &agent.info),
+        text("info", &agent.whole_info()),
         text("address", &agent.address),
         text("version", &agent.version),
         text("registration_id", &agent.registration_id),

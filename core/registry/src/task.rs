@@ -1,7 +1,9 @@
 //! The record of a task, from its accepted launch until it leaves the history of completed tasks.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
-use caprock_model::task::{executor_id_of, is_terminal};
+use caprock_model::task::is_terminal;
 use caprock_model::{AgentId, ExecutorId, FrameworkId, Millis, Resources, TaskId};
 use caprock_proto::caprock::registry::TaskRecord;
 use caprock_proto::mesos::v1::{KillPolicy, TaskInfo, TaskState, TaskStatus};
@@ -58,11 +60,15 @@ impl Task {
         info.agent_id = agent_id.to_proto();
         let resources = Resources::from_protos(&info.resources)
             .map_err(|error| Rejection::Malformed(format!("Task's resources: {error}")))?;
+        let id: Arc<str> = info.task_id.value.as_str().into();
         Ok(Self {
-            id: TaskId::from(&info.task_id),
+            id: TaskId::from(Arc::clone(&id)),
             framework_id,
             agent_id,
-            executor_id: executor_id_of(&info),
+            executor_id: match &info.executor {
+                Some(executor) => ExecutorId::from(&executor.executor_id),
+                None => ExecutorId::from(id),
+            },
             resources,
             state: TaskState::TaskStaging,
             latest_state: TaskState::TaskStaging,
@@ -202,7 +208,7 @@ impl Task {
             return Err(malformed("Task with an unknown state"));
         };
         let mut task = Self::staged(info, framework_id, agent_id, record.group)?;
-        if !record.executor_id.is_empty() {
+        if !record.executor_id.is_empty() && task.executor_id != record.executor_id.as_str() {
             task.executor_id = ExecutorId::from(record.executor_id.as_str());
         }
         task.state = state;

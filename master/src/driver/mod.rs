@@ -149,9 +149,8 @@ impl DriverHandle {
         &self,
         principal: Option<String>,
         idempotency_key: Option<String>,
-        call: master::Call,
+        call: Box<master::Call>,
     ) -> Answer {
-        let call = Box::new(call);
         self.ask(|answer| Command::Operator {
             principal,
             idempotency_key,

@@ -15,7 +15,7 @@ pub fn agents(snapshot: &Snapshot) -> GetAgents {
             .collect(),
         recovered_agents: snapshot
             .awaited_agents()
-            .map(|agent| (*agent.info).clone())
+            .map(|agent| agent.whole_info())
             .collect(),
     }
 }
@@ -23,7 +23,7 @@ pub fn agents(snapshot: &Snapshot) -> GetAgents {
 /// Converts one agent to its GET_AGENTS form.
 pub fn agent(snapshot: &Snapshot, agent: &Agent) -> get_agents::Agent {
     get_agents::Agent {
-        agent_info: (*agent.info).clone(),
+        agent_info: agent.whole_info(),
         active: snapshot.is_active(agent),
         deactivated: Some(agent.deactivated),
         version: agent.version.to_string(),

@@ -32,7 +32,7 @@ pub fn framework(snapshot: &Snapshot, framework: &Framework) -> get_frameworks::
         registered_time: Some(framework.registered_at.to_proto()),
         reregistered_time: framework.reregistered_at.map(|at| at.to_proto()),
         unregistered_time: framework.unregistered_at.map(|at| at.to_proto()),
-        offers: offers.iter().map(|offer| (**offer).clone()).collect(),
+        offers: offers.iter().map(|offer| offer.to_proto()).collect(),
         inverse_offers: snapshot.inverse_offers_of(&framework.id),
         allocated_resources: snapshot.used_by(&framework.id).to_protos_for_endpoints(),
         offered_resources: snapshot.offered_to(&framework.id).to_protos_for_endpoints(),

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use caprock_leader::LeaderView;
+use caprock_leader::{LeaderView, OfferView};
 use caprock_model::{AgentId, FrameworkId, Millis, Resources};
-use caprock_proto::mesos::v1::{InverseOffer, Offer};
+use caprock_proto::mesos::v1::InverseOffer;
 use caprock_registry::{Agent, Executor, Framework, Registry, Task};
 
 use crate::acl::Viewer;
@@ -19,7 +19,7 @@ pub struct Snapshot {
     shown: Shown,
     /// The reader, if ACLs hide anything from it.
     viewer: Option<Viewer>,
-    offers_by_framework: BTreeMap<FrameworkId, Vec<Arc<Offer>>>,
+    offers_by_framework: BTreeMap<FrameworkId, Vec<Arc<OfferView>>>,
     offered_by_framework: BTreeMap<FrameworkId, Resources>,
     offered_by_agent: BTreeMap<AgentId, Resources>,
     used_by_framework: BTreeMap<FrameworkId, Resources>,
@@ -87,20 +87,13 @@ impl Snapshot {
 
     fn sum_up_offers(&mut self) {
         for offer in self.view.offers.values() {
-            let framework = FrameworkId::from(&offer.framework_id);
-            // The leader made the offer from resources that were valid.
-            let resources = Resources::from_protos(&offer.resources).unwrap_or_default();
-            let role = offer
-                .allocation_info
-                .as_ref()
-                .and_then(|info| info.role.as_deref());
-            let resources = role.map_or_else(|| resources.clone(), |r| resources.allocated_to(r));
+            let framework = FrameworkId::from(&offer.outline.framework_id);
             *self
                 .offered_by_framework
                 .entry(framework.clone())
-                .or_default() += &resources;
-            let agent = AgentId::from(&offer.agent_id);
-            *self.offered_by_agent.entry(agent).or_default() += &resources;
+                .or_default() += &offer.resources;
+            let agent = AgentId::from(&offer.outline.agent_id);
+            *self.offered_by_agent.entry(agent).or_default() += &offer.resources;
             self.offers_by_framework
                 .entry(framework)
                 .or_default()
@@ -196,7 +189,7 @@ impl Snapshot {
     }
 
     /// Returns a framework's outstanding offers.
-    pub fn offers_of(&self, framework: &FrameworkId) -> &[Arc<Offer>] {
+    pub fn offers_of(&self, framework: &FrameworkId) -> &[Arc<OfferView>] {
         self.offers_by_framework
             .get(framework)
             .map_or(&[], Vec::as_slice)

@@ -46,7 +46,8 @@ impl World {
     /// Checks that new offers contain nothing that is in use or in another offer.
     pub fn judge_offers(&mut self, member: usize, fresh: &[&Offer]) {
         let view = self.members[member].leader.view();
-        let offers: Vec<&Offer> = view.offers.values().map(AsRef::as_ref).collect();
+        let offers: Vec<Offer> = view.offers.values().map(|it| it.to_proto()).collect();
+        let offers: Vec<&Offer> = offers.iter().collect();
         let by_agent = match offered(&offers) {
             Ok(by_agent) => by_agent,
             Err(text) => return self.fail(RESOURCES, text),

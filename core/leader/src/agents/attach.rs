@@ -376,7 +376,7 @@ fn same_description(known: &Agent, attach: &Attach) -> bool {
         && *known.version == *attach.version
         && *known.registration_id == *attach.registration_id
         && known.capabilities == AgentCapabilities::from(&attach.capabilities[..])
-        && described.info.as_ref() == Some(&*known.info)
+        && described.info == Some(known.whole_info())
 }
 
 /// The difference between an agent's report and the log.

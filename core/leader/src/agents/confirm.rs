@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use caprock_model::{AgentId, ExecutorId, FrameworkId, Inventory, TaskId};
 use caprock_proto::caprock::session::{AttachFully, Confirm, from_master};
+use caprock_proto::mesos::v1::AgentInfo;
 use caprock_registry::{Agent, Registry};
 
 use crate::agents::resync::{LaunchLimit, Report, awaits_launch};
@@ -88,22 +89,27 @@ impl LeaderState {
         if peer.is_some_and(|peer| peer.removing || peer.attachments > 0) {
             return None;
         }
-        let nothing = Unseen::default();
-        if inventory(registry, known, &nothing).digest()[..] == *digest {
+        let (info, nothing) = (known.whole_info(), Unseen::default());
+        let agrees =
+            |unseen: &Unseen| inventory(registry, known, &info, unseen).digest()[..] == *digest;
+        if agrees(&nothing) {
             return Some(nothing);
         }
         let unseen = Unseen::since(registry, known, self.launch_limit(cx));
-        let agrees =
-            unseen != nothing && inventory(registry, known, &unseen).digest()[..] == *digest;
-        agrees.then_some(unseen)
+        (unseen != nothing && agrees(&unseen)).then_some(unseen)
     }
 }
 
 /// Builds the agent's inventory from the log.
-fn inventory<'a>(registry: &'a Registry, known: &'a Agent, unseen: &Unseen) -> Inventory<'a> {
+fn inventory<'a>(
+    registry: &'a Registry,
+    known: &'a Agent,
+    info: &'a AgentInfo,
+    unseen: &Unseen,
+) -> Inventory<'a> {
     let mut inventory = Inventory {
         agent_id: known.id.as_str(),
-        info: Some(&*known.info),
+        info: Some(info),
         version: &known.version,
         address: &known.address,
         registration_id: &known.registration_id,

@@ -2,6 +2,7 @@
 //! RefusedOfferFilter in src/master/allocator/mesos/hierarchical.cpp).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use caprock_model::{AgentId, DurationMs, FrameworkId, Millis, Resources, Role};
 use caprock_proto::mesos::v1;
@@ -18,15 +19,16 @@ const MAX_REFUSAL: DurationMs = DurationMs(365 * 24 * 3_600 * 1_000);
 /// One offer filter.
 #[derive(Debug)]
 struct Filter {
+    framework: FrameworkId,
+    role: Role,
     refused: Resources,
     until: Millis,
 }
 
-/// The filters for one agent, by framework and role.
+/// The filters for one agent, ordered by framework and role. A list takes far less memory than
+/// maps, and an idle cluster has a filter for every agent and framework.
 #[derive(Debug, Default)]
-pub(crate) struct FiltersOfAgent {
-    by_framework: BTreeMap<FrameworkId, BTreeMap<Role, Vec<Filter>>>,
-}
+pub(crate) struct FiltersOfAgent(Vec<Filter>);
 
 impl FiltersOfAgent {
     /// Returns whether an offer of these unallocated resources is filtered, which is the case if it
@@ -38,13 +40,16 @@ impl FiltersOfAgent {
         offered: &Resources,
         now: Millis,
     ) -> bool {
-        let roles = self.by_framework.get(framework);
-        let filters = roles.and_then(|roles| roles.get(role));
-        filters.is_some_and(|filters| {
-            filters
-                .iter()
-                .any(|filter| filter.until > now && filter.refused.contains(offered))
-        })
+        let mut filters = self.0[self.positions(framework, role)].iter();
+        filters.any(|filter| filter.until > now && filter.refused.contains(offered))
+    }
+
+    /// Returns the positions of a framework's filters for a role.
+    fn positions(&self, framework: &FrameworkId, role: &Role) -> Range<usize> {
+        let order = |filter: &Filter| (&filter.framework, &filter.role).cmp(&(framework, role));
+        let start = self.0.partition_point(|filter| order(filter).is_lt());
+        let own = self.0[start..].iter().take_while(|it| order(it).is_eq());
+        start..start + own.count()
     }
 }
 
@@ -102,19 +107,12 @@ impl Filters {
         &self,
     ) -> impl Iterator<Item = (&FrameworkId, &Role, &AgentId, &Resources, Millis)> {
         self.by_agent.iter().flat_map(|(agent, of_agent)| {
-            of_agent
-                .by_framework
-                .iter()
-                .flat_map(move |(framework, roles)| {
-                    roles.iter().flat_map(move |(role, filters)| {
-                        let held = filters.iter();
-                        held.map(move |held| (framework, role, agent, &held.refused, held.until))
-                    })
-                })
+            let filters = of_agent.0.iter();
+            filters.map(move |it| (&it.framework, &it.role, agent, &it.refused, it.until))
         })
     }
 
-    fn add(&mut self, key: (&FrameworkId, &Role, &AgentId), refused: Resources, until: Millis) {
+    fn add(&mut self, key: (&FrameworkId, &Role, &AgentId), mut refused: Resources, until: Millis) {
         let (framework, role, agent) = key;
         self.ends
             .insert((until, framework.clone(), role.clone(), agent.clone()));
@@ -122,13 +120,18 @@ impl Filters {
         let agents = self.agents_of.entry(party).or_default();
         agents.insert(agent.clone());
         let of_agent = self.by_agent.entry(agent.clone()).or_default();
-        let roles = of_agent.by_framework.entry(framework.clone()).or_default();
-        let filters = roles.entry(role.clone()).or_default();
-        // There is usually one filter for each agent and framework.
-        if filters.is_empty() {
-            filters.reserve_exact(1);
+        // The same free resources are usually declined by one framework after another.
+        if let Some(first) = of_agent.0.first() {
+            refused.share_memory_with(&first.refused);
         }
-        filters.push(Filter { refused, until });
+        let filter = Filter {
+            framework: framework.clone(),
+            role: role.clone(),
+            refused,
+            until,
+        };
+        let position = of_agent.positions(framework, role).end;
+        of_agent.0.insert(position, filter);
         let count = self.by_role.get(role).copied().unwrap_or(0) + 1;
         self.by_role.insert_mut(role.clone(), count);
     }
@@ -153,9 +156,9 @@ impl Filters {
 
     pub fn forget_agent(&mut self, agent: &AgentId) {
         let known = self.by_agent.get(agent);
-        let by_framework = known.into_iter().flat_map(|known| &known.by_framework);
-        let parties: Vec<Party> = by_framework
-            .flat_map(|(id, roles)| roles.keys().map(|role| (id.clone(), role.clone())))
+        let filters = known.into_iter().flat_map(|known| &known.0);
+        let parties: BTreeSet<Party> = filters
+            .map(|filter| (filter.framework.clone(), filter.role.clone()))
             .collect();
         for party in parties {
             self.retain(&party, agent, |_| false);
@@ -184,35 +187,21 @@ impl Filters {
         let Some(of_agent) = self.by_agent.get_mut(agent) else {
             return;
         };
-        let Some(roles) = of_agent.by_framework.get_mut(framework) else {
-            return;
-        };
-        let Some(filters) = roles.get_mut(role) else {
-            return;
-        };
-        let ends = &mut self.ends;
-        let before = filters.len();
-        filters.retain(|filter| {
-            let is_kept = keep(filter);
-            if !is_kept {
-                let (framework, role) = party.clone();
-                ends.remove(&(filter.until, framework, role, agent.clone()));
-            }
-            is_kept
-        });
-        let dropped = before - filters.len();
+        let positions = of_agent.positions(framework, role);
+        let (before, mut dropped) = (positions.len(), 0);
+        for filter in of_agent.0.extract_if(positions, |filter| !keep(filter)) {
+            let end = (filter.until, filter.framework, filter.role, agent.clone());
+            self.ends.remove(&end);
+            dropped += 1;
+        }
         match self.by_role.get(role).map(|count| count - dropped) {
             None | Some(0) => drop(self.by_role.remove_mut(role)),
             Some(left) => self.by_role.insert_mut(role.clone(), left),
         }
-        if !filters.is_empty() {
+        if dropped < before {
             return;
         }
-        roles.remove(role);
-        if roles.is_empty() {
-            of_agent.by_framework.remove(framework);
-        }
-        if of_agent.by_framework.is_empty() {
+        if of_agent.0.is_empty() {
             self.by_agent.remove(agent);
         }
         if let Some(agents) = self.agents_of.get_mut(party) {
@@ -311,6 +300,28 @@ mod tests {
         assert!(!refused("cpus:5;mem:1024", 9));
         assert!(!refused("cpus:4;mem:8192;ports:[1-2]", 9));
         assert!(!refused("cpus:4;mem:4096", 10));
+    }
+
+    #[test]
+    fn filter_applies_only_to_its_framework_and_role() {
+        let (agent, mut filters) = ("a".into(), Filters::default());
+        let cpus = |count: u8| Resources::parse(&format!("cpus:{count}"), "*").unwrap();
+        let declined = [("g", "r", 3), ("f", "s", 2), ("g", "r", 1), ("f", "r", 1)];
+        for (framework, role, count) in declined {
+            let key = (&framework.into(), &role.into(), &agent);
+            filters.add(key, cpus(count), Millis(10));
+        }
+        let most_refused = |filters: &Filters| {
+            let of_agent = filters.of_agent(&agent).unwrap();
+            [("f", "r"), ("f", "s"), ("g", "r"), ("g", "s")].map(|(framework, role)| {
+                let (framework, role) = (framework.into(), role.into());
+                let refuses = |n: &u8| of_agent.refuse(&framework, &role, &cpus(*n), Millis(0));
+                (1..=4).filter(refuses).count()
+            })
+        };
+        assert_eq!(most_refused(&filters), [1, 2, 3, 0]);
+        filters.forget_role(&"f".into(), &"s".into());
+        assert_eq!(most_refused(&filters), [1, 0, 3, 0]);
     }
 
     #[test]

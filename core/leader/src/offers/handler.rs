@@ -24,6 +24,7 @@ use crate::metrics;
 use crate::proposals::Proposals;
 use crate::state::LeaderState;
 use crate::tasks::executors::Exits;
+use crate::view::OfferView;
 
 /// Borrows the parts of the leader's state that are needed to manage offers.
 pub(crate) struct OfferHandler<'a> {
@@ -75,12 +76,12 @@ impl OfferHandler<'_> {
         let id = self.new_ids.offer();
         let mut offer = describe(&id, framework, agent, &role);
         offer.unavailability = self.windows.of(&agent.id);
-        // The resources are filled in afterwards: they are the largest part and differ between the
-        // two copies.
-        let shown = v1::Offer {
-            resources: resources.to_protos(),
-            allocation_info: Some(allocation_to(&role)),
-            ..offer.clone()
+        let shown = OfferView {
+            outline: v1::Offer {
+                allocation_info: Some(allocation_to(&role)),
+                ..offer.clone()
+            },
+            resources: resources.clone(),
         };
         offer.resources = resources_for(framework, &resources);
         if let Some(timeout) = cx.config.offer_timeout {

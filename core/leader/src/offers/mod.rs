@@ -20,6 +20,7 @@ use rpds::RedBlackTreeMapSync;
 
 use crate::agents::Agents;
 use crate::allocate::Touched;
+use crate::view::OfferView;
 
 /// One offer that has not been answered.
 #[derive(Debug, Clone)]
@@ -36,7 +37,7 @@ pub(crate) struct Outstanding {
 pub(crate) struct Taken {
     id: OfferId,
     offer: Outstanding,
-    shown: Arc<v1::Offer>,
+    shown: Arc<OfferView>,
 }
 
 /// The totals of the offers for one role.
@@ -60,7 +61,7 @@ pub(crate) struct Offers {
     by_role: BTreeMap<Role, Offered>,
     /// The changes since the last allocation run.
     touched: Touched,
-    view: RedBlackTreeMapSync<OfferId, Arc<v1::Offer>>,
+    view: RedBlackTreeMapSync<OfferId, Arc<OfferView>>,
 }
 
 impl Offers {
@@ -86,7 +87,7 @@ impl Offers {
         self.by_id.get(id)
     }
 
-    pub fn view(&self) -> &RedBlackTreeMapSync<OfferId, Arc<v1::Offer>> {
+    pub fn view(&self) -> &RedBlackTreeMapSync<OfferId, Arc<OfferView>> {
         &self.view
     }
 
@@ -194,7 +195,7 @@ impl Offers {
     }
 
     /// Adds an offer. The allocator has already subtracted its resources from the agent.
-    pub fn insert(&mut self, id: OfferId, offer: Outstanding, shown: Arc<v1::Offer>) {
+    pub fn insert(&mut self, id: OfferId, offer: Outstanding, shown: Arc<OfferView>) {
         self.by_framework
             .entry(offer.framework.clone())
             .or_default()
@@ -231,9 +232,9 @@ impl Offers {
 
     /// Reduces an offer's resources without notifying its framework.
     pub fn shrink(&mut self, id: &OfferId, resources: Resources) {
-        let shown = self.view.get(id).map(|shown| v1::Offer {
-            resources: resources.to_protos(),
-            ..(**shown).clone()
+        let shown = self.view.get(id).map(|shown| OfferView {
+            outline: shown.outline.clone(),
+            resources: resources.clone(),
         });
         if let (Some(shown), Some(offer)) = (shown, self.remove(id)) {
             self.insert(

@@ -105,7 +105,7 @@ impl OperationHandler<'_> {
                     operation_uuid: uuid.to_bytes(),
                     status: Some(pending_status.status.clone()),
                 };
-                let pending = Pending::RecordOperation(pending_status);
+                let pending = Pending::RecordOperation(Box::new(pending_status));
                 self.proposals
                     .propose(cx, Command::RecordOperation(command), pending);
             }
@@ -139,7 +139,7 @@ impl OperationHandler<'_> {
             operation_uuid: pending_status.uuid.to_bytes(),
             status: Some(pending_status.status.clone()),
         };
-        let pending = Pending::AcknowledgeOperation(pending_status);
+        let pending = Pending::AcknowledgeOperation(Box::new(pending_status));
         self.proposals
             .propose(cx, Command::AcknowledgeOperation(command), pending);
     }

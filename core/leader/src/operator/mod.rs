@@ -23,7 +23,7 @@ impl LeaderState {
         &mut self,
         cx: &mut StepContext<'_>,
         caller: OperatorCaller,
-        call: Call,
+        mut call: Box<Call>,
     ) {
         if let Some(reply) = self.answer_repeated(cx, &caller, &call) {
             cx.metrics.count(metrics::REPEATED_CALLS);
@@ -32,45 +32,19 @@ impl LeaderState {
         if let Some((agent, operation)) = resources::operation_of(&call) {
             return self.operate(cx, caller, &agent, operation);
         }
-        match (call.r#type(), call) {
-            (
-                call::Type::Teardown,
-                Call {
-                    teardown: Some(call),
-                    ..
-                },
-            ) => {
-                self.operator_teardown(cx, caller, &call.framework_id.value);
-            }
-            (
-                call::Type::UpdateQuota,
-                Call {
-                    update_quota: Some(call),
-                    ..
-                },
-            ) => self.update_quota(cx, caller, call),
-            (
-                call::Type::SetQuota,
-                Call {
-                    set_quota: Some(call),
-                    ..
-                },
-            ) => self.set_quota(cx, caller, &call.quota_request),
-            (
-                call::Type::RemoveQuota,
-                Call {
-                    remove_quota: Some(call),
-                    ..
-                },
-            ) => self.remove_quota(cx, caller, call.role),
-            (
-                call::Type::UpdateWeights,
-                Call {
-                    update_weights: Some(call),
-                    ..
-                },
-            ) => self.update_weights(cx, caller, call.weight_infos),
-            (_, call) => self.operator_on_agents(cx, caller, call),
+        let kind = call.r#type();
+        if let (call::Type::Teardown, Some(call)) = (kind, &call.teardown) {
+            self.operator_teardown(cx, caller, &call.framework_id.value);
+        } else if let (call::Type::UpdateQuota, Some(call)) = (kind, call.update_quota.take()) {
+            self.update_quota(cx, caller, call);
+        } else if let (call::Type::SetQuota, Some(call)) = (kind, &call.set_quota) {
+            self.set_quota(cx, caller, &call.quota_request);
+        } else if let (call::Type::RemoveQuota, Some(call)) = (kind, call.remove_quota.take()) {
+            self.remove_quota(cx, caller, call.role);
+        } else if let (call::Type::UpdateWeights, Some(call)) = (kind, call.update_weights.take()) {
+            self.update_weights(cx, caller, call.weight_infos);
+        } else {
+            self.operator_on_agents(cx, caller, *call);
         }
     }
 

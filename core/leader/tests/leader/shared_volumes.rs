@@ -162,7 +162,7 @@ fn offers_of_a_destroyed_volume_are_rescinded() {
             .contains(&event::Type::Rescind)
     );
     let held = harness.leader.view().offers;
-    assert!(!held.values().any(|offer| has_volume(offer)));
+    assert!(!held.values().any(|offer| has_volume(&offer.to_proto())));
 }
 
 #[test]

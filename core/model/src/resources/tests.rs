@@ -107,6 +107,20 @@ fn volumes_are_taken_whole_or_not_at_all() {
 }
 
 #[test]
+fn equal_volumes_with_different_mounts_do_not_share_memory() {
+    let mounted_at = |path: &str| {
+        let mut proto = volume(10, "v", "").to_protos().remove(0);
+        let disk = proto.disk.as_mut().unwrap();
+        disk.volume.as_mut().unwrap().container_path = path.to_owned();
+        Resources::from_protos(&[proto]).unwrap()
+    };
+    let (mut data, logs) = (mounted_at("data"), mounted_at("logs"));
+    assert_eq!(data, logs);
+    data.share_memory_with(&logs);
+    assert_eq!(data.to_protos(), mounted_at("data").to_protos());
+}
+
+#[test]
 fn equal_mount_disks_are_not_merged() {
     let one = mount(10, "/m");
     let two = &one + &one;

@@ -1,7 +1,6 @@
 //! `/frameworks`, and a framework as `/state` and `/state-summary` show it.
 
-use caprock_model::Resources;
-use caprock_proto::mesos::v1::Offer;
+use caprock_leader::OfferView;
 use caprock_registry::{Executor, Framework};
 
 use super::json::{self, Object};
@@ -95,15 +94,15 @@ pub fn full(o: &mut Object<'_>, snapshot: &Snapshot, framework: &Framework) {
     o.optional("offer_constraints", framework.constraints.as_deref());
 }
 
-fn offer(o: &mut Object<'_>, offer: &Offer) {
-    let held = Resources::from_protos(&offer.resources).unwrap_or_default();
+fn offer(o: &mut Object<'_>, view: &OfferView) {
+    let offer = &view.outline;
     let allocation = offer.allocation_info.as_ref();
     let role = allocation.and_then(|info| info.role.as_deref());
     o.field("id", &offer.id.value);
     o.field("framework_id", &offer.framework_id.value);
     o.object("allocation_info", |o| o.field("role", role.unwrap_or("*")));
     o.field("slave_id", &offer.agent_id.value);
-    o.object("resources", |o| resources::write(o, &held));
+    o.object("resources", |o| resources::write(o, &view.resources));
 }
 
 fn executors<'a>(

@@ -35,7 +35,7 @@ pub(super) async fn schedule(
                 update_maintenance_schedule: Some(call::UpdateMaintenanceSchedule { schedule }),
                 ..Call::default()
             };
-            submit(master, asker, call).await
+            submit(master, asker, Box::new(call)).await
         }
         Err(error) => reply::bad_request(error.to_string()),
     }
@@ -61,7 +61,7 @@ pub(super) async fn down(master: &Master, asker: Asker<'_>, body: &Bytes) -> Rep
                 start_maintenance: Some(call::StartMaintenance { machines }),
                 ..Call::default()
             };
-            submit(master, asker, call).await
+            submit(master, asker, Box::new(call)).await
         }
         Err(text) => reply::bad_request(text),
     }
@@ -76,7 +76,7 @@ pub(super) async fn up(master: &Master, asker: Asker<'_>, body: &Bytes) -> Reply
                 stop_maintenance: Some(call::StopMaintenance { machines }),
                 ..Call::default()
             };
-            submit(master, asker, call).await
+            submit(master, asker, Box::new(call)).await
         }
         Err(text) => reply::bad_request(text),
     }

@@ -23,7 +23,7 @@ pub(super) async fn handle(
 ) -> Reply {
     let form = query::parse(&String::from_utf8_lossy(body));
     match call_of(endpoint, &form) {
-        Ok(call) => submit(master, asker, call).await,
+        Ok(call) => submit(master, asker, Box::new(call)).await,
         Err(error) => reply::bad_request(error),
     }
 }

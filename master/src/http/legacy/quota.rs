@@ -48,7 +48,7 @@ async fn set(master: &Master, asker: Asker<'_>, body: Bytes) -> Reply {
                 set_quota: Some(call::SetQuota { quota_request }),
                 ..Call::default()
             };
-            submit(master, asker, call).await
+            submit(master, asker, Box::new(call)).await
         }
         Err(error) => reply::bad_request(format!(
             "Failed to parse set quota request JSON '{shown}': {error}"
@@ -67,7 +67,7 @@ async fn remove(master: &Master, asker: Asker<'_>, full_path: &str) -> Reply {
         remove_quota: Some(call::RemoveQuota { role }),
         ..Call::default()
     };
-    submit(master, asker, call).await
+    submit(master, asker, Box::new(call)).await
 }
 
 /// Returns the role that follows `/quota/`. It may itself contain slashes.
@@ -100,7 +100,7 @@ pub(super) async fn weights(
                 update_weights: Some(update_weights),
                 ..Call::default()
             };
-            submit(master, asker, call).await
+            submit(master, asker, Box::new(call)).await
         }
         Err(text) => reply::bad_request(text),
     }

@@ -13,12 +13,12 @@ use crate::http::answer;
 use crate::reads;
 
 /// Handles a call that changes agents or machines.
-pub(super) async fn handle(context: &Context<'_>, call: Call) -> Reply {
+pub(super) async fn handle(context: &Context<'_>, call: Box<Call>) -> Reply {
     submit(context.master, context.asker(), call).await
 }
 
 /// Authorizes a call and submits it to the leader.
-pub async fn submit(master: &Master, asker: Asker<'_>, call: Call) -> Reply {
+pub async fn submit(master: &Master, asker: Asker<'_>, call: Box<Call>) -> Reply {
     if !master.acls.may_manage_agents(asker.principal, &call) {
         return reply::empty(StatusCode::FORBIDDEN);
     }

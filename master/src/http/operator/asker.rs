@@ -3,7 +3,6 @@
 use caprock_http::Reply;
 use caprock_master_api::headers::idempotency_key;
 use caprock_proto::mesos::v1::master::Call;
-use futures::future::BoxFuture;
 use http::HeaderMap;
 
 use crate::context::Master;
@@ -27,10 +26,11 @@ impl<'a> Asker<'a> {
         Ok(Self { principal, key })
     }
 
-    /// Submits a call to the leader.
-    pub fn ask(self, master: &'a Master, call: Call) -> BoxFuture<'a, Answer> {
+    /// Submits a call to the leader. Calls are boxed, because each future that held one would copy
+    /// several kilobytes.
+    pub async fn ask(self, master: &Master, call: Box<Call>) -> Answer {
         let owned = |text: Option<&str>| text.map(str::to_owned);
         let (principal, key) = (owned(self.principal), owned(self.key));
-        Box::pin(master.driver.operator(principal, key, call))
+        master.driver.operator(principal, key, call).await
     }
 }

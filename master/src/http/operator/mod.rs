@@ -59,7 +59,7 @@ where
 {
     let (headers, limits) = (&parts.headers, &master.config.limits);
     let call = match request_call::read::<Call, _>(headers, body, limits).await {
-        Ok(call) => call,
+        Ok(call) => Box::new(call),
         Err(refused) => return *refused,
     };
     if let Err(error) = validate::call(&call) {
@@ -87,7 +87,7 @@ where
     Box::pin(dispatch(&context, call)).await
 }
 
-async fn dispatch(context: &Context<'_>, call: Call) -> Reply {
+async fn dispatch(context: &Context<'_>, call: Box<Call>) -> Reply {
     match call.r#type() {
         call::Type::GetHealth => node::health(context),
         call::Type::GetFlags => node::flags(context),
@@ -128,7 +128,7 @@ async fn dispatch(context: &Context<'_>, call: Call) -> Reply {
         | call::Type::ReactivateAgent
         | call::Type::MarkAgentGone => Box::pin(agents::handle(context, call)).await,
         call::Type::Subscribe => stream::open(context),
-        call::Type::Teardown => teardown::handle(context, call.teardown).await,
+        call::Type::Teardown => Box::pin(teardown::handle(context, call.teardown)).await,
         call::Type::Unknown => reply::status_line(StatusCode::NOT_IMPLEMENTED),
     }
 }

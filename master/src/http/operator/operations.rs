@@ -16,12 +16,12 @@ use crate::http::answer;
 use crate::http::server::mark_state;
 use crate::reads::{self, Snapshot};
 
-pub(super) async fn handle(context: &Context<'_>, call: Call) -> Reply {
+pub(super) async fn handle(context: &Context<'_>, call: Box<Call>) -> Reply {
     submit(context.master, context.asker(), call).await
 }
 
 /// Authorizes an operation and submits it to the leader.
-pub async fn submit(master: &Master, asker: Asker<'_>, call: Call) -> Reply {
+pub async fn submit(master: &Master, asker: Asker<'_>, call: Box<Call>) -> Reply {
     let agent_missing = match call.r#type() {
         call::Type::GrowVolume => call.grow_volume.as_ref().map(|grow| &grow.agent_id),
         call::Type::ShrinkVolume => call.shrink_volume.as_ref().map(|shrink| &shrink.agent_id),

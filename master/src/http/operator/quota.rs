@@ -12,12 +12,12 @@ use crate::context::Master;
 use crate::driver::Answer;
 use crate::http::answer;
 
-pub(super) async fn handle(context: &Context<'_>, call: Call) -> Reply {
+pub(super) async fn handle(context: &Context<'_>, call: Box<Call>) -> Reply {
     submit(context.master, context.asker(), call).await
 }
 
 /// Authorizes a call about quotas or weights, and submits it to the leader.
-pub async fn submit(master: &Master, asker: Asker<'_>, call: Call) -> Reply {
+pub async fn submit(master: &Master, asker: Asker<'_>, call: Box<Call>) -> Reply {
     if !is_allowed(master, asker.principal, &call) {
         return reply::empty(StatusCode::FORBIDDEN);
     }

@@ -44,7 +44,7 @@ pub async fn teardown(master: &Master, asker: Asker<'_>, framework_id: &str) -> 
         }),
         ..Call::default()
     };
-    match asker.ask(master, call).await {
+    match asker.ask(master, Box::new(call)).await {
         Answer::Reply(Verdict::NotFound(_)) => unknown(),
         Answer::Reply(Verdict::Accepted) => reply::empty(StatusCode::OK),
         Answer::Reply(verdict) => answer::reply(verdict),

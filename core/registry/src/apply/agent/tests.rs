@@ -39,6 +39,10 @@ fn admitted_agent_is_found_by_agent_id_and_registration_id() {
     assert_eq!(agent.total.to_string(), "cpus:4; mem:1024; ports:[1-10]");
     assert_eq!(agent.available(), agent.total);
     assert_eq!(agent.info.id.as_ref().unwrap().value, "a1");
+    assert_eq!(agent.info.resources.capacity(), 0);
+    let whole = agent.whole_info();
+    assert_eq!(whole.id, agent.info.id);
+    assert_eq!(whole.resources, agent.total.to_protos());
     assert_eq!(agent.registered_at, cluster.now());
     let found = cluster.registry.agent_by_registration("registration-a1");
     assert_eq!(found.unwrap().id, "a1");

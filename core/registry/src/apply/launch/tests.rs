@@ -38,6 +38,18 @@ fn a_launched_task_is_staging_and_charged() {
     assert_eq!(quantities.to_string(), "cpus:1; mem:128");
 }
 
+/// Sharing matters because every master of a large cluster stores half a million tasks.
+#[test]
+fn neighbouring_tasks_share_the_memory_of_equal_resources() {
+    let mut cluster = Cluster::with_agent_and_framework();
+    for (id, resources) in [("t1", "cpus:1"), ("t2", "cpus:1"), ("t3", "cpus:2")] {
+        cluster.launch("f1", "a1", vec![task(id, resources)]);
+    }
+    let [t1, t2, t3] = ["t1", "t2", "t3"].map(|id| &cluster.task(id).unwrap().resources);
+    assert!(std::ptr::eq(t1.entries(), t2.entries()));
+    assert_eq!(t3.to_string(), "cpus(allocated: eng):2");
+}
+
 #[test]
 fn tasks_are_validated_individually() {
     let mut cluster = Cluster::with_agent_and_framework();
