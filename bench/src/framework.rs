@@ -61,6 +61,8 @@ pub struct AuditResult {
 #[derive(Debug, Clone)]
 pub struct Plan {
     pub number: usize,
+    /// The number of frameworks in the run.
+    pub frameworks: usize,
     pub role: String,
     pub steady: usize,
     pub launches_per_second: f64,
@@ -124,7 +126,12 @@ pub async fn start(gateway: &str, plan: Plan, world: Arc<World>) -> Result<Handl
     let (orders, received) = mpsc::unbounded_channel();
     let (outcomes, done) = mpsc::unbounded_channel();
     let framework = Framework {
-        caller: Caller::new(scheduler.clone(), outcomes, Arc::clone(&world)),
+        caller: Caller::new(
+            scheduler.clone(),
+            outcomes,
+            Arc::clone(&world),
+            plan.frameworks,
+        ),
         plan,
         world,
         scheduler,

@@ -27,7 +27,7 @@ const POLL: Duration = Duration::from_millis(5);
 const GUARANTEE: f64 = 0.1;
 const CPUS_PER_AGENT: f64 = 8.0;
 /// The file descriptors that this process needs apart from the agents' sessions.
-const FILES_SPARE: u64 = 500;
+const FILES_SPARE: u64 = 750;
 /// The number of declined offers that still counts as idle, because occasional launches move a few.
 const IDLE_DECLINES: u64 = 200;
 /// The period in which declined offers are counted.
@@ -220,6 +220,7 @@ impl Bench {
             let share = self.options.tasks / count;
             let plan = Plan {
                 number,
+                frameworks: count,
                 role: role(number),
                 steady: share + usize::from(number < self.options.tasks % count),
                 launches_per_second: self.options.launches_per_second / count as f64,

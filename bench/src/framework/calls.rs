@@ -15,8 +15,9 @@ use crate::world::{World, count};
 
 /// The maximum number of launches and reconciliations in flight.
 const CALLS_MAX: usize = 8;
-/// The maximum number of acknowledgements and declines in flight.
-const ANSWERS_MAX: usize = 8;
+/// The maximum number of acknowledgements and declines in flight, over all frameworks. With fewer,
+/// round trips would limit how fast a large cluster fills.
+const ANSWERS_MAX: usize = 256;
 /// The number of queued acknowledgements and declines at which launches pause.
 const WAITING_MAX: usize = 200;
 const TASKS_PER_QUESTION: usize = 200;
@@ -42,11 +43,12 @@ impl Caller {
         scheduler: Scheduler,
         outcomes: mpsc::UnboundedSender<Outcome>,
         world: Arc<World>,
+        frameworks: usize,
     ) -> Self {
         Self {
             scheduler: Arc::new(scheduler),
             calls: Arc::new(Semaphore::new(CALLS_MAX)),
-            answers: Arc::new(Semaphore::new(ANSWERS_MAX)),
+            answers: Arc::new(Semaphore::new(ANSWERS_MAX.div_ceil(frameworks))),
             outcomes,
             world,
         }
