@@ -6,14 +6,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use caprock_process::clock;
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::{Instant, sleep_until};
 
 use super::delays::{Delays, Moment};
 use super::policy::Reading;
 use crate::driver::DriverHandle;
 use crate::machine::RegistryStore;
 
-/// The interval between probes.
+/// The pause between probes.
 const TICK: Duration = Duration::from_millis(100);
 
 /// This member's recent measurements, and counts of the resulting decisions.
@@ -91,28 +91,49 @@ impl Health {
     }
 }
 
-/// Probes the event loop until the driver ends. The delay counts from when the probe was due, so it
-/// includes the time in which the whole process did not run.
+/// Probes the event loop until the driver ends.
 pub async fn probe(health: Arc<Health>, driver: DriverHandle, store: RegistryStore) {
-    let mut ticks = interval(TICK);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    loop {
-        // The tick itself is late if other tasks keep the runtime busy.
-        let cpu = clock::cpu_time();
-        let at = ticks.tick().await.duration_since(health.start);
-        let held = is_held(&store);
-        health.loop_delays().begin(Moment { at, cpu });
-        if !driver.probe().await {
-            return;
-        }
-        // A leader without its lease pauses deliberately.
-        match held || is_held(&store) {
-            true => health.loop_delays().discard(),
-            false => health.loop_delays().end(health.moment()),
-        }
-    }
+    let is_held = || store.status().is_leader() && !store.has_quorum_lease();
+    while probe_once(&health, driver.probe(), is_held).await {}
 }
 
-fn is_held(store: &RegistryStore) -> bool {
-    store.status().is_leader() && !store.has_quorum_lease()
+/// Measures one probe, and returns whether it was answered. The delay counts from when the probe
+/// was due, so it includes the time in which the whole process did not run.
+async fn probe_once(
+    health: &Health,
+    probe: impl Future<Output = bool>,
+    is_held: impl Fn() -> bool,
+) -> bool {
+    // The due time and the CPU time must be read together. With a fixed schedule, the probe after a
+    // slow one would be late without having used CPU time, and would count as a stall.
+    let mut due = health.moment();
+    due.at += TICK;
+    sleep_until(health.start + due.at).await;
+    let was_held = is_held();
+    health.loop_delays().begin(due);
+    let is_answered = probe.await;
+    // A leader without its lease pauses deliberately.
+    match was_held || is_held() {
+        true => health.loop_delays().discard(),
+        false => health.loop_delays().end(health.moment()),
+    }
+    is_answered
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn slow_probe_does_not_count_towards_the_next_one() {
+        let health = Health::default();
+        for took in [Duration::from_secs(15), Duration::from_millis(3)] {
+            let probe = async {
+                tokio::time::sleep(took).await;
+                assert_eq!(health.loop_delays().p99(health.now()), took);
+                true
+            };
+            assert!(probe_once(&health, probe, || false).await);
+        }
+    }
 }
