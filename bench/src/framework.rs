@@ -357,6 +357,10 @@ impl Framework {
 
     /// Handles the response to an ACCEPT.
     fn outcome(&mut self, outcome: Outcome) {
+        if !outcome.accepted {
+            // The call may have been carried out. Tasks that turn out to be unknown are replaced.
+            self.caller.reconcile(outcome.tasks.iter());
+        }
         for id in outcome.tasks {
             // A task that has already finished was also accepted.
             if outcome.accepted {

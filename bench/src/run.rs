@@ -167,14 +167,15 @@ impl Bench {
     /// Polls a condition until the run's timeout, which restarts whenever there is progress.
     async fn wait(&self, what: &str, goal: usize, have: impl Fn() -> usize) -> Result<()> {
         let (mut moved, mut reported) = (Instant::now(), Instant::now());
-        let mut last = 0;
+        let mut most = 0;
         loop {
             let now = have();
             if now >= goal {
                 return Ok(());
             }
-            if now != last {
-                (last, moved) = (now, Instant::now());
+            // Short tasks keep changing the number of running tasks, which is not progress.
+            if now > most {
+                (most, moved) = (now, Instant::now());
             }
             if reported.elapsed() >= PROGRESS_INTERVAL {
                 self.say(&format!("{now} of {goal} {what}"));
