@@ -46,11 +46,11 @@ fn a_seed_gives_the_same_trace_in_two_processes() {
         command.args(["replay", "--seed", seed]);
         command.output().unwrap()
     };
-    let (first, again) = (replay("3"), replay("3"));
+    let (first, again) = (replay("4"), replay("4"));
     assert!(first.status.success());
     assert!(first.stdout.len() > 10_000, "a trace has more to tell");
     assert!(first.stdout == again.stdout, "the traces differ");
-    assert!(first.stdout != replay("4").stdout, "the seed has no effect");
+    assert!(first.stdout != replay("2").stdout, "the seed has no effect");
 }
 
 /// Runs seeds with these timers until one fails, and returns the output.
