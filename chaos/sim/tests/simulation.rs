@@ -116,6 +116,11 @@ fn job_runner_repeats_a_failed_revive() {
     run(1_798_263_000_000_000_564);
 }
 
+#[test]
+fn tasks_are_not_unreachable_after_a_removal_whose_result_was_lost() {
+    run(107_050_000_105);
+}
+
 fn story(seed: u64) -> Vec<String> {
     let (_, trace) = run_traced(Case::of(seed), Trace::keep());
     trace.lines().to_vec()

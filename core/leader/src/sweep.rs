@@ -5,7 +5,6 @@ use caprock_model::FrameworkId;
 use caprock_registry::Outcome;
 
 use crate::agents::removal::PendingAgentRemoval;
-use crate::agents::removal_reason::RemovalReason;
 use crate::context::StepContext;
 use crate::state::LeaderState;
 
@@ -62,8 +61,7 @@ impl LeaderState {
     /// Handles attached agents that are missing or unreachable in the log.
     fn sweep_agents(&mut self, cx: &mut StepContext<'_>) {
         for agent in self.agents.stale(cx.registry) {
-            let reason = RemovalReason::Unhealthy;
-            let pending = PendingAgentRemoval::unreported(cx, &agent, reason);
+            let pending = PendingAgentRemoval::unreported(cx, &agent);
             self.agent_was_removed(cx, &pending);
         }
     }

@@ -25,7 +25,7 @@ use crate::tasks::status::MasterStatus;
 use crate::tasks::updates::count_end;
 
 /// An agent removal that is waiting to be committed.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct PendingAgentRemoval {
     pub agent: AgentId,
     pub hostname: String,
@@ -48,20 +48,32 @@ impl PendingAgentRemoval {
         Self {
             unacknowledged: unacknowledged.cloned().collect(),
             agent: agent.clone(),
-            hostname: hostname.unwrap_or_default(),
+            hostname: hostname.unwrap_or_else(|| agent.to_string()),
             reason,
             was_reachable: known.is_none_or(|known| known.is_reachable()),
             request: None,
         }
     }
 
-    /// Creates the removal of an agent that the log already marks unreachable, but whose frameworks
-    /// have not been notified.
-    pub fn unreported(cx: &StepContext<'_>, agent: &AgentId, reason: RemovalReason) -> Self {
+    /// Creates the removal of an agent that the log has already removed or marked unreachable, but
+    /// whose frameworks have not been notified.
+    pub fn unreported(cx: &StepContext<'_>, agent: &AgentId) -> Self {
         Self {
             was_reachable: true,
-            ..Self::new(cx, agent, reason)
+            ..Self::new(cx, agent, RemovalReason::Unhealthy)
         }
+    }
+
+    /// Returns this removal with the reason that the log has recorded. An entry whose result was
+    /// lost may have removed the agent for another reason.
+    fn as_recorded(&self, cx: &StepContext<'_>) -> Self {
+        let mut recorded = self.clone();
+        if let Some(removed) = cx.registry.removed_agent(&self.agent)
+            && self.reason.removal() != Some(removed.removal)
+        {
+            recorded.reason = removed.removal.into();
+        }
+        recorded
     }
 }
 
@@ -304,7 +316,7 @@ impl LeaderState {
         cx: &mut StepContext<'_>,
         pending: &PendingAgentRemoval,
     ) {
-        let registry = cx.registry;
+        let (registry, pending) = (cx.registry, &pending.as_recorded(cx));
         let mut tasks = Vec::new();
         if let Some(agent) = registry.agent(&pending.agent) {
             for (framework, task) in &agent.tasks {

@@ -60,6 +60,16 @@ impl RemovalReason {
     }
 }
 
+impl From<Removal> for RemovalReason {
+    fn from(removal: Removal) -> Self {
+        match removal {
+            Removal::Unregistered => Self::Unregistered,
+            Removal::Replaced => Self::Replaced,
+            Removal::Gone => Self::MarkedGone,
+        }
+    }
+}
+
 impl Display for RemovalReason {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         let missing = |f: &mut Formatter<'_>, timeout: DurationMs, since: &str| {

@@ -1,10 +1,12 @@
 //! Tests for draining, deactivating and removing agents, for maintenance, and for the removal rate
 //! limit.
 
-use caprock_leader::{AgentSessionId, Config, Input, Reply};
+use std::collections::VecDeque;
+
+use caprock_leader::{AgentSessionId, Config, Input, ProposalFailure, Reply, RequestId};
 use caprock_model::{AgentId, DurationMs};
 use caprock_proto::caprock::registry::remove_agent::Removal;
-use caprock_proto::caprock::session::{Pong, from_agent, from_master, order::Order};
+use caprock_proto::caprock::session::{Pong, Unregister, from_agent, from_master, order::Order};
 use caprock_proto::google::protobuf::Duration;
 use caprock_proto::mesos::v1::allocator::inverse_offer_status::Status;
 use caprock_proto::mesos::v1::framework_info::capability::Type as Capability;
@@ -266,6 +268,41 @@ fn gone_agent_is_not_offered_even_if_the_proposal_result_was_lost() {
         kinds.ends_with(&[Type::Rescind, Type::Failure]),
         "{kinds:?}"
     );
+}
+
+#[test]
+fn removal_that_is_applied_after_its_result_was_lost_reports_terminal_states() {
+    for state in [TaskState::TaskGoneByOperator, TaskState::TaskLost] {
+        let (mut harness, agent, scheduler) = running(&[Capability::PartitionAware]);
+        harness.held = Some(VecDeque::new());
+        if state == TaskState::TaskLost {
+            harness.receive(
+                agent,
+                from_agent::Message::Unregister(Unregister::default()),
+            );
+        } else {
+            let agent_id = harness.only_agent().to_proto();
+            harness.step(Input::Operator {
+                request: RequestId(u64::MAX),
+                principal: None,
+                idempotency_key: None,
+                call: Box::new(master::Call {
+                    r#type: Some(asked::Type::MarkAgentGone as i32),
+                    mark_agent_gone: Some(asked::MarkAgentGone { agent_id }),
+                    ..master::Call::default()
+                }),
+            });
+        }
+        let (proposal, entry) = harness.held.take().unwrap().pop_front().unwrap();
+        let result = Err(ProposalFailure::Unknown);
+        harness.step(Input::Applied { proposal, result });
+        let index = harness.registry.applied() + 1;
+        harness.registry.apply(index, &entry).unwrap();
+        harness.pass(1_100);
+        let statuses = harness.statuses(scheduler.session);
+        let states: Vec<TaskState> = statuses.iter().map(|status| status.state()).collect();
+        assert_eq!(states, [state]);
+    }
 }
 
 #[test]
