@@ -1,7 +1,7 @@
 //! Quota accounting: the consumption of top-level roles, the headroom needed for guarantees, and
 //! how much of an agent a role may therefore take (Mesos: src/master/allocator/mesos).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use crate::allocation::Reason;
 use crate::request::Quota;
@@ -48,17 +48,25 @@ pub(crate) struct Quotas {
     /// The headroom that must stay free for guarantees in the current cycle.
     required: Vec<i64>,
     /// The smallest allowances that have shrunk an offer since [`Quotas::take_loosened`] last
-    /// returned true.
-    tightest: BTreeMap<Subject, Vec<i64>>,
+    /// returned true, indexed by [`Subject::slot`]. A cycle may record one for each role and agent.
+    tightest: Vec<Option<(Subject, Vec<i64>)>>,
 }
 
 /// The accounts that determine a role's allowance.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy)]
 pub(crate) struct Subject {
-    /// The role whose guarantee it can use.
+    /// The role whose guarantee it can use. The limits of that role always apply.
     pub(crate) own: Option<u32>,
     /// The role whose limits apply.
     pub(crate) limits: Option<u32>,
+}
+
+impl Subject {
+    /// Returns a small number that identifies the subject.
+    fn slot(self) -> usize {
+        let own = usize::from(self.own.is_some());
+        self.limits.map_or(0, |top| 1 + 2 * top as usize + own)
+    }
 }
 
 /// The pass of a cycle.
@@ -97,7 +105,11 @@ impl Allowance {
 impl Quotas {
     /// Records that this allowance has shrunk an offer.
     pub(crate) fn note_cut(&mut self, subject: Subject, allowance: &Allowance) {
-        let tightest = self.tightest.entry(subject).or_default();
+        let slot = subject.slot();
+        if self.tightest.len() <= slot {
+            self.tightest.resize(slot + 1, None);
+        }
+        let (_, tightest) = self.tightest[slot].get_or_insert_with(|| (subject, Vec::new()));
         tightest.resize(allowance.amounts.len(), UNLIMITED);
         for (tightest, amount) in tightest.iter_mut().zip(&allowance.amounts) {
             *tightest = (*tightest).min(*amount);
@@ -109,7 +121,7 @@ impl Quotas {
     pub(crate) fn take_loosened(&mut self, dimensions: &Dimensions) -> bool {
         self.prepare(dimensions);
         let mut now = Allowance::default();
-        let is_loosened = self.tightest.iter().any(|(subject, tightest)| {
+        let is_loosened = self.tightest.iter().flatten().any(|(subject, tightest)| {
             self.allow(*subject, dimensions, &mut now);
             let mut amounts = now.amounts.iter().zip(tightest);
             !now.is_engaged || amounts.any(|(now, tightest)| now > tightest)
