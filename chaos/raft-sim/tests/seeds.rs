@@ -41,16 +41,20 @@ fn fresh_seeds_violate_no_property() {
 
 #[test]
 fn a_seed_gives_the_same_trace_in_two_processes() {
-    let replay = |seed: &str| {
-        let mut command = Command::new(PROGRAM);
-        command.args(["replay", "--seed", seed]);
-        command.output().unwrap()
+    // A fast real clock has the same effect as an overloaded machine.
+    let replay = |seed: &str, clock_speed: u32| {
+        let mut command = Command::new("faketime");
+        command.args(["-f", &format!("+0 x{clock_speed}")]);
+        command.args([PROGRAM, "replay", "--seed", seed]);
+        let output = command.output().expect("faketime is installed");
+        let errors = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success(), "seed {seed}: {errors}");
+        output.stdout
     };
-    let (first, again) = (replay("4"), replay("4"));
-    assert!(first.status.success());
-    assert!(first.stdout.len() > 10_000, "a trace has more to tell");
-    assert!(first.stdout == again.stdout, "the traces differ");
-    assert!(first.stdout != replay("2").stdout, "the seed has no effect");
+    let first = replay("4", 1);
+    assert!(first.len() > 10_000, "the trace is too short");
+    assert!(first == replay("4", 300), "the traces differ");
+    assert!(first != replay("2", 1), "the seed has no effect");
 }
 
 /// Runs seeds with these timers until one fails, and returns the output.

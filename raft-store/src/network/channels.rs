@@ -112,6 +112,8 @@ impl Channels {
 }
 
 fn connect_in(world: Arc<dyn World>, address: &str, endpoint: &Endpoint) -> Channel {
+    // HTTP/2 forgets reset streams by the real clock, which would make a run depend on the machine.
+    let endpoint = endpoint.clone().http2_reset_stream_duration(Duration::MAX);
     let address = address.to_owned();
     let connect = tower::service_fn(move |_: Uri| {
         let connection = world.dial(address.clone());
