@@ -289,6 +289,8 @@ async fn command_of_the_maximum_size_causes_no_election() {
     let slow = |options: &mut Options| {
         steady(options);
         options.propose_timeout_ms = 30_000;
+        // The test's state machine cannot split a line that is too large for a snapshot chunk.
+        options.snapshot_every_bytes = 1 << 30;
     };
     let mut cluster = Cluster::started(3, slow).await;
     cluster.propose("a").await;
