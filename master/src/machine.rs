@@ -17,6 +17,8 @@ pub type RegistryStore = Store<RegistryMachine>;
 
 /// Snapshot chunks are packed into pieces of about this size.
 const PIECE_BYTES: usize = 128 * 1024;
+/// The largest piece that the log stores. A chunk that exceeds it continues in the next pieces.
+const PIECE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// Applies committed entries and publishes the registry after each batch.
 #[derive(Debug)]
@@ -144,16 +146,17 @@ impl StateMachine for RegistryMachine {
         &mut self,
         chunks: &mut dyn Iterator<Item = anyhow::Result<Bytes>>,
     ) -> anyhow::Result<()> {
-        let (mut bytes, mut read) = (0, Ok(()));
+        let (mut bytes, mut read, mut rest) = (0, Ok(()), BytesMut::new());
         // Decode one piece at a time, because all chunks together would take more memory than the
         // registry.
         let pieces = chunks.map_while(|piece| {
             let piece = piece.inspect(|piece| bytes += piece.len());
-            let unpacked = piece.and_then(unpack);
+            let unpacked = piece.and_then(|piece| unpack(&mut rest, &piece));
             unpacked.map_err(|error| read = Err(error)).ok()
         });
         let restored = Registry::restore(pieces.flatten());
         read?;
+        anyhow::ensure!(rest.is_empty(), "the snapshot ends inside a record");
         self.registry = restored?;
         self.published.set_snapshot_bytes(bytes);
         self.published.set_registry(self.registry.clone());
@@ -174,7 +177,8 @@ impl FrozenState for FrozenRegistry {
         let mut bytes = 0;
         let mut sink = |piece: Bytes| {
             bytes += piece.len();
-            sink(piece)
+            let mut parts = piece.chunks(PIECE_BYTES_MAX);
+            parts.try_for_each(|part| sink(piece.slice_ref(part)))
         };
         let mut piece = BytesMut::new();
         for chunk in self.registry.chunks() {
@@ -191,10 +195,17 @@ impl FrozenState for FrozenRegistry {
     }
 }
 
-fn unpack(mut piece: Bytes) -> anyhow::Result<Vec<SnapshotChunk>> {
+/// Decodes the chunks that end in this piece. `rest` holds the start of an incomplete one.
+fn unpack(rest: &mut BytesMut, piece: &[u8]) -> anyhow::Result<Vec<SnapshotChunk>> {
+    rest.extend_from_slice(piece);
     let mut chunks = Vec::new();
-    while !piece.is_empty() {
-        chunks.push(SnapshotChunk::decode_length_delimited(&mut piece)?);
+    while !rest.is_empty() {
+        let mut body = &rest[..];
+        let length = prost::decode_length_delimiter(&mut body)?;
+        if body.len() < length {
+            break;
+        }
+        chunks.push(SnapshotChunk::decode_length_delimited(&mut *rest)?);
     }
     Ok(chunks)
 }
@@ -234,6 +245,26 @@ mod tests {
         published.set_snapshot_bytes(0);
         machine.restore(&mut pieces.into_iter().map(Ok)).unwrap();
         assert_eq!(published.snapshot_bytes(), written as u64);
+    }
+
+    #[test]
+    fn record_larger_than_a_piece_is_split_and_restored() {
+        let mut large = machine();
+        let cluster_id = "x".repeat(2 * PIECE_BYTES_MAX);
+        let command = large.first_command(&cluster_id).unwrap();
+        let entry = Entry::decode(command).unwrap();
+        large.registry.apply(1, &entry).unwrap();
+        let pieces = snapshot(&large);
+        let sizes: Vec<usize> = pieces.iter().map(Bytes::len).collect();
+        assert_eq!(sizes[..2], [PIECE_BYTES_MAX; 2]);
+
+        let mut restored = machine();
+        let mut cut = pieces[..2].iter().cloned().map(Ok);
+        let error = restored.restore(&mut cut).unwrap_err();
+        assert_eq!(error.to_string(), "the snapshot ends inside a record");
+        let mut whole = pieces.iter().cloned().map(Ok);
+        restored.restore(&mut whole).unwrap();
+        assert!(snapshot(&restored) == pieces, "the registries differ");
     }
 
     #[test]
