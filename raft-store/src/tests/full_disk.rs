@@ -49,7 +49,9 @@ async fn leader_with_a_full_disk_steps_down_and_resumes_when_space_is_freed() {
 #[tokio::test(flavor = "multi_thread")]
 async fn log_is_intact_after_a_write_fails_on_a_full_disk() {
     let disk = SmallDisk::new(96).unwrap();
-    let options = options(1, &free_address().await, disk.path());
+    let mut options = options(1, &free_address().await, disk.path());
+    // The test's state machine cannot split a line that is too large for a snapshot chunk.
+    options.snapshot_every_bytes = 1 << 30;
     let member = single(options.clone()).await;
     member.store.propose("a".into()).await.unwrap();
     disk.fill().unwrap();
