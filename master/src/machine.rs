@@ -5,7 +5,9 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use caprock_process::{clock, threads};
 use caprock_proto::caprock::registry::{CreateCluster, Entry, SnapshotChunk, entry};
-use caprock_raft_store::{ApplyError, Committed, FrozenState, StateMachine, Store};
+use caprock_raft_store::{
+    ApplyError, CHUNK_BYTES_MAX, Committed, FrozenState, StateMachine, Store,
+};
 use caprock_registry::{FORMAT, Limits, Outcome, Registry};
 use prost::Message;
 
@@ -17,8 +19,6 @@ pub type RegistryStore = Store<RegistryMachine>;
 
 /// Snapshot chunks are packed into pieces of about this size.
 const PIECE_BYTES: usize = 128 * 1024;
-/// The largest piece that the log stores. A chunk that exceeds it continues in the next pieces.
-const PIECE_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// Applies committed entries and publishes the registry after each batch.
 #[derive(Debug)]
@@ -177,7 +177,8 @@ impl FrozenState for FrozenRegistry {
         let mut bytes = 0;
         let mut sink = |piece: Bytes| {
             bytes += piece.len();
-            let mut parts = piece.chunks(PIECE_BYTES_MAX);
+            // A record that exceeds the limit of the log continues in the next pieces.
+            let mut parts = piece.chunks(CHUNK_BYTES_MAX);
             parts.try_for_each(|part| sink(piece.slice_ref(part)))
         };
         let mut piece = BytesMut::new();
@@ -250,13 +251,13 @@ mod tests {
     #[test]
     fn record_larger_than_a_piece_is_split_and_restored() {
         let mut large = machine();
-        let cluster_id = "x".repeat(2 * PIECE_BYTES_MAX);
+        let cluster_id = "x".repeat(2 * CHUNK_BYTES_MAX);
         let command = large.first_command(&cluster_id).unwrap();
         let entry = Entry::decode(command).unwrap();
         large.registry.apply(1, &entry).unwrap();
         let pieces = snapshot(&large);
         let sizes: Vec<usize> = pieces.iter().map(Bytes::len).collect();
-        assert_eq!(sizes[..2], [PIECE_BYTES_MAX; 2]);
+        assert_eq!(sizes[..2], [CHUNK_BYTES_MAX; 2]);
 
         let mut restored = machine();
         let mut cut = pieces[..2].iter().cloned().map(Ok);

@@ -90,6 +90,7 @@ pub use machine::{Committed, FrozenState, StateMachine};
 pub use options::Options;
 pub use readiness::NotReady;
 pub use resignation::Resignation;
+pub use snapshot::CHUNK_BYTES_MAX;
 pub use space::wait_for_free_space;
 pub use status::{MemberStatus, Role, Status};
 pub use store::{Proposed, Store};

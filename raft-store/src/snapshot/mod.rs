@@ -11,7 +11,7 @@ pub(crate) use store::SnapshotStore;
 pub(crate) use writer::SnapshotWriter;
 
 /// The largest chunk that is accepted. Chunks are stored and sent as the state machine made them.
-pub(crate) const CHUNK_BYTES_MAX: usize = 4 * 1024 * 1024;
+pub const CHUNK_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// Keys of the family `sm`.
 mod key {
