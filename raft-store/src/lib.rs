@@ -16,7 +16,7 @@
 //! ```
 //!
 //! Reading order: `machine` (what is replicated), `store` (the handle), `options`, `status`,
-//! `leadership` (who leads), `error`; then `node`, which puts the parts together:
+//! `leadership` (who leads), `error`; then `node`, and `startup`, which puts the parts together:
 //!
 //! | | |
 //! |---|---|
@@ -76,6 +76,7 @@ pub mod simulation;
 mod simulation;
 mod snapshot;
 mod space;
+mod startup;
 mod state;
 mod status;
 mod store;
