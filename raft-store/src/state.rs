@@ -332,6 +332,13 @@ impl RaftStateMachine<TypeConfig> for StateStore {
         meta: &SnapshotMeta,
         snapshot: Arc<Generation>,
     ) -> io::Result<()> {
+        // The engine ignores a snapshot that is not newer than its committed entry.
+        assert!(
+            self.applied <= meta.last_log_id,
+            "snapshot {:?} would undo the applied entry {:?}",
+            meta.last_log_id,
+            self.applied
+        );
         let cluster = cluster_of(snapshot.meta());
         if !cluster.cluster_id.is_empty() {
             self.note_cluster(&cluster.cluster_id, cluster.epoch)

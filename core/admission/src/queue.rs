@@ -110,6 +110,11 @@ impl<T> FairQueue<T> {
         let Turn { client, cost } = turn;
         self.running -= cost;
         self.update(&client, |flow| flow.running -= cost);
+        // A leaked slot would never be freed, and enough of them would block every request.
+        assert!(
+            !self.flows.is_empty() || (self.running == 0 && self.waiting == 0),
+            "requests are counted, but no client has any"
+        );
     }
 
     /// Returns the number of requests that wait.

@@ -42,6 +42,8 @@ impl Tail {
 
     /// Records that the entries up to this sequence number can be read from RocksDB.
     pub(super) fn written(&mut self, number: u64) {
+        // A number from the future would evict entries that are not on disk yet.
+        assert!(number < self.next_number, "write {number} was never queued");
         while self.bytes > KEPT_BYTES
             && let Some(oldest) = self.newest.first_entry()
             && oldest.get().0 <= number
@@ -55,6 +57,12 @@ impl Tail {
         for (_, entry) in removed {
             self.bytes -= size_of_entry(&entry);
         }
+        // Every entry has a size. A count that is too low would let the memory grow without limit.
+        assert_eq!(
+            self.bytes == 0,
+            self.newest.is_empty(),
+            "the size of the tail is wrong"
+        );
     }
 
     /// Removes all entries after `last`.
@@ -66,6 +74,12 @@ impl Tail {
     }
 
     pub(super) fn purge(&mut self, upto: LogId) {
+        // The engine compares these IDs too. Moving back would make deleted entries look present.
+        assert!(
+            self.purged <= Some(upto),
+            "the log is purged up to {upto}, which is before {:?}",
+            self.purged
+        );
         let kept = self.newest.split_off(&(upto.index() + 1));
         let purged = std::mem::replace(&mut self.newest, kept);
         self.forget(purged.into_values());
