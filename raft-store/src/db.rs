@@ -245,6 +245,11 @@ fn family_options(name: &str) -> rocksdb::Options {
     };
     options.set_write_buffer_size(buffer_bytes);
     options.set_max_write_buffer_number(4);
+    // Entries and snapshots are read in sequence and rarely twice, so the default cache of 32 MB
+    // for each family would only hold memory.
+    let mut tables = rocksdb::BlockBasedOptions::default();
+    tables.set_block_cache(&rocksdb::Cache::new_lru_cache(4 * 1024 * 1024));
+    options.set_block_based_table_factory(&tables);
     // A simulated crash copies the directory, so its files must not change in the background.
     options.set_disable_auto_compactions(simulation::is_simulated());
     options
