@@ -72,9 +72,9 @@ impl Batch {
                 let seed = process.seed;
                 match outcome {
                     Ok(text) => report(&format!("seed {seed}: {text} ({took:.1} s)")),
-                    Err(text) => {
-                        report(&format!("seed {seed}: FAILED ({took:.1} s): {text}"));
-                        summary.failures.push((seed, text));
+                    Err(error) => {
+                        report(&format!("seed {seed}: FAILED ({took:.1} s): {error}"));
+                        summary.failures.push((seed, error.to_string()));
                         if self.stop_at_failure {
                             waiting.clear();
                         }
@@ -110,7 +110,7 @@ impl Batch {
 impl Running {
     /// Returns the process's output line or its failure, or `None` while it is running. The output
     /// is too short to fill the pipe. A hung process kills itself; see `limit_processor_time`.
-    fn poll(&mut self) -> std::io::Result<Option<Result<String, String>>> {
+    fn poll(&mut self) -> std::io::Result<Option<anyhow::Result<String>>> {
         let status = match self.child.try_wait()? {
             Some(status) => status,
             None => return Ok(None),
@@ -129,8 +129,8 @@ impl Running {
         }
         let text = text.trim();
         Ok(Some(Err(match status.code() {
-            Some(_) => text.to_owned(),
-            None => format!("{status}: {text}"),
+            Some(_) => anyhow::anyhow!("{text}"),
+            None => anyhow::anyhow!("{status}: {text}"),
         })))
     }
 }

@@ -17,7 +17,7 @@ const RESTART_PAUSE: Duration = Duration::from_secs(5);
 pub fn essential<F: Future>(task: &'static str, work: F) -> impl Future<Output = F::Output> {
     let work = caught(work);
     async move {
-        work.await.unwrap_or_else(|panic| {
+        work.await.unwrap_or_else(|Panic(panic)| {
             tracing::error!(task, panic, "essential task panicked; aborting");
             // An orderly shutdown could wait for the task that has failed.
             std::process::abort()
@@ -28,14 +28,17 @@ pub fn essential<F: Future>(task: &'static str, work: F) -> impl Future<Output =
 /// Runs a task that has no state of its own to lose, and starts it again whenever it panics. A bug
 /// in such a task would otherwise stop all masters at the same time.
 pub async fn restarting<F: Future<Output = ()>>(task: &'static str, mut start: impl FnMut() -> F) {
-    while let Err(panic) = caught(start()).await {
+    while let Err(Panic(panic)) = caught(start()).await {
         tracing::error!(task, panic, "background task panicked; restarting it");
         tokio::time::sleep(RESTART_PAUSE).await;
     }
 }
 
-/// Returns the result of a future, or the message of its panic.
-fn caught<F: Future>(work: F) -> impl Future<Output = Result<F::Output, String>> {
+/// The message of a panic.
+struct Panic(String);
+
+/// Returns the result of a future, or its panic.
+fn caught<F: Future>(work: F) -> impl Future<Output = Result<F::Output, Panic>> {
     let mut work = Box::pin(work);
     poll_fn(
         move |context| match catch_unwind(AssertUnwindSafe(|| work.as_mut().poll(context))) {
@@ -43,7 +46,7 @@ fn caught<F: Future>(work: F) -> impl Future<Output = Result<F::Output, String>>
             Err(panic) => {
                 let text = panic.downcast_ref::<String>().map(String::as_str);
                 let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
-                Poll::Ready(Err(text.unwrap_or("no message").to_owned()))
+                Poll::Ready(Err(Panic(text.unwrap_or("no message").to_owned())))
             }
         },
     )

@@ -24,6 +24,17 @@ pub(crate) struct Check {
     grace: f64,
 }
 
+/// Why a health check cannot be converted.
+#[derive(Debug, thiserror::Error)]
+enum Unusable {
+    #[error("it has no command")]
+    NoCommand,
+    #[error("unknown protocol '{0}'")]
+    Protocol(String),
+    #[error("the app does not declare the port that it checks")]
+    Port,
+}
+
 /// Reads the first of the app's health checks that a job can support.
 pub(crate) fn read(app: &mut Source<'_>, ports: &Ports) -> Option<Check> {
     let mut found = None;
@@ -34,13 +45,13 @@ pub(crate) fn read(app: &mut Source<'_>, ports: &Ports) -> Option<Check> {
         }
         match one(&mut source, ports) {
             Ok(check) => found = Some(check),
-            Err(reason) => source.reject(&reason),
+            Err(reason) => source.reject(&reason.to_string()),
         }
     }
     found
 }
 
-fn one(source: &mut Source<'_>, ports: &Ports) -> Result<Check, String> {
+fn one(source: &mut Source<'_>, ports: &Ports) -> Result<Check, Unusable> {
     let protocol = source.text("protocol").unwrap_or_else(|| "HTTP".to_owned());
     let path = source.text("path").unwrap_or_default();
     let (index, number) = (source.integer("portIndex"), source.integer::<u16>("port"));
@@ -58,16 +69,16 @@ fn one(source: &mut Source<'_>, ports: &Ports) -> Result<Check, String> {
         }
         "COMMAND" => {
             let value = source.object("command").text("value");
-            command = Some(value.ok_or("it has no command")?);
+            command = Some(value.ok_or(Unusable::NoCommand)?);
         }
-        _ => return Err(format!("unknown protocol '{protocol}'")),
+        _ => return Err(Unusable::Protocol(protocol)),
     }
     if command.is_none() {
         let number = number.filter(|number| *number != 0);
         let index = number.map_or(Some(index.unwrap_or(0)), |it| ports.with_number(it));
         port = index.and_then(|index| Some((index, ports.all.get(index)?.name.clone())));
         if port.is_none() {
-            let number = number.ok_or("the app does not declare the port that it checks")?;
+            let number = number.ok_or(Unusable::Port)?;
             set(&mut fields, "port", number);
         }
     }

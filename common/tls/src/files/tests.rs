@@ -9,14 +9,14 @@ fn sample(name: &str) -> PathBuf {
     directory.join("tests/files").join(name)
 }
 
-fn read(certificate: &str, key: Option<&str>) -> Result<Material, String> {
+fn read(certificate: &str, key: Option<&str>) -> Result<Material, FilesError> {
     let files = Files {
         certificate: Some(sample(certificate)),
         key: key.map(sample),
         authorities: Some(sample("ca.pem")),
         roles: Roles::default(),
     };
-    files.read().map_err(|error| error.to_string())
+    files.read()
 }
 
 #[test]
@@ -50,7 +50,7 @@ fn error_names_the_file_and_the_fix() {
         ("trusted.pem", None, "trusted.pem", "openssl x509"),
         ("missing.pem", None, "missing.pem", "No such file"),
     ] {
-        let error = read(certificate, key).map(|_| ()).unwrap_err();
+        let error = read(certificate, key).map(|_| ()).unwrap_err().to_string();
         let file = sample(named).display().to_string();
         assert!(error.starts_with(&file) && error.contains(cure), "{error}");
     }
