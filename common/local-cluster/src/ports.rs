@@ -7,8 +7,8 @@ use std::sync::{Mutex, PoisonError};
 use anyhow::{Result, ensure};
 
 /// The range for servers. It is below the ephemeral range, so a restarted process finds its port
-/// still free.
-const PORTS: std::ops::Range<usize> = 10_000..32_000;
+/// still free. It is also below the agents' default ports, which tasks bind without a reservation.
+const PORTS: std::ops::Range<usize> = 10_000..31_000;
 /// The distance between the starting points of processes with consecutive IDs.
 const STRIDE: usize = 7_919;
 
