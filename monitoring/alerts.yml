@@ -88,7 +88,7 @@ groups:
 
       - alert: CaprockStateHalfFull
         expr: >-
-          caprock_state_size_bytes / caprock_state_quota_bytes >= 0.5 < 1
+          caprock_state_size_bytes / caprock_state_quota_bytes >= 0.5
           and caprock_master_elected == 1
         for: 5m
         labels:

@@ -66,6 +66,10 @@ tests:
               ALERTS{alertname="CaprockStateFull", alertstate="firing", instance="a",
               severity="critical"}
             value: 1
+          - labels: >-
+              ALERTS{alertname="CaprockStateHalfFull", alertstate="firing", instance="a",
+              severity="warning"}
+            value: 1
 
   - name: one job runner crashes once, one is disabled, and one is healthy
     interval: 1m
