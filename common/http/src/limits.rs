@@ -12,6 +12,7 @@ use clap::{Args, FromArgMatches};
 use http::{Extensions, StatusCode};
 
 use crate::account::{Account, Responses};
+use crate::sizes::size_or_share;
 use crate::{Reply, reply};
 
 /// Every request may use this much memory, so that large requests cannot block ordinary calls.
@@ -54,12 +55,13 @@ pub struct Limits {
     #[arg(value_name = "DURATION", help_heading = "Limits")]
     pub tls_handshake_timeout: Duration,
     /// Maximum memory for responses and events that clients have not read; above half of it, slow
-    /// readers are disconnected
-    #[arg(long, default_value = "512MB", value_parser = size)]
+    /// readers are disconnected. `auto` is an eighth of the available memory, up to 512MB
+    #[arg(long, default_value = "auto", value_parser = size_or_share::<8, 512>)]
     #[arg(value_name = "SIZE", help_heading = "Limits")]
     pub max_response_memory: usize,
-    /// Like --max-response-memory, for the clients at one IP address
-    #[arg(long, default_value = "256MB", value_parser = size)]
+    /// Like --max-response-memory, for the clients at one IP address. `auto` is a sixteenth of the
+    /// available memory, up to 256MB
+    #[arg(long, default_value = "auto", value_parser = size_or_share::<16, 256>)]
     #[arg(value_name = "SIZE", help_heading = "Limits")]
     pub max_response_memory_per_client: usize,
     /// Disconnect a client that reads nothing of a waiting response or event for this long

@@ -101,6 +101,11 @@ impl Content {
         }
     }
 
+    /// Returns the bytes that the body occupies.
+    pub fn size(&self) -> usize {
+        self.bytes.len()
+    }
+
     /// Builds a `200 OK` response with this body.
     pub fn reply(self, content_type: &'static str) -> Reply {
         let mut reply = Reply::new(full(self.bytes));

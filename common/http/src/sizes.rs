@@ -47,3 +47,12 @@ pub fn size_within<const MIN: usize, const MAX: usize>(text: &str) -> anyhow::Re
         )),
     }
 }
+
+/// Parses a size, or `auto` for the available memory divided by `DIVISOR`, up to `MAX_MB`.
+pub fn size_or_share<const DIVISOR: u64, const MAX_MB: u64>(text: &str) -> anyhow::Result<usize> {
+    if text != "auto" {
+        return size(text);
+    }
+    let share = caprock_process::memory::available() / DIVISOR;
+    Ok(share.min(MAX_MB << 20).try_into()?)
+}

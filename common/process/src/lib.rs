@@ -6,6 +6,7 @@
 //! | [`threads`] | the async runtime, and CPU-heavy work on it |
 //! | [`supervise`] | restarts a long-lived task that panics, or aborts the process |
 //! | [`open_files`] | the limit of open files, and the reserve for important connections |
+//! | [`memory`] | the memory that the process may use |
 //! | [`source`] | files and inline values that flags name |
 //! | [`host`], [`hostname`] | the load, memory and name of the machine |
 //! | [`metrics`], [`version`], [`log_tail`] | what a process reports about itself |
@@ -14,6 +15,7 @@ pub mod clock;
 pub mod host;
 pub mod hostname;
 pub mod log_tail;
+pub mod memory;
 pub mod metrics;
 pub mod open_files;
 pub mod source;

@@ -1,7 +1,7 @@
 //! The flags that limit sizes, the queues of the leader and the replicated state.
 
 use caprock_http::limits::size;
-use caprock_http::sizes::{RelayFlags, size_within};
+use caprock_http::sizes::{RelayFlags, size_or_share, size_within};
 use caprock_model::sizes::SizeLimits;
 use caprock_proto::caprock::registry::HistoryLimits;
 use clap::Args;
@@ -10,8 +10,8 @@ use clap::Args;
 #[derive(Debug, Clone, Copy, Args)]
 pub struct SizeFlags {
     /// Quota of the replicated state. At the quota new work is refused, and objects over 64KB are
-    /// refused from half of it
-    #[arg(long, default_value = "512MB", value_parser = size)]
+    /// refused from half of it. `auto` is a quarter of the available memory, up to 512MB
+    #[arg(long, default_value = "auto", value_parser = size_or_share::<4, 512>)]
     #[arg(value_name = "SIZE", help_heading = "Limits")]
     pub max_state_size: usize,
     /// Maximum total size of the completed tasks to keep
