@@ -63,10 +63,14 @@ async fn run(masters: usize, agents: usize, tasks: usize, kind: Kind) -> Result<
 /// Runs one task, and returns the times from ACCEPT to RUNNING and to FINISHED. `offers` holds the
 /// offers that have not been used yet.
 pub async fn one_task(bench: &mut Bench, offers: &mut Vec<Offer>) -> Result<(Duration, Duration)> {
-    while offers.is_empty() {
+    // Other frameworks may have left too little of an agent.
+    let offer = loop {
+        match offers.iter().position(|offer| bench.room(offer) > 0) {
+            Some(at) => break offers.remove(at),
+            None => offers.drain(..).for_each(|offer| bench.decline(&offer)),
+        }
         *offers = bench.offers().await?;
-    }
-    let offer = offers.remove(0);
+    };
     let infos = bench.tasks(&offer, 1);
     let (task_id, sent) = (infos[0].task_id.clone(), Instant::now());
     bench.launch_soon(&offer, infos);
@@ -80,6 +84,7 @@ pub async fn one_task(bench: &mut Bench, offers: &mut Vec<Offer>) -> Result<(Dur
         }
         let Some(update) = event.update else { continue };
         let (state, is_own) = (update.status.state(), update.status.task_id == task_id);
+        let message = update.status.message().to_owned();
         bench.acknowledge(update.status);
         match state {
             // An update of an earlier task is sent again if its acknowledgement was slow.
@@ -90,7 +95,7 @@ pub async fn one_task(bench: &mut Bench, offers: &mut Vec<Offer>) -> Result<(Dur
                 let running = running.context("a task finished without TASK_RUNNING")?;
                 return Ok((running, sent.elapsed()));
             }
-            other => anyhow::bail!("a task ended as {other:?}"),
+            other => anyhow::bail!("a task ended as {other:?}: {message}"),
         }
     }
 }

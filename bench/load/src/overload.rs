@@ -42,12 +42,19 @@ fn misbehaviour(name: &str) -> Result<Misbehaviour> {
 pub async fn measure(flags: Flags) -> Result<Figures> {
     // The cgroups are declared first, because they can be removed only after the masters exit.
     let mut cgroups = Vec::new();
-    let mut bench = Bench::on(Cluster::start(3, 2).await?, Kind::Custom).await?;
-    for master in &bench.cluster.masters {
-        let pid = master.pid().context("a master has ended")?;
-        let cgroup = Cgroup::around(pid, flags.megabytes << 20);
-        cgroups.push(cgroup.context("cannot limit a master's memory; this needs root")?);
+    let mut cluster = Cluster::start(3, 2).await?;
+    for number in 0..cluster.masters.len() {
+        let cgroup = Cgroup::create(number, flags.megabytes << 20);
+        let cgroup = cgroup.context("cannot limit a master's memory; this needs root")?;
+        // A master derives its default limits from the memory that it has when it starts.
+        let master = &mut cluster.masters[number];
+        master.prepare_with(&format!("echo $$ > '{}/cgroup.procs'", cgroup.0.display()));
+        cgroups.push(cgroup);
+        master.kill();
+        master.start_again()?;
+        cluster.wait_until_caught_up(number).await;
     }
+    let mut bench = Bench::on(cluster, Kind::Custom).await?;
     let leader = bench.cluster.masters[bench.cluster.leader().await].address();
     let mut offers = Vec::new();
     launch(&mut bench, &mut offers, |done| done < WARM_UP_TASKS).await?;
@@ -126,7 +133,7 @@ fn peak_kb(pid: u32) -> Option<u64> {
 struct Cgroup(PathBuf);
 
 impl Cgroup {
-    fn around(pid: u32, bytes: u64) -> Result<Self> {
+    fn create(number: usize, bytes: u64) -> Result<Self> {
         let own = fs::read_to_string("/proc/self/cgroup")?;
         let v1 = own.lines().find_map(|line| line.split_once(":memory:/"));
         let (parent, limit, swap) = match v1 {
@@ -138,14 +145,13 @@ impl Cgroup {
             // In version 2, a cgroup that has processes cannot have limited children.
             None => ("/sys/fs/cgroup".into(), "memory.max", "memory.swap.max"),
         };
-        let path = parent.join(format!("caprock-load-{pid}"));
+        let path = parent.join(format!("caprock-load-{}-{number}", std::process::id()));
         fs::create_dir(&path).with_context(|| path.display().to_string())?;
         let cgroup = Self(path);
         fs::write(cgroup.0.join(limit), bytes.to_string())?;
         if cgroup.0.join(swap).exists() {
             fs::write(cgroup.0.join(swap), "0")?;
         }
-        fs::write(cgroup.0.join("cgroup.procs"), pid.to_string())?;
         Ok(cgroup)
     }
 }
