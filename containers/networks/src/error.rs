@@ -140,6 +140,11 @@ pub enum Error {
     #[error("bridge networks need iptables: install the package iptables")]
     NoIptables,
     #[error(
+        "host port {port} is still mapped to the container {container}: stop that container, or \
+         look in the agent's log for the reason why it cannot be detached"
+    )]
+    PortInUse { port: u16, container: String },
+    #[error(
         "the CNI plugins {} are not in {search_path}: install the package \
          containernetworking-plugins, or set --network-cni-plugins-dir",
         plugins.join(", ")

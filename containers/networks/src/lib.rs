@@ -27,6 +27,7 @@ mod options;
 mod plugin;
 mod ports;
 mod record;
+mod released;
 mod request;
 mod result;
 

@@ -215,3 +215,39 @@ fn failed_detach_is_retried_a_limited_number_of_times() {
         },
     );
 }
+
+#[test]
+fn port_that_stays_mapped_is_reported_with_its_container() {
+    on_own_host(
+        "faults::port_that_stays_mapped_is_reported_with_its_container",
+        async {
+            let fixture =
+                Fixture::with(|settings| settings.retry_delay = Duration::from_millis(10));
+            let networks = &fixture.networks;
+            let mapping = |publish| docker("BRIDGE", &[("publish", publish)], "");
+            let request = mapping("31080:80");
+            networks.attach("c1", &request).await.unwrap();
+            let error = networks
+                .wait_for_ports("c2", &request)
+                .await
+                .unwrap_err()
+                .to_string();
+            assert!(
+                error.contains("31080 is still mapped to the container c1"),
+                "{error}"
+            );
+            for (container, publish) in [
+                ("c1", "31080:80"),
+                ("c2", "31080:80/udp"),
+                ("c2", "31081:80"),
+            ] {
+                networks
+                    .wait_for_ports(container, &mapping(publish))
+                    .await
+                    .unwrap();
+            }
+            networks.detach("c1").await;
+            networks.wait_for_ports("c2", &request).await.unwrap();
+        },
+    );
+}
