@@ -220,7 +220,7 @@ impl Workload {
             agent_id: self.agent(),
             tasks: vec![info],
             group: false,
-            new_executors: Vec::new(),
+            ..Launch::default()
         })
     }
 

@@ -88,6 +88,26 @@ faults! {
     KeepSurplus,
     /// The job runner does not decline the offers that it has no use for.
     KeepOffers,
+    /// The usage of a user is not written to the log.
+    ForgetUsage,
+    /// The fair policy starts jobs in the order of their submission.
+    IgnoreUsage,
+    /// The last task of a gang is not launched with the others.
+    SplitGangs,
+    /// Batch tasks are evicted although they are not preemptible.
+    EvictAnyone,
+    /// Tasks are evicted for a job that does not fit even then.
+    EvictInVain,
+    /// An agent evicts a container that has no revocable resources.
+    EvictOwners,
+    /// An agent that lacks resources evicts all revocable containers.
+    EvictAllBorrowers,
+    /// An agent does not evict revocable containers when the owners need the resources.
+    KeepBorrowers,
+    /// A container that has waited for evicted ones is not started when they have exited.
+    DelayOwners,
+    /// Tasks are evicted for a role that has reached its guarantee, from any other role.
+    ReclaimBeyondGuarantee,
     /// An agent that gets a new ID leaves its reservations and volumes behind.
     ForgetVolumes,
     /// An agent is offered although it has reported a condition.
@@ -96,6 +116,10 @@ faults! {
     KeepHugeStatuses,
     /// New work is accepted although the state has reached its quota.
     IgnoreStateQuota,
+    /// Ordinary objects are refused as soon as large ones have filled half of the quota.
+    WithholdReserve,
+    /// The description of a framework or an agent may have any size.
+    KeepHugeInfos,
 
     // The allocator's property tests (core/allocator) detect the following faults.
 

@@ -26,6 +26,7 @@ pub mod faults;
 pub mod framework;
 pub mod ids;
 pub mod inventory;
+pub mod lending;
 pub mod operation;
 pub mod random;
 pub mod resources;

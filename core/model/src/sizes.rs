@@ -96,6 +96,9 @@ impl SizeLimits {
         size: usize,
         stored: usize,
     ) -> Result<(), TooLarge> {
+        if faults::is(Fault::KeepHugeInfos) {
+            return Ok(());
+        }
         check(what, size, self.info.max(stored), "--max-info-size")
     }
 
@@ -261,11 +264,12 @@ impl StateSpace {
     }
 
     fn admit_beyond(self, size: usize, extra: usize) -> Result<(), StateFull> {
+        let is_large = size > LARGE_BYTES || faults::is(Fault::WithholdReserve);
         if faults::is(Fault::IgnoreStateQuota) {
             Ok(())
         } else if self.used >= self.quota.saturating_add(extra) {
             Err(StateFull::Quota(self))
-        } else if size > LARGE_BYTES && self.used >= self.quota / 2 + extra {
+        } else if is_large && self.used >= self.quota / 2 + extra {
             Err(StateFull::Reserved(self))
         } else {
             Ok(())

@@ -104,6 +104,9 @@ pub fn container_of(image: &str) -> ContainerInfo {
     }
 }
 
+/// Holds the priority of a preemptible task of the job runner.
+pub const PRIORITY_LABEL: &str = "caprock_priority";
+
 /// Marks a task of the job runner that a drain stops after the agent's other tasks.
 pub const DRAIN_LAST_LABEL: &str = "caprock_drain_last";
 
@@ -120,9 +123,21 @@ pub fn label_of<'a>(info: &'a TaskInfo, key: &str) -> Option<&'a str> {
     Some(labels.find(|label| label.key == key)?.value())
 }
 
+/// Returns whether a framework ID is one of those that the job runner uses.
+pub fn is_job_runner(framework: &str) -> bool {
+    framework.starts_with("caprock-jobs-")
+}
+
+/// Returns the priority by which agents order evictions. The tasks of frameworks have none,
+/// because no ACL limits their labels.
+pub fn eviction_priority(framework: &str, info: &TaskInfo) -> Option<i32> {
+    let label = label_of(info, PRIORITY_LABEL).filter(|_| is_job_runner(framework));
+    label?.parse().ok()
+}
+
 /// Returns whether a drain stops this task after the agent's other tasks.
 pub fn drains_last(framework: &str, info: &TaskInfo) -> bool {
-    framework.starts_with("caprock-jobs-") && label_of(info, DRAIN_LAST_LABEL).is_some()
+    is_job_runner(framework) && label_of(info, DRAIN_LAST_LABEL).is_some()
 }
 
 #[cfg(test)]

@@ -88,7 +88,7 @@ pub use snapshot::{Chunks, RestoreError};
 pub use task::{Kill, Task};
 pub use task_info::PackedTaskInfo;
 pub use task_status::PackedStatus;
-pub use upgrade::{Unsupported, to_revision};
+pub use upgrade::{Unsupported, needed_revision, to_revision};
 
 /// Position of an entry in the log.
 pub type LogIndex = u64;
@@ -101,6 +101,9 @@ pub const REVISION: u32 = 6;
 
 /// The first revision whose members take the limits of the history from the log.
 pub const HISTORY_REVISION: u32 = 6;
+
+/// The first revision whose members accept launches on revocable resources that an agent lends.
+pub const LENDING_REVISION: u32 = 6;
 
 /// The first revision whose members record which scheduler instance has subscribed.
 pub const SCHEDULER_FENCE_REVISION: u32 = 5;

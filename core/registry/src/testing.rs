@@ -295,7 +295,7 @@ pub(crate) fn launch(framework: &str, agent: &str, tasks: Vec<TaskInfo>) -> Comm
         agent_id: agent.to_owned(),
         tasks,
         group: false,
-        new_executors: Vec::new(),
+        ..Launch::default()
     })
 }
 
@@ -307,6 +307,7 @@ pub(crate) fn launch_group(framework: &str, agent: &str, tasks: Vec<TaskInfo>) -
         tasks,
         group: true,
         new_executors: vec![executor("e1")],
+        ..Launch::default()
     })
 }
 

@@ -2,7 +2,7 @@
 //! so that an outdated member stops instead of diverging. Within a format, a leader writes only
 //! what the oldest member supports.
 
-use caprock_proto::caprock::registry::{Entry, entry::Command};
+use caprock_proto::caprock::registry::{AcceptStep, Entry, accept_step::Step, entry::Command};
 
 use crate::{FORMAT, SCHEDULER_FENCE_REVISION};
 
@@ -47,9 +47,14 @@ pub(crate) fn check_entry(entry: &Entry) -> Result<(), Unsupported> {
 /// | 5 | imports and Mesos agents; not proposed before |
 /// | 6 | `history_limits` |
 /// | 6 | `receipts` |
+/// | 6 | `checkpoint` |
 ///
-/// `tests/revisions.rs` fails for an addition that does not declare its revision.
+/// `tests/revisions.rs` fails for an addition that is neither removed here nor reported by
+/// [`needed_revision`].
 pub fn to_revision(entry: &mut Entry, revision: u32) {
+    if revision < crate::CHECKPOINT_REVISION {
+        entry.checkpoint = false;
+    }
     if revision < crate::HISTORY_REVISION {
         entry.history_limits = None;
     }
@@ -78,6 +83,24 @@ pub fn to_revision(entry: &mut Entry, revision: u32) {
     }
     if revision < 1 {
         entry.forget_keys_to = None;
+    }
+}
+
+/// Returns the revision that all members need for an entry of the leader's state machine, because
+/// [`to_revision`] cannot remove the addition without changing what the entry means. The master
+/// does not propose the entry until then. Jobs, certificates and secrets have their own proposers.
+pub fn needed_revision(entry: &Entry) -> u32 {
+    let borrows = |it: &AcceptStep| matches!(&it.step, Some(Step::Launch(it)) if it.borrows);
+    match &entry.command {
+        Some(Command::Import(it))
+            if it.incomplete || !it.unreachable_agents.is_empty() || !it.gone_agents.is_empty() =>
+        {
+            crate::LOST_AGENTS_IMPORT_REVISION
+        }
+        Some(Command::Import(_) | Command::FinishMigration(_)) => crate::MIGRATION_REVISION,
+        Some(Command::Launch(it)) if it.borrows => crate::LENDING_REVISION,
+        Some(Command::Accept(it)) if it.steps.iter().any(borrows) => crate::LENDING_REVISION,
+        _ => 0,
     }
 }
 

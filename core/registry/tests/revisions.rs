@@ -1,19 +1,23 @@
-//! Checks that each command, field and enum value of the log declares its revision. An older member
-//! ignores a field that it does not know and diverges, and it stops at an unknown command.
+//! Checks that each command, field and enum value of the log declares its revision, and is withheld
+//! from older members. They ignore a field that they do not know and diverge, and they stop at an
+//! unknown command.
 
 use std::collections::BTreeSet;
 
+use caprock_proto::caprock::registry::Entry;
 use caprock_registry::{
-    CHECKPOINT_REVISION, HISTORY_REVISION, LOST_AGENTS_IMPORT_REVISION, RECEIPTS_REVISION, REVISION,
+    CHECKPOINT_REVISION, HISTORY_REVISION, LENDING_REVISION, LOST_AGENTS_IMPORT_REVISION,
+    RECEIPTS_REVISION, REVISION,
 };
+use caprock_registry::{needed_revision, to_revision};
+use prost::{Message, encoding};
 
 const SCHEMA: &str = include_str!("../../../proto/caprock/registry.proto");
 
 /// The fields of release 0.3.0. This file never changes.
 const REVISION_5: &str = include_str!("revision_5.txt");
 
-/// The later additions. Each names the constant with which `to_revision` or the proposer withholds
-/// it while an older member remains.
+/// The later additions, each with its revision.
 const ADDED: &[(u32, &str)] = &[
     (CHECKPOINT_REVISION, "Entry.checkpoint = 110"),
     (HISTORY_REVISION, "Entry.history_limits = 124"),
@@ -47,21 +51,38 @@ const ADDED: &[(u32, &str)] = &[
     (RECEIPTS_REVISION, "Receipt.key = 1"),
     (RECEIPTS_REVISION, "Receipt.request_digest = 2"),
     (RECEIPTS_REVISION, "Receipt.response = 3"),
+    (LENDING_REVISION, "Launch.borrows = 180"),
 ];
 
-/// Lists the fields and enum values of a schema as `Message.field = NUMBER`.
-fn fields(schema: &str) -> BTreeSet<String> {
-    let (mut fields, mut scopes) = (BTreeSet::new(), Vec::new());
-    for line in schema.lines() {
+/// A field of a message, or a value of an enum.
+struct Field<'a> {
+    /// The name in the form `Message.field = NUMBER`.
+    name: String,
+    /// The message or enum that declares it.
+    owner: &'a str,
+    /// The type of a field. An enum value has none.
+    kind: Option<&'a str>,
+    number: u32,
+}
+
+fn fields() -> Vec<Field<'static>> {
+    let (mut fields, mut scopes) = (Vec::new(), Vec::new());
+    for line in SCHEMA.lines() {
         let code = line.split("//").next().unwrap_or_default();
         let words: Vec<&str> = code.split([' ', ';']).filter(|it| !it.is_empty()).collect();
         match words[..] {
             [] | ["syntax" | "package" | "import" | "reserved", ..] | ["message", _, "{}"] => {}
-            ["message" | "enum", name, "{"] => scopes.push(format!("{name}.")),
-            ["oneof", _, "{"] => scopes.push(String::new()),
+            ["message" | "enum", name, "{"] => scopes.push(Some(name)),
+            ["oneof", _, "{"] => scopes.push(None),
             ["}"] => scopes.truncate(scopes.len() - 1),
-            [.., name, "=", number] => {
-                fields.insert(format!("{}{name} = {number}", scopes.concat()));
+            [ref before @ .., name, "=", number] => {
+                let owners: Vec<&str> = scopes.iter().flatten().copied().collect();
+                fields.push(Field {
+                    name: format!("{}.{name} = {number}", owners.join(".")),
+                    owner: owners[owners.len() - 1],
+                    kind: before.last().and_then(|kind| kind.rsplit('.').next()),
+                    number: number.parse().expect("a field number"),
+                });
             }
             _ => panic!("cannot parse this line of the schema: {line}"),
         }
@@ -69,16 +90,81 @@ fn fields(schema: &str) -> BTreeSet<String> {
     fields
 }
 
+/// The content of a field.
+enum Content {
+    Number(u64),
+    Bytes(Vec<u8>),
+}
+
+/// Returns one entry for each place in which an entry can hold this content in this field. Fields
+/// that only snapshots have are in none.
+fn entries_with(all: &[Field<'_>], field: &Field<'_>, content: &Content) -> Vec<Entry> {
+    let mut bytes = Vec::new();
+    let content = match (field.kind, content) {
+        (None, _) => Content::Number(field.number.into()),
+        (_, Content::Number(number)) => {
+            encoding::uint64::encode(field.number, number, &mut bytes);
+            Content::Bytes(bytes)
+        }
+        (_, Content::Bytes(inner)) => {
+            encoding::bytes::encode(field.number, inner, &mut bytes);
+            Content::Bytes(bytes)
+        }
+    };
+    if let ("Entry", Content::Bytes(bytes)) = (field.owner, &content) {
+        return vec![Entry::decode(&bytes[..]).expect("the content fits the field's type")];
+    }
+    let holders = all.iter().filter(|it| it.kind == Some(field.owner));
+    holders
+        .flat_map(|holder| entries_with(all, holder, &content))
+        .collect()
+}
+
+/// Returns content that differs from the field's default.
+fn sample(field: &Field<'_>) -> Content {
+    let kind = field.kind.unwrap_or_default();
+    let is_integer = kind.trim_start_matches(['u', 's']).starts_with("int");
+    match kind {
+        "string" | "bytes" => Content::Bytes(b"x".to_vec()),
+        _ if is_integer || kind == "bool" || SCHEMA.contains(&format!("enum {kind} ")) => {
+            Content::Number(1)
+        }
+        _ => Content::Bytes(Vec::new()),
+    }
+}
+
+#[test]
+fn every_addition_is_withheld_from_older_members() {
+    let (all, mut tried) = (fields(), 0);
+    for (revision, name) in ADDED {
+        let field = all.iter().find(|it| it.name == *name).expect(name);
+        for entry in entries_with(&all, field, &sample(field)) {
+            let written_for = |revision| {
+                let mut written = entry.clone();
+                to_revision(&mut written, revision);
+                (needed_revision(&entry) <= revision).then_some(written)
+            };
+            assert_eq!(written_for(*revision).as_ref(), Some(&entry), "{name}");
+            assert_ne!(
+                written_for(revision - 1).as_ref(),
+                Some(&entry),
+                "remove {name} in `to_revision`, or report it in `needed_revision`"
+            );
+            tried += 1;
+        }
+    }
+    assert!(tried >= ADDED.len() / 2, "only {tried} entries were built");
+}
+
 #[test]
 fn every_field_of_the_log_declares_its_revision() {
     let added = ADDED.iter().map(|(_, field)| *field);
     let declared: BTreeSet<String> = REVISION_5.lines().chain(added).map(Into::into).collect();
-    let fields = fields(SCHEMA);
+    let fields: BTreeSet<String> = fields().into_iter().map(|it| it.name).collect();
     let undeclared: Vec<_> = fields.difference(&declared).collect();
     assert!(
         undeclared.is_empty(),
-        "add {undeclared:?} to ADDED with the revision of the next release, and write them only \
-         if all members have that revision"
+        "add {undeclared:?} to ADDED with the revision of the next release"
     );
     let removed: Vec<_> = declared.difference(&fields).collect();
     assert!(removed.is_empty(), "stored logs still contain {removed:?}");

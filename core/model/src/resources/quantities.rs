@@ -89,6 +89,13 @@ impl Quantities {
             .map(|(name, amount)| amount.share_of(total.of(name)))
             .fold(0.0, f64::max)
     }
+
+    /// Returns the smaller amount of each resource.
+    pub fn least(&self, other: &Quantities) -> Quantities {
+        self.iter()
+            .map(|(name, amount)| (name.clone(), amount.min(other.of(name))))
+            .collect()
+    }
 }
 
 impl FromIterator<(Name, Scalar)> for Quantities {

@@ -129,6 +129,13 @@ impl Resource {
         self.revocable
     }
 
+    pub(crate) fn into_revocable(self) -> Self {
+        Self {
+            revocable: true,
+            ..self
+        }
+    }
+
     /// Returns whether several tasks may use the resource concurrently.
     pub fn is_shared(&self) -> bool {
         self.shared

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use caprock_model::{AgentId, ExecutorId, FrameworkId, Resources, TaskId, validate};
+use caprock_model::{AgentId, ExecutorId, FrameworkId, Resource, Resources, TaskId, validate};
 use caprock_proto::caprock::registry::Launch;
 use caprock_proto::mesos::v1::TaskInfo;
 
@@ -109,7 +109,8 @@ impl<'a> Plan<'a> {
     }
 
     fn take(&mut self, required: &Resources) -> Result<(), (String, String)> {
-        let plain = required.unallocated();
+        let is_checked = |entry: &Resource| !(self.launch.borrows && entry.is_revocable());
+        let plain = required.filter(is_checked).unallocated();
         if !self.available.suffice_for(&plain) {
             return Err((required.to_string(), self.available.to_string()));
         }
