@@ -61,11 +61,13 @@ pub enum Reason {
     TaskFailed,
     /// Only shared volumes are free, and the framework already holds an offer for them.
     AlreadyOffered,
+    /// The agent is kept for a job for which tasks were evicted there.
+    Earmarked,
 }
 
 impl Reason {
     /// All reasons, in the order of their declaration.
-    pub const ALL: [Reason; 14] = [
+    pub const ALL: [Reason; 15] = [
         Reason::NothingLeft,
         Reason::ReservedToOthers,
         Reason::GpuAgent,
@@ -80,6 +82,7 @@ impl Reason {
         Reason::Constraints,
         Reason::TaskFailed,
         Reason::AlreadyOffered,
+        Reason::Earmarked,
     ];
 }
 
@@ -101,6 +104,7 @@ impl Reason {
             Reason::Constraints => "CONSTRAINTS",
             Reason::TaskFailed => "TASK_FAILED",
             Reason::AlreadyOffered => "ALREADY_OFFERED",
+            Reason::Earmarked => "EARMARKED",
         }
     }
 }
@@ -131,6 +135,7 @@ impl fmt::Display for Reason {
             }
             Reason::Constraints => "the framework's offer constraints exclude the agent",
             Reason::TaskFailed => "a task of the framework has just failed on the agent",
+            Reason::Earmarked => "the agent is kept for a job for which tasks were evicted there",
             Reason::AlreadyOffered => {
                 "only shared volumes are free, and the framework already has an offer for them"
             }

@@ -50,6 +50,8 @@ impl Awake {
         self.forget(agent);
         match prospect {
             _ if free.is_empty() => {}
+            // A tighter quota turns part of an offer revocable, which a filter may not cover.
+            _ if free.iter().any(|entry| entry.is_revocable()) => self.wake(agent),
             Prospect::Refused => {}
             Prospect::CutByQuota if !is_cut_at_random(free) => {
                 self.cut_by_quota.insert(agent.clone());

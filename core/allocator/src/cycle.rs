@@ -3,13 +3,15 @@
 //! roles in share order, and within a role to the frameworks in share order. Frameworks that have
 //! just had their turn on the agent go last.
 
+use caprock_model::lending::lendable;
 use caprock_model::{Quantities, Resources};
 
 use crate::allocation::{Grant, Reason};
 use crate::awake::Prospect;
 use crate::book::Book;
-use crate::entitlement::receivable;
+use crate::entitlement::{is_allocatable, receivable};
 use crate::explain::{Verdict, Watch};
+use crate::lending;
 use crate::portions::{Portions, Terms};
 use crate::quota::{Pass, Subject};
 use crate::request::{AgentSupply, Options};
@@ -277,9 +279,16 @@ impl<'a> Cycle<'a> {
             dimensions: &self.book.dimensions,
         };
         let minimum = client.min_allocatable.as_deref();
-        let offered =
+        let mut offered =
             self.portions
                 .offer(client.capabilities, minimum, &terms, &mut self.random)?;
+        if let Some(room) = &agent.lent_idle {
+            let granted = lendable(&agent.available) - &lendable(&self.rest[at]);
+            offered = lending::trim(&offered, &client.id, &(room.clone() - &granted));
+            if !is_allocatable(&offered, minimum.unwrap_or(terms.min_allocatable)) {
+                return Err(Reason::BelowMinimum);
+            }
+        }
         let known = self.restrictions;
         match reason_against(known, &client.id, &state.role, &agent.id, &offered) {
             Some(reason) if !faults::is(Fault::IgnoreRestrictions) => Err(reason),
@@ -290,6 +299,9 @@ impl<'a> Cycle<'a> {
     fn give(&mut self, owner: Owner, at: usize, resources: &Resources) {
         if !faults::is(Fault::GrantTwice) {
             take(&mut self.rest[at], resources);
+        }
+        if self.candidates[at].supply.lent_idle.is_some() {
+            self.rest[at] -= lending::counterpart(resources);
         }
         self.prospects[at] = Prospect::Granted;
         self.count_amounts(owner, at, resources);

@@ -25,9 +25,9 @@
 //!
 //! Reading order: [`Request`] and [`Allocation`], then the algorithm in `cycle`. `tree` and
 //! `clients` keep the order, `shares` computes shares, and `quota` handles guarantees and limits.
-//! `condition`, `entitlement`, `portions` and `restrictions` decide what may be offered. `policy`
-//! and `placement` hold the operator's settings. `from_scratch`, `allocator` and `explain` are the
-//! entry points that run a cycle. `awake` tracks the agents that are worth a visit.
+//! `condition`, `entitlement`, `portions`, `lending` and `restrictions` decide what may be offered.
+//! `policy` and `placement` hold the operator's settings. `from_scratch`, `allocator` and `explain`
+//! are the entry points that run a cycle. `awake` tracks the agents that are worth a visit.
 
 mod allocation;
 mod allocator;
@@ -39,6 +39,7 @@ mod cycle;
 mod entitlement;
 mod explain;
 mod from_scratch;
+mod lending;
 mod placement;
 mod policy;
 mod portions;

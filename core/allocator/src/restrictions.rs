@@ -25,6 +25,12 @@ pub trait Restrictions {
         false
     }
 
+    /// Returns whether the agent is earmarked for another framework or role.
+    fn is_kept_from(&self, framework: &FrameworkId, role: &Role, agent: &AgentId) -> bool {
+        let _ = (framework, role, agent);
+        false
+    }
+
     /// Returns whether the framework has an unexpired filter that covers these resources, given in
     /// unallocated form, for this role and agent.
     fn has_refused(
@@ -84,6 +90,9 @@ pub(crate) fn reason_against(
     }
     if known.has_to_wait(framework, agent) {
         return Some(Reason::TaskFailed);
+    }
+    if known.is_kept_from(framework, role, agent) {
+        return Some(Reason::Earmarked);
     }
     // A shared volume stays free while it is offered, so it does not justify another offer to a
     // framework that already holds one for it.

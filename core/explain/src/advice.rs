@@ -37,6 +37,7 @@ fn advice(reason: Reason) -> &'static str {
             "find out why its tasks fail there; the agent is offered again within \
              --allocation-interval"
         }
+        Reason::Earmarked => "wait until that job has started; 'caprock job list' shows it",
         Reason::AlreadyOffered => "have the framework accept or decline its outstanding offers",
     }
 }

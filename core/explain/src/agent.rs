@@ -19,10 +19,14 @@ pub(crate) fn explain(cluster: &ClusterView, id: &AgentId) -> Option<AgentAnswer
         true => candidates(cluster, id, agent),
         false => Vec::new(),
     };
+    let lending = match agent.supply.lent_idle {
+        Some(_) => " It lends its idle resources, so revocable tasks may be using free ones.",
+        None => "",
+    };
     Some(AgentAnswer {
         agent_id: id.to_string(),
         hostname: agent.info.hostname.clone(),
-        summary: summary(agent, &candidates, offers.len()),
+        summary: summary(agent, &candidates, offers.len()) + lending,
         condition: agent.condition.to_string(),
         total: agent.total.to_string(),
         free: agent.supply.available.to_string(),

@@ -73,7 +73,8 @@ fn summary(facts: &TaskFacts, condition: Option<AgentCondition>) -> String {
             " The launch is committed and will be sent as soon as the agent attaches."
         }
         ("TASK_STAGING", ..) => {
-            " The launch was sent; the agent is fetching files or waiting for the executor."
+            " The launch was sent; the agent is fetching files, or waiting for the executor or \
+             for evicted tasks to exit."
         }
         ("TASK_STARTING", ..) => " The executor has not reported TASK_RUNNING yet.",
         ("TASK_UNREACHABLE", ..) => {

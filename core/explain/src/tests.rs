@@ -27,6 +27,7 @@ fn cluster() -> ClusterView {
         refusals: Vec::new(),
         turns: BTreeMap::new(),
         waiting: BTreeSet::new(),
+        earmarks: BTreeMap::new(),
         options: Options::default(),
     };
     for name in ["a1", "a2"] {

@@ -31,6 +31,8 @@ pub struct ClusterView {
     /// The frameworks that are throttled on an agent because a task failed there right after
     /// launch.
     pub waiting: BTreeSet<(FrameworkId, AgentId)>,
+    /// The only framework and role that each earmarked agent is offered to.
+    pub earmarks: BTreeMap<AgentId, (FrameworkId, Role)>,
     /// The allocation options.
     pub options: Options,
 }

@@ -2,11 +2,15 @@
 //! is translated to the leader's inputs, so these checks apply to all of them. Calls that free
 //! space, such as kills, acknowledgements and teardowns, are never refused for lack of it.
 
+use std::collections::BTreeSet;
+
+use caprock_model::Role;
 use caprock_model::sizes::{self, LARGE_BYTES, StateFull, StateSpace, TooLarge};
 use caprock_proto::call::OperatorChange;
 use caprock_proto::mesos::v1::FrameworkInfo;
+use caprock_proto::mesos::v1::quota::QuotaConfig;
 use caprock_proto::mesos::v1::scheduler::{self, OfferConstraints, call::Type};
-use caprock_registry::Framework;
+use caprock_registry::{Framework, Registry};
 use prost::Message;
 
 use crate::context::StepContext;
@@ -52,6 +56,14 @@ impl NotAdmitted {
 
 fn size_of<M: Message>(payload: Option<&M>) -> usize {
     payload.map_or(0, Message::encoded_len)
+}
+
+/// Returns whether a role's new quota takes more space than its current one.
+fn grows_quota(registry: &Registry, config: &QuotaConfig) -> bool {
+    let role = Role::from(config.role.as_str());
+    let stored = registry.quota(&role).map(|quota| quota.to_config(&role));
+    let is_removal = config.guarantees.is_empty() && config.limits.is_empty();
+    !is_removal && config.encoded_len() > size_of(stored.as_ref())
 }
 
 impl Proposals {
@@ -171,9 +183,18 @@ impl Proposals {
             }
             OperatorChange::UpdateQuota(call) => {
                 let mut configs = call.quota_configs.iter();
-                configs.any(|config| !config.guarantees.is_empty() || !config.limits.is_empty())
+                configs.any(|config| grows_quota(cx.registry, config))
             }
-            OperatorChange::SetQuota(_) | OperatorChange::UpdateWeights(_) => true,
+            OperatorChange::UpdateWeights(call) => {
+                let known: BTreeSet<&str> = cx
+                    .registry
+                    .weights()
+                    .map(|(role, _)| role.as_str())
+                    .collect();
+                let mut infos = call.weight_infos.iter();
+                infos.any(|info| !known.contains(info.role()))
+            }
+            OperatorChange::SetQuota(_) => true,
             OperatorChange::RemoveQuota(_)
             | OperatorChange::UnreserveResources(_)
             | OperatorChange::DestroyVolumes(_)

@@ -189,7 +189,10 @@ impl LeaderState {
                 self.task_handler()
                     .message(cx, admitted, call.message.unwrap_or_default());
             }
-            Type::Request => self.offer_handler().request(cx, admitted),
+            Type::Request => {
+                let request = call.request.unwrap_or_default();
+                self.offer_handler().request(cx, admitted, &request);
+            }
             Type::UpdateFramework => {
                 let update = call.update_framework.unwrap_or_default();
                 self.update_framework(cx, admitted, update);

@@ -52,7 +52,8 @@ impl LeaderState {
             let mut left = &agent.total - &used;
             for offered in offers {
                 // A shared volume can be offered to several frameworks until it is destroyed.
-                let offered = offered.unallocated().non_shared();
+                // Revocable resources can disappear before their offers are shrunk.
+                let offered = offered.unallocated().non_shared().non_revocable();
                 if !left.contains(&offered) {
                     found.push(format!(
                         "agent {}: {offered} is offered, but only {left} of {} is left by tasks \

@@ -75,6 +75,7 @@ pub use input::{
 };
 pub use log_line::{LogLevel, LogLine};
 pub use migration::imported_report;
+pub use offers::request::EARMARK_LEASE;
 pub use operator::caller::was_carried_out;
 pub use shared_order::SharedOrder;
 pub use tasks::stop_delay::{STOP_DELAY_LABEL, STOP_DELAY_MAX};

@@ -372,7 +372,17 @@ impl LeaderState {
         let Some(pending) = self.proposals.pending.remove(&proposal) else {
             return;
         };
-        self.proposals.queued_bytes -= self.proposals.sizes.remove(&proposal).unwrap_or(0);
+        // The continuations release held resources, which would be offered a second time if the
+        // registry did not count them as used yet. The shell publishes the registry first.
+        if let Ok(Applied { index, .. }) = &result {
+            let applied = cx.registry.applied();
+            assert!(
+                *index <= applied,
+                "entry {index} is reported before the registry has it"
+            );
+        }
+        let size = self.proposals.sizes.remove(&proposal);
+        self.proposals.queued_bytes -= size.expect("a proposal is stored with its size");
         assert!(
             self.proposals.queued_bytes == 0 || !self.proposals.sizes.is_empty(),
             "bytes are queued for the log, but no proposal is"

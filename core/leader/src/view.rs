@@ -3,12 +3,14 @@
 
 use std::sync::Arc;
 
+use caprock_model::lending::Lending;
 use caprock_model::{AgentId, FrameworkId, Millis, OfferId, Resources, Role};
 use caprock_proto::caprock::session::{Condition, Health};
 use caprock_proto::mesos::v1::allocator::InverseOfferStatus;
 use caprock_proto::mesos::v1::offer::operation;
 use caprock_proto::mesos::v1::task_status::{Reason, Source};
 use caprock_proto::mesos::v1::{InverseOffer, MasterInfo, Offer, OperationState, TaskState};
+use caprock_registry::Agent;
 use rpds::RedBlackTreeMapSync;
 
 use crate::input::Term;
@@ -27,7 +29,7 @@ pub struct LeaderView {
     pub connected_agents: RedBlackTreeMapSync<AgentId, ()>,
     /// Agents that have missed a ping, with the time of the first one that they missed.
     pub silent_agents: RedBlackTreeMapSync<AgentId, Millis>,
-    /// The problems that attached agents have reported.
+    /// The problems and the revocable resources that attached agents have reported.
     pub agent_health: RedBlackTreeMapSync<AgentId, Arc<Health>>,
     /// When each agent last attached in this term, even if its session has since closed.
     pub attached_at: RedBlackTreeMapSync<AgentId, Millis>,
@@ -52,6 +54,23 @@ pub struct LeaderView {
 }
 
 impl LeaderView {
+    /// Returns the sources of an attached agent's revocable resources, if it has any.
+    pub fn lending(&self, agent: &AgentId) -> Option<Lending> {
+        self.agent_health
+            .get(agent)?
+            .lending
+            .as_ref()
+            .map(Lending::from)
+    }
+
+    /// Returns an agent's total resources, including the revocable ones that it lends now.
+    pub fn total_of(&self, agent: &Agent) -> Resources {
+        match self.lending(&agent.id) {
+            Some(lending) => lending.revocable(&agent.available()) + &agent.total,
+            None => agent.total.clone(),
+        }
+    }
+
     /// Returns why an attached agent cannot start tasks. It is not offered unless this is empty.
     pub fn conditions(&self, agent: &AgentId) -> &[Condition] {
         self.agent_health

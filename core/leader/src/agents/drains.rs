@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use caprock_model::task::is_job_runner;
 use caprock_model::task::{drains_last, label_of};
 use caprock_model::{AgentId, DurationMs, Millis};
 use caprock_proto::caprock::registry::{FinishDrain, entry::Command};
@@ -22,8 +23,7 @@ use crate::state::LeaderState;
 
 /// How long services have to move. `max_grace_period` only limits the time from SIGTERM to SIGKILL.
 const SERVICE_MOVE_TIMEOUT: DurationMs = DurationMs::from_secs(5 * 60);
-/// The job runner's framework IDs start with this, and its service instances have this label.
-const JOBS_FRAMEWORK: &str = "caprock-jobs-";
+/// The job runner's service instances have this label.
 const SERVICE_LABEL: &str = "caprock_job_version";
 
 /// The agents whose drains are in progress.
@@ -72,7 +72,7 @@ fn runs_services(registry: &Registry, agent: &Agent) -> bool {
         let Some(task) = registry.task(framework, task).filter(|it| !it.has_ended()) else {
             continue;
         };
-        let is_job = framework.as_str().starts_with(JOBS_FRAMEWORK);
+        let is_job = is_job_runner(framework.as_str());
         match is_job.then(|| task.info.without_resources()) {
             Some(info) if drains_last(framework.as_str(), &info) => has_last = true,
             Some(info) if label_of(&info, SERVICE_LABEL).is_some() => return true,

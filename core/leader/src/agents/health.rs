@@ -1,9 +1,10 @@
-//! The problems that agents report about themselves. They belong to a stream and are not in the
-//! log, because an agent reports them to each leader before it can be offered.
+//! The problems and the revocable resources that agents report. They belong to a stream and are not
+//! in the log, because an agent reports them to each leader before it can be offered.
 
 use std::sync::Arc;
 
 use caprock_model::AgentId;
+use caprock_model::lending::Lending;
 use caprock_proto::caprock::session::{Condition, Health};
 use caprock_registry::Map;
 
@@ -18,7 +19,7 @@ const VOLUMES_MAX: usize = 256;
 const TEXT_CHARS_MAX: usize = 512;
 
 impl Agents {
-    /// Returns the reports of the attached agents that have problems.
+    /// Returns the reports of the attached agents that have problems or revocable resources.
     pub fn health(&self) -> &Map<AgentId, Arc<Health>> {
         &self.health
     }
@@ -28,6 +29,11 @@ impl Agents {
         if self.health.contains_key(agent) {
             self.health.remove_mut(agent);
         }
+    }
+
+    /// Returns the sources of an attached agent's revocable resources, if it has any.
+    pub fn lending(&self, agent: &AgentId) -> Option<Lending> {
+        self.health.get(agent)?.lending.as_ref().map(Lending::from)
     }
 
     /// Returns why an attached agent cannot start tasks.
@@ -63,6 +69,7 @@ impl LeaderState {
         if reported.as_ref() == self.agents.health.get(agent) {
             return;
         }
+        let has_lent = self.agents.lending(agent).is_some();
         match reported {
             Some(health) => self.agents.health.insert_mut(agent.clone(), health),
             None => self.agents.forget_health(agent),
@@ -71,6 +78,9 @@ impl LeaderState {
         match self.agents.conditions(agent).is_empty() {
             true => self.allocation.mark_dirty(cx, agent),
             false => self.offer_handler().rescind_of_agent(cx, agent),
+        }
+        if let Some(agent) = cx.registry.agent(agent).filter(|_| has_lent) {
+            self.offer_handler().make_room(cx, None, agent);
         }
     }
 }
@@ -82,10 +92,21 @@ fn bounded(health: &Health) -> Health {
     let mut bounded = Health {
         conditions: conditions.cloned().collect(),
         unclaimed_volumes: volumes.cloned().collect(),
+        lending: health
+            .lending
+            .as_ref()
+            .map(|it| Lending::from(it).to_proto()),
     };
     for condition in &mut bounded.conditions {
         clip(&mut condition.kind);
         clip(&mut condition.message);
+    }
+    for amount in bounded
+        .lending
+        .iter_mut()
+        .flat_map(|it| &mut it.oversubscribed)
+    {
+        clip(&mut amount.name);
     }
     for volume in &mut bounded.unclaimed_volumes {
         clip(&mut volume.role);

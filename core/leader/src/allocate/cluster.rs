@@ -9,6 +9,7 @@ use caprock_allocator::{
 };
 use caprock_model::capabilities::region_of;
 use caprock_model::faults::{self, Fault};
+use caprock_model::task::is_job_runner;
 use caprock_model::{AgentId, FrameworkId, Quantities, Resources, Role};
 use caprock_proto::mesos::v1::MasterInfo;
 use caprock_registry::{Agent, Framework, Quota, Registry};
@@ -89,13 +90,34 @@ impl<'a> Cluster<'a> {
 
     /// Returns an agent's offerable resources, ignoring its condition.
     pub fn supply_of(&self, agent: &Agent) -> AgentSupply {
+        let available = free_on(self.agents, self.offers, agent);
         AgentSupply {
             id: agent.id.clone(),
-            available: free_on(self.agents, self.offers, agent),
+            lent_idle: self.lent_idle(agent, &available),
+            available,
             has_gpus: !agent.total.gpus().is_zero(),
             is_remote: self.is_remote(agent),
             capabilities: agent.capabilities,
         }
+    }
+
+    /// See [`AgentSupply::lent_idle`].
+    fn lent_idle(&self, agent: &Agent, free: &Resources) -> Option<Quantities> {
+        let lending = self.agents.lending(&agent.id).filter(|it| it.lends_idle)?;
+        let offers = self.offers.of_agent(&agent.id);
+        let offers = offers.iter().filter_map(|id| self.offers.get(id));
+        let taken = offers
+            .map(|it| (&it.framework, &it.resources))
+            .chain(&agent.used_by);
+        let own = taken.filter(|(framework, _)| is_job_runner(framework.as_str()));
+        // A pending launch may be the job runner's.
+        let holds = self
+            .agents
+            .peer(&agent.id)
+            .into_iter()
+            .flat_map(|peer| peer.holds.values());
+        let own: Resources = own.map(|(_, resources)| resources).chain(holds).sum();
+        Some(lending.revocable(free).quantities() - &own.revocable().quantities())
     }
 
     /// Returns whether the agent and the master both have a region and the regions differ.

@@ -105,6 +105,7 @@ impl LeaderState {
             offers: self.offers.iter().map(offer_view).collect(),
             refusals: self.refusals(now),
             turns: turns.collect(),
+            earmarks: self.filters.earmarks.agents.clone(),
             waiting: waiting
                 .map(|(framework, agent)| (framework.clone(), agent.clone()))
                 .collect(),

@@ -67,6 +67,10 @@ impl LeaderState {
                 self.offers.touch(&role, &framework);
                 continue;
             };
+            if self.agents.lending(&agent.id).is_some() {
+                // The allocator does not update `AgentSupply::lent_idle` by itself.
+                self.agents.touch(&agent.id);
+            }
             self.allocation.policy.grants.count(&role, &framework.id);
             let key = (&framework.id, &role, &agent.id);
             self.filters.turns.note_offer(key, &resources);

@@ -1,4 +1,5 @@
-//! The restrictions that can veto an offer: filters, offer constraints and crash loop throttling.
+//! The restrictions that can veto an offer: filters, earmarks, offer constraints and crash loop
+//! throttling.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -61,6 +62,7 @@ struct Present<'a> {
     id: Option<AgentId>,
     filters: Option<&'a FiltersOfAgent>,
     turns: Option<&'a TurnsOnAgent>,
+    earmark: Option<&'a (FrameworkId, Role)>,
     /// The frameworks that are throttled on this agent.
     waiting: Option<&'a BTreeSet<FrameworkId>>,
     /// Looked up when a constraint first needs it. Holds `None` if the agent is unknown.
@@ -100,6 +102,7 @@ impl Restrictions for Known<'_> {
             id: Some(agent.clone()),
             filters: self.filters.of_agent(agent),
             turns: self.filters.turns.on(agent),
+            earmark: self.filters.earmarks.on(agent),
             waiting: self.failures.on(agent),
             traits: OnceCell::new(),
         });
@@ -133,6 +136,11 @@ impl Restrictions for Known<'_> {
     ) -> bool {
         let filters = self.present.borrow().filters;
         filters.is_some_and(|filters| filters.refuse(framework, role, offered, self.now))
+    }
+
+    fn is_kept_from(&self, framework: &FrameworkId, role: &Role, _: &AgentId) -> bool {
+        let holder = self.present.borrow().earmark;
+        holder.is_some_and(|holder| (&holder.0, &holder.1) != (framework, role))
     }
 
     fn has_had_turn(

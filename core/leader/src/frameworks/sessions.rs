@@ -107,7 +107,9 @@ impl Sessions {
 
     /// Makes a stream its framework's current one, and returns the previous stream.
     pub fn open(&mut self, framework: FrameworkId, session: Session) -> Option<Session> {
-        self.framework_of.insert(session.id, framework.clone());
+        // The shell numbers the streams. A shared one would show a framework another one's events.
+        let owner = self.framework_of.insert(session.id, framework.clone());
+        assert!(owner.is_none(), "{:?} is opened twice", session.id);
         self.connected.insert_mut(framework.clone(), ());
         self.touched.insert(framework.clone());
         let previous = self.current.insert(framework, session);
@@ -121,7 +123,10 @@ impl Sessions {
     pub fn remove(&mut self, session: SessionId) -> Option<(FrameworkId, Session)> {
         self.opening.remove(&session);
         let framework = self.framework_of.remove(&session)?;
-        let session = self.current.remove(&framework)?;
+        // Otherwise closing a replaced stream would disconnect the framework's new scheduler.
+        let current = self.current.remove(&framework);
+        let current = current.filter(|current| current.id == session);
+        let session = current.expect("only the current stream of a framework is indexed");
         self.connected.remove_mut(&framework);
         self.touched.insert(framework.clone());
         Some((framework, session))

@@ -10,6 +10,7 @@ use caprock_proto::mesos::v1;
 use crate::context::StepContext;
 use crate::input::TimerKey;
 use crate::offers::handler::OfferHandler;
+use crate::offers::request::Earmarks;
 use crate::offers::turns::Turns;
 use crate::view::Refusals;
 
@@ -70,6 +71,7 @@ pub(crate) struct Filters {
     wake_at: Option<Millis>,
     revivals: u64,
     pub turns: Turns,
+    pub earmarks: Earmarks,
 }
 
 /// Returns how long declined resources are filtered, or `None` if they are not.
@@ -264,7 +266,7 @@ impl OfferHandler<'_> {
         }
     }
 
-    fn wake_for_filters(&mut self, cx: &mut StepContext<'_>, until: Millis) {
+    pub(super) fn wake_for_filters(&mut self, cx: &mut StepContext<'_>, until: Millis) {
         if self.filters.wake_at.is_none_or(|at| until < at) {
             self.filters.wake_at = Some(until);
             cx.wake(until, TimerKey::ExpireFilters);
@@ -280,6 +282,7 @@ impl OfferHandler<'_> {
         for agent in freed {
             self.allocation.filter_expired(cx, &agent);
         }
+        self.expire_earmarks(cx);
     }
 }
 

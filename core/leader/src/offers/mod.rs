@@ -6,7 +6,7 @@ mod decline;
 pub(crate) mod filters;
 pub(crate) mod handler;
 pub(crate) mod inverse;
-mod request;
+pub(crate) mod request;
 pub(crate) mod rescinded;
 pub(crate) mod turns;
 
@@ -278,30 +278,51 @@ impl Offers {
 }
 
 fn forget<K: Ord>(index: &mut BTreeMap<K, BTreeSet<OfferId>>, key: &K, id: &OfferId) {
-    if let Some(ids) = index.get_mut(key) {
-        ids.remove(id);
-        if ids.is_empty() {
-            index.remove(key);
-        }
+    // An offer that was missing from its agent's index would have been offered a second time.
+    let ids = index.get_mut(key).expect("an outstanding offer is indexed");
+    assert!(ids.remove(id), "offer {id} is missing from an index");
+    if ids.is_empty() {
+        index.remove(key);
     }
 }
 
 /// Returns an agent's offerable resources, in unallocated form. A pending launch may already be in
 /// the registry and briefly be subtracted twice, which errs on the safe side.
 pub(crate) fn free_on(agents: &Agents, offers: &Offers, agent: &Agent) -> Resources {
+    let holds = agents.peer(&agent.id).map(|peer| peer.holds.values());
+    let taken = offers
+        .offered_of(&agent.id)
+        .chain(holds.into_iter().flatten());
+    left_on(
+        agents,
+        agent,
+        taken.filter(|_| !faults::is(Fault::OfferTwice)),
+    )
+}
+
+/// Returns the resources of an agent that are neither used nor `taken`, in unallocated form. They
+/// include the revocable resources that it lends.
+pub(crate) fn left_on<'a>(
+    agents: &Agents,
+    agent: &Agent,
+    taken: impl IntoIterator<Item = &'a Resources>,
+) -> Resources {
     let mut free = match faults::is(Fault::OfferWhatIsUsed) {
         true => agent.total.clone(),
         false => agent.available(),
     };
-    if faults::is(Fault::OfferTwice) {
+    let lending = agents.lending(&agent.id);
+    let mut loans = lending.map(|it| (it, agent.used.revocable().unallocated()));
+    for taken in taken.into_iter().map(Resources::unallocated) {
+        free = free.left_by(&taken);
+        if let Some((_, borrowed)) = &mut loans {
+            *borrowed += taken.revocable();
+        }
+    }
+    let Some((lending, borrowed)) = loans else {
         return free;
-    }
-    let holds = agents.peer(&agent.id).map(|peer| peer.holds.values());
-    let holds = holds.into_iter().flatten();
-    for taken in offers.offered_of(&agent.id).chain(holds) {
-        free = free.left_by(&taken.unallocated());
-    }
-    free
+    };
+    lending.revocable(&free) + &agent.total.revocable() - &borrowed + &free.non_revocable()
 }
 
 /// Returns the URL of the agent's HTTP endpoint. `/slave(1)` is its libprocess name.

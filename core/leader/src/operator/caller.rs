@@ -85,21 +85,29 @@ impl LeaderState {
             let is_current = remembered.index > self.proposals.log_age.expired_to();
             return is_current.then(|| Reply::Conflict(KEY_REUSED.to_owned()));
         }
-        let converts = matches!(
-            change,
+        // There is no wildcard, so that a new call has to state the replies of its first attempt.
+        let (applied, rejected): (Reply, fn(String) -> Reply) = match change {
             OperatorChange::ReserveResources(_)
-                | OperatorChange::UnreserveResources(_)
-                | OperatorChange::CreateVolumes(_)
-                | OperatorChange::DestroyVolumes(_)
-                | OperatorChange::GrowVolume(_)
-                | OperatorChange::ShrinkVolume(_)
-        );
-        Some(match &remembered.rejection {
-            Some(text) if converts => Reply::Conflict(text.to_string()),
-            Some(text) => Reply::BadRequest(text.to_string()),
-            None if converts || matches!(change, OperatorChange::Teardown(_)) => Reply::Accepted,
-            None => Reply::Ok,
-        })
+            | OperatorChange::UnreserveResources(_)
+            | OperatorChange::CreateVolumes(_)
+            | OperatorChange::DestroyVolumes(_)
+            | OperatorChange::GrowVolume(_)
+            | OperatorChange::ShrinkVolume(_) => (Reply::Accepted, Reply::Conflict),
+            OperatorChange::Teardown(_) => (Reply::Accepted, Reply::BadRequest),
+            OperatorChange::UpdateQuota(_)
+            | OperatorChange::SetQuota(_)
+            | OperatorChange::RemoveQuota(_)
+            | OperatorChange::UpdateWeights(_)
+            | OperatorChange::UpdateMaintenanceSchedule(_)
+            | OperatorChange::StartMaintenance(_)
+            | OperatorChange::StopMaintenance(_)
+            | OperatorChange::DrainAgent(_)
+            | OperatorChange::DeactivateAgent(_)
+            | OperatorChange::ReactivateAgent(_)
+            | OperatorChange::MarkAgentGone(_) => (Reply::Ok, Reply::BadRequest),
+        };
+        let rejection = remembered.rejection.as_ref();
+        Some(rejection.map_or(applied, |text| rejected(text.to_string())))
     }
 }
 

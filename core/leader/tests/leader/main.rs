@@ -9,6 +9,7 @@ mod calls;
 mod catch_up;
 mod clocks;
 mod confirm;
+mod earmarks;
 mod executors;
 mod explained;
 mod failures;

@@ -11,10 +11,11 @@ use caprock_proto::caprock::session::{
     order::Order,
 };
 use caprock_proto::mesos::v1::offer::{Operation, operation};
+use caprock_proto::mesos::v1::quota::QuotaConfig;
 use caprock_proto::mesos::v1::scheduler::{Call, call, event};
 use caprock_proto::mesos::v1::{
     ExecutorInfo, FrameworkInfo, Offer, TaskGroupInfo, TaskInfo, TaskState, TaskStatus, WeightInfo,
-    master,
+    master, value,
 };
 use prost::Message;
 
@@ -457,6 +458,17 @@ fn large_report_of_an_agent_is_adopted_in_several_entries() {
     assert_eq!(setup.tasks(), 8);
 }
 
+fn weight(role: &str, weight: f64) -> master::Call {
+    let role = Some(role.to_owned());
+    master::Call {
+        r#type: Some(master::call::Type::UpdateWeights.into()),
+        update_weights: Some(master::call::UpdateWeights {
+            weight_infos: vec![WeightInfo { weight, role }],
+        }),
+        ..master::Call::default()
+    }
+}
+
 #[test]
 fn at_the_quota_only_new_work_is_refused() {
     let mut setup = setup(|limits| limits.state = 200_000);
@@ -475,16 +487,7 @@ fn at_the_quota_only_new_work_is_refused() {
     };
     let (request, _) = harness.send_subscribe(Caller::default(), None, subscribe);
     assert!(matches!(harness.reply_to(request), Reply::Unavailable(_)));
-    let weights = master::Call {
-        r#type: Some(master::call::Type::UpdateWeights.into()),
-        update_weights: Some(master::call::UpdateWeights {
-            weight_infos: vec![WeightInfo {
-                role: Some("eng".to_owned()),
-                weight: 2.0,
-            }],
-        }),
-        ..master::Call::default()
-    };
+    let weights = weight("eng", 2.0);
     assert!(says(&harness.operate(None, weights), "--max-state-size"));
     setup.scheduler = harness.resubscribe(&setup.scheduler, framework_info(&[]));
     let kinds = harness.kinds(setup.scheduler.session);
@@ -512,6 +515,37 @@ fn at_the_quota_only_new_work_is_refused() {
     let reply = setup.harness.call(&setup.scheduler, kind, call);
     assert_eq!(reply, Reply::Accepted);
     assert_eq!(setup.launch(&[("f", 1_000)]), []);
+}
+
+#[test]
+fn existing_quotas_and_weights_can_be_changed_in_a_full_state() {
+    let limit = |role: &str, names: &[&str]| {
+        let amount = |name: &&str| ((*name).to_owned(), value::Scalar { value: 1.0 });
+        let config = QuotaConfig {
+            role: role.to_owned(),
+            limits: names.iter().map(amount).collect(),
+            ..QuotaConfig::default()
+        };
+        master::Call {
+            r#type: Some(master::call::Type::UpdateQuota.into()),
+            update_quota: Some(master::call::UpdateQuota {
+                force: Some(true),
+                quota_configs: vec![config],
+            }),
+            ..master::Call::default()
+        }
+    };
+    let mut setup = setup(|limits| limits.state = 50_000);
+    for call in [limit("eng", &["cpus", "mem"]), weight("eng", 2.0)] {
+        assert_eq!(setup.harness.operate(None, call), Reply::Ok);
+    }
+    assert_eq!(setup.launch(&[("a", 60_000)]), []);
+    for call in [limit("eng", &["cpus"]), weight("eng", 0.5)] {
+        assert_eq!(setup.harness.operate(None, call), Reply::Ok);
+    }
+    for call in [limit("eng", &["cpus", "mem"]), limit("ops", &["cpus"])] {
+        assert!(says(&setup.harness.operate(None, call), "--max-state-size"));
+    }
 }
 
 #[test]

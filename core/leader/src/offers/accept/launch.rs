@@ -299,6 +299,11 @@ impl OfferHandler<'_> {
         part: Part,
     ) -> (PendingLaunch, Launch) {
         let (framework, agent) = whose;
+        let executors = part.tasks.iter().flat_map(|task| &task.executor);
+        let mut of_executors = executors.flat_map(|executor| &executor.resources);
+        let borrows = self.agents.lending(agent).is_some()
+            && (!part.consumed.revocable().is_empty()
+                || of_executors.any(|it| it.revocable.is_some()));
         let Part {
             tasks,
             group,
@@ -328,6 +333,7 @@ impl OfferHandler<'_> {
             tasks,
             group,
             new_executors: new_executors.clone(),
+            borrows,
         };
         self.launching.add(proposal, &pending, new_executors);
         (pending, command)
@@ -487,7 +493,7 @@ impl OfferHandler<'_> {
         // An executor that exited in the meantime is restarted, using resources that may have been
         // offered since.
         if let Some(agent) = registry.agent(&launch.agent) {
-            self.make_room(cx, &launch.framework, agent);
+            self.make_room(cx, Some(&launch.framework), agent);
         }
     }
 

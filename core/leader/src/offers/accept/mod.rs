@@ -125,7 +125,7 @@ impl OfferHandler<'_> {
         };
         self.carry_out(cx, admitted, &framework, &agent, accepted, pending_accept);
         if uses_previous {
-            self.make_room(cx, &framework.id, &agent);
+            self.make_room(cx, Some(&framework.id), &agent);
         }
     }
 

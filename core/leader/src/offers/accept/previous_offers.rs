@@ -21,8 +21,8 @@ use super::offers_check::Basis;
 use crate::context::StepContext;
 use crate::input::TimerKey;
 use crate::metrics;
-use crate::offers::Outstanding;
 use crate::offers::handler::OfferHandler;
+use crate::offers::{Outstanding, left_on};
 
 /// How long a shrunk offer stays valid, because its framework may be about to use the remainder.
 const SHRUNK_OFFER_LIFE: DurationMs = DurationMs(1_000);
@@ -65,9 +65,7 @@ impl OfferHandler<'_> {
             return;
         }
         let own = &basis.resources - &basis.previous;
-        let mut free = agent.available();
-        free = free.left_by(&self.held_on(cx, &agent.id));
-        free = free.left_by(&own.unallocated());
+        let free = left_on(self.agents, agent, [&self.held_on(cx, &agent.id), &own]);
         let wanted = basis.previous.unallocated();
         let missing = &wanted - &free;
         let granted = (&wanted - &missing).allocated_to(basis.role.as_str());
@@ -75,25 +73,24 @@ impl OfferHandler<'_> {
         basis.resources = &own + &granted;
     }
 
-    /// Shrinks the agent's offers that contain resources that have just been used, starting with
-    /// the framework's own offers.
-    pub(super) fn make_room(
+    /// Shrinks the agent's offers that contain resources that have just been used or are no longer
+    /// lent, starting with the framework's own offers.
+    pub(crate) fn make_room(
         &mut self,
         cx: &mut StepContext<'_>,
-        framework: &FrameworkId,
+        framework: Option<&FrameworkId>,
         agent: &Agent,
     ) {
         let mut ids = self.offers.of_agent(&agent.id);
         if ids.is_empty() {
             return;
         }
-        let mut left = agent.available();
-        left = left.left_by(&self.held_on(cx, &agent.id));
+        let mut left = left_on(self.agents, agent, [&self.held_on(cx, &agent.id)]);
         // Sort the offer with the most to spare last, so that it shrinks first.
         ids.sort_by_cached_key(|id| {
             let offer = self.offers.get(id);
             offer.map(|offer| {
-                let is_own = offer.framework == *framework;
+                let is_own = Some(&offer.framework) == framework;
                 (is_own, offer.resources.cpus(), offer.resources.mem())
             })
         });
