@@ -5,6 +5,7 @@ mod error;
 mod health;
 mod image_gc;
 pub mod isolation;
+mod revocable;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -24,6 +25,7 @@ pub use containers::{Containers, Launcher};
 pub use error::ConfigError;
 pub use health::Health;
 pub use image_gc::ImageGc;
+pub use revocable::Revocable;
 
 /// The settings of an agent. The doc comment of each flag is its help text.
 #[derive(Debug, Clone, Args)]
@@ -161,6 +163,9 @@ pub struct AgentConfig {
     #[command(flatten)]
     pub health: Health,
 
+    #[command(flatten)]
+    pub revocable: Revocable,
+
     #[arg(skip)]
     pub http_command_executor: bool,
     #[arg(skip = 150_usize)]
@@ -231,6 +236,7 @@ impl AgentConfig {
         let all = all
             .chain(self.containers.flags())
             .chain(self.health.flags())
+            .chain(self.revocable.flags())
             .chain(self.sizes.shown())
             .chain(self.tls.shown())
             .chain(self.limits.shown());

@@ -1,12 +1,14 @@
-//! Measures the machine for the agent's conditions, and lists the directories of volumes.
+//! Measures the machine for the agent's conditions and the containers for their slack, and lists
+//! the directories of volumes.
 
 use std::io::{self, Write};
 use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
-use caprock_agent_core::Input;
 use caprock_agent_core::conditions::{Finding, Kind, Reading};
+use caprock_agent_core::view::ExecutorView;
+use caprock_agent_core::{ContainerUsage, Input};
 use caprock_runtime::Runtime;
 use procfs::{Current, LoadAverage, Meminfo};
 
@@ -41,11 +43,50 @@ impl Monitor {
         );
     }
 
+    /// Measures the usage of containers periodically. Never returns.
+    pub async fn watch_usage(self, interval: Duration) {
+        loop {
+            let (this, view) = (self.clone(), self.inbox.view().await);
+            let measure = move || {
+                let frameworks = view.iter().flat_map(|view| &view.frameworks);
+                let executors = frameworks.flat_map(|framework| &framework.executors);
+                executors
+                    .filter_map(|executor| this.usage(executor))
+                    .collect()
+            };
+            // Awaiting the task fails only during shutdown.
+            if let Ok(usage) = tokio::task::spawn_blocking(measure).await {
+                self.inbox.input(Input::UsageMeasured(usage)).await;
+            }
+            tokio::time::sleep(interval).await;
+        }
+    }
+
+    fn usage(&self, executor: &ExecutorView) -> Option<ContainerUsage> {
+        let container = executor.container.clone();
+        if self.containerizer.is_in_engine(&container) {
+            return None;
+        }
+        let used = self
+            .containerizer
+            .measure(&container, &executor.parts())?
+            .statistics;
+        // The total includes the page cache and tmpfs, which the owner would miss too.
+        let bytes = used.mem_total_bytes.or(used.mem_rss_bytes)?;
+        Some(ContainerUsage {
+            container,
+            cpu_seconds: used.cpus_user_time_secs? + used.cpus_system_time_secs?,
+            mem_megabytes: bytes as f64 / 1_048_576.0,
+        })
+    }
+
     async fn watch_machine(&self) {
         loop {
             tokio::time::sleep(INTERVAL).await;
             if self.measure().await {
-                self.containerizer.reclaim_disk().await;
+                let this = self.clone();
+                let is_low = move |dir: &Path| this.disk(dir).is_some_and(|it| is_disk_low(&it));
+                self.containerizer.reclaim_disk(is_low).await;
             }
         }
     }
@@ -61,10 +102,7 @@ impl Monitor {
         let Ok((readings, found)) = tokio::task::spawn_blocking(measure).await else {
             return false;
         };
-        let is_low = readings.iter().any(|reading| {
-            matches!(reading.kind, Kind::DiskPressure | Kind::InodePressure)
-                && reading.finding != Finding::Good
-        });
+        let is_low = is_disk_low(&readings);
         self.inbox.input(Input::Measured(readings)).await;
         match found {
             Ok(found) => self.inbox.input(Input::VolumesFound(found)).await,
@@ -164,6 +202,14 @@ impl Monitor {
         let readings = vec![reading(Kind::RuntimeBroken, name, finding)];
         self.inbox.input(Input::Measured(readings)).await;
     }
+}
+
+/// Returns whether a reading would raise the pressure on a disk, or keep it from clearing.
+fn is_disk_low(readings: &[Reading]) -> bool {
+    readings.iter().any(|reading| {
+        matches!(reading.kind, Kind::DiskPressure | Kind::InodePressure)
+            && reading.finding != Finding::Good
+    })
 }
 
 fn reading(kind: Kind, subject: &str, finding: Finding) -> Reading {

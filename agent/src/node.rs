@@ -133,6 +133,13 @@ async fn serve(mut config: AgentConfig, mut signals: Signals) -> anyhow::Result<
     };
     // The first registration must already report any pressure.
     monitor.measure().await;
+    if !config.revocable.lend_slack.is_empty() {
+        let interval = config.revocable.oversubscribed_resources_interval;
+        let usage = monitor
+            .clone()
+            .watch_usage(Duration::from_secs_f64(interval.seconds_f64()));
+        tasks.spawn(supervise::essential("usage", usage));
+    }
     tasks.spawn(supervise::essential("monitor", monitor.run()));
     recovered.store(true, Ordering::Release);
     libmesos::reconnect_all(&http)
@@ -250,6 +257,14 @@ fn core_config(config: &AgentConfig, advertised: &str, gpus: usize) -> anyhow::R
         recover: config.recover,
         strict: config.strict,
         condition_recovery_period: config.health.condition_recovery_period,
+        lending: config.revocable.lending(&resources)?,
+        lent_slack: config
+            .revocable
+            .lend_slack
+            .iter()
+            .map(|it| it.as_str().into())
+            .collect(),
+        max_eviction_grace_period: config.revocable.max_eviction_grace_period,
         sizes: config.sizes.limits(),
         reconfiguration_policy: config.reconfiguration_policy,
         registration_backoff_factor: config.registration_backoff_factor,

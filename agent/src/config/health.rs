@@ -16,7 +16,8 @@ pub struct Health {
     /// Stop offering the agent while fewer inodes are free. Default: 5%, at most 50000
     #[arg(long, value_name = "COUNT|PERCENT", value_parser = count, help_heading = "Conditions")]
     min_free_inodes: Option<Threshold>,
-    /// Stop offering the agent while less memory is available. Default: 5%, at most 100MB
+    /// Stop offering the agent, and evict revocable containers, while less memory is available.
+    /// Default: 5%, at most 100MB
     #[arg(long, value_name = "SIZE|PERCENT", value_parser = size, help_heading = "Conditions")]
     min_free_memory: Option<Threshold>,
     /// Stop offering the agent while fewer process IDs are free. Default: 5%, at most 1000

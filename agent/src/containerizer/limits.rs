@@ -2,7 +2,7 @@
 //! src/slave/containerizer/mesos/isolators/cgroups/subsystems/{cpu,memory}.cpp).
 
 use caprock_agent_core::ContainerResources;
-use caprock_cgroups::{Limits, UNLIMITED};
+use caprock_cgroups::{Limits, UNLIMITED, UNPROTECTED};
 
 use crate::config::isolation::Isolation;
 
@@ -41,6 +41,10 @@ impl Policy {
             limits.memory_bytes = Some(limit);
             limits.memory_and_swap_bytes = self.limit_swap.then_some(limit);
         }
+        if resources.is_revocable {
+            limits.cpus = limits.cpus.and(Some(0.0));
+            limits.memory_soft_bytes = limits.memory_soft_bytes.and(Some(UNPROTECTED));
+        }
         limits
     }
 }
@@ -77,7 +81,7 @@ mod tests {
         ContainerResources {
             requests: map(&[("cpus", 0.5), ("mem", 64.0), ("disk", 10.0)]),
             limits: map(limits),
-            ports: Vec::new(),
+            ..ContainerResources::default()
         }
     }
 

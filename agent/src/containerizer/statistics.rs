@@ -26,6 +26,11 @@ impl Containerizer {
         })
     }
 
+    /// Returns whether a Docker engine runs the container. Measurements then cover only its client.
+    pub fn is_in_engine(&self, container: &ContainerId) -> bool {
+        self.run_dir(container).engine().is_some()
+    }
+
     /// Measures any container, given its IDs from the outermost.
     pub fn measure_path(&self, id: &[String], running: &[Processes]) -> Usage {
         let found = self.find_running(id).and_then(|(_, spec)| spec.group);

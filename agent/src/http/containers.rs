@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use caprock_agent_core::view::{AgentView, ExecutorKind, ExecutorState, ExecutorView};
+use caprock_agent_core::view::{AgentView, ExecutorState, ExecutorView};
 use caprock_cgroups::Usage;
 use caprock_http::{Reply, reply};
 use caprock_model::ContainerId;
@@ -139,15 +139,7 @@ fn status(executor: &ExecutorView) -> Value {
 
 /// Measures the usage of an executor and its tasks, and adds their limits.
 pub async fn measure(context: &Context, executor: &ExecutorView) -> Option<Usage> {
-    let parts = match executor.kind {
-        ExecutorKind::Pods => executor
-            .launched_tasks
-            .iter()
-            .filter_map(|task| task.container.clone())
-            .collect(),
-        ExecutorKind::Command | ExecutorKind::Custom => vec![executor.container.clone()],
-    };
-    let mut usage = measure_parts(context, &executor.container, parts).await?;
+    let mut usage = measure_parts(context, &executor.container, executor.parts()).await?;
     add_limits(&mut usage.statistics, executor);
     Some(usage)
 }

@@ -55,7 +55,7 @@ mod usage;
 pub use cgroup::Cgroup;
 pub use controller::Controller;
 pub use hierarchies::Hierarchies;
-pub use limits::{Limits, UNLIMITED, shown_memory};
+pub use limits::{Limits, UNLIMITED, UNPROTECTED, shown_memory};
 pub use mounts::mounts;
 pub use orphans::Orphans;
 pub use share::LAUNCHERS;

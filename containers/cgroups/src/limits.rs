@@ -13,6 +13,10 @@ use crate::{files, soft_limit};
 /// The value that means no limit on bytes or processes.
 pub const UNLIMITED: u64 = u64::MAX;
 
+/// The soft memory limit of a container that loses its memory first, and is OOM-killed first. It is
+/// the largest page size, because the kernel rounds down and zero means that no limit is set.
+pub const UNPROTECTED: u64 = 64 << 10;
+
 const SHARES_PER_CPU: f64 = 1024.0;
 const SHARES: std::ops::RangeInclusive<u64> = 2..=262_144;
 const PERIOD_US: u64 = 100_000;
@@ -86,8 +90,10 @@ impl Cgroup {
         if let Some(cpus) = limits.cpu_quota {
             self.set_quota(quota_us(cpus))?;
         }
-        if let Some(soft) = limits.memory_soft_bytes {
-            self.set_soft_memory(soft.max(MIN_MEMORY_BYTES))?;
+        match limits.memory_soft_bytes {
+            Some(UNPROTECTED) => self.set_soft_memory(UNPROTECTED)?,
+            Some(soft) => self.set_soft_memory(soft.max(MIN_MEMORY_BYTES))?,
+            None => {}
         }
         if limits.memory_bytes.is_some() {
             self.end_together()?;

@@ -65,6 +65,8 @@ pub struct Agent {
     /// When the drain stops waiting for the job runner to kill the tasks that drain last.
     pub(crate) drain_last_at: Option<Millis>,
     pub(crate) health: crate::health::Health,
+    pub(crate) evictions: crate::eviction::Evictions,
+    pub(crate) slack: crate::slack::Slack,
     pub(crate) completed: VecDeque<FrameworkView>,
     pub(crate) counters: Counters,
 }
@@ -109,6 +111,8 @@ impl Agent {
             drain: None,
             drain_last_at: None,
             health: Default::default(),
+            evictions: Default::default(),
+            slack: Default::default(),
             completed: VecDeque::new(),
             counters: Counters::default(),
         }
@@ -159,11 +163,12 @@ impl Agent {
                 wait_status,
                 limitation,
             } => {
-                let cause = limitation.map(crate::executor::Termination::limited);
+                let cause = limitation.map(|it| self.termination_by(&container, it));
                 self.container_exited(&container, wait_status, cause);
             }
             Input::CheckResult { container, status } => self.check_result(&container, &status),
             Input::Measured(readings) => self.measured(readings),
+            Input::UsageMeasured(usage) => self.usage_measured(usage),
             Input::VolumesFound(volumes) => self.volumes_found(volumes),
             Input::Timer(key) => self.timer(key),
             Input::Retire => self.retire(),
@@ -192,6 +197,7 @@ impl Agent {
             TimerKey::EscalateKill(container) => self.escalate_kill(&container),
             TimerKey::MaxCompletion(container) => self.completion_timeout(&container),
             TimerKey::DrainLast => self.check_last_tasks(),
+            TimerKey::Eviction => self.evictions.request_review(),
             TimerKey::MasterSilence => self.master_silence(),
             TimerKey::ExecutorHeartbeat(connection) => self.heartbeat(connection),
             TimerKey::Attach => self.attach_timeout(),
@@ -202,6 +208,7 @@ impl Agent {
 
     /// Emits the collected effects, starting with the checkpoint of changed records.
     pub fn flush(&mut self, out: &mut Effects) {
+        self.review_evictions();
         for (framework, executor) in std::mem::take(&mut self.resized) {
             self.resize_container(&framework, &executor);
         }

@@ -2,6 +2,7 @@
 //! Mesos' command executor without an executor process (Mesos: src/launcher/executor.cpp). Pods use
 //! it too.
 
+use caprock_model::task::is_job_runner;
 use caprock_model::{ContainerId, DurationMs, ExecutorId, FrameworkId, TaskId};
 use caprock_proto::mesos::v1::task_status::Reason;
 use caprock_proto::mesos::v1::{
@@ -79,7 +80,10 @@ impl Agent {
             ),
             command,
             container_info: task.info.container.clone(),
-            resources: ContainerResources::of_task(&task.info),
+            resources: ContainerResources {
+                is_revocable: found.is_revocable(),
+                ..ContainerResources::of_task(&task.info)
+            },
             checkpoint: owner.checkpoints(),
             allocation_role: role_of_task(&task.info),
             is_command_task: found.kind == ExecutorKind::Command,
@@ -103,7 +107,7 @@ impl Agent {
             task: Some(id.clone()),
         };
         self.owners.insert(spec.container.clone(), owner);
-        self.emit(Effect::Launch(Box::new(spec)));
+        self.launch_container(spec);
     }
 
     pub(crate) fn process_started(
@@ -210,10 +214,16 @@ impl Agent {
         let Some(owner) = self.frameworks.get_mut(framework) else {
             return;
         };
-        let reports_killing = owner.capabilities.task_killing_state;
         let Some(executor) = owner.placed.get(id).cloned() else {
             return;
         };
+        // The job runner has to learn of an eviction before the other tasks of a gang fail.
+        let is_evicted = owner
+            .executors
+            .get(&executor)
+            .is_some_and(|it| it.eviction().is_some());
+        let reports_killing = owner.capabilities.task_killing_state
+            || (is_evicted && is_job_runner(framework.as_str()));
         let Some(task) = owner.task_mut(id).filter(|task| !task.is_terminal()) else {
             return;
         };

@@ -1,7 +1,8 @@
 //! The agent's settings, with the names and defaults of Mesos' agent flags.
 
+use caprock_model::lending::Lending;
 use caprock_model::sizes::SizeLimits;
-use caprock_model::{AgentCapabilities, DurationMs};
+use caprock_model::{AgentCapabilities, DurationMs, Name};
 use caprock_proto::mesos::v1::AgentInfo;
 
 /// The settings of the state machine. The I/O shell has additional ones.
@@ -45,6 +46,12 @@ pub struct Config {
     pub kill_grace_period: DurationMs,
     /// How long measurements must be good before a condition is cleared.
     pub condition_recovery_period: DurationMs,
+    /// The fixed amount of revocable resources, and whether idle resources are lent.
+    pub lending: Lending,
+    /// The resources whose measured slack is lent: `cpus`, `mem`, both or neither.
+    pub lent_slack: Vec<Name>,
+    /// The longest grace period of a container that the agent evicts.
+    pub max_eviction_grace_period: DurationMs,
     /// Whether the shell can enforce resource limits on containers.
     pub limits_are_enforced: bool,
     pub max_completed_frameworks: usize,
@@ -102,6 +109,9 @@ impl Config {
             master_silence: DurationMs::from_secs(75),
             kill_grace_period: DurationMs::from_secs(3),
             condition_recovery_period: DurationMs::from_secs(15),
+            lending: Lending::default(),
+            lent_slack: Vec::new(),
+            max_eviction_grace_period: DurationMs::from_secs(30),
             limits_are_enforced: false,
             max_completed_frameworks: 50,
             max_completed_executors_per_framework: 150,

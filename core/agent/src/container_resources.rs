@@ -10,7 +10,7 @@ use crate::agent::Agent;
 use crate::effect::Effect;
 use crate::executor::Executor;
 use crate::view::ExecutorKind;
-use caprock_model::{ExecutorId, FrameworkId, TaskId};
+use caprock_model::{ExecutorId, FrameworkId, Quantities, TaskId};
 
 /// Amounts by the names of scalar resources; `mem` and `disk` are in megabytes.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -20,6 +20,8 @@ pub struct ContainerResources {
     pub limits: BTreeMap<String, f64>,
     /// The host ports that the container may use.
     pub ports: Vec<RangeInclusive<u64>>,
+    /// Whether any of the resources is revocable, which gives the container the lowest priority.
+    pub is_revocable: bool,
 }
 
 impl ContainerResources {
@@ -32,6 +34,7 @@ impl ContainerResources {
                 .map(|(name, limit)| (name.clone(), limit.value))
                 .collect(),
             ports: ports(&task.resources),
+            is_revocable: task.resources.iter().any(|it| it.revocable.is_some()),
         }
     }
 
@@ -95,12 +98,38 @@ fn ports(resources: &[Resource]) -> Vec<RangeInclusive<u64>> {
 }
 
 impl Executor {
+    /// Returns the resources that the leader counts for the executor and its live tasks.
+    fn allocated(&self) -> impl Iterator<Item = &Resource> {
+        let own = self
+            .info
+            .resources
+            .iter()
+            .filter(|_| self.kind != ExecutorKind::Command);
+        let live = self.tasks.values().filter(|task| !task.is_terminal());
+        own.chain(live.flat_map(|task| &task.info.resources))
+    }
+
+    /// Returns whether the executor or one of its live tasks uses a revocable resource.
+    pub(crate) fn is_revocable(&self) -> bool {
+        self.allocated().any(|it| it.revocable.is_some())
+    }
+
+    /// Sums the allocated scalar resources that pass a filter, without volumes and whole disks.
+    pub(crate) fn amounts(&self, filter: impl Fn(&Resource) -> bool) -> Quantities {
+        let chosen = self
+            .allocated()
+            .filter(|it| it.disk.is_none() && filter(it));
+        let amount = |it: &Resource| Some((it.name.as_str().into(), it.scalar?.value.into()));
+        chosen.filter_map(amount).collect()
+    }
+
     /// Returns the resources of the container that an executor shares with its tasks.
     pub(crate) fn container_resources(&self) -> ContainerResources {
         let mut sum = ContainerResources {
             requests: scalars(&self.info.resources),
             limits: BTreeMap::new(),
             ports: ports(&self.info.resources),
+            is_revocable: self.is_revocable(),
         };
         let live = self.tasks.values().filter(|task| !task.is_terminal());
         for task in live {
@@ -122,8 +151,10 @@ impl Executor {
             return;
         };
         let ended = ContainerResources::of_task(&task.info);
-        // Limits and ports cannot be subtracted, because they depend on the other tasks.
-        let is_plain = |sum: &ContainerResources| sum.limits.is_empty() && ended.ports.is_empty();
+        // Limits, ports and revocability depend on the other tasks, and cannot be subtracted.
+        let is_plain = |sum: &ContainerResources| {
+            sum.limits.is_empty() && ended.ports.is_empty() && !ended.is_revocable
+        };
         self.summed = self.summed.take().filter(is_plain).map(|mut sum| {
             for (name, amount) in &ended.requests {
                 let left = sum.requests.remove(name).unwrap_or_default() - amount;
@@ -180,7 +211,7 @@ mod tests {
                 .map(|limit| ("cpus".to_string(), limit))
                 .into_iter()
                 .collect(),
-            ports: Vec::new(),
+            ..ContainerResources::default()
         }
     }
 

@@ -13,6 +13,7 @@ use crate::container_resources::ContainerResources;
 use crate::effect::{Effect, LaunchSpec};
 use crate::executor::Termination;
 use crate::input::TimerKey;
+use crate::launch::role_of_task;
 use crate::view::{ExecutorKind, ExecutorState};
 use crate::volumes::mounts_of;
 
@@ -21,7 +22,7 @@ impl Agent {
         &mut self,
         framework: &FrameworkId,
         executor: &ExecutorId,
-        role_of_task: Option<String>,
+        tasks: &[TaskInfo],
     ) {
         let Some(owner) = self.frameworks.get(framework) else {
             return;
@@ -39,6 +40,10 @@ impl Agent {
             .resources
             .iter()
             .find_map(|r| r.allocation_info.as_ref());
+        let mut resources = found.container_resources();
+        resources.is_revocable |= tasks
+            .iter()
+            .any(|it| ContainerResources::of_task(it).is_revocable);
         let spec = LaunchSpec {
             container: found.container.clone(),
             framework_id: framework.to_string(),
@@ -52,11 +57,11 @@ impl Agent {
             ),
             command,
             container_info: found.info.container.clone(),
-            resources: found.container_resources(),
+            resources,
             checkpoint: owner.checkpoints(),
             allocation_role: allocated
                 .and_then(|info| info.role.clone())
-                .or(role_of_task),
+                .or_else(|| tasks.first().and_then(role_of_task)),
             is_command_task: false,
             shutdown_grace: found.shutdown_grace(),
             task_id: None,
@@ -73,7 +78,7 @@ impl Agent {
         };
         let container = spec.container.clone();
         self.owners.insert(container.clone(), owner);
-        self.emit(Effect::Launch(Box::new(spec)));
+        self.launch_container(spec);
         self.limit_launch(container);
     }
 

@@ -85,6 +85,14 @@ impl Termination {
         }
     }
 
+    /// The task was still waiting for its image, its files or evicted containers.
+    pub fn restarted_before_start() -> Self {
+        Self {
+            message: "The agent restarted before the task had started".to_string(),
+            ..Self::rebooted()
+        }
+    }
+
     pub fn launcher_killed() -> Self {
         let message = "The launcher process that supervised the command was killed, so the exit \
                        status is unknown";

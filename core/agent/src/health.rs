@@ -1,11 +1,12 @@
-//! Reports the agent's conditions, and volume directories that belong to no volume, to the leader.
+//! Reports to the leader the agent's conditions, its revocable resources, and volume directories
+//! that belong to no volume.
 
 use std::collections::BTreeSet;
 
 use caprock_proto::caprock::session::{self, Condition, UnclaimedVolume, from_agent};
 
 use crate::agent::Agent;
-use crate::conditions::{Conditions, Reading};
+use crate::conditions::{Conditions, Finding, Kind, Reading};
 use crate::log_line::LogLine;
 use crate::volumes::Volume;
 
@@ -20,7 +21,7 @@ pub(crate) struct Health {
     suspects: BTreeSet<Volume>,
     /// Those that also did in the listing before. A single listing may predate a deletion.
     unclaimed: BTreeSet<Volume>,
-    /// The current report, or `None` if there has never been a problem.
+    /// The current report, or `None` if there has never been anything to report.
     report: Option<session::Health>,
 }
 
@@ -28,6 +29,9 @@ impl Agent {
     pub(crate) fn measured(&mut self, readings: Vec<Reading>) {
         let recovery = self.config.condition_recovery_period;
         for reading in readings {
+            if let (Kind::MemoryPressure, Finding::Bad(_)) = (reading.kind, &reading.finding) {
+                self.relieve_memory();
+            }
             self.health.conditions.note(reading, self.now, recovery);
         }
         self.review_health();
@@ -62,6 +66,7 @@ impl Agent {
         let report = session::Health {
             conditions: self.health.conditions.to_protos(),
             unclaimed_volumes: unclaimed.collect(),
+            lending: self.lending().map(|it| it.to_proto()),
         };
         let before = self.health.report.clone().unwrap_or_default();
         if report == before {

@@ -92,6 +92,7 @@ impl Agent {
             info: found.info.clone(),
             kind: found.kind,
             state: found.state,
+            is_evicted: found.eviction().is_some(),
             container: found.container.clone(),
             pid: found.pid,
             networks: found.networks.clone(),

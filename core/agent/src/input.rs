@@ -37,6 +37,8 @@ pub enum TimerKey {
     MaxCompletion(ContainerId),
     /// Check on the tasks that a drain stops last.
     DrainLast,
+    /// Check on evicted containers, and on those that wait for them.
+    Eviction,
     /// The deadline for the next message from the leader.
     MasterSilence,
     /// Send HEARTBEAT on an executor's stream.
@@ -116,6 +118,8 @@ pub enum Input {
     },
     /// The shell has measured the machine, as it does every few seconds.
     Measured(Vec<crate::conditions::Reading>),
+    /// The shell has measured the containers of the running executors.
+    UsageMeasured(Vec<crate::ContainerUsage>),
     /// The shell has listed the directories of persistent volumes in the work directory.
     VolumesFound(Vec<crate::Volume>),
     /// A timer that was set with [`crate::Effect::Wake`] has fired.

@@ -116,6 +116,14 @@ impl Agent {
             self.refuse_launch(&framework, &executor, &tasks, &request, &refusal);
             return;
         }
+        let resources = tasks.iter().flat_map(|task| &task.resources);
+        if resources
+            .chain(&request.executor.resources)
+            .any(|it| it.revocable.is_some())
+        {
+            self.evictions.note_borrower();
+        }
+        self.evictions.request_review();
         if self.executor(&framework, &executor).is_none() {
             self.add_executor(&framework, &executor, &request, &tasks);
         }
@@ -352,8 +360,7 @@ impl Agent {
         }
         self.mark(Key::Run(framework.clone(), executor.clone()));
         if request.kind == ExecutorKind::Custom {
-            let role = tasks.first().and_then(role_of_task);
-            self.launch_custom(framework, executor, role);
+            self.launch_custom(framework, executor, tasks);
         }
     }
 

@@ -18,6 +18,9 @@ impl Agent {
     }
 
     pub(crate) fn kill_container(&mut self, container: &ContainerId) {
+        if self.evictions.cancel_launch(container) {
+            return;
+        }
         self.emit(Effect::Signal {
             container: container.clone(),
             signal: Signal::Kill,
@@ -212,6 +215,7 @@ impl Agent {
             self.apply_status(framework, executor, status);
         }
         self.counters.executors_terminated += 1;
+        self.evictions.request_review();
         let terminating = self
             .frameworks
             .get(framework)

@@ -13,6 +13,7 @@ pub(crate) struct Counters {
     pub tasks_lost: u64,
     pub tasks_gone: u64,
     pub executors_terminated: u64,
+    pub executors_preempted: u64,
     pub valid_status_updates: u64,
     pub invalid_status_updates: u64,
     pub valid_framework_messages: u64,
@@ -59,7 +60,7 @@ impl Counters {
             ("slave/tasks_lost", self.tasks_lost),
             ("slave/tasks_gone", self.tasks_gone),
             ("slave/executors_terminated", self.executors_terminated),
-            ("slave/executors_preempted", 0),
+            ("slave/executors_preempted", self.executors_preempted),
             ("slave/valid_status_updates", self.valid_status_updates),
             ("slave/invalid_status_updates", self.invalid_status_updates),
             (

@@ -27,6 +27,10 @@ impl Agent {
             })
         });
         let metrics = self.metrics(attached.is_some());
+        let used = used(&frameworks);
+        let lent = self
+            .lending()
+            .map(|it| it.revocable(&(&self.total - &used.unallocated())));
         AgentView {
             agent_id: self.agent_id(),
             info: self.full_info(),
@@ -37,12 +41,12 @@ impl Agent {
             attached,
             started_at: self.started_at,
             recovered_at: self.recovered_at,
-            used: used(&frameworks),
+            used,
             frameworks,
             completed_frameworks: self.completed.iter().cloned().collect(),
             operations: self.operations_view(),
             drain: self.drain,
-            total: self.total.clone(),
+            total: &self.total + &lent.unwrap_or_default(),
             metrics,
         }
     }

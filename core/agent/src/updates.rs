@@ -260,6 +260,7 @@ impl Agent {
     ) {
         self.mark_sidecar_failure(framework, executor, &mut status);
         self.mark_as_drained(framework, &mut status);
+        self.mark_as_evicted(framework, executor, &mut status);
         let id = TaskId::from(&status.task_id);
         let Some(found) = self.frameworks.get_mut(framework) else {
             return;

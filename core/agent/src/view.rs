@@ -90,6 +90,8 @@ pub struct ExecutorView {
     pub info: Arc<ExecutorInfo>,
     pub kind: ExecutorKind,
     pub state: ExecutorState,
+    /// Whether the agent has evicted it.
+    pub is_evicted: bool,
     pub container: ContainerId,
     pub pid: Option<u32>,
     /// The container's networks and addresses. It is empty if the container uses the host network.
@@ -191,6 +193,17 @@ impl ExecutorView {
         let all = of_tasks.chain([&self.info.resources]);
         let mounts = all.flat_map(|resources| mounts_of(resources));
         mounts.map(|mount| mount.volume).collect()
+    }
+}
+
+impl ExecutorView {
+    /// Returns the containers that have processes: its own, or those of a pod's tasks.
+    pub fn parts(&self) -> Vec<ContainerId> {
+        let tasks = self.launched_tasks.iter();
+        match self.kind {
+            ExecutorKind::Pods => tasks.filter_map(|task| task.container.clone()).collect(),
+            ExecutorKind::Command | ExecutorKind::Custom => vec![self.container.clone()],
+        }
     }
 }
 

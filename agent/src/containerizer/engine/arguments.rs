@@ -47,6 +47,9 @@ pub fn run(described: &Described<'_>) -> Result<Vec<String>, Error> {
     } = described;
     let mut all = vec!["run".to_owned(), format!("--name={name}")];
     all.extend(resources(described.resources));
+    if described.resources.is_revocable {
+        all.push("--oom-score-adj=1000".to_owned());
+    }
     all.push(format!("--env-file={}", described.environment.display()));
     let variables = described.long_variables.iter();
     all.extend(variables.map(|(name, value)| format!("--env={name}={value}")));
@@ -103,6 +106,7 @@ pub fn run(described: &Described<'_>) -> Result<Vec<String>, Error> {
 /// Returns the options that enforce a task's resources.
 pub fn resources(resources: &ContainerResources) -> Vec<String> {
     let cpus = resources.requests.get("cpus").copied().unwrap_or_default();
+    let cpus = if resources.is_revocable { 0.0 } else { cpus };
     let shares = (cpus * SHARES_PER_CPU).max(LEAST_SHARES) as u64;
     let mut all = vec![format!("--cpu-shares={shares}")];
     let limit = resources

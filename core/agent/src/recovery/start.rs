@@ -350,6 +350,12 @@ impl Agent {
         let probe = probes.get(container);
         if probe.is_none_or(|probe| !probe.alive) {
             let (wait_status, cause) = probes.end_of(container);
+            let process = self
+                .task_in(container)
+                .and_then(|task| task.process.as_ref());
+            let is_unstarted =
+                wait_status.is_none() && process.is_some_and(|it| it.started_at.is_none());
+            let cause = cause.or(is_unstarted.then(Termination::restarted_before_start));
             return self.container_exited(container, wait_status, cause);
         }
         let pid = probe.and_then(|probe| probe.pid).unwrap_or_default();
@@ -482,6 +488,8 @@ impl Agent {
         }
         self.phase = Phase::Ready;
         self.recovered_at = Some(self.now);
+        self.evictions.note_borrower();
+        self.review_health();
         self.try_attach();
     }
 }

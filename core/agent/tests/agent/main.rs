@@ -8,6 +8,7 @@ mod command;
 mod containers;
 mod custom;
 mod drain;
+mod eviction;
 mod fence;
 mod health;
 mod launch;
