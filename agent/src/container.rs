@@ -2,6 +2,7 @@
 //! the fetcher all use these modules, which depend on none of them.
 
 pub mod account;
+pub mod command_tree;
 pub mod engine;
 pub mod order;
 pub mod removal;

@@ -8,6 +8,7 @@ use std::path::Path;
 
 use rustix::process::Signal;
 
+use crate::container::command_tree::CommandTree;
 use crate::container::signal;
 use crate::launcher::SESSION;
 use crate::processes::{self, Process};
@@ -34,7 +35,7 @@ pub fn kill_leftovers(work_dir: &Path) {
             .iter()
             .any(|it| it == SESSION)
         {
-            signal::kill_inside(leader.pid);
+            CommandTree::of_session(leader.pid).kill_inside();
         }
         // Any other session is a daemon that a plugin has started for running containers.
     }

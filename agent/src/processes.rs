@@ -33,6 +33,12 @@ pub fn all() -> BTreeMap<u32, Process> {
     all.map(|process| (process.pid, process)).collect()
 }
 
+/// Returns the PID of a child that has not been awaited.
+pub fn pid_of(child: &tokio::process::Child) -> std::io::Result<u32> {
+    let reaped = || std::io::Error::other("the process has already exited");
+    child.id().ok_or_else(reaped)
+}
+
 fn open(pid: u32) -> Option<procfs::process::Process> {
     procfs::process::Process::new(pid.try_into().ok()?).ok()
 }
@@ -77,6 +83,12 @@ pub fn is_shell_without_trap(pid: u32, signal: i32) -> bool {
     let name = program.rsplit(['/', '-']).next().unwrap_or_default();
     let status = || open(pid)?.status().ok();
     SHELLS.contains(&name) && status().is_some_and(|status| !is_handled(&status, signal))
+}
+
+/// Returns whether a process ignores a signal.
+pub fn ignores(pid: u32, signal: i32) -> bool {
+    let status = open(pid).and_then(|process| process.status().ok());
+    status.is_some_and(|status| is_in_mask(status.sigign, signal))
 }
 
 fn is_in_mask(mask: u64, signal: i32) -> bool {
@@ -152,8 +164,23 @@ fn of_stat(stat: &Stat) -> Option<Process> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
+
+    /// Builds a process whose group is that of its session's leader.
+    pub(crate) fn process(pid: u32, parent: u32, session: u32) -> Process {
+        Process {
+            pid,
+            parent,
+            group: session,
+            session,
+            threads: 1,
+            user_ticks: 0,
+            system_ticks: 0,
+            resident_pages: 0,
+            zombie: false,
+        }
+    }
 
     #[test]
     fn only_a_single_threaded_init_without_a_handler_discards_a_signal() {
@@ -211,17 +238,7 @@ mod tests {
 
     #[test]
     fn descendants_include_grandchildren() {
-        let process = |pid, parent| Process {
-            pid,
-            parent,
-            group: pid,
-            session: pid,
-            threads: 1,
-            user_ticks: 0,
-            system_ticks: 0,
-            resident_pages: 0,
-            zombie: false,
-        };
+        let process = |pid, parent| process(pid, parent, pid);
         let all: BTreeMap<u32, Process> = [(1, 0), (2, 1), (3, 2), (4, 3), (5, 1), (6, 7), (7, 6)]
             .map(|(pid, parent)| (pid, process(pid, parent)))
             .into();
@@ -229,5 +246,6 @@ mod tests {
         below.sort_unstable();
         assert_eq!(below, [3, 4]);
         assert_eq!(descendants(&all, 6).len(), 2);
+        assert!(descendants(&all, 0).is_empty());
     }
 }

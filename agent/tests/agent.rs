@@ -7,6 +7,7 @@ mod engine;
 mod fake;
 mod full_disk;
 mod images;
+mod interrupted;
 mod leftovers;
 mod limits;
 mod measured;

@@ -117,7 +117,8 @@ export class Cluster {
     start("gateway", "gateway", this.gateway, "--data-dir gateway");
     for (const [index, name] of ["node-a", "node-b"].entries()) {
       const flags = `--hostname ${name} --work-dir ${join(this.directory, name)} --resources cpus:4;mem:4096`;
-      start("agent", name, addresses[4 + index], flags);
+      // By default, a disk that is 90% full would lose the sandboxes whose logs the tests read.
+      start("agent", name, addresses[4 + index], `${flags} --gc-disk-headroom 0`);
     }
   }
 

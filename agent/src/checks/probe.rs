@@ -12,15 +12,18 @@ use caprock_process::open_files;
 use caprock_proto::mesos::v1::network_info::Protocol;
 use caprock_proto::mesos::v1::{CheckInfo, CommandInfo, HealthCheck, check_info, health_check};
 use reqwest::StatusCode;
-use rustix::process::{Pid, Signal, kill_process_group};
+use rustix::process::Signal;
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 use tokio::net::TcpStream;
+use tokio::process::Child;
 use tokio::sync::oneshot;
 
+use crate::container::command_tree::{CommandTree, Mark};
 use crate::container::sandbox::Owner;
-use crate::container::signal::kill_inside;
+use crate::container::signal::signal_group;
 use crate::containerizer::exec::CheckInside;
 use crate::containerizer::{Containerizer, environment};
+use crate::processes::pid_of;
 use crate::secrets;
 
 /// Runs a program with the soft limit of open files that tasks have; the agent's own is higher.
@@ -224,16 +227,17 @@ fn tcp_probe(protocol: Protocol, port: u32) -> Option<Probe> {
     })
 }
 
-/// Runs a command with the task's sandbox, environment and user, discarding its output. The process
-/// is killed when the check finishes or is stopped.
+/// Runs a command with the task's sandbox, environment and user, discarding its output. Its process
+/// group is killed when it exits, because no cgroup would end it with the task.
 async fn run_command(
     containerizer: &Containerizer,
     container: &ContainerId,
     command: &CommandInfo,
 ) -> std::io::Result<Outcome> {
-    let inside = containerizer.check_inside(container, command);
+    let mark = Mark::random();
+    let inside = containerizer.check_inside(container, command, &mark);
     if let Some(inside) = inside.map_err(std::io::Error::other)? {
-        return run_inside(inside).await;
+        return run_inside(inside, &mark).await;
     }
     let spec = containerizer.spec(container)?;
     let value = command.value();
@@ -250,78 +254,68 @@ async fn run_command(
         .envs(spec.environment)
         .envs(environment::values_of(command))
         .envs([crate::helpers::mark(&containerizer.settings().work_dir)])
+        .envs([mark.variable()])
         .current_dir(spec.directory)
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(Stdio::null())
-        .process_group(0)
-        .kill_on_drop(true);
+        .process_group(0);
     if let Some(account) = spec.account {
         process.uid(account.uid).gid(account.gid);
     }
-    let mut child = process.spawn()?;
-    let group = Group(
-        child
-            .id()
-            .and_then(|pid| Pid::from_raw(i32::try_from(pid).ok()?)),
-    );
-    let status = child.wait().await?;
-    group.leave();
-    Ok(Outcome::of(status))
+    let child = process.spawn()?;
+    let pid = pid_of(&child)?;
+    let (tree, group) = (CommandTree::of_check(pid, &mark), Group(pid));
+    wait_or_kill(child, move || {
+        tree.kill();
+        drop(group);
+    })
+    .await
 }
 
-/// Runs a command inside an OCI container. Any remaining processes are killed when the check is
-/// stopped.
-async fn run_inside(mut inside: CheckInside) -> std::io::Result<Outcome> {
+/// Runs a command inside an OCI container or through a Docker engine.
+async fn run_inside(mut inside: CheckInside, mark: &Mark) -> std::io::Result<Outcome> {
     inside
         .command
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(Stdio::null());
     let command = std::mem::replace(&mut inside.command, std::process::Command::new(""));
-    let mut child = tokio::process::Command::from(command).spawn()?;
-    let guard = Session(child.id());
+    let child = tokio::process::Command::from(command).spawn()?;
+    let tree = CommandTree::of_check(pid_of(&child)?, mark);
+    wait_or_kill(child, move || tree.kill_inside()).await
+}
+
+/// Waits for a command. If the check is stopped first, `kill` runs on a blocking thread.
+async fn wait_or_kill(
+    mut child: Child,
+    kill: impl FnOnce() + Send + 'static,
+) -> std::io::Result<Outcome> {
+    let mut guard = KillOnDrop(Some(Box::new(kill)));
     let status = child.wait().await?;
-    guard.leave();
+    guard.0 = None;
     Ok(Outcome::of(status))
 }
 
-/// A guard that kills a session, including its processes inside a container, if it is dropped
-/// before the session leader exits.
-struct Session(Option<u32>);
+struct KillOnDrop(Option<Box<dyn FnOnce() + Send>>);
 
-impl Session {
-    fn leave(mut self) {
-        self.0 = None;
-    }
-}
-
-impl Drop for Session {
+impl Drop for KillOnDrop {
     fn drop(&mut self) {
-        // This walks /proc. If the runtime is gone, the agent is exiting and the cleanup is
-        // skipped.
-        if let (Some(leader), Ok(runtime)) = (self.0, tokio::runtime::Handle::try_current()) {
-            runtime.spawn_blocking(move || kill_inside(leader));
+        // This walks /proc. If the runtime is gone, the agent is exiting and the next one cleans
+        // up.
+        if let (Some(kill), Ok(runtime)) = (self.0.take(), tokio::runtime::Handle::try_current()) {
+            runtime.spawn_blocking(kill);
         }
     }
 }
 
-/// A guard that kills a process group if it is dropped before the group leader exits. The leader
-/// has not been reaped then, so the group ID cannot have been reused.
-struct Group(Option<Pid>);
-
-impl Group {
-    fn leave(mut self) {
-        self.0 = None;
-    }
-}
+/// A guard that kills a process group, even while the agent is exiting. A group's ID is not reused
+/// while it has members.
+struct Group(u32);
 
 impl Drop for Group {
     fn drop(&mut self) {
-        if let Some(group) = self.0 {
-            // The group may have just exited.
-            let _ = kill_process_group(group, Signal::KILL);
-        }
+        signal_group(self.0, Signal::KILL);
     }
 }
 

@@ -12,6 +12,8 @@ use caprock_runtime::Runtime;
 use serde::{Deserialize, Serialize};
 use tokio::process::Command;
 
+use super::command_tree::Mark;
+
 /// Timeout for a request, because an engine can hang.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -165,11 +167,11 @@ impl EngineContainer {
     }
 
     /// Builds a command that runs a program in the container.
-    pub fn exec(&self, program: &str, arguments: &[String]) -> std::process::Command {
+    pub fn exec(&self, mark: &Mark, program: &str, arguments: &[String]) -> std::process::Command {
         let mut command = std::process::Command::new(&self.engine.client);
         command
             .args(self.engine.global_arguments())
-            .args(["exec", &self.name, program])
+            .args(["exec", "--env", &mark.assignment(), &self.name, program])
             .args(arguments);
         command
     }

@@ -9,16 +9,11 @@ use caprock_runtime::Bundle;
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
 use super::run_dir::{Processes, RunDir};
-use crate::launcher::SESSION;
 use crate::processes::{self, Process};
 
 /// How long to wait for a killed process. Only an uninterruptible system call can delay it.
 const END_TIMEOUT: Duration = Duration::from_secs(10);
 const END_POLL: Duration = Duration::from_millis(5);
-/// How long a process in a container gets to reap a child that was signalled.
-const REAP_TIMEOUT: Duration = Duration::from_millis(500);
-/// The number of generations of a process tree that are killed one by one.
-const GENERATIONS_MAX: usize = 4;
 
 /// A task's variable that names the signal that replaces SIGTERM.
 const STOP_SIGNAL: &str = "CAPROCK_STOP_SIGNAL";
@@ -167,71 +162,6 @@ fn abandoned(
     found
 }
 
-/// Kills a session that was left behind by a killed agent. A reused session ID is detected because
-/// no process in that session refers to the sandbox.
-pub fn kill_abandoned_session(session: u32, sandbox: &Path) {
-    let all = processes::all();
-    let mut members = all.values().filter(|process| process.session == session);
-    if members.any(|process| processes::environment_names(process.pid, sandbox)) {
-        // The leader of a plain session has become the command.
-        match processes::command_line(session)
-            .iter()
-            .any(|it| it == SESSION)
-        {
-            true => kill_inside(session),
-            false => kill_session(session),
-        }
-    }
-}
-
-/// Kills all processes of a session, and its leader's descendants in a container. A session ID is
-/// not reused while it has members.
-pub fn kill_session(session: u32) {
-    // Kill parents last, so that their children are not reparented.
-    for pid in of_session(&processes::all(), session).into_iter().rev() {
-        with_pid(pid, |pid| kill_process(pid, Signal::KILL));
-    }
-}
-
-/// Returns the members of a session and its leader's descendants.
-fn of_session(all: &BTreeMap<u32, Process>, session: u32) -> Vec<u32> {
-    // /proc shows session 0 for kernel threads and for sessions from outside the PID namespace.
-    // Agents up to 0.3.0 could record it for a command that had already exited.
-    if session == 0 {
-        return Vec::new();
-    }
-    let below = processes::descendants(all, session);
-    let members = all.values().filter(|process| process.session == session);
-    members.chain(&below).map(|process| process.pid).collect()
-}
-
-/// Kills a session that runs in a container, so that each process is reaped by its parent. An
-/// orphan would go to the container's PID 1, which usually reaps nothing.
-pub fn kill_inside(leader: u32) {
-    let below = || processes::descendants(&processes::all(), leader);
-    // On SIGINT, a shell reaps its current command and exits without starting the next one.
-    signal_and_wait(&below(), Signal::INT);
-    for _ in 0..GENERATIONS_MAX {
-        let mut left = below();
-        left.retain(|process| !process.zombie);
-        let parents: BTreeSet<u32> = left.iter().map(|process| process.parent).collect();
-        left.retain(|process| !parents.contains(&process.pid));
-        if left.is_empty() {
-            break;
-        }
-        signal_and_wait(&left, Signal::KILL);
-    }
-    kill_session(leader);
-}
-
-fn signal_and_wait(targets: &[Process], signal: Signal) {
-    for process in targets {
-        with_pid(process.pid, |pid| kill_process(pid, signal));
-    }
-    let exists = |process: &Process| Path::new(&format!("/proc/{}", process.pid)).exists();
-    wait_until(REAP_TIMEOUT, || !targets.iter().any(exists));
-}
-
 /// Waits until all processes of these groups have exited.
 pub fn wait_for_groups(groups: &BTreeSet<u32>) {
     let is_left = |process: &Process| groups.contains(&process.group) && !process.zombie;
@@ -241,7 +171,7 @@ pub fn wait_for_groups(groups: &BTreeSet<u32>) {
 }
 
 /// Returns false on a timeout.
-fn wait_until(timeout: Duration, is_done: impl Fn() -> bool) -> bool {
+pub(super) fn wait_until(timeout: Duration, is_done: impl Fn() -> bool) -> bool {
     let deadline = Instant::now() + timeout;
     while !is_done() {
         if Instant::now() > deadline {
@@ -265,7 +195,7 @@ pub fn signal_group(leader: u32, signal: Signal) {
 }
 
 /// Returns whether the process received the signal or no longer exists.
-fn with_pid(pid: u32, action: impl FnOnce(Pid) -> rustix::io::Result<()>) -> bool {
+pub(super) fn with_pid(pid: u32, action: impl FnOnce(Pid) -> rustix::io::Result<()>) -> bool {
     let Some(pid) = i32::try_from(pid).ok().and_then(Pid::from_raw) else {
         return true;
     };
@@ -284,35 +214,13 @@ mod tests {
     use rustix::io::Errno;
 
     use super::*;
+    use crate::processes::tests::process;
 
     #[test]
     fn signalling_an_exited_process_succeeds() {
         assert!(with_pid(7, |_| Ok(())));
         assert!(with_pid(7, |_| Err(Errno::SRCH)));
         assert!(!with_pid(7, |_| Err(Errno::PERM)));
-    }
-
-    fn process(pid: u32, parent: u32, session: u32) -> Process {
-        Process {
-            pid,
-            parent,
-            group: session,
-            session,
-            threads: 1,
-            user_ticks: 0,
-            system_ticks: 0,
-            resident_pages: 0,
-            zombie: false,
-        }
-    }
-
-    #[test]
-    fn pid_zero_selects_no_process() {
-        let all = [process(1, 0, 1), process(2, 0, 0), process(10, 1, 10)];
-        let all: BTreeMap<u32, Process> = all.map(|process| (process.pid, process)).into();
-        assert_eq!(of_session(&all, 10), [10]);
-        assert!(of_session(&all, 0).is_empty());
-        assert!(processes::descendants(&all, 0).is_empty());
     }
 
     #[test]

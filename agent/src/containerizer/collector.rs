@@ -3,14 +3,14 @@
 //! src/slave/slave.cpp `Slave::age`).
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use caprock_model::{ContainerId, Millis};
 use caprock_process::clock;
 use caprock_process::supervise;
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::mpsc;
 
 use super::cgroups::Groups;
 use super::counts::Counts;
@@ -19,11 +19,14 @@ use crate::container::removal::remove;
 use crate::container::run_dir::RunDir;
 use crate::disk_reserve;
 
+/// Returns whether the disk of a directory has too little free space for the agent to be offered.
+pub type IsLow = Arc<dyn Fn(&Path) -> bool + Send + Sync>;
+
 /// A handle to the garbage collection task.
 #[derive(Debug)]
 pub(super) struct Collector {
     sender: mpsc::UnboundedSender<(ContainerId, RunDir)>,
-    urgent: Arc<Notify>,
+    urgent: mpsc::Sender<IsLow>,
 }
 
 impl Collector {
@@ -38,15 +41,17 @@ impl Collector {
             groups: settings.tools.groups.clone().ok(),
             counts,
         };
-        let urgent = Arc::new(Notify::new());
-        let collecting = queue.run(receiver, Arc::clone(&urgent));
+        let (urgent, hurried) = mpsc::channel(1);
+        let collecting = queue.run(receiver, hurried);
         tokio::spawn(supervise::essential("sandbox cleanup", collecting));
         Self { sender, urgent }
     }
 
-    /// Starts a collection without waiting for the next interval.
-    pub fn hurry(&self) {
-        self.urgent.notify_one();
+    /// Starts a collection without waiting for the next interval. It continues with the oldest
+    /// sandboxes, whatever their age, for as long as the disk is low.
+    pub fn hurry(&self, is_low: IsLow) {
+        // This fails only if such a collection is already pending.
+        let _ = self.urgent.try_send(is_low);
     }
 
     /// Schedules the sandbox of a terminated container for removal.
@@ -70,7 +75,7 @@ impl Queue {
     async fn run(
         mut self,
         mut receiver: mpsc::UnboundedReceiver<(ContainerId, RunDir)>,
-        urgent: Arc<Notify>,
+        mut urgent: mpsc::Receiver<IsLow>,
     ) {
         self.resume();
         let pause = self
@@ -94,7 +99,7 @@ impl Queue {
                     }
                     None => return,
                 },
-                () = urgent.notified() => self.remove_old().await,
+                Some(is_low) = urgent.recv() => self.make_room(is_low).await,
                 _ = tick.tick() => self.remove_old().await,
             }
         }
@@ -129,6 +134,23 @@ impl Queue {
         {
             old.extend(self.ended.pop_first().map(|((_, container), ())| container));
         }
+        self.remove_each(old).await;
+    }
+
+    async fn make_room(&mut self, is_low: IsLow) {
+        self.remove_old().await;
+        // A failed removal is queued with a later time, so it is not repeated here.
+        let now = clock::now();
+        while let Some(oldest) = self.ended.first_entry()
+            && oldest.key().0 <= now
+            && is_low(&self.work_dir)
+        {
+            let ((_, container), ()) = oldest.remove_entry();
+            self.remove_each(vec![container]).await;
+        }
+    }
+
+    async fn remove_each(&mut self, old: Vec<ContainerId>) {
         let (containers_dir, work_dir) = (self.containers_dir.clone(), self.work_dir.clone());
         let (groups, counts) = (self.groups.clone(), Arc::clone(&self.counts));
         let removed = tokio::task::spawn_blocking(move || {
@@ -169,7 +191,6 @@ impl Queue {
 #[cfg(test)]
 mod tests {
     use std::fs;
-    use std::path::Path;
 
     use caprock_model::DurationMs;
 

@@ -12,6 +12,7 @@ use caprock_runtime::container::Namespace;
 use super::error::Error;
 use super::state::Containerizer;
 use super::{environment, supported};
+use crate::container::command_tree::Mark;
 use crate::container::run_dir::{ExecSpec, LaunchInfo, RunDir};
 use crate::launcher::SESSION;
 
@@ -88,20 +89,22 @@ impl Containerizer {
         &self,
         container: &ContainerId,
         command: &CommandInfo,
+        mark: &Mark,
     ) -> Result<Option<CheckInside>, Error> {
         let failed = |error| Error::io("prepare a check", error);
         let container = self.run_dir(container);
         if let Some(delegated) = container.engine() {
             let (program, arguments) = supported::program_of(command)?;
             return Ok(Some(CheckInside {
-                command: delegated.exec(&program, arguments.get(1..).unwrap_or_default()),
+                command: delegated.exec(mark, &program, arguments.get(1..).unwrap_or_default()),
                 run: container.below("check"),
             }));
         }
         let mut info = container.read_spec().map_err(failed)?;
-        let Some(inside) = ExecSpec::of(&container, &info, command)? else {
+        let Some(mut inside) = ExecSpec::of(&container, &info, command)? else {
             return Ok(None);
         };
+        inside.request.environment.push(mark.variable());
         info.inside = Some(Box::new(inside));
         let number = CHECKS.fetch_add(1, Ordering::Relaxed);
         let run = container.below(&format!("check-{}-{number}", std::process::id()));

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use caprock_images::{Images, Name};
@@ -56,19 +57,12 @@ fn is_low(images: &Images, policy: &ImageGc) -> bool {
 
 impl Containerizer {
     /// Frees space on a disk that is running low, so that the agent returns to service. Unused
-    /// images are deleted only if their own disk is nearly full.
-    pub async fn reclaim_disk(&self) {
-        self.shared.collector.hurry();
-        let settings = self.settings();
-        let headroom = settings.collection.disk_headroom;
-        let usage = settings
-            .tools
-            .images
-            .as_ref()
-            .map(|it| disk_usage(it.dir()));
-        if matches!(usage, Ok(Ok(used)) if used > 1.0 - headroom)
-            && let Err(error) = self.prune_images(&[]).await
-        {
+    /// images are deleted only if their own disk is low.
+    pub async fn reclaim_disk(&self, is_low: impl Fn(&Path) -> bool + Send + Sync + 'static) {
+        let images = self.settings().tools.images.as_ref();
+        let has_low_images = images.is_ok_and(|it| is_low(it.dir()));
+        self.shared.collector.hurry(Arc::new(is_low));
+        if has_low_images && let Err(error) = self.prune_images(&[]).await {
             tracing::warn!(%error, "cannot delete unused images");
         }
     }

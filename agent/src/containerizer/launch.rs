@@ -21,6 +21,7 @@ use crate::container::run_dir::{Processes, RunDir};
 use crate::container::sandbox::Owner;
 use crate::container::signal;
 use crate::launcher::REUSABLE;
+use crate::processes::pid_of;
 
 /// Pulls that finish faster than this are not reported to the state machine.
 const QUICK_PULL: Duration = Duration::from_secs(1);
@@ -226,6 +227,7 @@ impl Containerizer {
             Launcher::start(command)
         };
         let mut launcher = launcher.map_err(failed)?;
+        let pid = pid_of(&launcher.child).map_err(failed)?;
         let answer = launcher.answer().await.map_err(failed)?;
         let Some(command) = answer
             .strip_prefix("started ")
@@ -240,7 +242,7 @@ impl Containerizer {
         };
         Ok(Started {
             processes: Processes {
-                launcher: launcher.child.id().unwrap_or_default(),
+                launcher: pid,
                 command,
             },
             launcher,

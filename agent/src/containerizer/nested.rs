@@ -20,9 +20,9 @@ use super::state::Containerizer;
 use super::state::{Nested, is_below};
 use super::supported::{has_image, plain};
 use super::{cgroups, environment, supported};
+use crate::container::command_tree::kill_abandoned_session;
 use crate::container::run_dir::{ExecSpec, Found, GroupRecord, LaunchInfo, Processes, RunDir};
 use crate::container::sandbox::Sandbox;
-use crate::container::signal;
 use crate::container::watch::Watch;
 
 /// A container to launch.
@@ -69,10 +69,8 @@ impl Containerizer {
             signals
         };
         let files = run.clone();
-        match self
-            .start(move |this| this.config_of_nested(spec, files), signals)
-            .await
-        {
+        let start = self.start(move |this| this.config_of_nested(spec, files), signals);
+        match Box::pin(start).await {
             Ok(started) => {
                 self.follow_nested(id, run, started.launcher, started.processes);
                 Ok(Launched::Now)
@@ -446,7 +444,7 @@ impl Containerizer {
                 if let (Some(session), Some(directory)) = (run.processes(), directory) {
                     // This scans /proc. Awaiting the task fails only during shutdown.
                     let _ = tokio::task::spawn_blocking(move || {
-                        signal::kill_abandoned_session(session.command, &directory);
+                        kill_abandoned_session(session.command, &directory);
                     })
                     .await;
                 }

@@ -253,13 +253,17 @@ impl Containerizer {
             .as_ref()
             .map_err(Arc::clone)?;
         if let Some(pod) = &root.pod {
+            if let Some(attached) = networks.attached(id) {
+                return Ok(Some(attached));
+            }
+            request.take_ports(&pod.ports)?;
+            networks.wait_for_ports(id, &request).await?;
             // The first task of a pod attaches the pod to its networks, and the other tasks wait
             // for it.
             let _alone = self.shared.joining_pod.lock().await;
             if let Some(attached) = networks.attached(id) {
                 return Ok(Some(attached));
             }
-            request.take_ports(&pod.ports)?;
             return Ok(Some(networks.attach(id, &request).await?));
         }
         request.take_ports(&root.resources.ports)?;
@@ -267,6 +271,7 @@ impl Containerizer {
         if root.is_executor && request.needs_namespace() && is_loopback(endpoint) {
             return Err(Error::AgentOnLoopback(endpoint.clone()));
         }
+        networks.wait_for_ports(id, &request).await?;
         Ok(Some(networks.attach(id, &request).await?))
     }
 

@@ -24,9 +24,10 @@ use super::state::Containerizer;
 use super::state::{Session, is_below};
 use super::streams::{Output, SessionInput};
 use super::{environment, supported};
+use crate::container::command_tree::CommandTree;
 use crate::container::run_dir::{ExecSpec, LaunchInfo, RunDir};
-use crate::container::signal;
 use crate::launcher::SESSION;
+use crate::processes::pid_of;
 use io::Ends;
 use terminal::Terminal;
 
@@ -67,14 +68,14 @@ impl Drop for Guard {
             return;
         }
         self.is_killed.store(true, Ordering::Relaxed);
-        let pid = self.pid;
+        let tree = CommandTree::of_session(self.pid);
         let kill = match self.is_inside {
-            true => signal::kill_inside,
-            false => signal::kill_session,
+            true => CommandTree::kill_inside,
+            false => CommandTree::kill,
         };
         // This scans /proc. Without a Tokio runtime the agent is exiting, which closes the pipes.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            runtime.spawn_blocking(move || kill(pid));
+            runtime.spawn_blocking(move || kill(tree));
         }
     }
 }
@@ -194,7 +195,7 @@ impl Containerizer {
                 (child, Ends::Terminal(terminal))
             }
         };
-        let pid = io::pid_of(&child)?;
+        let pid = pid_of(&child)?;
         Ok((child, pid, ends))
     }
 
@@ -231,7 +232,7 @@ impl Containerizer {
             let is_killed = is_inside && is_killed.load(Ordering::Relaxed);
             // This is safe, because a session ID is not reused while any process remains in the
             // session.
-            let _ = tokio::task::spawn_blocking(move || signal::kill_session(pid)).await;
+            let _ = tokio::task::spawn_blocking(move || CommandTree::of_session(pid).kill()).await;
             let exit = match is_killed {
                 true => Some(Signal::KILL.as_raw()),
                 false => status.ok().map(raw),

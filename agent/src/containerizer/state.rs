@@ -19,6 +19,7 @@ use super::exits::{ContainerPath, Exit, Exits};
 use super::launchers::Pool;
 use super::settings::Settings;
 use super::streams::SessionInput;
+use crate::container::command_tree::CommandTree;
 use crate::container::run_dir::{Grace, LaunchInfo, Processes, RunDir};
 use crate::container::signal;
 use crate::inbox::Inbox;
@@ -254,9 +255,9 @@ impl Session {
         // All cases but the last scan /proc, which blocks.
         if signal == Signal::KILL && self.is_inside {
             self.is_killed.store(true, Ordering::Relaxed);
-            tokio::task::spawn_blocking(move || signal::kill_inside(pid));
+            tokio::task::spawn_blocking(move || CommandTree::of_session(pid).kill_inside());
         } else if signal == Signal::KILL {
-            tokio::task::spawn_blocking(move || signal::kill_session(pid));
+            tokio::task::spawn_blocking(move || CommandTree::of_session(pid).kill());
         } else if self.is_inside {
             tokio::task::spawn_blocking(move || signal::signal_inside(pid, signal));
         } else {

@@ -11,6 +11,7 @@ use caprock_proto::mesos::v1::task_status::Reason;
 use caprock_proto::mesos::v1::{ContainerInfo, TaskInfo, TaskState};
 
 use super::fake::command_task;
+use super::interrupted::{Sleep, hanging_check, until_exited};
 use super::{World, command, sandbox, until, world_with};
 
 struct Engine {
@@ -171,4 +172,26 @@ async fn an_engine_that_cannot_start_a_container_fails_the_task() {
         "the engine's own words"
     );
     assert_eq!(engine.containers(), "");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn timed_out_check_is_killed_in_the_container_of_an_engine() {
+    let registry = TestRegistry::start(Access::Everybody);
+    let Some(engine) = Engine::start(&registry) else {
+        return;
+    };
+    let mut world = engine.world().await;
+    let image = registry.push("test/app:1", &TestImage::busybox());
+    let sleep = Sleep::unique();
+    let mut task = task("t1", &image, "trap exit TERM; /bin/sleep 1000 & wait");
+    let mut check = hanging_check(&sleep.in_script("SLEEP & SLEEP; true"));
+    // The engine is slow to start a command.
+    check.timeout_seconds = Some(5.0);
+    task.health_check = Some(check);
+    world.master.launch(task);
+    world
+        .master
+        .receive_state("t1", TaskState::TaskRunning)
+        .await;
+    until_exited(&sleep.started(2));
 }

@@ -37,12 +37,13 @@ impl Disk {
         root.join(self.place.path().strip_prefix("/").unwrap())
     }
 
-    fn start_agent(&self, master: &FakeMaster, port: u16) -> AgentProcess {
+    fn start_agent(&self, master: &FakeMaster, port: u16, flags: &[&str]) -> AgentProcess {
         let child = Command::new("nsenter")
             .arg(format!("--mount=/proc/{}/ns/mnt", self.holder.id()))
             .arg(env!("CARGO_BIN_EXE_agent-under-test"))
             .args(["agent", &master.address.to_string(), &port.to_string()])
             .arg(self.place.path())
+            .args(flags)
             .stdin(Stdio::null())
             .spawn()
             .unwrap();
@@ -79,7 +80,7 @@ async fn agent_keeps_running_when_tasks_fill_its_disk() {
     let disk = Disk::new();
     let mut master = FakeMaster::start().await;
     let port = caprock_local_cluster::free_ports(1).unwrap()[0];
-    let mut agent = disk.start_agent(&master, port);
+    let mut agent = disk.start_agent(&master, port, &[]);
     master.receive_attach().await;
 
     master.launch(command_task("t1", "dd if=/dev/zero of=big bs=64k; exit 7"));
@@ -100,10 +101,39 @@ async fn agent_keeps_running_when_tasks_fill_its_disk() {
     agent.child.wait().unwrap();
     let filler = disk.path().join("filler");
     fill(&filler);
-    agent = disk.start_agent(&master, port);
+    agent = disk.start_agent(&master, port, &[]);
     master.receive_attach().await;
     fs::remove_file(filler).unwrap();
     master.launch(command_task("t3", "true"));
     master.receive_state("t3", TaskState::TaskFinished).await;
     drop(agent);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn oldest_sandboxes_are_removed_until_the_disk_is_above_its_threshold() {
+    if caprock_prerequisites::skip_without_root() {
+        return;
+    }
+    let disk = Disk::new();
+    let mut master = FakeMaster::start().await;
+    let port = caprock_local_cluster::free_ports(1).unwrap()[0];
+    // The threshold is far above the headroom, at which sandboxes expire by their age.
+    let _agent = disk.start_agent(&master, port, &["--min-free-disk=28MB"]);
+    master.receive_attach().await;
+    for (id, script) in [("old", "head -c 25M /dev/zero > big"), ("new", "true")] {
+        master.launch(command_task(id, script));
+        master.receive_state(id, TaskState::TaskFinished).await;
+    }
+    let executors = disk.path().join("slaves/S0/frameworks/F0/executors");
+    assert!(executors.join("old").exists());
+
+    let space = rustix::fs::statvfs(disk.path()).unwrap();
+    let excess = usize::try_from(space.f_bavail * space.f_frsize).unwrap() - (24 << 20);
+    fs::write(disk.path().join("filler"), vec![1; excess]).unwrap();
+    until("the oldest sandbox is removed", || {
+        !executors.join("old").exists()
+    });
+    master.launch(command_task("last", "true"));
+    master.receive_state("last", TaskState::TaskFinished).await;
+    assert!(executors.join("new").exists());
 }

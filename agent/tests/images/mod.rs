@@ -35,7 +35,7 @@ async fn world() -> Option<(World, tempfile::TempDir)> {
 }
 
 /// Works like `world`, with additional agent flags.
-async fn world_and(flags: &[&str]) -> Option<(World, tempfile::TempDir)> {
+pub(super) async fn world_and(flags: &[&str]) -> Option<(World, tempfile::TempDir)> {
     if caprock_prerequisites::skip_without_root() {
         return None;
     }
@@ -55,7 +55,7 @@ fn task(id: &str, container: &str, command: CommandInfo) -> TaskInfo {
 
 const MESOS: &str =
     r#"{"type":"MESOS","mesos":{"image":{"type":"DOCKER","docker":{"name":"app"}}}}"#;
-const DOCKER: &str = r#"{"type":"DOCKER","docker":{"image":"app"}}"#;
+pub const DOCKER: &str = r#"{"type":"DOCKER","docker":{"image":"app"}}"#;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_container_has_the_files_of_its_image_and_its_sandbox() {
@@ -238,6 +238,40 @@ async fn burstable_container_gets_a_higher_oom_score() {
         let output = fs::read_to_string(sandbox(world.work.path(), &id).join("stdout"));
         let score: i32 = output.unwrap().trim().parse().unwrap();
         assert!(score > 900, "{id}: {score}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn revocable_container_gets_the_lowest_cpu_weight_and_the_highest_oom_score() {
+    let flags = [
+        "--isolation=cgroups/cpu,cgroups/mem",
+        "--lend-idle-resources",
+    ];
+    let Some((mut world, _images)) = world_and(&flags).await else {
+        return;
+    };
+    // The weight is set on the parent of the cgroup that holds the processes.
+    let script = "cat /proc/self/oom_score_adj; cd /sys/fs/cgroup
+        if test -d cpu; then cat cpu$(grep -E '[:,]cpu[:,]' /proc/self/cgroup | cut -d: -f3 |
+            sed 's|/leaf$||')/cpu.shares
+        else cat .$(cut -d: -f3 /proc/self/cgroup | sed 's|/leaf$||')/cpu.weight; fi";
+    let image = task("image", DOCKER, command("cat /proc/self/oom_score_adj"));
+    for (mut task, expected) in [
+        (
+            command_task("plain", script),
+            &["1000\n2\n", "1000\n1\n"][..],
+        ),
+        (image, &["1000\n"]),
+    ] {
+        let id = task.task_id.value.clone();
+        task.resources[0].revocable = Some(Default::default());
+        world.master.launch(task);
+        world
+            .master
+            .receive_state(&id, TaskState::TaskFinished)
+            .await;
+        let output = fs::read_to_string(sandbox(world.work.path(), &id).join("stdout")).unwrap();
+        assert!(expected.contains(&output.as_str()), "{id}: {output}");
     }
 }
 

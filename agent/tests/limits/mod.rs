@@ -176,7 +176,7 @@ async fn the_tasks_of_a_pod_share_its_limits() {
     let mut world = world_with(&["--isolation=cgroups/mem"]).await;
     // This exceeds the task's own memory, but not the pod's.
     let hold = "while ! test -e go; do sleep 0.01; done; \
-                head -c 40000000 /dev/zero | tail -c 40000000 | (sleep 1; wc -c)";
+                dd if=/dev/zero of=/dev/null bs=40M count=1";
     let tasks = [("t1", "sleep 1000"), ("t2", hold)];
     let tasks = tasks.map(|(id, script)| command_task(id, script));
     let nothing = container(r#""volumes":[]"#);

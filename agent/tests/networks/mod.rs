@@ -6,6 +6,8 @@ pub mod own_host;
 use std::fs;
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpStream};
+use std::os::unix::fs::{PermissionsExt, symlink};
+use std::path::Path;
 
 use caprock_images::testing::TestImage;
 use caprock_model::Resources;
@@ -16,7 +18,8 @@ use caprock_proto::mesos::v1::{ContainerInfo, NetworkInfo, TaskInfo, TaskState, 
 use caprock_runtime::docker::options::{Handling, OPTIONS};
 
 use super::fake::command_task;
-use super::{World, command, sandbox, until, world_with};
+use super::pods::pod_of;
+use super::{World, command, container, sandbox, text_of, until, world_with};
 use own_host::{on_own_host, run};
 
 async fn world() -> (World, tempfile::TempDir) {
@@ -107,6 +110,59 @@ fn a_server_on_a_bridge_answers_at_its_mapped_port() {
         let message = update.status.unwrap().message().to_string();
         assert!(message.contains("Port [31081] not included"), "{message}");
     });
+}
+
+/// Installs the real plugins in a directory, with a `portmap` that is slow to remove a mapping.
+fn install_slow_portmap(dir: &Path) {
+    let mut installed = caprock_networks::PLUGIN_DIRS.map(Path::new).into_iter();
+    let real = installed.find(|it| it.join("portmap").exists()).unwrap();
+    for name in ["bridge", "host-local", "loopback"] {
+        symlink(real.join(name), dir.join(name)).unwrap();
+    }
+    let real = real.display();
+    let script = format!("#!/bin/sh\n[ $CNI_COMMAND = DEL ] && sleep 3\nexec {real}/portmap\n");
+    fs::write(dir.join("portmap"), script).unwrap();
+    fs::set_permissions(dir.join("portmap"), fs::Permissions::from_mode(0o755)).unwrap();
+}
+
+#[test]
+fn port_of_a_finished_pod_reaches_the_next_task() {
+    if caprock_prerequisites::skip_without_root() {
+        return;
+    }
+    on_own_host(
+        "networks::port_of_a_finished_pod_reaches_the_next_task",
+        async {
+            let plugins = tempfile::tempdir().unwrap();
+            install_slow_portmap(plugins.path());
+            let flag = format!("--network-cni-plugins-dir={}", plugins.path().display());
+            let (mut world, _images) = super::images::world_and(&[&flag]).await.unwrap();
+            let mappings = r#""port_mappings":[{"host_port":31080,"container_port":80}]"#;
+            let network = format!(r#""network_infos":[{{"name":"bridge",{mappings}}}]"#);
+            let member = TaskInfo {
+                resources: task("", "", "").resources,
+                ..command_task("t1", "true")
+            };
+            world
+                .master
+                .order(pod_of(container(&network), vec![member]));
+            world
+                .master
+                .receive_state("t1", TaskState::TaskFinished)
+                .await;
+
+            let script = "mkdir /www; echo hello > /www/page; httpd -p 80 -h /www; \
+                      echo yes > $MESOS_SANDBOX/listens; exec sleep 1000";
+            let docker = format!(r#""network":"BRIDGE",{mappings}"#);
+            world.master.launch(task("t2", script, &docker));
+            world
+                .master
+                .receive_state("t2", TaskState::TaskRunning)
+                .await;
+            text_of(&sandbox(world.work.path(), "t2").join("listens"));
+            assert!(page(31080).unwrap().ends_with("hello\n"));
+        },
+    );
 }
 
 #[test]

@@ -49,12 +49,6 @@ pub fn spawn_with_pipes(command: &mut Command) -> io::Result<(Child, Ends)> {
     ))
 }
 
-/// Returns the PID of a child that has not been awaited.
-pub fn pid_of(child: &Child) -> io::Result<u32> {
-    let reaped = || io::Error::other("the process has already exited");
-    child.id().ok_or_else(reaped)
-}
-
 impl Ends {
     /// Copies the streams until the command exits or the client disconnects.
     pub fn start(

@@ -17,8 +17,9 @@ use tokio::net::UnixListener;
 use tokio::process::{Child, ChildStderr, Command};
 use tokio::sync::mpsc;
 
-use super::io::{Ended, pid_of};
+use super::io::Ended;
 use crate::containerizer::streams::{Output, SessionInput};
+use crate::processes::pid_of;
 
 /// The character that signals end of input on a terminal (Ctrl-D).
 const END_OF_INPUT: u8 = 4;
